@@ -220,6 +220,9 @@ impl ChunkStore {
         let in_doubt = recovery::is_in_doubt(&*disk)?;
         let tombstones = Tombstones::open(Arc::clone(&disk), in_doubt)?;
         let (intents, left) = Intents::open(Arc::clone(&disk))?;
+        if in_doubt {
+            intents.rewrite()?;
+        }
         let uncertain = left.uncertain();
         recovery::recover(&*disk, &tombstones, left, in_doubt)?;
         if in_doubt {

@@ -318,6 +318,13 @@ impl Intents {
         Ok((Intents { state: Mutex::new(state), log }, left))
     }
 
+    /// Writes the log again. After a failed sync, some of its records may be only in the page cache,
+    /// and writers must not rely on them.
+    pub(super) fn rewrite(&self) -> Result<(), ChunkError> {
+        // Read the state when no append is being written, so that it contains all of them.
+        self.log.rewrite(|| self.state.lock().records())
+    }
+
     /// Keeps these regions in the log when the old intents are dropped next.
     pub(super) fn keep(&self, regions: &UncertainRegions) -> Result<(), ChunkError> {
         let mut missing = Vec::new();
@@ -485,8 +492,7 @@ impl Intents {
         if is_short && !names_settled_objects {
             return Ok(());
         }
-        // Read the state again when no append is being written, so that it contains all of them.
-        self.log.rewrite(|| self.state.lock().records())
+        self.rewrite()
     }
 }
 

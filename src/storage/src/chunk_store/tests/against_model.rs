@@ -309,6 +309,20 @@ impl Run {
     }
 }
 
+/// The intent of the first write stays in the page cache. The next process finds it there, and
+/// writes no intent for the second write.
+#[test]
+fn an_intent_whose_sync_failed_is_written_again() {
+    let write = Call::Write { inode: 1, offset: 0, length: 1, seed: 0 };
+    for seed in 0..200 {
+        let crash = Call::Crash { seed: Some(seed) };
+        let mut run = Run::new();
+        for call in [&Call::FailSyncs { after: 0 }, &write, &write, &crash] {
+            run.carry_out(call).unwrap();
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(
         std::env::var("MINISTRY_STORAGE_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(150)
