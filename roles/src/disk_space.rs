@@ -11,10 +11,18 @@
 //!
 //! If a poll fails, the previous result stays in force.
 
-use ministry_storage::Usage;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_storage::{ChunkStore, Usage};
 use ministry_types::limits::DATA_FRAME_BYTES_MAX;
 use ministry_wire::node::DiskReport;
 use parking_lot::Mutex;
+
+use crate::storekeeper::Threads;
+
+/// Interval between two polls.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Level of free space, worst last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -51,6 +59,17 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
+    /// Polls the usage of the disk `device` until dropped. The query can block, and a report must not.
+    pub async fn poll(self: Arc<Self>, device: String, chunks: Arc<ChunkStore>, threads: Threads) {
+        loop {
+            let chunks = Arc::clone(&chunks);
+            if let Some(Ok(usage)) = threads.call(move || chunks.usage()).await {
+                self.note(&device, &usage);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Records the usage of the disk `device`.
     pub fn note(&self, device: &str, usage: &Usage) {
         let report = DiskReport {

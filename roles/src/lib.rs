@@ -17,14 +17,21 @@
 
 pub mod activity;
 pub mod clock;
+mod cluster_log;
 pub mod disk_space;
 pub mod government;
 pub mod ministry;
 mod network;
 pub mod node;
+mod node_calls;
 pub mod president;
+mod registration;
+mod replicas;
+mod reporter;
 mod services;
 mod snapshot;
+mod status;
 pub mod storekeeper;
 
-pub use node::{Founding, Node, Parts};
+pub use node::{Node, Parts};
+pub use president::Founding;

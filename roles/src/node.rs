@@ -3,7 +3,8 @@
 //! `ministryd` calls [`Node::start`] with real disks, TLS and TCP; a simulation passes its own.
 //! Every node follows the cluster log from the start. The government assigns its other roles:
 //! president while it leads the cluster log, member of the ministries that list it, storage node
-//! for its placement groups. All tasks belong to the [`Node`] and end with it.
+//! for its placement groups. This module only assembles the roles. All tasks belong to the [`Node`]
+//! and end with it.
 //!
 //! # Invariants
 //!
@@ -13,61 +14,38 @@
 //!
 //! [`Node::failed`] reports disk errors. The program must then end: the disk cannot be trusted.
 
-mod registration;
-pub(crate) mod replicas;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ministry_raft::{
-    Fatal, Group, GroupKind, Groups, NodeLog, ProposeError, RaftError, Settings, SnapshotSpool,
-    StateError,
-};
+use ministry_raft::{Fatal, GroupKind, Groups, NodeLog, Settings, SnapshotSpool};
 use ministry_storage::ChunkStore;
 use ministry_transport::data_stream::DataStreams;
-use ministry_transport::{
-    CallError, Connector, Dialer, Listener, Peers, Revocations, RevokedIds, Security, Server,
-    Service, Target,
-};
-use ministry_types::government::{Event, NodeProfile};
+use ministry_transport::{Connector, Dialer, Listener, Peers, Revocations, Security, Server};
+use ministry_types::government::NodeProfile;
 use ministry_types::kv::Kv;
-use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX};
-use ministry_types::{ClusterId, GroupId, LogIndex, MinistryId, NodeId};
-use ministry_wire::admin::{ReceivedReport, Status};
-use ministry_wire::minister::FsUsage;
-use ministry_wire::node::{Appointment, NodeReport};
-use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
-use tarpc::RequestName;
+use ministry_types::{GroupId, MinistryId, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
 
-use crate::activity::Activities;
 use crate::clock::Clock;
+use crate::cluster_log::ClusterLog;
 use crate::disk_space::DiskSpace;
-use crate::government::{GovernmentMachine, Order, OrderReply, Proposal};
-use crate::ministry::Replica;
+use crate::government::GovernmentMachine;
+use crate::ministry::ReplicaContext;
 use crate::network::PeerNetwork;
-use crate::president::failure_detector::FailureDetector;
-use crate::services::{Admission, ServiceRouter};
+use crate::node_calls::NodeCalls;
+use crate::president::{self, Founding, PresidentContext};
+use crate::registration::Registration;
+use crate::replicas::Replicas;
+pub use crate::replicas::StartError;
+use crate::reporter::{KnownUsage, Reporter};
+use crate::services::ServiceRouter;
+pub use crate::status::NodeView;
+use crate::status::StatusSource;
 use crate::storekeeper::{Storekeeper, Threads};
-
-/// What a new cluster is founded with. The founding node keeps it until it is in the cluster log.
-#[derive(Debug, Clone)]
-pub struct Founding {
-    /// The new cluster.
-    pub cluster: ClusterId,
-    /// Certificate and key of its certificate authority, PEM.
-    pub authority: String,
-    /// Number of nodes to wait for before the first ministry is created.
-    pub initial_nodes: u32,
-}
 
 /// Everything that a node needs to start.
 pub struct Parts {
@@ -105,264 +83,6 @@ pub struct Parts {
     pub fatal: Fatal,
 }
 
-/// A node could not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The node's state could not be read.
-    #[error(transparent)]
-    State(#[from] StateError),
-    /// The cluster log could not be started.
-    #[error("the cluster log could not be started: {0}")]
-    Raft(#[from] RaftError),
-}
-
-/// An order was not committed, or its outcome is unknown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum OrderError {
-    /// This node is not the president. The order was not committed.
-    #[error("this node is not the president")]
-    NotPresident,
-    /// The order may have been committed.
-    #[error("the outcome of the order is unknown")]
-    Unknown,
-}
-
-/// State shared by the roles and services of a node.
-pub(crate) struct NodeContext {
-    pub me: NodeId,
-    pub clock: Arc<dyn Clock>,
-    pub government: Arc<GovernmentMachine>,
-    pub cluster: Group,
-    pub groups: Groups,
-    pub failure_detector: FailureDetector,
-    pub storekeeper: Arc<Storekeeper>,
-    pub admission: Admission,
-    pub activities: Activities,
-    profile: NodeProfile,
-    peers: Peers,
-    seeds: Vec<SocketAddr>,
-    kv: Arc<dyn Kv>,
-    chunks: Arc<ChunkStore>,
-    threads: Threads,
-    data: Arc<DataStreams>,
-    device: String,
-    founding: Option<Founding>,
-    /// Why the cluster does not accept this node.
-    refused: watch::Sender<Option<String>>,
-    usage: Mutex<Option<FsUsage>>,
-    disk: Arc<DiskSpace>,
-    replicas: Mutex<BTreeMap<MinistryId, OpenReplica>>,
-    /// Ensures that a replica is opened once. Asynchronous, because opening waits for the log.
-    opening: tokio::sync::Mutex<()>,
-    fatal: Fatal,
-}
-
-/// A replica with the tasks that belong to it.
-struct OpenReplica {
-    replica: Arc<Replica>,
-    standing: Option<(Appointment, tokio_util::task::AbortOnDropHandle<()>)>,
-    _maintenance: tokio_util::task::AbortOnDropHandle<()>,
-}
-
-impl OpenReplica {
-    /// Returns whether this node is standing for election as minister.
-    fn is_standing(&self) -> bool {
-        self.standing.as_ref().is_some_and(|(_, task)| !task.is_finished())
-    }
-}
-
-/// Interval between two polls of the disk usage.
-const DISK_LOOK: Duration = Duration::from_secs(2);
-
-impl NodeContext {
-    /// Returns whether this node leads the cluster log.
-    pub fn is_president(&self) -> bool {
-        self.cluster.status().is_leader
-    }
-
-    /// Returns the president's address, if known here.
-    pub fn president_address(&self) -> Option<SocketAddr> {
-        let leader = self.cluster.status().leader?;
-        self.government.map().borrow().address(leader)
-    }
-
-    /// Returns what to found, if this node was started to found a cluster.
-    pub fn founding(&self) -> Option<Founding> {
-        self.founding.clone()
-    }
-
-    /// Returns the space in the file system, as last reported by the president.
-    pub fn usage(&self) -> Option<FsUsage> {
-        *self.usage.lock()
-    }
-
-    /// Stores the space in the file system, if it is known.
-    pub fn set_usage(&self, usage: Option<FsUsage>) {
-        if usage.is_some() {
-            *self.usage.lock() = usage;
-        }
-    }
-
-    /// Returns the replica of a ministry, if this node is a member.
-    pub fn replica(&self, ministry: MinistryId) -> Option<Arc<Replica>> {
-        self.replicas.lock().get(&ministry).map(|open| Arc::clone(&open.replica))
-    }
-
-    /// Returns all replicas.
-    pub fn replicas(&self) -> Vec<Arc<Replica>> {
-        self.replicas.lock().values().map(|open| Arc::clone(&open.replica)).collect()
-    }
-
-    /// Returns the node's report for the president.
-    pub fn report(&self) -> NodeReport {
-        let replicas: Vec<(Arc<Replica>, bool)> = {
-            let replicas = self.replicas.lock();
-            replicas.values().map(|open| (Arc::clone(&open.replica), open.is_standing())).collect()
-        };
-        NodeReport {
-            node: self.me,
-            incarnation: self.chunks.process(),
-            cluster_applied: self.government.applied_index(),
-            groups: replicas.iter().map(|(replica, standing)| replica.report(*standing)).collect(),
-            disk: self.disk.report(),
-            storage: self.storekeeper.report(),
-        }
-    }
-
-    /// Returns the state of the cluster, as far as this node knows it.
-    pub fn cluster_status(&self) -> Status {
-        let raft = self.cluster.status();
-        let reports = if raft.is_leader {
-            let last_reports = self.failure_detector.snapshot(Instant::now()).into_values();
-            let answered = last_reports.filter_map(|last| Some((last.report?, last.silence)));
-            answered.map(|(report, age)| ReceivedReport { report, age }).collect()
-        } else {
-            Vec::new()
-        };
-        Status {
-            node: self.me,
-            map: self.government.government().map(),
-            president: raft.leader,
-            term: raft.term,
-            applied: self.government.applied_index(),
-            reports,
-            usage: self.usage(),
-        }
-    }
-
-    /// Proposes an order to the cluster log. Orders are logged in the order of the calls, whenever
-    /// the futures are polled.
-    ///
-    /// Times out after [`ATTEMPT_TIMEOUT`], because an isolated node could wait forever.
-    ///
-    /// # Cancel safety
-    ///
-    /// The order may be committed even if the future is dropped.
-    pub fn order(
-        &self,
-        order: Order,
-        reason: String,
-    ) -> impl Future<Output = Result<OrderReply, OrderError>> + Send + 'static {
-        let proposal = Proposal { president: self.me, time: self.clock.now(), reason, order };
-        let proposed = self.cluster.propose(Bytes::from(proposal.encode()));
-        async move {
-            let proposed =
-                timeout(ATTEMPT_TIMEOUT, proposed).await.unwrap_or(Err(ProposeError::Unknown));
-            let proposed = proposed.map_err(|error| match error {
-                ProposeError::NotLeader { .. } | ProposeError::Busy | ProposeError::TooLarge(_) => {
-                    OrderError::NotPresident
-                }
-                ProposeError::Unknown | ProposeError::Fatal(_) => OrderError::Unknown,
-            })?;
-            OrderReply::decode(&proposed.reply).map_err(|_| OrderError::Unknown)
-        }
-    }
-
-    /// Returns whether `caller` is the president, as far as known. A recent election may be
-    /// missing.
-    pub fn is_president_here(&self, caller: NodeId) -> bool {
-        self.cluster.status().leader == Some(caller)
-    }
-
-    /// Calls another node ([`Service::Node`]).
-    pub async fn call_node<C, Req, Resp, R, F, Fut>(
-        &self,
-        to: NodeId,
-        limit: Duration,
-        request: F,
-    ) -> Result<R, CallError>
-    where
-        C: From<tarpc::client::Channel<Req, Resp>>,
-        Req: serde::Serialize + RequestName + Send + 'static,
-        Resp: DeserializeOwned + Send + 'static,
-        F: FnOnce(C, tarpc::context::Context) -> Fut,
-        Fut: Future<Output = Result<R, tarpc::client::RpcError>>,
-    {
-        let address = self.government.map().borrow().address(to);
-        let target = match address {
-            Some(address) => Target::node(to, address),
-            None => {
-                let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
-                return Err(CallError::NoConnection {
-                    target: Target::node(to, unknown),
-                    after: limit,
-                });
-            }
-        };
-        self.peers.call(target, Service::Node, limit, request).await
-    }
-
-    /// Keeps the list of revoked certificates in sync with the government.
-    async fn follow_revocations(self: Arc<Self>, revocations: Revocations) {
-        let mut map = self.government.map();
-        loop {
-            let government = self.government.government();
-            let revoked = government.revoked();
-            revocations.set(RevokedIds {
-                nodes: revoked.iter().filter_map(|id| id.parse().ok()).collect(),
-                clients: revoked.iter().filter_map(|id| id.parse().ok()).collect(),
-                stores: government
-                    .nodes()
-                    .filter_map(|(node, profile, _)| Some((node, profile.stores?)))
-                    .collect(),
-            });
-            if map.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Runs the president while this node leads the cluster log.
-    async fn preside_when_elected(self: Arc<Self>) {
-        let mut status = self.cluster.watch();
-        loop {
-            match status.wait_for(|status| status.is_leader).await {
-                Ok(_) => {}
-                Err(_) => return,
-            }
-            crate::president::control_loop::President::new(Arc::clone(&self)).run().await;
-        }
-    }
-
-    /// Lets the storekeeper support masters when this node has applied its log again.
-    async fn support_masters(self: Arc<Self>) {
-        self.cluster.replayed().await;
-        self.storekeeper.map_is_current();
-    }
-
-    /// Polls the disk usage in the background, because the query can block and a report must not.
-    async fn watch_disk(self: Arc<Self>) {
-        loop {
-            let chunks = Arc::clone(&self.chunks);
-            let usage = self.threads.call(move || chunks.usage()).await;
-            if let Some(Ok(usage)) = usage {
-                self.disk.note(&self.device, &usage);
-            }
-            tokio::time::sleep(DISK_LOOK).await;
-        }
-    }
-}
-
 /// Status of a node, for its health page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
@@ -378,47 +98,17 @@ pub struct NodeStatus {
     pub ministries: BTreeMap<MinistryId, Option<ministry_types::Epoch>>,
 }
 
-/// What a node knows about the cluster, for its status page. Does not keep the node running.
-#[derive(Clone)]
-pub struct NodeView {
-    context: Weak<NodeContext>,
-}
-
-impl std::fmt::Debug for NodeView {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NodeView").finish_non_exhaustive()
-    }
-}
-
-impl NodeView {
-    /// Returns the state of the cluster. `None`: the node has ended.
-    pub fn cluster_status(&self) -> Option<Status> {
-        Some(self.context.upgrade()?.cluster_status())
-    }
-
-    /// Returns the newest orders, oldest first. Reads the node's disk.
-    pub fn newest_orders(&self, count: usize) -> Result<Vec<Event>, StateError> {
-        let Some(context) = self.context.upgrade() else { return Ok(Vec::new()) };
-        let government = &context.government;
-        let newest = government.applied_index().0;
-        // The log also has entries that are no orders.
-        let mut window = 4 * count as u64;
-        loop {
-            let from = newest.saturating_sub(window);
-            let mut found = government.events(LogIndex(from), HISTORY_MAX)?;
-            if found.len() >= count || from == 0 {
-                found.drain(..found.len().saturating_sub(count));
-                return Ok(found);
-            }
-            window *= 8;
-        }
-    }
-}
-
 /// A running node. Dropping it ends all its tasks.
 pub struct Node {
-    context: Arc<NodeContext>,
-    fatal: Fatal,
+    log: ClusterLog,
+    groups: Groups,
+    replicas: Arc<Replicas>,
+    storekeeper: Arc<Storekeeper>,
+    registration: Arc<Registration>,
+    status: Arc<StatusSource>,
+    kv: Arc<dyn Kv>,
+    chunks: Arc<ChunkStore>,
+    threads: Threads,
     tasks: JoinSet<()>,
 }
 
@@ -430,131 +120,160 @@ impl Node {
     }
 
     async fn start_parts(parts: Parts) -> Result<Node, StartError> {
-        let Parts { me, security, connector, listener, fatal, .. } = parts;
+        let Parts { me, security, connector, clock, kv, chunks, threads, fatal, .. } = parts;
         let revocations = Revocations::default();
         let dialer = Arc::new(Dialer::new(connector, Arc::clone(&security), revocations.clone()));
         let peers = Peers::new(Arc::clone(&dialer));
-        let government = Arc::new(GovernmentMachine::open(Arc::clone(&parts.kv))?);
-        let network = Arc::new(PeerNetwork::new(peers.clone(), government.map()));
+        let incarnation = chunks.process();
+        let data = Arc::new(DataStreams::new(dialer, incarnation.0));
+
+        let machine = Arc::new(GovernmentMachine::open(Arc::clone(&kv))?);
+        let network = Arc::new(PeerNetwork::new(peers.clone(), machine.map()));
         let groups = Groups::new(me, parts.log, network, parts.spool, parts.raft, fatal.clone());
-        let state = Arc::clone(&government);
-        let cluster = groups.start(GroupId::CLUSTER, GroupKind::Elected, state).await?;
-        let data = Arc::new(DataStreams::new(dialer, parts.chunks.process().0));
-        let hook = fatal.clone();
-        let storekeeper = Storekeeper::new(
-            me,
-            Arc::clone(&parts.chunks),
-            government.map(),
-            Arc::clone(&data),
-            parts.threads,
-            Arc::new(move |reason: &str| hook.report(reason)),
-        );
-        let context = Arc::new(NodeContext {
-            me,
-            clock: parts.clock,
-            government,
-            cluster,
-            groups,
-            failure_detector: FailureDetector::default(),
-            storekeeper: Arc::new(storekeeper),
-            admission: Admission::default(),
-            activities: Activities::default(),
-            profile: parts.profile,
-            peers,
-            seeds: parts.seeds,
-            kv: parts.kv,
-            chunks: parts.chunks,
-            threads: parts.threads,
-            data,
-            device: parts.device,
-            founding: parts.founding,
-            refused: watch::Sender::default(),
-            usage: Mutex::default(),
-            disk: Arc::default(),
-            replicas: Mutex::default(),
-            opening: tokio::sync::Mutex::default(),
-            fatal: fatal.clone(),
-        });
-        if context.founding.is_some() && !context.cluster.status().initialised {
-            context.cluster.initialize(BTreeSet::from([me])).await?;
+        let state = Arc::clone(&machine);
+        let group = groups.start(GroupId::CLUSTER, GroupKind::Elected, state).await?;
+        if parts.founding.is_some() && !group.status().initialised {
+            group.initialize(BTreeSet::from([me])).await?;
         }
+        let log = ClusterLog { me, clock: Arc::clone(&clock), group, machine };
+
+        let storekeeper = Arc::new(Storekeeper::new(
+            me,
+            Arc::clone(&chunks),
+            log.map(),
+            Arc::clone(&data),
+            threads,
+            Arc::new(move |reason: &str| fatal.report(reason)),
+        ));
+        let disk = Arc::new(DiskSpace::default());
+        let context = ReplicaContext {
+            me,
+            incarnation: incarnation.0,
+            clock,
+            map: log.map(),
+            data,
+            disk: Arc::clone(&disk),
+        };
+        let replicas = Arc::new(Replicas::new(context, groups.clone(), Arc::clone(&kv)));
+        let usage = KnownUsage::default();
+        let reporter = Arc::new(Reporter {
+            log: log.clone(),
+            incarnation,
+            replicas: Arc::clone(&replicas),
+            disk: Arc::clone(&disk),
+            storekeeper: Arc::clone(&storekeeper),
+            usage: usage.clone(),
+        });
+        let calls = Arc::new(NodeCalls {
+            me,
+            peers: peers.clone(),
+            map: log.map(),
+            replicas: Arc::clone(&replicas),
+            reporter,
+        });
+        let status =
+            Arc::new(StatusSource { log: log.clone(), failure_detector: Arc::default(), usage });
+        let president = PresidentContext {
+            log: log.clone(),
+            calls: Arc::clone(&calls),
+            failure_detector: Arc::clone(&status.failure_detector),
+            founding: parts.founding,
+        };
+        let registration =
+            Arc::new(Registration::new(log.clone(), peers, parts.profile, parts.seeds));
+        let services = Arc::new(ServiceRouter::new(
+            groups.clone(),
+            calls,
+            Arc::clone(&status),
+            Arc::clone(&storekeeper),
+        ));
+
         let mut tasks = JoinSet::new();
-        let services = Arc::new(ServiceRouter::new(Arc::clone(&context)));
-        let server = Server::new(listener, security, revocations.clone(), services);
-        tasks.spawn(server.run());
-        tasks.spawn(Arc::clone(&context).register());
-        tasks.spawn(Arc::clone(&context).follow_map());
-        tasks.spawn(Arc::clone(&context).follow_revocations(revocations));
-        tasks.spawn(Arc::clone(&context).preside_when_elected());
-        tasks.spawn(Arc::clone(&context).watch_disk());
-        tasks.spawn(Arc::clone(&context).support_masters());
-        Ok(Node { context, fatal, tasks })
+        tasks.spawn(Server::new(parts.listener, security, revocations.clone(), services).run());
+        tasks.spawn(Arc::clone(&registration).run());
+        tasks.spawn(Arc::clone(&replicas).follow_map(log.clone()));
+        tasks.spawn(log.clone().follow_revocations(revocations));
+        tasks.spawn(president::run_when_elected(Arc::new(president)));
+        tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads));
+        tasks.spawn(support_masters(log.clone(), Arc::clone(&storekeeper)));
+        Ok(Node {
+            log,
+            groups,
+            replicas,
+            storekeeper,
+            registration,
+            status,
+            kv,
+            chunks,
+            threads,
+            tasks,
+        })
     }
 
     /// Returns the node's status.
     pub fn status(&self) -> NodeStatus {
-        let context = &self.context;
-        let replicas = context.replicas();
-        let raft = context.cluster.status();
+        let replicas = self.replicas.all();
+        let raft = self.log.group.status();
         NodeStatus {
-            node: context.me,
+            node: self.log.me,
             president: raft.is_leader,
             known_president: raft.leader,
-            registered: context.is_registered(),
+            registered: self.registration.is_registered(),
             ministries: replicas.iter().map(|replica| (replica.id(), replica.serves())).collect(),
         }
     }
 
     /// Returns what the node knows about the cluster, for its status page.
     pub fn view(&self) -> NodeView {
-        NodeView { context: Arc::downgrade(&self.context) }
+        self.status.view()
     }
 
     /// Returns whether the cluster is founded, so that the authority's key needs no other copy.
     pub fn is_founded(&self) -> bool {
-        self.context.government.government().is_founded()
+        self.log.government().is_founded()
     }
 
     /// Subscribes to the cluster map.
     pub fn map(&self) -> watch::Receiver<Arc<ministry_types::government::ClusterMap>> {
-        self.context.government.map()
+        self.log.map()
     }
 
     /// Waits for a disk failure and returns the reason. The program must then end.
     pub async fn failed(&self) -> String {
-        self.fatal.wait().await
+        self.groups.fatal().wait().await
     }
 
     /// Waits until the cluster refuses this node for good, and returns the reason.
     pub async fn refused(&self) -> String {
-        let mut refused = self.context.refused.subscribe();
-        match refused.wait_for(Option::is_some).await.map(|reason| reason.clone()) {
-            Ok(Some(reason)) => reason,
-            // The sender lives in the context.
-            Ok(None) | Err(_) => std::future::pending().await,
-        }
+        self.registration.refused().await
     }
 
     /// Shuts the node down: stops its services and groups, then flushes the state.
     pub async fn shut_down(mut self) {
         self.tasks.shutdown().await;
         // First, so that others can be elected. A slow disk for file data must not delay that.
-        self.context.replicas.lock().clear();
-        self.context.groups.shutdown().await;
-        let kv = Arc::clone(&self.context.kv);
-        let flushed = self.context.threads.call(move || {
+        self.replicas.clear();
+        self.groups.shutdown().await;
+        let kv = Arc::clone(&self.kv);
+        let flushed = self.threads.call(move || {
             if let Err(error) = kv.flush() {
                 tracing::error!(%error, "the state could not be flushed");
             }
         });
         let _done_or_panicked = flushed.await.is_some();
-        self.context.storekeeper.stop().await;
-        let chunks = Arc::clone(&self.context.chunks);
-        let closed = self.context.threads.call(move || {
+        self.storekeeper.stop().await;
+        let chunks = Arc::clone(&self.chunks);
+        let closed = self.threads.call(move || {
             if let Err(error) = chunks.close() {
                 tracing::error!(%error, "the chunk store could not be closed cleanly");
             }
         });
         let _done_or_panicked = closed.await.is_some();
     }
+}
+
+/// Lets the storekeeper support masters when this node has applied its log again.
+async fn support_masters(log: ClusterLog, storekeeper: Arc<Storekeeper>) {
+    log.group.replayed().await;
+    storekeeper.map_is_current();
 }

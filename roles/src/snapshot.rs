@@ -7,15 +7,18 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ministry_raft::{Blocks, StateError};
-use ministry_types::kv::{Batch, Kv, KvRead};
+use ministry_types::kv::{Batch, Kv, KvError, KvRead};
 use ministry_types::limits::SNAPSHOT_BLOCK_BYTES;
-
-use crate::government::kv_failed;
 
 type Record = (Vec<u8>, Vec<u8>);
 
 /// Upper bound of the encoded lengths of a record.
 const RECORD_OVERHEAD: usize = 16;
+
+/// Converts an error of the state store.
+pub(crate) fn kv_failed(error: KvError) -> StateError {
+    StateError(error.to_string())
+}
 
 /// Reads the records from `from` to `to` of a fixed view, block by block.
 pub(crate) fn blocks(view: Box<dyn KvRead + Send>, from: Vec<u8>, to: Vec<u8>) -> Blocks {

@@ -1,5 +1,6 @@
 //! Checks the direction of dependencies between the crates, and rules for the whole source.
 
+mod cycles;
 mod limits;
 mod monitoring;
 

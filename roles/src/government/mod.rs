@@ -21,4 +21,3 @@ mod state_machine;
 pub use order::{Enrolment, Order, OrderReply, Proposal, Replacement};
 pub use state::{Government, Handover, JoinToken, Ministry, TokenState};
 pub use state_machine::GovernmentMachine;
-pub(crate) use state_machine::kv_failed;

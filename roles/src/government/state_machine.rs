@@ -11,14 +11,14 @@ use bytes::Bytes;
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
 use ministry_types::LogIndex;
 use ministry_types::government::{ClusterMap, Event};
-use ministry_types::kv::{Batch, Kv, KvError};
+use ministry_types::kv::{Batch, Kv};
 use ministry_types::limits::HISTORY_MAX;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::order::{DecodeError, Proposal, decode, encode};
 use super::state::Government;
-use crate::snapshot;
+use crate::snapshot::{self, kv_failed};
 
 /// Key prefix of the cluster log's records. Ministries use their own number, which is never 0.
 const KEYSPACE: u64 = 0;
@@ -50,10 +50,6 @@ impl From<DecodeError> for StateError {
     fn from(error: DecodeError) -> StateError {
         StateError(error.to_string())
     }
-}
-
-pub(crate) fn kv_failed(error: KvError) -> StateError {
-    StateError(error.to_string())
 }
 
 /// The government of one node.

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ministry_types::limits::APPEND_TURN_TIMEOUT;
+use ministry_types::operations::Operation;
 use ministry_types::{InodeId, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -162,6 +163,14 @@ impl AppendTurns {
         }
         drop(inner);
         self.changed.notify_waiters();
+    }
+}
+
+/// Returns the append turn that a change releases.
+pub(super) fn turn_of(operation: &Operation) -> Option<u64> {
+    match operation {
+        Operation::ReportWrite { turn, .. } if *turn != 0 => Some(*turn),
+        _ => None,
     }
 }
 

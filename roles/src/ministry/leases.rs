@@ -51,11 +51,11 @@ use tokio::time::{Instant, timeout_at};
 use own::{Own, Taken};
 pub(super) use recalls::Recall;
 use recalls::Recalls;
+pub(super) use report::Found;
 
 mod own;
 mod recalls;
 mod report;
-mod requests;
 
 /// Number of sessions whose first question after a recall is remembered, for each inode.
 const ASKED_MAX: usize = 8;

@@ -15,16 +15,21 @@
 //! the next minister with the same request identity.
 
 mod append_turns;
+mod changes;
 mod chunk_cleanup;
 mod election;
+mod lease_requests;
 mod leases;
+mod lock_waits;
 mod locks;
 mod maintenance;
+mod queries;
 mod reclaim;
 mod replica;
 mod sessions;
 mod state_machine;
 mod unlogged;
+mod write_rights;
 mod writers;
 mod writes;
 

@@ -1,6 +1,5 @@
-//! One ministry on one node: its interface for clients and the president.
+//! One ministry on one node: its state, its sessions, and the way into its log.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,30 +7,21 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use ministry_namespace::{
-    Affected, Command, CommandReply, Covered, QueryRefusal, Recorder, Unlogged, UnloggedView,
-};
+use ministry_namespace::{Command, CommandReply};
 use ministry_raft::{Group, ProposeError, Proposed, RaftError, ReadError};
 use ministry_transport::data_stream::DataStreams;
 use ministry_types::government::ClusterMap;
-use ministry_types::kv::{KvError, KvRead};
-use ministry_types::leases::LeasedRecords;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SESSION_TIMEOUT};
-use ministry_types::operations::{Answer, JournalStep, Operation, Outcome};
 use ministry_types::{
-    ClientId, Epoch, FileKind, FsError, InodeId, LogIndex, MapVersion, MinistryId, NodeId,
-    SessionId, Timestamp,
+    ClientId, Epoch, InodeId, LogIndex, MapVersion, MinistryId, NodeId, SessionId,
 };
-use ministry_wire::minister::{
-    ChangeReply, ChangeRequest, JournalReply, JournalRequest, KeepAliveReply, KeepAliveRequest,
-    Leases, OwnDirectory, QueryReply, QueryRequest, Refusal, ReignId, RequestId,
-};
-use ministry_wire::node::{GroupReport, Handover, LeaderReport, NodeRefusal};
+use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, Refusal, ReignId};
+use ministry_wire::node::{GroupReport, LeaderReport};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::append_turns::AppendTurns;
-use super::leases::{Asker, Author, Change, LeaseTable};
+use super::leases::LeaseTable;
 use super::reclaim::Reclaim;
 use super::sessions::Sessions;
 use super::state_machine::NamespaceMachine;
@@ -42,13 +32,6 @@ use crate::disk_space::DiskSpace;
 
 /// Maximum number of removed files in the reply to a keep-alive.
 const ORPHANS_PER_KEEP_ALIVE: usize = 1024;
-
-/// How far the time of a client's change may be ahead of this node's clock. Such a time comes from an
-/// earlier minister.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
-
-/// The answer to a query, with the records that were read for it.
-type RecordedAnswer = Result<(Result<Answer, QueryRefusal>, LeasedRecords), KvError>;
 
 /// What a replica needs from its node.
 #[derive(Clone)]
@@ -392,347 +375,6 @@ impl Replica {
         Ok(KeepAliveReply { epoch, orphans, lives_for: SESSION_TIMEOUT, reign, logged_until })
     }
 
-    /// Applies a change.
-    pub async fn change(
-        &self,
-        request: ChangeRequest,
-        client: ClientId,
-    ) -> Result<ChangeReply, Refusal> {
-        let (epoch, reign_state) = self.serving_for(request.id.session, client).await?;
-        self.check_ownership(request.operation.routing_inode())?;
-        let started = Instant::now();
-        let word = request.operation.word();
-        let (session, cache) =
-            (request.id.session, request.cache.as_ref().map(|cache| cache.number));
-        let is_directory =
-            matches!(request.operation, Operation::Create { kind: FileKind::Directory, .. });
-        let wants_own = is_directory && request.cache.as_ref().is_some_and(|of| of.wants_own);
-        let mut has_waited = false;
-        if let Operation::Settle { inode, .. } = &request.operation {
-            let others = reign_state.leases.own_of_others(session, &BTreeSet::from([*inode]));
-            if !others.is_empty() {
-                self.share(&reign_state, others).await?;
-            }
-            has_waited = reign_state.leases.was_taken_lately(session, *inode);
-        }
-        let mut change = self.begin_requested(&reign_state, &request).await?;
-        let mut reply = match self.without_log(&request, &reign_state).await? {
-            Some(reply) => reply,
-            None => {
-                change.begin_logging();
-                let reply = self.by_log(request, epoch, &reign_state).await;
-                change.end_logging(&reply);
-                reply?
-            }
-        };
-        reply.has_waited = has_waited;
-        if let Some(cache) = cache.filter(|_| reply.result.is_ok()) {
-            reply.leases = self.lease_changed(&reign_state, Asker { session, cache }, &change)?;
-            if wants_own {
-                reply.own = self.give_own(&reign_state, session, &reply.result)?;
-            }
-        }
-        drop(change);
-        metrics::histogram!("ministry_minister_change_seconds", "operation" => word)
-            .record(started.elapsed().as_secs_f64());
-        Ok(reply)
-    }
-
-    /// Returns whether a change must not add to the state, because this node's disk is short. The
-    /// log records this, so that a repeated change gets the same reply.
-    pub(super) fn is_without_room(&self, operation: &Operation) -> bool {
-        operation.may_add() && self.context.disk.is_short()
-    }
-
-    /// Logs a change, after the unlogged state of the object that it changes.
-    async fn by_log(
-        &self,
-        request: ChangeRequest,
-        epoch: Epoch,
-        reign_state: &ReignState,
-    ) -> Result<ChangeReply, Refusal> {
-        let turn = super::writes::turn_of(&request.operation);
-        let (inode, session) = (request.operation.routing_inode(), request.id.session);
-        let begun = match request.operation {
-            Operation::Settle { inode, .. } => reign_state.unlogged.begin_settling(inode),
-            _ => reign_state.unlogged.begin(request.operation.settles()),
-        };
-        let without_room = self.is_without_room(&request.operation);
-        let mut change = Command::Change {
-            epoch,
-            session,
-            slot: request.id.slot,
-            sequence: request.id.sequence,
-            caller: request.caller,
-            time: self.context.clock.now(),
-            operation: request.operation,
-        };
-        if without_room {
-            change = Command::WithoutRoom { epoch, change: Box::new(change) };
-        }
-        let command = match &begun.unlogged {
-            None => change,
-            Some(unlogged) => Command::Settle {
-                epoch,
-                unlogged: vec![(**unlogged).clone()],
-                then: Some(Box::new(change)),
-            },
-        };
-        let (index, reply) = self.command(&command).await?;
-        begun.logged();
-        match reply {
-            CommandReply::Change(result) => {
-                let done = matches!(result, Ok(Outcome::Written { .. }));
-                if let Some(turn) = turn.filter(|_| done) {
-                    reign_state.append_turns.end(inode, session, turn, true);
-                }
-                let logged_until = reign_state.unlogged.logged_until();
-                let reign = reign_state.reign;
-                let (unlogged, leases, own) = (None, None, None);
-                Ok(ChangeReply {
-                    index,
-                    result,
-                    reign,
-                    unlogged,
-                    logged_until,
-                    leases,
-                    own,
-                    has_waited: false,
-                })
-            }
-            other => {
-                tracing::error!(ministry = %self.ministry, ?other, "unexpected reply to a change");
-                Err(Refusal::Unknown)
-            }
-        }
-    }
-
-    /// Serves a linearizable query, by the leader lease or a majority.
-    pub async fn query(
-        &self,
-        request: QueryRequest,
-        client: ClientId,
-    ) -> Result<QueryReply, Refusal> {
-        let (epoch, reign_state) = self.serving_for(request.session, client).await?;
-        self.check_ownership(request.query.routing_inode())?;
-        let started = Instant::now();
-        let asker = request.cache.map(|cache| Asker { session: request.session, cache });
-        let (mut sharing, mut is_noted) = (None, false);
-        let (since, index, answer) = loop {
-            let takings = reign_state.leases.takings();
-            let answer = self.answer(epoch, &reign_state, &request).await?;
-            let inodes = match &answer.2 {
-                Ok((_, read)) => self.inodes_of(&reign_state, read),
-                Err(_) => BTreeSet::new(),
-            };
-            let others = reign_state.leases.own_of_others(request.session, &inodes);
-            if others.is_empty()
-                && !reign_state.leases.taken_since(request.session, &inodes, takings)
-            {
-                if let Ok((Ok(found), _)) = &answer.2
-                    && !is_noted
-                    && let Some(inode) = self.note_access(&reign_state, &request.query, found)
-                {
-                    is_noted = true;
-                    reign_state.leases.accessed(inode, request.session);
-                    if asker.is_some() {
-                        // The client must not cache the old access time.
-                        continue;
-                    }
-                }
-                break answer;
-            }
-            // Another client has changed them without the minister.
-            sharing.get_or_insert_with(|| reign_state.leases.begin_sharing());
-            if !others.is_empty() {
-                self.share(&reign_state, others).await?;
-            }
-        };
-        let has_waited = sharing.take().is_some()
-            || reign_state.leases.was_taken_lately(request.session, request.query.routing_inode());
-        let mut leases = None;
-        let result = match answer {
-            Ok((Ok(answer), read)) => {
-                leases = asker.and_then(|asker| self.lease(&reign_state, asker, since, read, None));
-                Ok(answer)
-            }
-            Ok((Err(QueryRefusal::Fs(error)), read)) => {
-                leases = asker.and_then(|asker| self.lease(&reign_state, asker, since, read, None));
-                Err(error)
-            }
-            Ok((Err(QueryRefusal::Elsewhere { owner }), _)) => return Err(self.elsewhere(owner)),
-            Err(error) => {
-                tracing::error!(ministry = %self.ministry, %error, "the state could not be read");
-                Err(FsError::Damaged)
-            }
-        };
-        metrics::histogram!("ministry_minister_query_seconds", "query" => request.query.word())
-            .record(started.elapsed().as_secs_f64());
-        Ok(QueryReply { index, result, reign: reign_state.reign, leases, has_waited })
-    }
-
-    /// Answers a query from the present state. Returns the moment for [`LeaseTable::grant`], an index
-    /// that the answer includes, and the answer with the records that were read.
-    async fn answer(
-        &self,
-        epoch: Epoch,
-        reign_state: &ReignState,
-        request: &QueryRequest,
-    ) -> Result<(u64, LogIndex, RecordedAnswer), Refusal> {
-        let since = reign_state.leases.now();
-        let index = self.linearize().await?;
-        let namespace = self.machine.namespace();
-        let (answer, shown) = self.look_at_all(reign_state, request.session, |view| {
-            if request.cache.is_none() && !reign_state.leases.has_own() {
-                let answer = namespace.query(view, &request.caller, &request.query)?;
-                return Ok((answer, LeasedRecords::default()));
-            }
-            let recorder = Recorder::new(view);
-            let answer = namespace.query(&recorder, &request.caller, &request.query)?;
-            Ok((answer, recorder.into_records()))
-        });
-        // Another client's write must not be lost after this client has seen it.
-        if !shown.is_empty() {
-            self.settle_files(epoch, reign_state, shown).await?;
-        }
-        Ok((since, index, answer))
-    }
-
-    /// Returns the inodes of records that were read, if any client has or had inodes for itself.
-    fn inodes_of(&self, reign_state: &ReignState, read: &LeasedRecords) -> BTreeSet<InodeId> {
-        if !reign_state.leases.has_own() {
-            return BTreeSet::new();
-        }
-        let namespace = self.machine.namespace();
-        let keys = read.records.iter().map(|(key, _)| key);
-        let keys = keys.chain(read.ranges.iter().map(|(from, _)| from));
-        keys.filter_map(|key| Some(namespace.lease_of(key)?.inode())).collect()
-    }
-
-    /// Gives the directory that a change has created to its client.
-    fn give_own(
-        &self,
-        reign_state: &ReignState,
-        session: SessionId,
-        result: &Result<Outcome, FsError>,
-    ) -> Result<Option<OwnDirectory>, Refusal> {
-        let Ok(Outcome::Attributes(created)) = result else { return Ok(None) };
-        // Changes that wait at the client could not be logged.
-        if self.context.disk.is_short() || self.sessions.renewed(session).is_none() {
-            return Ok(None);
-        }
-        let since = reign_state.leases.now();
-        let namespace = *self.machine.namespace();
-        let record =
-            self.machine.read(|state| namespace.new_directory(state, session, created.inode));
-        let record = record.map_err(|error| self.unreadable(&error))?;
-        let record = record.filter(|_| reign_state.leases.give(session, created.inode, since));
-        let time = self.context.clock.now();
-        Ok(record.map(|record| OwnDirectory { record: record.into(), time }))
-    }
-
-    /// Repeats changes that a client has made in its own directories.
-    pub async fn journal(
-        &self,
-        request: JournalRequest,
-        client: ClientId,
-    ) -> Result<JournalReply, Refusal> {
-        let JournalRequest { id: RequestId { session, slot, sequence }, steps, .. } = request;
-        let (epoch, reign_state) = self.serving_for(session, client).await?;
-        // A slow log must not make the client lose its session.
-        reign_state.leases.has_journaled(session);
-        let now = self.context.clock.now();
-        let latest = Timestamp(now.0.saturating_add(CLOCK_SKEW_MAX.as_nanos() as i64));
-        let is_ahead = |step: &JournalStep| step.time > latest;
-        if steps.iter().any(is_ahead) {
-            let (index, error) = (self.linearize().await?, Some(FsError::Stale));
-            return Ok(JournalReply { index, done: 0, error, time: now });
-        }
-        let mut inodes = BTreeSet::new();
-        let mut created = Vec::new();
-        for JournalStep { operation, number, .. } in &steps {
-            inodes.insert(operation.routing_inode());
-            inodes.extend(Affected::names(operation).into_iter().map(|(directory, _)| directory));
-            let kind = match operation {
-                Operation::Create { kind, .. } => Some(*kind),
-                _ => None,
-            };
-            created.push(number.filter(|_| kind == Some(FileKind::Directory)));
-        }
-        let mut change = self.begin_journal(&reign_state, session, inodes).await?;
-        let journal = Command::Journal { epoch, session, slot, sequence, steps };
-        let reply = self.command(&journal).await;
-        change.end_logging(&reply);
-        let (index, CommandReply::Change(Ok(Outcome::Journaled { done, error }))) = reply? else {
-            tracing::error!(ministry = %self.ministry, "unexpected reply to a journal");
-            return Err(Refusal::Unknown);
-        };
-        let created = created.into_iter().take(done as usize).flatten();
-        reign_state.leases.keep_own(session, created);
-        reign_state.leases.has_journaled(session);
-        if self.context.disk.is_short() {
-            // These changes were accepted before. Further ones must be rejected in time.
-            reign_state.leases.recall_all_own(session);
-        }
-        metrics::counter!("ministry_minister_journal_steps_total").increment(done.into());
-        Ok(JournalReply { index, done, error, time: self.context.clock.now() })
-    }
-
-    /// Leases the records that a client's change has changed to that client.
-    fn lease_changed(
-        &self,
-        reign_state: &ReignState,
-        asker: Asker,
-        change: &Change<'_>,
-    ) -> Result<Option<Leases>, Refusal> {
-        if change.affected.inodes().is_empty() {
-            return Ok(None);
-        }
-        let since = reign_state.leases.now();
-        let namespace = self.machine.namespace();
-        let (read, shown) = self.look_at_all(reign_state, asker.session, |view| {
-            let recorder = Recorder::new(view);
-            namespace.read_affected(&recorder, &change.affected)?;
-            Ok(recorder.into_records())
-        });
-        let mut read = read.map_err(|error| self.unreadable(&error))?;
-        // The client must not see unlogged writes of others, because they may still be lost.
-        let is_shown = |key: &Bytes| {
-            namespace.lease_of(key).is_some_and(|covered| shown.contains(&covered.inode()))
-        };
-        read.records.retain(|(key, _)| !is_shown(key));
-        Ok(self.lease(reign_state, asker, since, read, Some(change)))
-    }
-
-    /// Leases those records to a client that it may cache.
-    fn lease(
-        &self,
-        reign_state: &ReignState,
-        asker: Asker,
-        since: u64,
-        mut read: LeasedRecords,
-        change: Option<&Change<'_>>,
-    ) -> Option<Leases> {
-        // The session may have ended meanwhile.
-        self.sessions.renewed(asker.session)?;
-        let namespace = self.machine.namespace();
-        let inodes = read.records.iter().filter_map(|(key, value)| {
-            let covered = namespace.lease_of(key).filter(|_| value.is_some())?;
-            matches!(covered, Covered::Inode(_)).then_some(covered.inode())
-        });
-        let (granted, leased) = reign_state.leases.grant(asker, since, inodes.collect(), change);
-        if leased.is_empty() {
-            return None;
-        }
-        let is_leased =
-            |key: &Bytes| namespace.lease_of(key).is_some_and(|of| leased.contains(&of.inode()));
-        read.records.retain(|(key, _)| is_leased(key));
-        read.ranges.retain(|(from, _)| is_leased(from));
-        // Looked up after the grant: a later right takes the lease back.
-        let written = reign_state.writers.files_of_others(asker.session, &leased);
-        Some(Leases { number: asker.cache, granted, records: read, written })
-    }
-
     /// Ensures that this node is the minister and that a read now sees all acknowledged changes.
     pub(super) async fn linearize(&self) -> Result<LogIndex, Refusal> {
         let index = self.group.linearize(ATTEMPT_TIMEOUT).await.map_err(|error| match error {
@@ -742,82 +384,6 @@ impl Replica {
         // The reign may have ended during the wait.
         self.serves().ok_or_else(|| self.not_minister())?;
         Ok(index)
-    }
-
-    /// Like [`Replica::look`], but also returns the files of which it read another session's
-    /// writes.
-    fn look_at_all<T>(
-        &self,
-        reign_state: &ReignState,
-        session: SessionId,
-        ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,
-    ) -> (Result<T, KvError>, BTreeSet<InodeId>) {
-        let shown = RefCell::new(BTreeSet::new());
-        let note = |unlogged: &Unlogged| {
-            if unlogged.is_of_another(session) {
-                shown.borrow_mut().insert(unlogged.inode);
-            }
-        };
-        let answer = self.look_noting(reign_state, &note, ask);
-        (answer, shown.into_inner())
-    }
-
-    /// Reads the state with all unlogged changes applied on top.
-    pub(super) fn look<T>(
-        &self,
-        reign_state: &ReignState,
-        ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,
-    ) -> Result<T, KvError> {
-        self.look_noting(reign_state, &|_| {}, ask)
-    }
-
-    fn look_noting<T>(
-        &self,
-        reign_state: &ReignState,
-        note: &dyn Fn(&Unlogged),
-        ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,
-    ) -> Result<T, KvError> {
-        // Taken before the state, so that a change settled in between is seen twice, not missed.
-        let unlogged = reign_state.unlogged.snapshot();
-        let look_up = |inode| {
-            let found = unlogged.get(&inode)?;
-            note(found);
-            Some(Arc::clone(found))
-        };
-        let namespace = *self.machine.namespace();
-        self.machine.read(|base| ask(&UnloggedView::new(namespace, base, &look_up)))
-    }
-
-    /// Carries out a step of a handover for the president.
-    pub async fn hand_over(&self, step: Handover) -> Result<Vec<u8>, NodeRefusal> {
-        let not_serving = NodeRefusal::NotServing(self.ministry);
-        let Some(epoch) = self.serves() else { return Err(not_serving) };
-        let given = match &step {
-            Handover::Give { inode, .. } => vec![*inode],
-            Handover::Take { .. } => Vec::new(),
-        };
-        let reign_state = self.reign_state();
-        let change = self.begin_change(&reign_state, given, Author::Any).await;
-        let mut change = change.map_err(|_| NodeRefusal::NotServing(self.ministry))?;
-        let command = match step {
-            Handover::Give { inode, to, generation, .. } => {
-                Command::GiveAway { epoch, inode, to, generation }
-            }
-            Handover::Take { record, generation, .. } => {
-                Command::Adopt { epoch, record, generation }
-            }
-        };
-        let reply = self.command(&command).await;
-        change.end_logging(&reply);
-        match reply {
-            Ok((_, CommandReply::GivenAway(Ok(record)))) => Ok(record),
-            Ok((_, CommandReply::GivenAway(Err(error)))) => {
-                Err(NodeRefusal::Failed(error.to_string()))
-            }
-            Ok((_, CommandReply::Done)) => Ok(Vec::new()),
-            Ok((_, other)) => Err(NodeRefusal::Failed(format!("unexpected reply {other:?}"))),
-            Err(_) => Err(not_serving),
-        }
     }
 
     /// Returns the version of this node's cluster map.

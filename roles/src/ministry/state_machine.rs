@@ -19,9 +19,8 @@ use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 
-use super::locks::LockWaits;
-use crate::government::kv_failed;
-use crate::snapshot;
+use super::lock_waits::LockWaits;
+use crate::snapshot::{self, kv_failed};
 
 /// The state of one ministry on one node.
 pub struct NamespaceMachine {

@@ -23,20 +23,13 @@ use ministry_wire::minister::{
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::append_turns::turn_of;
 use super::leases::Author;
 use super::replica::{ReignState, Replica};
 use super::unlogged::{ReplayOutcome, Write, WriteOutcome};
 
 /// Bytes settled by one log entry, well below the largest command.
 const SETTLE_BYTES: usize = 256 << 10;
-
-/// Returns the append turn that a change releases.
-pub(super) fn turn_of(operation: &Operation) -> Option<u64> {
-    match operation {
-        Operation::ReportWrite { turn, .. } if *turn != 0 => Some(*turn),
-        _ => None,
-    }
-}
 
 impl Replica {
     /// Serves a change that needs no log entry. `None`: it needs one.

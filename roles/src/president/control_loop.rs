@@ -12,24 +12,33 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::context::PresidentContext;
+use super::plan::plan;
 use super::polling::poll_nodes;
 use super::reconciler::Reconciler;
 use super::succession;
 use super::vacancies::Vacancies;
-use super::view::{Decision, View, plan};
+use super::view::{Decision, View};
 use crate::government::{Order, OrderReply};
-use crate::node::NodeContext;
+
+/// Runs the president whenever this node leads the cluster log.
+pub(crate) async fn run_when_elected(node: Arc<PresidentContext>) {
+    let mut status = node.log.group.watch();
+    while status.wait_for(|status| status.is_leader).await.is_ok() {
+        President::new(Arc::clone(&node)).run().await;
+    }
+}
 
 /// The president, which exists while this node leads the cluster log.
-pub struct President {
-    node: Arc<NodeContext>,
+struct President {
+    node: Arc<PresidentContext>,
     vacancies: Vacancies,
     reconciler: Reconciler,
 }
 
 impl President {
     /// Starts with an empty failure detector: reports to an earlier president do not count.
-    pub fn new(node: Arc<NodeContext>) -> President {
+    fn new(node: Arc<PresidentContext>) -> President {
         node.failure_detector.clear();
         let reconciler = Reconciler::new(Arc::clone(&node));
         President { node, vacancies: Vacancies::default(), reconciler }
@@ -40,21 +49,21 @@ impl President {
     /// # Cancel safety
     ///
     /// Cancel safe. Orders are in the log, and the next president resumes unfinished work.
-    pub async fn run(mut self) {
+    async fn run(mut self) {
         let node = Arc::clone(&self.node);
-        let mut map = node.government.map();
+        let mut map = node.log.map();
         let news = Arc::new(Notify::new());
         let polling = tokio::spawn(poll_nodes(Arc::clone(&node), Arc::clone(&news)));
         let _polling = AbortOnDropHandle::new(polling);
         let _succession = AbortOnDropHandle::new(tokio::spawn(succession::run(Arc::clone(&node))));
-        tracing::info!(term = %node.cluster.status().term, "this node is president");
+        tracing::info!(term = %node.log.group.status().term, "this node is president");
         loop {
             tokio::select! {
                 () = news.notified() => {}
                 changed = map.changed() => assert!(changed.is_ok(), "the machine outlives us"),
                 () = self.reconciler.reap() => {}
             }
-            if !node.cluster.status().is_leader {
+            if !node.log.group.status().is_leader {
                 tracing::info!("this node is no longer president");
                 return;
             }
@@ -64,29 +73,29 @@ impl President {
     }
 
     async fn bootstrap_if_needed(&self) {
-        if self.node.government.government().is_founded() {
+        if self.node.log.government().is_founded() {
             return;
         }
-        let Some(founding) = self.node.founding() else { return };
+        let Some(founding) = self.node.founding.clone() else { return };
         let order = Order::Found {
             cluster: founding.cluster,
             authority: founding.authority,
             initial_nodes: founding.initial_nodes,
         };
         let reason = "the first node was started with the cluster's authority".to_owned();
-        if let Err(error) = self.node.order(order, reason).await {
+        if let Err(error) = self.node.log.order(order, reason).await {
             tracing::warn!(%error, "the cluster could not be founded; retrying");
         }
     }
 
     async fn decide(&mut self) {
         let now = Instant::now();
-        let government = self.node.government.government();
+        let government = self.node.log.government();
         let last_reports = self.node.failure_detector.snapshot(now);
         let vacancies =
             self.vacancies.update(&government, &last_reports, self.node.failure_detector.time(now));
         let view = View {
-            me: self.node.me,
+            me: self.node.log.me,
             government: &government,
             last_reports: &last_reports,
             vacancies: &vacancies,
@@ -102,7 +111,7 @@ impl President {
         let given = decisions.into_iter().map(|Decision { order, reason }| {
             let word = order.word();
             tracing::info!(order = word, %reason, "order");
-            let reply = self.node.order(order, reason);
+            let reply = self.node.log.order(order, reason);
             async move { (word, reply.await) }
         });
         let mut all_logged = true;
@@ -126,7 +135,7 @@ impl President {
 
     /// Starts tasks for orders in the log that are not in effect yet.
     fn reconcile(&mut self) {
-        let government = self.node.government.government();
+        let government = self.node.log.government();
         let last_reports = self.node.failure_detector.snapshot(Instant::now());
         let answering = last_reports.iter().filter(|(_, last)| last.answers());
         let answering: BTreeSet<NodeId> = answering.map(|(node, _)| *node).collect();

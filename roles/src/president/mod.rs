@@ -1,6 +1,6 @@
 //! The president: leader of the cluster log (the control plane).
 //!
-//! `polling` collects reports from the nodes, and [`control_loop`] makes decisions and carries them
+//! `polling` collects reports from the nodes, and `control_loop` makes decisions and carries them
 //! out. [`node_conditions`], [`electors`], [`placement`], [`replicas`], [`group_members`],
 //! [`ministry_members`] and [`appointments`] are pure functions of a [`View`]. `succession` passes the
 //! office to a node that reaches more nodes.
@@ -15,7 +15,8 @@
 //! Without a president, all healthy parts continue to work. Only changes of the government wait.
 
 pub mod appointments;
-pub(crate) mod control_loop;
+mod context;
+mod control_loop;
 pub mod electors;
 pub mod failure_detector;
 mod fs_usage;
@@ -23,6 +24,7 @@ pub mod group_members;
 pub mod ministry_members;
 pub mod node_conditions;
 pub mod placement;
+mod plan;
 mod polling;
 mod reconciler;
 pub mod replicas;
@@ -32,4 +34,8 @@ mod tests;
 pub mod vacancies;
 mod view;
 
-pub use view::{Decision, LastReport, LastReports, View, plan};
+pub use context::Founding;
+pub(crate) use context::PresidentContext;
+pub(crate) use control_loop::run_when_elected;
+pub use plan::plan;
+pub use view::{Decision, LastReport, LastReports, Vacancy, View};

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use ministry_types::NodeId;
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER};
-use ministry_wire::node::{NodeClient, Ping};
+use ministry_wire::node::Ping;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use super::context::PresidentContext;
 use super::fs_usage::usage;
-use crate::node::NodeContext;
 
 /// Timeout of a ping. Longer than the time after which a node is suspected, so that a slow reply
 /// still shows that the node is alive.
@@ -24,7 +24,7 @@ const _: () = assert!(PING_TIMEOUT.as_millis() > SUSPECT_AFTER.as_millis());
 const PINGS_PER_NODE_MAX: usize = 3;
 
 /// Polls until dropped. Notifies `news` after each round, and when a ministry's state changes.
-pub(super) async fn poll_nodes(node: Arc<NodeContext>, news: Arc<Notify>) {
+pub(super) async fn poll_nodes(node: Arc<PresidentContext>, news: Arc<Notify>) {
     let mut polling = Polling { node, news, pings: JoinSet::new(), asked: Vec::new() };
     let mut ticks = interval(HEARTBEAT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -39,7 +39,7 @@ pub(super) async fn poll_nodes(node: Arc<NodeContext>, news: Arc<Notify>) {
 }
 
 struct Polling {
-    node: Arc<NodeContext>,
+    node: Arc<PresidentContext>,
     news: Arc<Notify>,
     pings: JoinSet<NodeId>,
     asked: Vec<NodeId>,
@@ -54,9 +54,8 @@ impl Polling {
 
     fn ping_all(&mut self) {
         let now = Instant::now();
-        let government = self.node.government.government();
+        let government = self.node.log.government();
         let usage = usage(&self.node.failure_detector.snapshot(now), government.pgs());
-        self.node.set_usage(usage);
         let ping = Ping { usage };
         let nodes = || government.nodes().map(|(node, _, _)| node);
         let round = self.node.failure_detector.begin_round(now, nodes());
@@ -73,15 +72,7 @@ impl Polling {
     fn ask(&mut self, to: NodeId, ping: Ping, round: Duration) {
         let (node, news) = (Arc::clone(&self.node), Arc::clone(&self.news));
         self.pings.spawn(async move {
-            let report = if to == node.me {
-                Some(node.report())
-            } else {
-                node.call_node(to, PING_TIMEOUT, |client: NodeClient, context| async move {
-                    client.ping(context, ping).await
-                })
-                .await
-                .ok()
-            };
+            let report = node.calls.ping(to, ping, PING_TIMEOUT).await.ok();
             if let Some(report) = report.filter(|report| report.node == to)
                 && node.failure_detector.record(round, report)
             {

@@ -10,14 +10,13 @@ use std::time::Duration;
 
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{MinistryId, NodeId};
-use ministry_wire::node::{Appointment, Handover, MemberChange, NodeClient, NodeRefusal};
+use ministry_wire::node::{Appointment, Handover, MemberChange, NodeRefusal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::context::PresidentContext;
 use super::view::{LastReports, is_served};
 use crate::government::{Government, Ministry, Order};
-use crate::node::NodeContext;
-use crate::node::replicas::MEMBERS_TIMEOUT;
 
 /// Pause after a finished task before its subject is checked again, until new reports arrive.
 const REST: Duration = Duration::from_millis(50);
@@ -34,13 +33,13 @@ enum Subject {
 
 /// Carries out orders, with one task per subject.
 pub(super) struct Reconciler {
-    node: Arc<NodeContext>,
+    node: Arc<PresidentContext>,
     tasks: JoinSet<Subject>,
     under_way: BTreeSet<Subject>,
 }
 
 impl Reconciler {
-    pub fn new(node: Arc<NodeContext>) -> Reconciler {
+    pub fn new(node: Arc<PresidentContext>) -> Reconciler {
         Reconciler { node, tasks: JoinSet::new(), under_way: BTreeSet::new() }
     }
 
@@ -79,7 +78,7 @@ impl Reconciler {
     /// Adds registered nodes to the cluster log, makes its voters match the electors, and removes
     /// nodes that are not registered any more.
     pub fn members(&mut self, government: &Government, answering: &BTreeSet<NodeId>) {
-        let status = self.node.cluster.status();
+        let status = self.node.log.group.status();
         let known: BTreeSet<NodeId> = status.voters.union(&status.learners).copied().collect();
         let missing = || government.nodes().map(|(id, _, _)| id).filter(|id| !known.contains(id));
         // Prefer a node that answers: adding one that does not takes until it answers.
@@ -95,13 +94,13 @@ impl Reconciler {
         };
         let successor = electors.iter().copied().find(|id| answering.contains(id));
         if !change
-            && !status.voters.contains(&self.node.me)
+            && !status.voters.contains(&self.node.log.me)
             && let Some(successor) = successor
         {
             // The president is no longer an elector.
             let node = Arc::clone(&self.node);
             return self.begin(Subject::Membership, async move {
-                let handed = node.cluster.transfer_leader(successor, MEMBERSHIP_TIMEOUT).await;
+                let handed = node.log.group.transfer_leader(successor, MEMBERSHIP_TIMEOUT).await;
                 if let Err(error) = handed {
                     tracing::warn!(%error, "the presidency could not be handed over; retrying");
                 }
@@ -112,7 +111,7 @@ impl Reconciler {
         }
         let node = Arc::clone(&self.node);
         self.begin(Subject::Membership, async move {
-            let cluster = &node.cluster;
+            let cluster = &node.log.group;
             let changed = match new {
                 Some(id) => cluster.add_learner(id, false, MEMBERSHIP_TIMEOUT).await,
                 None if change => cluster.change_members(electors, true, MEMBERSHIP_TIMEOUT).await,
@@ -198,20 +197,13 @@ fn has_reigned(last_reports: &LastReports, id: MinistryId, ministry: &Ministry) 
     last.and_then(|last| last.group(id)).is_some_and(|report| report.reign >= ministry.epoch)
 }
 
-async fn tell(node: &Arc<NodeContext>, appointment: Appointment) {
+async fn tell(node: &PresidentContext, appointment: Appointment) {
     let (ministry, to) = (appointment.ministry, appointment.minister);
-    let told = if to == node.me {
-        node.appoint(appointment).await
-    } else {
-        let told = node.call_node(to, ATTEMPT_TIMEOUT, |client: NodeClient, context| async move {
-            client.appoint(context, appointment).await
-        });
-        match told.await {
-            Ok(told) => told,
-            Err(error) => {
-                tracing::debug!(%ministry, to = to.short(), %error, "appointed member unreachable");
-                return;
-            }
+    let told = match node.calls.appoint(appointment).await {
+        Ok(told) => told,
+        Err(error) => {
+            tracing::debug!(%ministry, to = to.short(), %error, "appointed member unreachable");
+            return;
         }
     };
     match told {
@@ -225,21 +217,10 @@ async fn tell(node: &Arc<NodeContext>, appointment: Appointment) {
     }
 }
 
-async fn replace_member(node: &Arc<NodeContext>, minister: NodeId, change: MemberChange) {
+async fn replace_member(node: &PresidentContext, minister: NodeId, change: MemberChange) {
     let ministry = change.ministry;
-    let changed = if minister == node.me {
-        node.change_members(change).await
-    } else {
-        let limit = MEMBERS_TIMEOUT + ATTEMPT_TIMEOUT;
-        let asked = node.call_node(minister, limit, |client: NodeClient, context| async move {
-            client.change_members(context, change).await
-        });
-        match asked.await {
-            Ok(changed) => changed,
-            Err(error) => Err(NodeRefusal::Failed(error.to_string())),
-        }
-    };
-    match changed {
+    let changed = node.calls.change_members(minister, change).await;
+    match changed.unwrap_or_else(|error| Err(NodeRefusal::Failed(error.to_string()))) {
         Ok(()) => tracing::info!(%ministry, "the members of the ministry changed"),
         Err(refusal) => {
             tracing::info!(%ministry, %refusal, "the members could not be changed yet; retrying");
@@ -249,34 +230,20 @@ async fn replace_member(node: &Arc<NodeContext>, minister: NodeId, change: Membe
     }
 }
 
-async fn step(
-    node: &Arc<NodeContext>,
-    to: NodeId,
-    step: Handover,
-) -> Option<Result<Vec<u8>, NodeRefusal>> {
-    if to == node.me {
-        return Some(node.hand_over(step).await);
-    }
-    let asked = node.call_node(to, ATTEMPT_TIMEOUT, |client: NodeClient, context| async move {
-        client.hand_over(context, step).await
-    });
-    asked.await.ok()
-}
-
 async fn hand_over(
-    node: &Arc<NodeContext>,
+    node: &PresidentContext,
     ministry: MinistryId,
     generation: u64,
     giver: NodeId,
     give: Handover,
     taker: NodeId,
 ) {
-    let record = match step(node, giver, give).await {
+    let record = match node.calls.hand_over(giver, give).await.ok() {
         Some(Ok(record)) => record,
         Some(Err(NodeRefusal::Failed(why))) => {
             let order = Order::AbandonHandover { ministry };
             let reason = format!("the directory cannot be handed over: {why}");
-            if let Err(error) = node.order(order, reason).await {
+            if let Err(error) = node.log.order(order, reason).await {
                 tracing::debug!(%ministry, %error, "the handover could not be abandoned; retrying");
             }
             return;
@@ -284,7 +251,7 @@ async fn hand_over(
         Some(Err(_)) | None => return,
     };
     let take = Handover::Take { to: ministry, record, generation };
-    match step(node, taker, take).await {
+    match node.calls.hand_over(taker, take).await.ok() {
         Some(Ok(_)) => {}
         Some(Err(refusal)) => {
             return tracing::warn!(%ministry, %refusal, "takeover failed; retrying");
@@ -293,7 +260,7 @@ async fn hand_over(
     }
     let order = Order::CompleteHandover { ministry };
     let reason = "its minister has taken the directory over".to_owned();
-    if let Err(error) = node.order(order, reason).await {
+    if let Err(error) = node.log.order(order, reason).await {
         tracing::debug!(%ministry, %error, "the handover could not be completed; retrying");
     }
 }

@@ -18,26 +18,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use ministry_types::NodeId;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
-use ministry_wire::node::{NodeClient, Ping};
 use tokio::time::Instant;
 
-use crate::node::NodeContext;
+use super::context::PresidentContext;
 
 /// Interval at which the president looks for silent nodes.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// Interval of the questions about the same silent nodes.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
-/// Time in which a node must answer an elector.
-const ANSWER_WITHIN: Duration = SUSPECT_AFTER;
-/// Time in which an elector must report: longer, because it waits for the silent nodes.
-const REPORT_WITHIN: Duration = SUSPECT_AFTER.saturating_mul(2);
 
 /// Looks for a better president until dropped.
-pub(super) async fn run(node: Arc<NodeContext>) {
+pub(super) async fn run(node: Arc<PresidentContext>) {
     let mut asked: Option<(BTreeSet<NodeId>, Instant)> = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -50,11 +45,13 @@ pub(super) async fn run(node: Arc<NodeContext>) {
         }
         let nodes: BTreeSet<NodeId> = silent.union(&reached).copied().collect();
         asked = Some((silent, Instant::now()));
-        let electors = node.government.government().electors().clone();
-        let others = electors.into_iter().filter(|other| *other != node.me);
+        let electors = node.log.government().electors().clone();
+        let others = electors.into_iter().filter(|other| *other != node.log.me);
         let others = others.filter(|other| reached.contains(other));
         let reports: BTreeMap<NodeId, BTreeSet<NodeId>> = others
-            .map(|other| ask(&node, other, &nodes))
+            .map(|other| {
+                node.calls.reached_by(other, nodes.clone()).map(move |theirs| (other, theirs))
+            })
             .collect::<FuturesUnordered<_>>()
             .collect()
             .await;
@@ -67,7 +64,7 @@ pub(super) async fn run(node: Arc<NodeContext>) {
             theirs = reports[&better].len(),
             "this president passes its office to an elector that reaches more nodes"
         );
-        if let Err(error) = node.cluster.transfer_leader(better, ATTEMPT_TIMEOUT).await {
+        if let Err(error) = node.log.group.transfer_leader(better, ATTEMPT_TIMEOUT).await {
             tracing::warn!(%error, "the presidency could not be passed on; retrying");
             asked = None;
         }
@@ -75,22 +72,9 @@ pub(super) async fn run(node: Arc<NodeContext>) {
 }
 
 /// Returns the nodes that do not answer this president, and those that do.
-fn silent_and_reached(node: &NodeContext) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
+fn silent_and_reached(node: &PresidentContext) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
     let last_reports = node.failure_detector.snapshot(Instant::now());
     last_reports.keys().partition(|node| last_reports[node].silence >= SUSPECT_AFTER)
-}
-
-/// Asks an elector which nodes it reaches. It reaches none if it does not answer.
-async fn ask(
-    node: &NodeContext,
-    elector: NodeId,
-    nodes: &BTreeSet<NodeId>,
-) -> (NodeId, BTreeSet<NodeId>) {
-    let nodes = nodes.clone();
-    let asked = node.call_node(elector, REPORT_WITHIN, |client: NodeClient, context| async move {
-        client.reach(context, nodes).await
-    });
-    (elector, asked.await.unwrap_or_default())
 }
 
 /// Returns the elector that reaches the most nodes, if these are more than the president reaches.
@@ -100,25 +84,6 @@ fn successor(
 ) -> Option<NodeId> {
     let best = reports.iter().max_by_key(|(_, theirs)| theirs.len())?;
     (best.1.len() > reached.len()).then_some(*best.0)
-}
-
-impl NodeContext {
-    /// Returns the nodes that answer this one, itself included.
-    pub(crate) async fn reached(&self, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        let asked = nodes.into_iter().map(|to| async move {
-            if to == self.me {
-                return Some(to);
-            }
-            let ping = Ping { usage: None };
-            let answer =
-                self.call_node(to, ANSWER_WITHIN, |client: NodeClient, context| async move {
-                    client.ping(context, ping).await
-                });
-            answer.await.ok().map(|_| to)
-        });
-        let answers: Vec<Option<NodeId>> = asked.collect::<FuturesUnordered<_>>().collect().await;
-        answers.into_iter().flatten().collect()
-    }
 }
 
 #[cfg(test)]

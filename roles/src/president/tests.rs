@@ -16,8 +16,8 @@ use ministry_wire::node::{
 use tokio::time::Instant;
 
 use super::failure_detector::FailureDetector;
-use super::vacancies::{Vacancies, Vacancy};
-use super::{Decision, LastReport, LastReports, View, group_members, placement, plan};
+use super::vacancies::Vacancies;
+use super::{Decision, LastReport, LastReports, Vacancy, View, group_members, placement, plan};
 use crate::government::{Government, Order, Proposal};
 
 fn node(i: u8) -> NodeId {

@@ -8,17 +8,8 @@ use std::time::Duration;
 
 use ministry_types::{Epoch, MinistryId, NodeId};
 
-use super::view::{LastReports, is_served};
+use super::view::{LastReports, Vacancy, is_served};
 use crate::government::Government;
-
-/// A ministry that is not served now.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Vacancy {
-    /// How long the current appointment has not been seen to serve.
-    pub unserved: Duration,
-    /// Number of failed appointments of each member since the ministry was last served.
-    pub failed: BTreeMap<NodeId, u32>,
-}
 
 #[derive(Debug)]
 struct Record {

@@ -7,7 +7,6 @@ use ministry_types::limits::SUSPECT_AFTER;
 use ministry_types::{MinistryId, NodeId};
 use ministry_wire::node::{GroupReport, NodeReport};
 
-use super::vacancies::Vacancy;
 use crate::government::{Government, Ministry, Order};
 
 /// The last report of a node, and how long ago it was.
@@ -40,6 +39,15 @@ pub(super) fn is_served(last_reports: &LastReports, id: MinistryId, ministry: &M
     let last = ministry.minister.and_then(|node| last_reports.get(&node));
     let report = last.filter(|last| last.answers()).and_then(|last| last.group(id));
     report.is_some_and(|report| report.serves(ministry.epoch))
+}
+
+/// A ministry that is not served now.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Vacancy {
+    /// How long the current appointment has not been seen to serve.
+    pub unserved: Duration,
+    /// Number of failed appointments of each member since the ministry was last served.
+    pub failed: BTreeMap<NodeId, u32>,
 }
 
 /// The complete input of a decision. Decisions are pure functions of it, which allows fast tests
@@ -92,16 +100,4 @@ pub struct Decision {
     pub order: Order,
     /// The reason, a sentence for `ministryctl events`.
     pub reason: String,
-}
-
-/// Returns all decisions that are due, in the order in which they should be proposed.
-pub fn plan(view: &View<'_>) -> Vec<Decision> {
-    let mut decisions = super::node_conditions::plan(view);
-    decisions.extend(super::electors::plan(view));
-    decisions.extend(super::placement::plan(view));
-    decisions.extend(super::replicas::plan(view));
-    decisions.extend(super::group_members::plan(view));
-    decisions.extend(super::ministry_members::plan(view));
-    decisions.extend(super::appointments::plan(view));
-    decisions
 }

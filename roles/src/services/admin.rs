@@ -13,9 +13,12 @@ use ministry_wire::admin::{Admin, AdminError, ClientActivity, Invitation, ScrubR
 use tarpc::context::Context;
 use tokio::time::{Instant, timeout};
 
+use crate::activity::Activities;
+use crate::cluster_log::{ClusterLog, OrderError};
 use crate::government::{Order, OrderReply};
-use crate::node::{NodeContext, OrderError};
 use crate::president::{View, placement};
+use crate::status::StatusSource;
+use crate::storekeeper::Storekeeper;
 
 /// Longest lifetime of a join token.
 const TOKEN_LIFE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -24,7 +27,10 @@ const TOKEN_ADDRESSES_MAX: usize = 3;
 
 #[derive(Clone)]
 pub(super) struct AdminService {
-    pub node: Arc<NodeContext>,
+    pub log: ClusterLog,
+    pub status: Arc<StatusSource>,
+    pub storekeeper: Arc<Storekeeper>,
+    pub activities: Arc<Activities>,
 }
 
 fn refused(why: impl ToString) -> AdminError {
@@ -35,25 +41,25 @@ impl AdminService {
     /// Checks that this node is the president. A new cluster has a president shortly before it has
     /// an authority and a registered node, so this waits until it has them.
     async fn check_president(&self) -> Result<(), AdminError> {
-        if self.node.is_president() {
-            let mut map = self.node.government.map();
-            let ready = map.wait_for(|map| map.nodes.contains_key(&self.node.me));
+        if self.log.is_president() {
+            let mut map = self.log.map();
+            let ready = map.wait_for(|map| map.nodes.contains_key(&self.log.me));
             return match timeout(ATTEMPT_TIMEOUT, ready).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(_)) | Err(_) => Err(AdminError::NoPresident),
             };
         }
-        let president = self.node.cluster.status().leader;
+        let president = self.log.president();
         match president {
             None => Err(AdminError::NoPresident),
             Some(_) => {
-                Err(AdminError::NotPresident { president, address: self.node.president_address() })
+                Err(AdminError::NotPresident { president, address: self.log.president_address() })
             }
         }
     }
 
     async fn order(&self, order: Order, reason: &str) -> Result<OrderReply, AdminError> {
-        match self.node.order(order, reason.to_owned()).await {
+        match self.log.order(order, reason.to_owned()).await {
             Ok(OrderReply::Refused(why)) => Err(refused(why)),
             Ok(reply) => Ok(reply),
             Err(OrderError::NotPresident) => {
@@ -66,10 +72,10 @@ impl AdminService {
 
     /// Returns the addresses for a join token, the president's first.
     fn addresses(&self) -> Vec<SocketAddr> {
-        let government = self.node.government.government();
+        let government = self.log.government();
         let mut nodes: Vec<_> = government
             .nodes()
-            .map(|(node, profile, _)| (node != self.node.me, profile.address))
+            .map(|(node, profile, _)| (node != self.log.me, profile.address))
             .collect();
         nodes.sort();
         nodes.into_iter().take(TOKEN_ADDRESSES_MAX).map(|(_, address)| address).collect()
@@ -78,12 +84,12 @@ impl AdminService {
 
 impl Admin for AdminService {
     async fn status(self, _: Context) -> Status {
-        self.node.cluster_status()
+        self.status.status()
     }
 
     async fn events(self, _: Context, from: LogIndex, max: u32) -> Vec<Event> {
         let max = (max as usize).min(HISTORY_MAX);
-        self.node.government.events(from, max).unwrap_or_else(|error| {
+        self.log.machine.events(from, max).unwrap_or_else(|error| {
             tracing::error!(%error, "the history could not be read");
             Vec::new()
         })
@@ -103,10 +109,10 @@ impl Admin for AdminService {
         if count == 0 || count as usize > JOIN_TOKENS_MAX {
             return Err(refused(format!("the number of tokens must be 1 to {JOIN_TOKENS_MAX}")));
         }
-        let government = self.node.government.government();
+        let government = self.log.government();
         let authority = Authority::from_pem(government.authority()).map_err(refused)?;
         let nanoseconds = i64::try_from(life.as_nanos()).unwrap_or(i64::MAX);
-        let expires = Timestamp(self.node.clock.now().0.saturating_add(nanoseconds));
+        let expires = Timestamp(self.log.clock.now().0.saturating_add(nanoseconds));
         let mut invitations = Vec::with_capacity(count as usize);
         for _ in 0..count {
             let token =
@@ -130,10 +136,10 @@ impl Admin for AdminService {
         path: String,
     ) -> Result<MinistryId, AdminError> {
         self.check_president().await?;
-        let government = self.node.government.government();
-        let last_reports = self.node.failure_detector.snapshot(Instant::now());
+        let government = self.log.government();
+        let last_reports = self.status.failure_detector.snapshot(Instant::now());
         let view = View {
-            me: self.node.me,
+            me: self.log.me,
             government: &government,
             last_reports: &last_reports,
             vacancies: &Default::default(),
@@ -149,7 +155,7 @@ impl Admin for AdminService {
 
     async fn drain(self, _: Context, node: NodeId, draining: bool) -> Result<(), AdminError> {
         self.check_president().await?;
-        let government = self.node.government.government();
+        let government = self.log.government();
         let is_known = government.nodes().any(|(known, ..)| known == node);
         if is_known && government.is_draining(node) == draining {
             return Ok(());
@@ -172,11 +178,11 @@ impl Admin for AdminService {
     }
 
     async fn scrub(self, _: Context, start: bool) -> ScrubReport {
-        self.node.storekeeper.scrub(start)
+        self.storekeeper.scrub(start)
     }
 
     async fn clients(self, _: Context) -> Vec<ClientActivity> {
-        self.node.activities.report()
+        self.activities.report()
     }
 
     async fn revoke(self, _: Context, identity: String) -> Result<(), AdminError> {

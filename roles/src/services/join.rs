@@ -1,6 +1,5 @@
 //! RPC service for callers without a certificate: joining the cluster.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_transport::Authority;
@@ -9,8 +8,8 @@ use ministry_wire::hello::Role;
 use ministry_wire::join::{EnrollRequest, Enrolled, Join, JoinError, NodeAddress};
 use tarpc::context::Context;
 
+use crate::cluster_log::ClusterLog;
 use crate::government::{Enrolment, Order, OrderReply, TokenState};
-use crate::node::NodeContext;
 
 /// Validity of a certificate. There is no rotation yet, so this is as long as a cluster may run
 /// unattended.
@@ -18,7 +17,7 @@ const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(2 * 365 * 24 * 3600);
 
 #[derive(Clone)]
 pub(super) struct JoinService {
-    pub node: Arc<NodeContext>,
+    pub log: ClusterLog,
 }
 
 fn bad_request(reason: impl ToString) -> JoinError {
@@ -40,18 +39,18 @@ impl Join for JoinService {
 
 impl JoinService {
     async fn decide(&self, request: EnrollRequest) -> Result<Enrolled, JoinError> {
-        let node = &self.node;
-        if !node.is_president() {
-            return Err(JoinError::NotPresident { address: node.president_address() });
+        let log = &self.log;
+        if !log.is_president() {
+            return Err(JoinError::NotPresident { address: log.president_address() });
         }
-        let government = node.government.government();
+        let government = log.government();
         let id = request.token.to_string();
         let token = government.token(&id).ok_or(JoinError::UnknownToken)?;
         // A hash of 128 random bits needs no constant-time comparison.
         if token.secret_hash != hash_secret(&request.secret) {
             return Err(JoinError::UnknownToken);
         }
-        let now = node.clock.now();
+        let now = log.clock.now();
         if token.expires <= now && token.state == TokenState::Open {
             let ended_at = u64::try_from(token.expires.seconds()).unwrap_or(0);
             return Err(JoinError::Expired { ended_at });
@@ -70,7 +69,7 @@ impl JoinService {
             _ => "it showed the token".to_owned(),
         };
         let unavailable = |reason: String| JoinError::Unavailable { reason };
-        match node.order(Order::Enrol { id, subject }, reason).await {
+        match log.order(Order::Enrol { id, subject }, reason).await {
             Ok(OrderReply::Enrolment(Enrolment::Accepted)) => {}
             Ok(OrderReply::Enrolment(Enrolment::Used(by))) => {
                 return Err(JoinError::AlreadyUsed { by });

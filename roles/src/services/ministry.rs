@@ -19,13 +19,23 @@ use tarpc::context::Context;
 use tokio::time::timeout;
 
 use crate::activity::Activity;
+use crate::cluster_log::ClusterLog;
 use crate::ministry::Replica;
-use crate::node::NodeContext;
-use crate::services::admission::{answer_bytes, change_bytes};
+use crate::replicas::Replicas;
+use crate::reporter::KnownUsage;
+use crate::services::admission::{Admission, answer_bytes, change_bytes};
+
+/// What the connections of all clients share.
+pub(super) struct Ministries {
+    pub log: ClusterLog,
+    pub replicas: Arc<Replicas>,
+    pub usage: KnownUsage,
+    pub admission: Admission,
+}
 
 #[derive(Clone)]
 pub(super) struct MinistryService {
-    pub node: Arc<NodeContext>,
+    pub shared: Arc<Ministries>,
     pub peer: PeerIdentity,
     pub activity: Arc<Activity>,
 }
@@ -45,8 +55,8 @@ impl MinistryService {
     }
 
     fn replica(&self, ministry: MinistryId) -> Result<Arc<Replica>, Refusal> {
-        self.node.replica(ministry).ok_or_else(|| {
-            let map = self.node.government.map();
+        self.shared.replicas.get(ministry).ok_or_else(|| {
+            let map = self.shared.log.map();
             let map = map.borrow();
             let entry = map.ministries.get(&ministry);
             Refusal::NotMinister {
@@ -70,7 +80,7 @@ async fn counted<T>(request: impl Future<Output = Result<T, Refusal>>) -> Result
 
 impl Ministry for MinistryService {
     async fn map(self, _: Context, known: MapVersion, wait: Duration) -> Option<ClusterMap> {
-        let mut map = self.node.government.map();
+        let mut map = self.shared.log.map();
         let newer = map.wait_for(|map| map.version > known);
         match timeout(wait.min(OPERATION_TIMEOUT), newer).await {
             Ok(Ok(map)) => Some(ClusterMap::clone(&map)),
@@ -83,12 +93,12 @@ impl Ministry for MinistryService {
         _: Context,
         known: MapVersion,
     ) -> Result<Option<ClusterMap>, NotPresident> {
-        let confirmed = self.node.cluster.linearize(ATTEMPT_TIMEOUT).await;
+        let confirmed = self.shared.log.group.linearize(ATTEMPT_TIMEOUT).await;
         confirmed.map_err(|error| {
             tracing::debug!(%error, "cannot confirm the cluster map");
             NotPresident
         })?;
-        let map = self.node.government.map();
+        let map = self.shared.log.map();
         let map = map.borrow();
         Ok((map.version > known).then(|| ClusterMap::clone(&map)))
     }
@@ -121,7 +131,7 @@ impl Ministry for MinistryService {
 
     async fn change(self, _: Context, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
         counted(Box::pin(async {
-            let _room = self.node.admission.admit(change_bytes(&request.operation))?;
+            let _room = self.shared.admission.admit(change_bytes(&request.operation))?;
             self.activity.changed(1);
             self.replica(request.ministry)?.change(request, self.client()).await
         }))
@@ -140,7 +150,7 @@ impl Ministry for MinistryService {
 
     async fn query(self, _: Context, request: QueryRequest) -> Result<QueryReply, Refusal> {
         counted(Box::pin(async {
-            let _room = self.node.admission.admit(answer_bytes(&request.query))?;
+            let _room = self.shared.admission.admit(answer_bytes(&request.query))?;
             self.activity.queried();
             self.replica(request.ministry)?.query(request, self.client()).await
         }))
@@ -148,7 +158,7 @@ impl Ministry for MinistryService {
     }
 
     async fn usage(self, _: Context) -> Option<FsUsage> {
-        self.node.usage()
+        self.shared.usage.get()
     }
 
     async fn reclaim(self, _: Context, request: ReclaimRequest) -> Result<ReclaimReply, Refusal> {

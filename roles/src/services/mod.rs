@@ -1,4 +1,4 @@
-//! The RPC services of a node: one file per tarpc service, a thin layer over [`NodeContext`].
+//! The RPC services of a node: one file per tarpc service, a thin layer over the roles that it serves.
 //!
 //! [`ServiceRouter`] is the [`Handler`] of the node's server. It gets the peer's identity, from the
 //! certificate, and the requested service, and serves the connection until it ends.
@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ministry_raft::Groups;
 use ministry_transport::server::{Handler, Incoming};
 use ministry_transport::{Service, serve};
 use ministry_wire::admin::Admin as _;
@@ -21,74 +22,92 @@ use ministry_wire::join::Join as _;
 use ministry_wire::minister::Ministry as _;
 use ministry_wire::node::Node as _;
 use ministry_wire::raft::RaftRpc as _;
+use tarpc::server::Serve;
 
-use crate::node::NodeContext;
-
-pub(crate) use admission::Admission;
+use crate::activity::Activities;
+use crate::node_calls::NodeCalls;
+use crate::status::StatusSource;
+use crate::storekeeper::Storekeeper;
 
 /// All services of a node.
 pub(crate) struct ServiceRouter {
-    node: Arc<NodeContext>,
+    groups: Groups,
+    calls: Arc<NodeCalls>,
+    status: Arc<StatusSource>,
+    storekeeper: Arc<Storekeeper>,
+    ministries: Arc<ministry::Ministries>,
+    activities: Arc<Activities>,
 }
 
 impl ServiceRouter {
-    pub fn new(node: Arc<NodeContext>) -> ServiceRouter {
-        ServiceRouter { node }
+    pub fn new(
+        groups: Groups,
+        calls: Arc<NodeCalls>,
+        status: Arc<StatusSource>,
+        storekeeper: Arc<Storekeeper>,
+    ) -> ServiceRouter {
+        let ministries = Arc::new(ministry::Ministries {
+            log: status.log.clone(),
+            replicas: Arc::clone(&calls.replicas),
+            usage: status.usage.clone(),
+            admission: admission::Admission::default(),
+        });
+        ServiceRouter { groups, calls, status, storekeeper, ministries, activities: Arc::default() }
+    }
+
+    /// Returns the task that serves a connection. `None`: the service is only for nodes.
+    fn route(&self, incoming: Incoming) -> Option<BoxFuture<'static, ()>> {
+        let log = self.status.log.clone();
+        Some(match incoming.service {
+            Service::Join => {
+                serve(incoming.stream, join::JoinService { log }.serve(), Serve::serve).boxed()
+            }
+            Service::Raft => {
+                let from = incoming.known_peer().node()?;
+                let service = raft::RaftService { groups: self.groups.clone(), from };
+                serve(incoming.stream, service.serve(), Serve::serve).boxed()
+            }
+            Service::Node => {
+                let service = node::NodeService {
+                    log,
+                    replicas: Arc::clone(&self.calls.replicas),
+                    reporter: Arc::clone(&self.calls.reporter),
+                    calls: Arc::clone(&self.calls),
+                    from: incoming.known_peer().node()?,
+                };
+                serve(incoming.stream, service.serve(), Serve::serve).boxed()
+            }
+            Service::Client => {
+                let peer = incoming.known_peer();
+                let activity = self.activities.of(peer, incoming.address);
+                let service = ministry::MinistryService {
+                    shared: Arc::clone(&self.ministries),
+                    peer,
+                    activity,
+                };
+                serve(incoming.stream, service.serve(), Serve::serve).boxed()
+            }
+            Service::Admin => {
+                let service = admin::AdminService {
+                    log,
+                    status: Arc::clone(&self.status),
+                    storekeeper: Arc::clone(&self.storekeeper),
+                    activities: Arc::clone(&self.activities),
+                };
+                serve(incoming.stream, service.serve(), Serve::serve).boxed()
+            }
+            Service::Data => {
+                let peer = incoming.known_peer();
+                let activity = self.activities.of(peer, incoming.address);
+                let storekeeper = Arc::clone(&self.storekeeper);
+                async move { storekeeper.serve(peer, activity, incoming.stream).await }.boxed()
+            }
+        })
     }
 }
 
 impl Handler for ServiceRouter {
     fn handle(&self, incoming: Incoming) -> BoxFuture<'static, ()> {
-        let node = Arc::clone(&self.node);
-        async move {
-            match incoming.service {
-                Service::Join => {
-                    let service = join::JoinService { node };
-                    serve(incoming.stream, service.serve(), |s, c, r| {
-                        tarpc::server::Serve::serve(s, c, r)
-                    })
-                    .await;
-                }
-                Service::Raft => {
-                    let Some(from) = incoming.known_peer().node() else { return };
-                    let service = raft::RaftService { node, from };
-                    serve(incoming.stream, service.serve(), |s, c, r| {
-                        tarpc::server::Serve::serve(s, c, r)
-                    })
-                    .await;
-                }
-                Service::Node => {
-                    let Some(from) = incoming.known_peer().node() else { return };
-                    let service = node::NodeService { node, from };
-                    serve(incoming.stream, service.serve(), |s, c, r| {
-                        tarpc::server::Serve::serve(s, c, r)
-                    })
-                    .await;
-                }
-                Service::Client => {
-                    let peer = incoming.known_peer();
-                    let activity = node.activities.of(peer, incoming.address);
-                    let service = ministry::MinistryService { node, peer, activity };
-                    serve(incoming.stream, service.serve(), |s, c, r| {
-                        tarpc::server::Serve::serve(s, c, r)
-                    })
-                    .await;
-                }
-                Service::Admin => {
-                    let service = admin::AdminService { node };
-                    serve(incoming.stream, service.serve(), |s, c, r| {
-                        tarpc::server::Serve::serve(s, c, r)
-                    })
-                    .await;
-                }
-                Service::Data => {
-                    let peer = incoming.known_peer();
-                    let activity = node.activities.of(peer, incoming.address);
-                    let storekeeper = Arc::clone(&node.storekeeper);
-                    storekeeper.serve(peer, activity, incoming.stream).await;
-                }
-            }
-        }
-        .boxed()
+        self.route(incoming).unwrap_or_else(|| std::future::ready(()).boxed())
     }
 }

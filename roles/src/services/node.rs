@@ -10,50 +10,56 @@ use ministry_wire::node::{
 };
 use tarpc::context::Context;
 
-use crate::node::NodeContext;
+use crate::cluster_log::ClusterLog;
+use crate::node_calls::NodeCalls;
+use crate::replicas::Replicas;
+use crate::reporter::Reporter;
 
 #[derive(Clone)]
 pub(super) struct NodeService {
-    pub node: Arc<NodeContext>,
+    pub log: ClusterLog,
+    pub replicas: Arc<Replicas>,
+    pub reporter: Arc<Reporter>,
+    pub calls: Arc<NodeCalls>,
     pub from: NodeId,
 }
 
 impl NodeService {
     /// Every node can call this service, but only the president may govern.
     fn check_caller(&self) -> Result<(), NodeRefusal> {
-        let is_president = self.node.is_president_here(self.from);
+        let is_president = self.log.president() == Some(self.from);
         if is_president { Ok(()) } else { Err(NodeRefusal::NotFromPresident) }
     }
 }
 
 impl Node for NodeService {
     async fn ping(self, _: Context, ping: Ping) -> NodeReport {
-        if self.node.is_president_here(self.from) {
-            self.node.set_usage(ping.usage);
+        if self.check_caller().is_ok() {
+            self.reporter.note(&ping);
         }
-        self.node.report()
+        self.reporter.report()
     }
 
     async fn appoint(self, _: Context, appointment: Appointment) -> Result<(), NodeRefusal> {
         self.check_caller()?;
-        self.node.appoint(appointment).await
+        self.replicas.appoint(appointment).await
     }
 
     async fn hand_over(self, _: Context, step: Handover) -> Result<Vec<u8>, NodeRefusal> {
         self.check_caller()?;
-        self.node.hand_over(step).await
+        self.replicas.hand_over(step).await
     }
 
     async fn change_members(self, _: Context, change: MemberChange) -> Result<(), NodeRefusal> {
         self.check_caller()?;
-        self.node.change_members(change).await
+        self.replicas.change_members(change).await
     }
 
     async fn reach(self, _: Context, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         if self.check_caller().is_err() {
             return BTreeSet::new();
         }
-        self.node.reached(nodes).await
+        self.calls.reached(nodes).await
     }
 
     async fn register(
@@ -65,6 +71,6 @@ impl Node for NodeService {
         if node != self.from {
             return Err(NodeRefusal::Failed("a node can register only itself".to_owned()));
         }
-        self.node.register_at_president(node, profile).await
+        self.log.register(node, profile).await
     }
 }

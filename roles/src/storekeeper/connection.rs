@@ -22,11 +22,11 @@ use ministry_types::limits::DATA_REQUESTS_PER_STREAM_MAX;
 use ministry_wire::data::{DataError, DataReply, DataRequest, FrameError, FrameLengths};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use super::Shared;
-use super::job::{GaugeGuard, Job};
-use super::memory::Memory;
+use super::answer::{Answer, Outgoing};
+use super::job::Job;
 use super::range_locks::Place;
 use super::senders::Caller;
 use super::validation::{Role, check_role, claim, validate_request};
@@ -40,60 +40,6 @@ const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_MAX: Duration = Duration::from_secs(15 * 60);
 
 type Reader = FrameReader<ReadHalf<BoxedStream>>;
-
-/// A queued reply.
-struct Outgoing {
-    reply: DataReply,
-    payload: Bytes,
-    /// Released when the reply has been sent.
-    _slot: Slot,
-}
-
-/// One of the connection's request slots.
-struct Slot {
-    _permit: OwnedSemaphorePermit,
-    /// Memory for the reply's payload: the connection's share and the node's.
-    memory: Option<[OwnedSemaphorePermit; 2]>,
-    _depth: GaugeGuard,
-}
-
-/// Sends the reply to a request.
-pub(super) struct Answer {
-    queue: mpsc::Sender<Outgoing>,
-    /// Memory for replies to reads on this connection.
-    reads: Arc<Semaphore>,
-    slot: Option<Slot>,
-}
-
-impl Answer {
-    /// Reserves memory for the reply's payload until the reply has been sent.
-    pub(super) async fn reserve(
-        &mut self,
-        memory: &Memory,
-        bytes: u32,
-        until: Instant,
-    ) -> Result<(), DataError> {
-        let take = async |room: &Arc<Semaphore>| {
-            let taken = timeout_at(until, Arc::clone(room).acquire_many_owned(bytes)).await;
-            let taken = taken.map_err(|_| DataError::Busy)?;
-            Ok::<_, DataError>(taken.expect("the memory stays open"))
-        };
-        // In this order: a wait for the connection's share must hold none of the node's memory.
-        let taken = [take(&self.reads).await?, take(&memory.reads).await?];
-        if let Some(slot) = &mut self.slot {
-            slot.memory = Some(taken);
-        }
-        Ok(())
-    }
-
-    /// Sends the reply. Later calls have no effect.
-    pub(super) fn send(&mut self, reply: DataReply, payload: Bytes) {
-        if let Some(slot) = self.slot.take() {
-            // The queue has a place for each slot, so this fails only if the connection is closed.
-            let _ = self.queue.try_send(Outgoing { reply, payload, _slot: slot });
-        }
-    }
-}
 
 /// Serves requests until the connection ends or breaks.
 pub(super) async fn serve(
@@ -126,10 +72,7 @@ async fn take_requests(
     while let Ok(next) = timeout(IDLE_MAX, reader.lengths()).await {
         let Some(lengths) = next? else { return Ok(()) };
         let permit = Arc::clone(&slots).acquire_owned().await.expect("the slots stay open");
-        let depth = GaugeGuard::new("ministry_storekeeper_queue_depth");
-        let slot = Slot { _permit: permit, memory: None, _depth: depth };
-        let (queue, reads) = (queue.clone(), Arc::clone(&reads));
-        let mut answer = Answer { queue, reads, slot: Some(slot) };
+        let mut answer = Answer::new(queue.clone(), Arc::clone(&reads), permit);
         let arrival = in_time(arrive(shared, &caller, &mut reader, lengths)).await?;
         let Arrival { request, payload: Some((payload, room)) } = arrival else {
             let reply = DataReply { id: arrival.request.id, result: Err(DataError::Busy) };
@@ -261,13 +204,13 @@ mod tests {
         let asking = tokio::spawn(async move {
             for id in 0..100 {
                 let permit = Arc::clone(&slots).acquire_owned().await.unwrap();
-                let depth = GaugeGuard::new("ministry_storekeeper_queue_depth");
-                let slot = Slot { _permit: permit, memory: None, _depth: depth };
                 let reply = DataReply { id, result: Ok(DataOutcome::Done) };
                 let payload = Bytes::from(vec![1; 32 << 10]);
-                if queue.send(Outgoing { reply, payload, _slot: slot }).await.is_err() {
+                if queue.is_closed() {
                     return id;
                 }
+                Answer::new(queue.clone(), Arc::new(Semaphore::new(0)), permit)
+                    .send(reply, payload);
             }
             100
         });

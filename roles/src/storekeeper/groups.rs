@@ -25,7 +25,6 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::placement::{COPIES_MIN, PlacementGroup};
@@ -35,11 +34,8 @@ use ministry_wire::node::{CatchUpReport, Offer};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::Shared;
 use super::progress::Progress;
-use super::{Shared, catch_up, takeover};
-
-/// Interval at which unfinished work is looked for, if nothing changes.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of the groups of which this node is master.
 #[derive(Debug, Default)]
@@ -186,7 +182,7 @@ impl Groups {
         self.state.lock().joining.keys().copied().collect()
     }
 
-    fn progress(&self, node: NodeId) -> Option<Arc<Progress>> {
+    pub(super) fn progress(&self, node: NodeId) -> Option<Arc<Progress>> {
         self.state.lock().returning.get(&node).cloned()
     }
 
@@ -447,28 +443,16 @@ impl Shared {
     }
 }
 
-/// Takes groups over and brings members up to date, until the storekeeper stops.
-pub(super) async fn run(shared: Arc<Shared>) {
-    let mut map = shared.map.clone();
-    let mut groups = shared.groups.watch();
-    loop {
-        let current = Arc::clone(&map.borrow_and_update());
-        groups.borrow_and_update();
-        begin_due(&shared, &current);
-        tokio::select! {
-            changed = map.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-            }
-            _ = groups.changed() => {}
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
-        }
-    }
+/// Work of a master that has not begun yet.
+pub(super) struct Due {
+    /// Groups to take over, with the epoch since which this node is their master.
+    pub to_take: Vec<(PgId, Epoch)>,
+    /// Members to bring up to date, with their groups.
+    pub to_return: BTreeMap<NodeId, Vec<PgId>>,
 }
 
-/// Starts the tasks that are due under this map.
-fn begin_due(shared: &Arc<Shared>, map: &ClusterMap) {
+/// Returns the work that is due under this map, and records that it has begun.
+pub(super) fn take_due(shared: &Shared, map: &ClusterMap) -> Due {
     let (mut to_take, mut to_return) = (Vec::new(), BTreeMap::<NodeId, Vec<PgId>>::new());
     {
         let mut state = shared.groups.state.lock();
@@ -511,19 +495,5 @@ fn begin_due(shared: &Arc<Shared>, map: &ClusterMap) {
             state.returning.insert(*node, Arc::new(Progress::new(pgs.len())));
         }
     }
-    for (pg, since) in to_take {
-        let taking = Arc::clone(shared);
-        shared.spawn(async move {
-            takeover::take_over(&taking, pg, since).await;
-            taking.groups.end_takeover(pg);
-        });
-    }
-    for (node, pgs) in to_return {
-        let returning = Arc::clone(shared);
-        let Some(progress) = shared.groups.progress(node) else { continue };
-        shared.spawn(async move {
-            catch_up::bring_back(&returning, node, pgs, &progress).await;
-            returning.groups.end_return(node);
-        });
-    }
+    Due { to_take, to_return }
 }

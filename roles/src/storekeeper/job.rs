@@ -18,7 +18,7 @@ use ministry_wire::hello::PeerIdentity;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-use super::connection::Answer;
+use super::answer::{Answer, GaugeGuard};
 use super::loans::confirm;
 use super::range_locks::Place;
 use super::replication::{Delivery, Missing, Share, forward};
@@ -375,21 +375,5 @@ fn retried(error: DataError) -> DataError {
             DataError::Waiting(format!("block {block} was damaged and is being repaired"))
         }
         error => error,
-    }
-}
-
-/// Increments a gauge until dropped.
-pub(super) struct GaugeGuard(&'static str);
-
-impl GaugeGuard {
-    pub(super) fn new(gauge: &'static str) -> GaugeGuard {
-        metrics::gauge!(gauge).increment(1.0);
-        GaugeGuard(gauge)
-    }
-}
-
-impl Drop for GaugeGuard {
-    fn drop(&mut self) {
-        metrics::gauge!(self.0).decrement(1.0);
     }
 }

@@ -50,6 +50,7 @@
 //! damaged, and never served. A failed sync ends the process through the
 //! hook given to [`Storekeeper::new`].
 
+mod answer;
 mod catch_up;
 mod connection;
 mod contacts;
@@ -62,6 +63,7 @@ mod leftovers;
 mod levelling;
 mod loans;
 mod local;
+mod master_tasks;
 mod memory;
 mod missed;
 mod permits;
@@ -199,7 +201,7 @@ impl Storekeeper {
         });
         let keeping = Arc::clone(&shared);
         shared.spawn(async move { keeping.local.maintain(|| keeping.uncertain()).await });
-        shared.spawn(groups::run(Arc::clone(&shared)));
+        shared.spawn(master_tasks::run(Arc::clone(&shared)));
         shared.spawn(contacts::watch(Arc::clone(&shared)));
         shared.spawn(leftovers::run(Arc::clone(&shared)));
         shared.spawn(scrub::run(Arc::clone(&shared)));

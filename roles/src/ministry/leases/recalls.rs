@@ -98,7 +98,7 @@ impl LeaseTable {
     }
 
     /// Records that a client no longer uses the leases of its earlier caches.
-    pub(super) fn begin_cache(&self, session: SessionId, cache: u32) {
+    pub fn begin_cache(&self, session: SessionId, cache: u32) {
         let mut inner = self.inner.lock();
         let recalls = inner.sessions.entry(session).or_default();
         recalls.cache = recalls.cache.max(cache);
@@ -106,7 +106,7 @@ impl LeaseTable {
 
     /// Records that a client no longer uses the leases up to a recall. `unwritten`: those files among them
     /// whose data it is still writing.
-    pub(super) fn confirm(&self, session: SessionId, done: u64, unwritten: Vec<InodeId>) {
+    pub fn confirm(&self, session: SessionId, done: u64, unwritten: Vec<InodeId>) {
         let mut inner = self.inner.lock();
         let Some(recalls) = inner.sessions.get_mut(&session) else { return };
         if done < recalls.done || done > recalls.last {
@@ -161,7 +161,7 @@ impl LeaseTable {
     }
 
     /// Returns the recalls that a session has not confirmed, with the number of the last one.
-    pub(super) fn pending(&self, session: SessionId) -> (u64, Vec<InodeId>) {
+    pub fn pending(&self, session: SessionId) -> (u64, Vec<InodeId>) {
         let mut inner = self.inner.lock();
         let recalls = inner.sessions.entry(session).or_default();
         let pending = recalls.pending.iter().take(RECALLS_PER_REPLY);
@@ -170,7 +170,7 @@ impl LeaseTable {
     }
 
     /// Returns what signals a new recall of a session.
-    pub(super) fn wake(&self, session: SessionId) -> Arc<Notify> {
+    pub fn wake(&self, session: SessionId) -> Arc<Notify> {
         Arc::clone(&self.inner.lock().sessions.entry(session).or_default().wake)
     }
 }

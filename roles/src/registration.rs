@@ -1,53 +1,64 @@
 //! Registers a node in the cluster log: it sends the president its profile until the log has it.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_transport::{CallError, ConnectError, Service, Target};
+use ministry_transport::{CallError, ConnectError, Peers, Service, Target};
 use ministry_types::NodeId;
 use ministry_types::government::NodeProfile;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::hello::RefusalKind;
 use ministry_wire::node::{NodeClient, NodeRefusal};
+use tokio::sync::watch;
 
-use super::NodeContext;
-use crate::government::{Order, OrderReply};
+use crate::cluster_log::ClusterLog;
 
 /// Interval between two attempts to register.
 const REGISTER_AGAIN: Duration = Duration::from_millis(100);
 
-impl NodeContext {
-    /// Registers a node, if this node is the president.
-    pub async fn register_at_president(
-        &self,
-        node: NodeId,
+/// The registration of this node.
+pub struct Registration {
+    log: ClusterLog,
+    peers: Peers,
+    profile: NodeProfile,
+    seeds: Vec<SocketAddr>,
+    /// Why the cluster does not accept this node.
+    refused: watch::Sender<Option<String>>,
+}
+
+impl Registration {
+    /// `seeds`: addresses of nodes, used until the cluster map is available.
+    pub fn new(
+        log: ClusterLog,
+        peers: Peers,
         profile: NodeProfile,
-    ) -> Result<(), NodeRefusal> {
-        let hint = self.cluster.status().leader;
-        if !self.is_president() || !self.government.government().is_founded() {
-            return Err(NodeRefusal::NotPresident { hint });
-        }
-        let reason = "the node registered".to_owned();
-        match self.order(Order::Register { node, profile }, reason).await {
-            Ok(OrderReply::Refused(why)) => Err(NodeRefusal::Failed(why)),
-            Ok(_) => Ok(()),
-            Err(_) => Err(NodeRefusal::NotPresident { hint: None }),
-        }
+        seeds: Vec<SocketAddr>,
+    ) -> Registration {
+        Registration { log, peers, profile, seeds, refused: watch::Sender::default() }
     }
 
-    pub(super) fn is_registered(&self) -> bool {
-        let map = self.government.map();
+    /// Waits until the cluster refuses this node for good, and returns the reason.
+    pub async fn refused(&self) -> String {
+        let mut refused = self.refused.subscribe();
+        let reason = refused.wait_for(Option::is_some).await.expect("the sender is in self");
+        reason.clone().unwrap_or_default()
+    }
+
+    /// Returns whether the cluster log has this node's profile.
+    pub fn is_registered(&self) -> bool {
+        let map = self.log.map();
         let map = map.borrow();
-        map.nodes.get(&self.me).is_some_and(|entry| entry.profile == self.profile)
+        map.nodes.get(&self.log.me).is_some_and(|entry| entry.profile == self.profile)
     }
 
     /// Repeats the registration until the cluster log has this node's profile.
-    pub(super) async fn register(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>) {
         let mut hint: Option<NodeId> = None;
         while !self.is_registered() {
-            if self.is_president() {
-                let written = self.register_at_president(self.me, self.profile.clone()).await;
+            if self.log.is_president() {
+                let written = self.log.register(self.log.me, self.profile.clone()).await;
                 if let Err(refusal) = written {
                     tracing::debug!(%refusal, "registration failed");
                 }
@@ -69,7 +80,7 @@ impl NodeContext {
     /// Sends the profile to every known address once. Returns the president's id, if reported. Fails
     /// if the node is refused for good.
     async fn register_elsewhere(&self, hint: Option<NodeId>) -> Result<Option<NodeId>, String> {
-        let map = self.government.map().borrow().clone();
+        let map = self.log.map().borrow().clone();
         let hinted = hint.and_then(|node| map.address(node));
         let known = map.nodes.values().map(|entry| entry.profile.address);
         let own = self.profile.address;
@@ -79,7 +90,7 @@ impl NodeContext {
             if address == own || !asked.insert(address) {
                 continue;
             }
-            let (me, profile) = (self.me, self.profile.clone());
+            let (me, profile) = (self.log.me, self.profile.clone());
             let call =
                 self.peers.call(
                     Target::any(address),

@@ -3,40 +3,99 @@
 //! The cluster map lists the members of each ministry. An appointment may arrive before the order
 //! that creates the ministry; it opens the replica too.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_raft::GroupKind;
+use ministry_raft::{GroupKind, Groups, RaftError, StateError};
 use ministry_types::government::MinistryEntry;
+use ministry_types::kv::Kv;
 use ministry_types::{MinistryId, NodeId};
-use ministry_wire::node::{Appointment, Handover, MemberChange, NodeRefusal};
+use ministry_wire::node::{Appointment, GroupReport, Handover, MemberChange, NodeRefusal};
+use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{NodeContext, OpenReplica, StartError};
+use crate::cluster_log::ClusterLog;
 use crate::ministry::{NamespaceMachine, Replica, ReplicaContext};
 
 /// Time limit for each of the two steps of a change of members. The president repeats the call.
-pub(crate) const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+pub const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl NodeContext {
+/// A node, or one of its replicas, could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The node's state could not be read.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// A Raft group could not be started.
+    #[error("a Raft group could not be started: {0}")]
+    Raft(#[from] RaftError),
+}
+
+/// A replica with the tasks that belong to it.
+struct OpenReplica {
+    replica: Arc<Replica>,
+    standing: Option<(Appointment, AbortOnDropHandle<()>)>,
+    _maintenance: AbortOnDropHandle<()>,
+}
+
+impl OpenReplica {
+    /// Returns whether this node is standing for election as minister.
+    fn is_standing(&self) -> bool {
+        self.standing.as_ref().is_some_and(|(_, task)| !task.is_finished())
+    }
+}
+
+/// The ministries of which this node is a member.
+pub struct Replicas {
+    context: ReplicaContext,
+    groups: Groups,
+    kv: Arc<dyn Kv>,
+    replicas: Mutex<BTreeMap<MinistryId, OpenReplica>>,
+    /// Ensures that a replica is opened once. Asynchronous, because opening waits for the log.
+    opening: tokio::sync::Mutex<()>,
+}
+
+impl Replicas {
+    /// Creates an empty set. [`Replicas::follow_map`] fills it.
+    pub fn new(context: ReplicaContext, groups: Groups, kv: Arc<dyn Kv>) -> Replicas {
+        Replicas { context, groups, kv, replicas: Mutex::default(), opening: Default::default() }
+    }
+
+    /// Returns the replica of a ministry, if this node is a member.
+    pub fn get(&self, ministry: MinistryId) -> Option<Arc<Replica>> {
+        self.replicas.lock().get(&ministry).map(|open| Arc::clone(&open.replica))
+    }
+
+    /// Returns all replicas.
+    pub fn all(&self) -> Vec<Arc<Replica>> {
+        self.replicas.lock().values().map(|open| Arc::clone(&open.replica)).collect()
+    }
+
+    /// Returns the state of each replica, for the president.
+    pub fn report(&self) -> Vec<GroupReport> {
+        let replicas: Vec<(Arc<Replica>, bool)> = {
+            let replicas = self.replicas.lock();
+            replicas.values().map(|open| (Arc::clone(&open.replica), open.is_standing())).collect()
+        };
+        replicas.iter().map(|(replica, standing)| replica.report(*standing)).collect()
+    }
+
+    /// Ends the tasks of all replicas. Their Raft groups keep running.
+    pub fn clear(&self) {
+        self.replicas.lock().clear();
+    }
+
     /// Opens the replica of a ministry that this node is a member of.
-    async fn open_replica(self: &Arc<Self>, id: MinistryId) -> Result<Arc<Replica>, StartError> {
+    async fn open(&self, id: MinistryId) -> Result<Arc<Replica>, StartError> {
         let _only_one = self.opening.lock().await;
-        if let Some(replica) = self.replica(id) {
+        if let Some(replica) = self.get(id) {
             return Ok(replica);
         }
         let machine = Arc::new(NamespaceMachine::open(id, Arc::clone(&self.kv))?);
         let state = Arc::clone(&machine);
         let group = self.groups.start(id.group(), GroupKind::Appointed, state).await?;
-        let context = ReplicaContext {
-            me: self.me,
-            incarnation: self.chunks.process().0,
-            clock: Arc::clone(&self.clock),
-            map: self.government.map(),
-            data: Arc::clone(&self.data),
-            disk: Arc::clone(&self.disk),
-        };
-        let replica = Replica::new(id, group, machine, context);
+        let replica = Replica::new(id, group, machine, self.context.clone());
         let maintenance = tokio::spawn(Arc::clone(&replica).run_maintenance());
         let open = OpenReplica {
             replica: Arc::clone(&replica),
@@ -50,15 +109,15 @@ impl NodeContext {
 
     /// Accepts an appointment: opens the replica if necessary, and starts a task that stands for
     /// election. Does not wait for the election.
-    pub async fn appoint(self: &Arc<Self>, appointment: Appointment) -> Result<(), NodeRefusal> {
+    pub async fn appoint(&self, appointment: Appointment) -> Result<(), NodeRefusal> {
         let (id, epoch) = (appointment.ministry, appointment.epoch);
         let failed = |error: StartError| NodeRefusal::Failed(error.to_string());
-        let replica = self.open_replica(id).await.map_err(failed)?;
+        let replica = self.open(id).await.map_err(failed)?;
         let newest = replica.observe_epoch(epoch);
         if newest > epoch {
             return Err(NodeRefusal::OutOfDate(newest));
         }
-        if appointment.minister != self.me || replica.serves() == Some(epoch) {
+        if appointment.minister != self.context.me || replica.serves() == Some(epoch) {
             return Ok(());
         }
         let mut replicas = self.replicas.lock();
@@ -84,7 +143,7 @@ impl NodeContext {
     /// Replaces a member of a ministry that this node serves.
     pub async fn change_members(&self, change: MemberChange) -> Result<(), NodeRefusal> {
         let id = change.ministry;
-        let replica = self.replica(id).filter(|replica| replica.serves() == Some(change.epoch));
+        let replica = self.get(id).filter(|replica| replica.serves() == Some(change.epoch));
         let replica = replica.ok_or(NodeRefusal::NotServing(id))?;
         let changed = replica.change_members(change.joining, change.members, MEMBERS_TIMEOUT);
         changed.await.map_err(|error| NodeRefusal::Failed(error.to_string()))
@@ -96,28 +155,28 @@ impl NodeContext {
             Handover::Give { from, .. } => *from,
             Handover::Take { to, .. } => *to,
         };
-        match self.replica(id) {
+        match self.get(id) {
             Some(replica) => replica.hand_over(step).await,
             None => Err(NodeRefusal::NotServing(id)),
         }
     }
 
     /// Opens the replicas assigned to this node, and closes those of which it is no longer a member.
-    pub(super) async fn follow_map(self: Arc<Self>) {
-        let mut map = self.government.map();
+    pub async fn follow_map(self: Arc<Self>, log: ClusterLog) {
+        let mut map = log.map();
         loop {
             let current = map.borrow_and_update().clone();
             for (id, entry) in &current.ministries {
-                if !is_member(entry, self.me) {
+                if !is_member(entry, self.context.me) {
                     continue;
                 }
-                match self.open_replica(*id).await {
+                match self.open(*id).await {
                     Ok(replica) => {
                         replica.observe_epoch(entry.epoch);
                     }
                     Err(error) => {
                         let reason = format!("ministry {id} could not be started: {error}");
-                        return self.fatal.report(reason);
+                        return self.groups.fatal().report(reason);
                     }
                 }
             }
@@ -125,7 +184,7 @@ impl NodeContext {
                 let replicas = self.replicas.lock();
                 let is_needed = |id: &MinistryId| {
                     let entry = current.ministries.get(id);
-                    entry.is_some_and(|entry| is_member(entry, self.me))
+                    entry.is_some_and(|entry| is_member(entry, self.context.me))
                 };
                 let gone = replicas.keys().filter(|id| !is_needed(id));
                 gone.copied()
@@ -134,8 +193,8 @@ impl NodeContext {
             };
             for id in gone {
                 // An appointment may have arrived before the order that created the ministry.
-                if self.replica(id).is_some_and(|replica| replica.serves().is_none())
-                    && self.government.government().next_ministry() > id
+                if self.get(id).is_some_and(|replica| replica.serves().is_none())
+                    && log.government().next_ministry() > id
                 {
                     self.replicas.lock().remove(&id);
                     self.groups.stop(id.group()).await;

@@ -1,25 +1,29 @@
-//! Requests of clients and changes of the minister that take leases back.
+//! Requests about leases, and changes of the minister that take leases back.
 
 use std::collections::BTreeSet;
 
 use ministry_namespace::Affected;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SESSION_TIMEOUT};
+use ministry_types::locks::{HeldLock, LockKind};
 use ministry_types::{ClientId, InodeId, SessionId};
-use ministry_wire::minister::{ChangeRequest, RecallsReply, RecallsRequest, Refusal};
+use ministry_wire::minister::{
+    ChangeRequest, LeaseKind, LeaseReport, LeasesRequest, LockReport, ObjectLeases, RecallsReply,
+    RecallsRequest, Refusal,
+};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Author, Change};
-use crate::ministry::replica::{ReignState, Replica};
+use super::leases::{Author, Change, Found};
+use super::replica::{ReignState, Replica};
 
 impl Replica {
     /// Returns when the leases of a session end if it is not renewed. `None`: they have ended.
-    pub(in crate::ministry) fn lapses(&self, session: SessionId) -> Option<Instant> {
+    pub(super) fn lapses(&self, session: SessionId) -> Option<Instant> {
         Some(self.sessions.renewed(session)? + SESSION_TIMEOUT)
     }
 
     /// Takes leases back for a change, as [`Change::take_back`]. Returns whether a client had one of the inodes for
     /// itself.
-    pub(in crate::ministry) async fn take_back(
+    pub(super) async fn take_back(
         &self,
         reign_state: &ReignState,
         change: &mut Change<'_>,
@@ -37,7 +41,7 @@ impl Replica {
 
     /// Begins a change of objects by the log that no request names. The caller must end the logging when the
     /// change was applied.
-    pub(in crate::ministry) async fn begin_change<'a>(
+    pub(super) async fn begin_change<'a>(
         &self,
         reign_state: &'a ReignState,
         objects: Vec<InodeId>,
@@ -51,7 +55,7 @@ impl Replica {
     }
 
     /// Begins the journal of a client that affects these inodes.
-    pub(in crate::ministry) async fn begin_journal<'a>(
+    pub(super) async fn begin_journal<'a>(
         &self,
         reign_state: &'a ReignState,
         session: SessionId,
@@ -62,7 +66,7 @@ impl Replica {
 
     /// Takes directories back from the clients that have them for themselves, because another client has
     /// asked for them.
-    pub(in crate::ministry) async fn share(
+    pub(super) async fn share(
         &self,
         reign_state: &ReignState,
         directories: Vec<InodeId>,
@@ -76,7 +80,7 @@ impl Replica {
     }
 
     /// Begins the change of a request. Returns when no other client uses records that it affects.
-    pub(in crate::ministry) async fn begin_requested<'a>(
+    pub(super) async fn begin_requested<'a>(
         &self,
         reign_state: &'a ReignState,
         request: &ChangeRequest,
@@ -133,5 +137,46 @@ impl Replica {
                 return Ok(RecallsReply { reign: reign_state.reign, last, inodes });
             }
         }
+    }
+
+    /// Returns the leases and locks on an object.
+    pub async fn leases(
+        &self,
+        request: LeasesRequest,
+        client: ClientId,
+    ) -> Result<Option<ObjectLeases>, Refusal> {
+        let LeasesRequest { session, inode, name, .. } = request;
+        let (_, reign_state) = self.serving_for(session, client).await?;
+        self.check_ownership(inode)?;
+        self.linearize().await?;
+        let namespace = *self.machine.namespace();
+        let inode = match name {
+            None => Some(inode),
+            Some(name) => {
+                let found = self.machine.read(|state| namespace.find(state, inode, &name));
+                found.map_err(|error| self.unreadable(&error))?.map(|(_, inode)| inode)
+            }
+        };
+        let Some(inode) = inode else { return Ok(None) };
+        let (mut found, last_recall) = reign_state.leases.report(inode);
+        let writers = reign_state.writers.of_file(inode).into_iter();
+        found.extend(writers.map(|(session, since)| (session, LeaseKind::Write, since, false)));
+        let report = |(session, kind, since, is_recalled): Found| {
+            let client = self.sessions.client(session)?;
+            Some(LeaseReport { client, kind, age: since.elapsed(), is_recalled })
+        };
+        let mut leases: Vec<LeaseReport> = found.into_iter().filter_map(report).collect();
+        leases.sort_by_key(|lease| (lease.client, lease.kind));
+        let found = self.machine.read(|state| namespace.locks_on(state, inode));
+        let found = found.map_err(|error| self.unreadable(&error))?;
+        let lock = |kind: LockKind, held: HeldLock, is_waiting| {
+            let HeldLock { session, pid, mode, range } = held;
+            let client = self.sessions.client(session)?;
+            Some(LockReport { client, pid, kind, mode, range, is_waiting })
+        };
+        let held = found.held.into_iter().filter_map(|(kind, held)| lock(kind, held, false));
+        let waiting = found.waiting.into_iter().filter_map(|(kind, held)| lock(kind, held, true));
+        let locks = held.chain(waiting).collect();
+        Ok(Some(ObjectLeases { inode, leases, locks, last_recall }))
     }
 }

@@ -1,0 +1,134 @@
+//! The cluster log on one node: who leads it, what it has decided, and how orders get into it.
+//!
+//! The president and the services for operators and joining nodes propose orders. All roles read the
+//! government and the cluster map.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ministry_raft::{Group, ProposeError};
+use ministry_transport::{Revocations, RevokedIds};
+use ministry_types::NodeId;
+use ministry_types::government::{ClusterMap, NodeProfile};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_wire::node::NodeRefusal;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::clock::Clock;
+use crate::government::{Government, GovernmentMachine, Order, OrderReply, Proposal};
+
+/// An order was not committed, or its outcome is unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum OrderError {
+    /// This node is not the president. The order was not committed.
+    #[error("this node is not the president")]
+    NotPresident,
+    /// The order may have been committed.
+    #[error("the outcome of the order is unknown")]
+    Unknown,
+}
+
+/// This node's replica of the cluster log. Clones share it.
+#[derive(Clone)]
+pub struct ClusterLog {
+    /// This node.
+    pub me: NodeId,
+    /// The wall clock, for the times of orders.
+    pub clock: Arc<dyn Clock>,
+    /// The Raft group.
+    pub group: Group,
+    /// Its state machine.
+    pub machine: Arc<GovernmentMachine>,
+}
+
+impl ClusterLog {
+    /// Returns the government, as far as this node has applied the log.
+    pub fn government(&self) -> Arc<Government> {
+        self.machine.government()
+    }
+
+    /// Subscribes to the cluster map.
+    pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
+        self.machine.map()
+    }
+
+    /// Returns whether this node leads the cluster log.
+    pub fn is_president(&self) -> bool {
+        self.group.status().is_leader
+    }
+
+    /// Returns the president, if known here. A recent election may be missing.
+    pub fn president(&self) -> Option<NodeId> {
+        self.group.status().leader
+    }
+
+    /// Returns the president's address, if known here.
+    pub fn president_address(&self) -> Option<SocketAddr> {
+        let president = self.president()?;
+        self.map().borrow().address(president)
+    }
+
+    /// Proposes an order to the cluster log. Orders are logged in the order of the calls, whenever
+    /// the futures are polled.
+    ///
+    /// Times out after [`ATTEMPT_TIMEOUT`], because an isolated node could wait forever.
+    ///
+    /// # Cancel safety
+    ///
+    /// The order may be committed even if the future is dropped.
+    pub fn order(
+        &self,
+        order: Order,
+        reason: String,
+    ) -> impl Future<Output = Result<OrderReply, OrderError>> + Send + 'static {
+        let proposal = Proposal { president: self.me, time: self.clock.now(), reason, order };
+        let proposed = self.group.propose(Bytes::from(proposal.encode()));
+        async move {
+            let proposed =
+                timeout(ATTEMPT_TIMEOUT, proposed).await.unwrap_or(Err(ProposeError::Unknown));
+            let proposed = proposed.map_err(|error| match error {
+                ProposeError::NotLeader { .. } | ProposeError::Busy | ProposeError::TooLarge(_) => {
+                    OrderError::NotPresident
+                }
+                ProposeError::Unknown | ProposeError::Fatal(_) => OrderError::Unknown,
+            })?;
+            OrderReply::decode(&proposed.reply).map_err(|_| OrderError::Unknown)
+        }
+    }
+
+    /// Registers a node, if this node is the president.
+    pub async fn register(&self, node: NodeId, profile: NodeProfile) -> Result<(), NodeRefusal> {
+        let hint = self.president();
+        if !self.is_president() || !self.government().is_founded() {
+            return Err(NodeRefusal::NotPresident { hint });
+        }
+        let reason = "the node registered".to_owned();
+        match self.order(Order::Register { node, profile }, reason).await {
+            Ok(OrderReply::Refused(why)) => Err(NodeRefusal::Failed(why)),
+            Ok(_) => Ok(()),
+            Err(_) => Err(NodeRefusal::NotPresident { hint: None }),
+        }
+    }
+
+    /// Keeps the list of revoked certificates in sync with the government.
+    pub async fn follow_revocations(self, revocations: Revocations) {
+        let mut map = self.map();
+        loop {
+            let government = self.government();
+            let revoked = government.revoked();
+            revocations.set(RevokedIds {
+                nodes: revoked.iter().filter_map(|id| id.parse().ok()).collect(),
+                clients: revoked.iter().filter_map(|id| id.parse().ok()).collect(),
+                stores: government
+                    .nodes()
+                    .filter_map(|(node, profile, _)| Some((node, profile.stores?)))
+                    .collect(),
+            });
+            if map.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}

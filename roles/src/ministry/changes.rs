@@ -1,0 +1,239 @@
+//! Changes at the minister: those of clients, their journals, and the handover of a directory.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ministry_namespace::{Affected, Command, CommandReply};
+use ministry_types::operations::{JournalStep, Operation, Outcome};
+use ministry_types::{ClientId, Epoch, FileKind, FsError, SessionId, Timestamp};
+use ministry_wire::minister::{
+    ChangeReply, ChangeRequest, JournalReply, JournalRequest, OwnDirectory, Refusal, RequestId,
+};
+use ministry_wire::node::{Handover, NodeRefusal};
+use tokio::time::Instant;
+
+use super::append_turns::turn_of;
+use super::leases::{Asker, Author};
+use super::replica::{ReignState, Replica};
+
+/// How far the time of a client's change may be ahead of this node's clock. Such a time comes from an
+/// earlier minister.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
+
+impl Replica {
+    /// Applies a change.
+    pub async fn change(
+        &self,
+        request: ChangeRequest,
+        client: ClientId,
+    ) -> Result<ChangeReply, Refusal> {
+        let (epoch, reign_state) = self.serving_for(request.id.session, client).await?;
+        self.check_ownership(request.operation.routing_inode())?;
+        let started = Instant::now();
+        let word = request.operation.word();
+        let (session, cache) =
+            (request.id.session, request.cache.as_ref().map(|cache| cache.number));
+        let is_directory =
+            matches!(request.operation, Operation::Create { kind: FileKind::Directory, .. });
+        let wants_own = is_directory && request.cache.as_ref().is_some_and(|of| of.wants_own);
+        let mut has_waited = false;
+        if let Operation::Settle { inode, .. } = &request.operation {
+            let others = reign_state.leases.own_of_others(session, &BTreeSet::from([*inode]));
+            if !others.is_empty() {
+                self.share(&reign_state, others).await?;
+            }
+            has_waited = reign_state.leases.was_taken_lately(session, *inode);
+        }
+        let mut change = self.begin_requested(&reign_state, &request).await?;
+        let mut reply = match self.without_log(&request, &reign_state).await? {
+            Some(reply) => reply,
+            None => {
+                change.begin_logging();
+                let reply = self.by_log(request, epoch, &reign_state).await;
+                change.end_logging(&reply);
+                reply?
+            }
+        };
+        reply.has_waited = has_waited;
+        if let Some(cache) = cache.filter(|_| reply.result.is_ok()) {
+            reply.leases = self.lease_changed(&reign_state, Asker { session, cache }, &change)?;
+            if wants_own {
+                reply.own = self.give_own(&reign_state, session, &reply.result)?;
+            }
+        }
+        drop(change);
+        metrics::histogram!("ministry_minister_change_seconds", "operation" => word)
+            .record(started.elapsed().as_secs_f64());
+        Ok(reply)
+    }
+
+    /// Returns whether a change must not add to the state, because this node's disk is short. The
+    /// log records this, so that a repeated change gets the same reply.
+    pub(super) fn is_without_room(&self, operation: &Operation) -> bool {
+        operation.may_add() && self.context.disk.is_short()
+    }
+
+    /// Logs a change, after the unlogged state of the object that it changes.
+    async fn by_log(
+        &self,
+        request: ChangeRequest,
+        epoch: Epoch,
+        reign_state: &ReignState,
+    ) -> Result<ChangeReply, Refusal> {
+        let turn = turn_of(&request.operation);
+        let (inode, session) = (request.operation.routing_inode(), request.id.session);
+        let begun = match request.operation {
+            Operation::Settle { inode, .. } => reign_state.unlogged.begin_settling(inode),
+            _ => reign_state.unlogged.begin(request.operation.settles()),
+        };
+        let without_room = self.is_without_room(&request.operation);
+        let mut change = Command::Change {
+            epoch,
+            session,
+            slot: request.id.slot,
+            sequence: request.id.sequence,
+            caller: request.caller,
+            time: self.context.clock.now(),
+            operation: request.operation,
+        };
+        if without_room {
+            change = Command::WithoutRoom { epoch, change: Box::new(change) };
+        }
+        let command = match &begun.unlogged {
+            None => change,
+            Some(unlogged) => Command::Settle {
+                epoch,
+                unlogged: vec![(**unlogged).clone()],
+                then: Some(Box::new(change)),
+            },
+        };
+        let (index, reply) = self.command(&command).await?;
+        begun.logged();
+        match reply {
+            CommandReply::Change(result) => {
+                let done = matches!(result, Ok(Outcome::Written { .. }));
+                if let Some(turn) = turn.filter(|_| done) {
+                    reign_state.append_turns.end(inode, session, turn, true);
+                }
+                let logged_until = reign_state.unlogged.logged_until();
+                let reign = reign_state.reign;
+                let (unlogged, leases, own) = (None, None, None);
+                Ok(ChangeReply {
+                    index,
+                    result,
+                    reign,
+                    unlogged,
+                    logged_until,
+                    leases,
+                    own,
+                    has_waited: false,
+                })
+            }
+            other => {
+                tracing::error!(ministry = %self.ministry, ?other, "unexpected reply to a change");
+                Err(Refusal::Unknown)
+            }
+        }
+    }
+
+    /// Gives the directory that a change has created to its client.
+    fn give_own(
+        &self,
+        reign_state: &ReignState,
+        session: SessionId,
+        result: &Result<Outcome, FsError>,
+    ) -> Result<Option<OwnDirectory>, Refusal> {
+        let Ok(Outcome::Attributes(created)) = result else { return Ok(None) };
+        // Changes that wait at the client could not be logged.
+        if self.context.disk.is_short() || self.sessions.renewed(session).is_none() {
+            return Ok(None);
+        }
+        let since = reign_state.leases.now();
+        let namespace = *self.machine.namespace();
+        let record =
+            self.machine.read(|state| namespace.new_directory(state, session, created.inode));
+        let record = record.map_err(|error| self.unreadable(&error))?;
+        let record = record.filter(|_| reign_state.leases.give(session, created.inode, since));
+        let time = self.context.clock.now();
+        Ok(record.map(|record| OwnDirectory { record: record.into(), time }))
+    }
+
+    /// Repeats changes that a client has made in its own directories.
+    pub async fn journal(
+        &self,
+        request: JournalRequest,
+        client: ClientId,
+    ) -> Result<JournalReply, Refusal> {
+        let JournalRequest { id: RequestId { session, slot, sequence }, steps, .. } = request;
+        let (epoch, reign_state) = self.serving_for(session, client).await?;
+        // A slow log must not make the client lose its session.
+        reign_state.leases.has_journaled(session);
+        let now = self.context.clock.now();
+        let latest = Timestamp(now.0.saturating_add(CLOCK_SKEW_MAX.as_nanos() as i64));
+        let is_ahead = |step: &JournalStep| step.time > latest;
+        if steps.iter().any(is_ahead) {
+            let (index, error) = (self.linearize().await?, Some(FsError::Stale));
+            return Ok(JournalReply { index, done: 0, error, time: now });
+        }
+        let mut inodes = BTreeSet::new();
+        let mut created = Vec::new();
+        for JournalStep { operation, number, .. } in &steps {
+            inodes.insert(operation.routing_inode());
+            inodes.extend(Affected::names(operation).into_iter().map(|(directory, _)| directory));
+            let kind = match operation {
+                Operation::Create { kind, .. } => Some(*kind),
+                _ => None,
+            };
+            created.push(number.filter(|_| kind == Some(FileKind::Directory)));
+        }
+        let mut change = self.begin_journal(&reign_state, session, inodes).await?;
+        let journal = Command::Journal { epoch, session, slot, sequence, steps };
+        let reply = self.command(&journal).await;
+        change.end_logging(&reply);
+        let (index, CommandReply::Change(Ok(Outcome::Journaled { done, error }))) = reply? else {
+            tracing::error!(ministry = %self.ministry, "unexpected reply to a journal");
+            return Err(Refusal::Unknown);
+        };
+        let created = created.into_iter().take(done as usize).flatten();
+        reign_state.leases.keep_own(session, created);
+        reign_state.leases.has_journaled(session);
+        if self.context.disk.is_short() {
+            // These changes were accepted before. Further ones must be rejected in time.
+            reign_state.leases.recall_all_own(session);
+        }
+        metrics::counter!("ministry_minister_journal_steps_total").increment(done.into());
+        Ok(JournalReply { index, done, error, time: self.context.clock.now() })
+    }
+
+    /// Carries out a step of a handover for the president.
+    pub async fn hand_over(&self, step: Handover) -> Result<Vec<u8>, NodeRefusal> {
+        let not_serving = NodeRefusal::NotServing(self.ministry);
+        let Some(epoch) = self.serves() else { return Err(not_serving) };
+        let given = match &step {
+            Handover::Give { inode, .. } => vec![*inode],
+            Handover::Take { .. } => Vec::new(),
+        };
+        let reign_state = self.reign_state();
+        let change = self.begin_change(&reign_state, given, Author::Any).await;
+        let mut change = change.map_err(|_| NodeRefusal::NotServing(self.ministry))?;
+        let command = match step {
+            Handover::Give { inode, to, generation, .. } => {
+                Command::GiveAway { epoch, inode, to, generation }
+            }
+            Handover::Take { record, generation, .. } => {
+                Command::Adopt { epoch, record, generation }
+            }
+        };
+        let reply = self.command(&command).await;
+        change.end_logging(&reply);
+        match reply {
+            Ok((_, CommandReply::GivenAway(Ok(record)))) => Ok(record),
+            Ok((_, CommandReply::GivenAway(Err(error)))) => {
+                Err(NodeRefusal::Failed(error.to_string()))
+            }
+            Ok((_, CommandReply::Done)) => Ok(Vec::new()),
+            Ok((_, other)) => Err(NodeRefusal::Failed(format!("unexpected reply {other:?}"))),
+            Err(_) => Err(not_serving),
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Reads at the minister: queries of clients, and the leases on the records that were read.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ministry_namespace::{Covered, QueryRefusal, Recorder, Unlogged, UnloggedView};
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::leases::LeasedRecords;
+use ministry_types::operations::Answer;
+use ministry_types::{ClientId, Epoch, FsError, InodeId, LogIndex, SessionId};
+use ministry_wire::minister::{Leases, QueryReply, QueryRequest, Refusal};
+use tokio::time::Instant;
+
+use super::leases::{Asker, Change};
+use super::replica::{ReignState, Replica};
+
+/// The answer to a query, with the records that were read for it.
+type RecordedAnswer = Result<(Result<Answer, QueryRefusal>, LeasedRecords), KvError>;
+
+impl Replica {
+    /// Serves a linearizable query, by the leader lease or a majority.
+    pub async fn query(
+        &self,
+        request: QueryRequest,
+        client: ClientId,
+    ) -> Result<QueryReply, Refusal> {
+        let (epoch, reign_state) = self.serving_for(request.session, client).await?;
+        self.check_ownership(request.query.routing_inode())?;
+        let started = Instant::now();
+        let asker = request.cache.map(|cache| Asker { session: request.session, cache });
+        let (mut sharing, mut is_noted) = (None, false);
+        let (since, index, answer) = loop {
+            let takings = reign_state.leases.takings();
+            let answer = self.answer(epoch, &reign_state, &request).await?;
+            let inodes = match &answer.2 {
+                Ok((_, read)) => self.inodes_of(&reign_state, read),
+                Err(_) => BTreeSet::new(),
+            };
+            let others = reign_state.leases.own_of_others(request.session, &inodes);
+            if others.is_empty()
+                && !reign_state.leases.taken_since(request.session, &inodes, takings)
+            {
+                if let Ok((Ok(found), _)) = &answer.2
+                    && !is_noted
+                    && let Some(inode) = self.note_access(&reign_state, &request.query, found)
+                {
+                    is_noted = true;
+                    reign_state.leases.accessed(inode, request.session);
+                    if asker.is_some() {
+                        // The client must not cache the old access time.
+                        continue;
+                    }
+                }
+                break answer;
+            }
+            // Another client has changed them without the minister.
+            sharing.get_or_insert_with(|| reign_state.leases.begin_sharing());
+            if !others.is_empty() {
+                self.share(&reign_state, others).await?;
+            }
+        };
+        let has_waited = sharing.take().is_some()
+            || reign_state.leases.was_taken_lately(request.session, request.query.routing_inode());
+        let mut leases = None;
+        let result = match answer {
+            Ok((Ok(answer), read)) => {
+                leases = asker.and_then(|asker| self.lease(&reign_state, asker, since, read, None));
+                Ok(answer)
+            }
+            Ok((Err(QueryRefusal::Fs(error)), read)) => {
+                leases = asker.and_then(|asker| self.lease(&reign_state, asker, since, read, None));
+                Err(error)
+            }
+            Ok((Err(QueryRefusal::Elsewhere { owner }), _)) => return Err(self.elsewhere(owner)),
+            Err(error) => {
+                tracing::error!(ministry = %self.ministry, %error, "the state could not be read");
+                Err(FsError::Damaged)
+            }
+        };
+        metrics::histogram!("ministry_minister_query_seconds", "query" => request.query.word())
+            .record(started.elapsed().as_secs_f64());
+        Ok(QueryReply { index, result, reign: reign_state.reign, leases, has_waited })
+    }
+
+    /// Answers a query from the present state. Returns the moment for [`LeaseTable::grant`], an index
+    /// that the answer includes, and the answer with the records that were read.
+    async fn answer(
+        &self,
+        epoch: Epoch,
+        reign_state: &ReignState,
+        request: &QueryRequest,
+    ) -> Result<(u64, LogIndex, RecordedAnswer), Refusal> {
+        let since = reign_state.leases.now();
+        let index = self.linearize().await?;
+        let namespace = self.machine.namespace();
+        let (answer, shown) = self.look_at_all(reign_state, request.session, |view| {
+            if request.cache.is_none() && !reign_state.leases.has_own() {
+                let answer = namespace.query(view, &request.caller, &request.query)?;
+                return Ok((answer, LeasedRecords::default()));
+            }
+            let recorder = Recorder::new(view);
+            let answer = namespace.query(&recorder, &request.caller, &request.query)?;
+            Ok((answer, recorder.into_records()))
+        });
+        // Another client's write must not be lost after this client has seen it.
+        if !shown.is_empty() {
+            self.settle_files(epoch, reign_state, shown).await?;
+        }
+        Ok((since, index, answer))
+    }
+
+    /// Returns the inodes of records that were read, if any client has or had inodes for itself.
+    fn inodes_of(&self, reign_state: &ReignState, read: &LeasedRecords) -> BTreeSet<InodeId> {
+        if !reign_state.leases.has_own() {
+            return BTreeSet::new();
+        }
+        let namespace = self.machine.namespace();
+        let keys = read.records.iter().map(|(key, _)| key);
+        let keys = keys.chain(read.ranges.iter().map(|(from, _)| from));
+        keys.filter_map(|key| Some(namespace.lease_of(key)?.inode())).collect()
+    }
+
+    /// Leases the records that a client's change has changed to that client.
+    pub(super) fn lease_changed(
+        &self,
+        reign_state: &ReignState,
+        asker: Asker,
+        change: &Change<'_>,
+    ) -> Result<Option<Leases>, Refusal> {
+        if change.affected.inodes().is_empty() {
+            return Ok(None);
+        }
+        let since = reign_state.leases.now();
+        let namespace = self.machine.namespace();
+        let (read, shown) = self.look_at_all(reign_state, asker.session, |view| {
+            let recorder = Recorder::new(view);
+            namespace.read_affected(&recorder, &change.affected)?;
+            Ok(recorder.into_records())
+        });
+        let mut read = read.map_err(|error| self.unreadable(&error))?;
+        // The client must not see unlogged writes of others, because they may still be lost.
+        let is_shown = |key: &Bytes| {
+            namespace.lease_of(key).is_some_and(|covered| shown.contains(&covered.inode()))
+        };
+        read.records.retain(|(key, _)| !is_shown(key));
+        Ok(self.lease(reign_state, asker, since, read, Some(change)))
+    }
+
+    /// Leases those records to a client that it may cache.
+    fn lease(
+        &self,
+        reign_state: &ReignState,
+        asker: Asker,
+        since: u64,
+        mut read: LeasedRecords,
+        change: Option<&Change<'_>>,
+    ) -> Option<Leases> {
+        // The session may have ended meanwhile.
+        self.sessions.renewed(asker.session)?;
+        let namespace = self.machine.namespace();
+        let inodes = read.records.iter().filter_map(|(key, value)| {
+            let covered = namespace.lease_of(key).filter(|_| value.is_some())?;
+            matches!(covered, Covered::Inode(_)).then_some(covered.inode())
+        });
+        let (granted, leased) = reign_state.leases.grant(asker, since, inodes.collect(), change);
+        if leased.is_empty() {
+            return None;
+        }
+        let is_leased =
+            |key: &Bytes| namespace.lease_of(key).is_some_and(|of| leased.contains(&of.inode()));
+        read.records.retain(|(key, _)| is_leased(key));
+        read.ranges.retain(|(from, _)| is_leased(from));
+        // Looked up after the grant: a later right takes the lease back.
+        let written = reign_state.writers.files_of_others(asker.session, &leased);
+        Some(Leases { number: asker.cache, granted, records: read, written })
+    }
+
+    /// Like [`Replica::look`], but also returns the files of which it read another session's
+    /// writes.
+    fn look_at_all<T>(
+        &self,
+        reign_state: &ReignState,
+        session: SessionId,
+        ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,
+    ) -> (Result<T, KvError>, BTreeSet<InodeId>) {
+        let shown = RefCell::new(BTreeSet::new());
+        let note = |unlogged: &Unlogged| {
+            if unlogged.is_of_another(session) {
+                shown.borrow_mut().insert(unlogged.inode);
+            }
+        };
+        let answer = self.look_noting(reign_state, &note, ask);
+        (answer, shown.into_inner())
+    }
+
+    /// Reads the state with all unlogged changes applied on top.
+    pub(super) fn look<T>(
+        &self,
+        reign_state: &ReignState,
+        ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,
+    ) -> Result<T, KvError> {
+        self.look_noting(reign_state, &|_| {}, ask)
+    }
+
+    fn look_noting<T>(
+        &self,
+        reign_state: &ReignState,
+        note: &dyn Fn(&Unlogged),
+        ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,
+    ) -> Result<T, KvError> {
+        // Taken before the state, so that a change settled in between is seen twice, not missed.
+        let unlogged = reign_state.unlogged.snapshot();
+        let look_up = |inode| {
+            let found = unlogged.get(&inode)?;
+            note(found);
+            Some(Arc::clone(found))
+        };
+        let namespace = *self.machine.namespace();
+        self.machine.read(|base| ask(&UnloggedView::new(namespace, base, &look_up)))
+    }
+}

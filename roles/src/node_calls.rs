@@ -1,0 +1,119 @@
+//! Calls the service `Node` of any node by its id. Calls to this node do not use the network.
+//!
+//! # Failure modes
+//!
+//! A [`CallError`] means that no answer arrived in time. All calls can be repeated.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ministry_transport::{CallError, Peers, Service, Target};
+use ministry_types::NodeId;
+use ministry_types::government::ClusterMap;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
+use ministry_wire::node::{
+    Appointment, Handover, MemberChange, NodeClient, NodeRefusal, NodeReport, Ping,
+};
+use tarpc::client::RpcError;
+use tarpc::context::Context;
+use tokio::sync::watch;
+
+use crate::replicas::{MEMBERS_TIMEOUT, Replicas};
+use crate::reporter::Reporter;
+
+/// The answer of a node that can refuse the call.
+pub type Answered<T> = Result<Result<T, NodeRefusal>, CallError>;
+
+/// Calls to nodes.
+pub struct NodeCalls {
+    pub me: NodeId,
+    pub peers: Peers,
+    pub map: watch::Receiver<Arc<ClusterMap>>,
+    /// Serves the calls to this node that concern ministries.
+    pub replicas: Arc<Replicas>,
+    /// Serves the pings of this node.
+    pub reporter: Arc<Reporter>,
+}
+
+impl NodeCalls {
+    /// Asks a node for its report.
+    pub async fn ping(
+        &self,
+        to: NodeId,
+        ping: Ping,
+        limit: Duration,
+    ) -> Result<NodeReport, CallError> {
+        if to == self.me {
+            self.reporter.note(&ping);
+            return Ok(self.reporter.report());
+        }
+        self.call(to, limit, |client, context| async move { client.ping(context, ping).await })
+            .await
+    }
+
+    /// Tells a member that it is appointed.
+    pub async fn appoint(&self, appointment: Appointment) -> Answered<()> {
+        if appointment.minister == self.me {
+            return Ok(self.replicas.appoint(appointment).await);
+        }
+        self.call(appointment.minister, ATTEMPT_TIMEOUT, |client, context| async move {
+            client.appoint(context, appointment).await
+        })
+        .await
+    }
+
+    /// Makes a minister replace a member.
+    pub async fn change_members(&self, minister: NodeId, change: MemberChange) -> Answered<()> {
+        if minister == self.me {
+            return Ok(self.replicas.change_members(change).await);
+        }
+        self.call(minister, MEMBERS_TIMEOUT + ATTEMPT_TIMEOUT, |client, context| async move {
+            client.change_members(context, change).await
+        })
+        .await
+    }
+
+    /// Makes a minister carry out a step of a handover.
+    pub async fn hand_over(&self, minister: NodeId, step: Handover) -> Answered<Vec<u8>> {
+        if minister == self.me {
+            return Ok(self.replicas.hand_over(step).await);
+        }
+        self.call(minister, ATTEMPT_TIMEOUT, |client, context| async move {
+            client.hand_over(context, step).await
+        })
+        .await
+    }
+
+    /// Returns those of the nodes that answer this one, itself included.
+    pub async fn reached(&self, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let asked = nodes.into_iter().map(|to| async move {
+            self.ping(to, Ping { usage: None }, SUSPECT_AFTER).await.ok().map(|_| to)
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Returns those of the nodes that answer `other`: none, if it does not answer itself.
+    pub async fn reached_by(&self, other: NodeId, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        // It first waits for the silent nodes.
+        let asked = self.call(other, 2 * SUSPECT_AFTER, |client, context| async move {
+            client.reach(context, nodes).await
+        });
+        asked.await.unwrap_or_default()
+    }
+
+    async fn call<R, F: Future<Output = Result<R, RpcError>>>(
+        &self,
+        to: NodeId,
+        limit: Duration,
+        request: impl FnOnce(NodeClient, Context) -> F,
+    ) -> Result<R, CallError> {
+        let Some(address) = self.map.borrow().address(to) else {
+            let target = Target::node(to, SocketAddr::from(([0, 0, 0, 0], 0)));
+            return Err(CallError::NoConnection { target, after: limit });
+        };
+        self.peers.call(Target::node(to, address), Service::Node, limit, request).await
+    }
+}

@@ -1,0 +1,18 @@
+//! Lists the planners of the president.
+
+use super::view::{Decision, View};
+use super::{
+    appointments, electors, group_members, ministry_members, node_conditions, placement, replicas,
+};
+
+/// Returns all decisions that are due, in the order in which they should be proposed.
+pub fn plan(view: &View<'_>) -> Vec<Decision> {
+    let mut decisions = node_conditions::plan(view);
+    decisions.extend(electors::plan(view));
+    decisions.extend(placement::plan(view));
+    decisions.extend(replicas::plan(view));
+    decisions.extend(group_members::plan(view));
+    decisions.extend(ministry_members::plan(view));
+    decisions.extend(appointments::plan(view));
+    decisions
+}
