@@ -116,6 +116,9 @@ pub enum RaftError {
     /// The group rejected the change for the given reason. Nothing was changed.
     #[error("not allowed: {0}")]
     NotAllowed(String),
+    /// The state of the leader could not be copied. Nothing was changed.
+    #[error("the leader's state could not be copied: {0}")]
+    Refill(String),
     /// The call timed out. The change may still be made.
     #[error("timed out")]
     TimedOut,

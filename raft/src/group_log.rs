@@ -36,6 +36,20 @@ impl GroupLog {
         either!(self, log => log.last())
     }
 
+    /// Waits until all earlier changes are on the disk. The group must have stopped.
+    pub async fn drain(&mut self) -> io::Result<()> {
+        // The writer keeps the order of changes. A log without a vote has had no leader.
+        match self.read_vote().await? {
+            Some(vote) => self.save_vote(&vote).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the index of the last entry that was removed from the start of the log.
+    pub async fn purged(&mut self) -> io::Result<Option<u64>> {
+        Ok(self.get_log_state().await?.last_purged_log_id.map(|purged| purged.index))
+    }
+
     /// Returns whether this member has ever voted.
     pub fn has_voted(&self) -> bool {
         either!(self, log => log.has_voted())

@@ -28,6 +28,7 @@ use crate::log_store_memory::MemoryLog;
 use crate::monitor::{self, LastPosition};
 use crate::network::{Callers, RaftNetwork};
 use crate::proposer::{self, OldestProposal};
+use crate::refill::{self, Fetch, FetchedState, StateSource};
 use crate::snapshot_receiver::Receiver;
 use crate::snapshot_spool::SnapshotSpool;
 use crate::state_machine::StateMachine;
@@ -38,6 +39,7 @@ use crate::type_config::{Peer, Raft, Runtime};
 
 /// Bytes of pending commands, over all groups.
 const COMMANDS_WAITING_BYTES_MAX: usize = 64 << 20;
+const NOT_RUNNING: &str = "the group is not running";
 
 /// The log of a node.
 #[derive(Clone)]
@@ -75,6 +77,10 @@ enum Slot {
 struct Running {
     group: Group,
     receiver: Receiver,
+    source: Arc<StateSource>,
+    log: GroupLog,
+    /// Closes when openraft no longer uses the state machine.
+    machine_in_use: watch::Receiver<()>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -153,6 +159,7 @@ impl Groups {
         let inner = &*self.inner;
         let threads = inner.settings.blocking_threads;
         let spool = Arc::clone(&inner.spool);
+        let source = Arc::new(StateSource::new(Arc::clone(&machine), threads));
         let machine =
             Machine::new(group, machine, Arc::clone(&spool), threads, inner.fatal.clone());
         machine.recover().await.map_err(|error| RaftError::Fatal(error.to_string()))?;
@@ -165,7 +172,7 @@ impl Groups {
             }
             NodeLog::Memory(log) => GroupLog::Memory(log.group(group)),
         };
-        let running = inner.run(group, kind, machine, log).await?;
+        let running = inner.run(group, kind, machine, log, source).await?;
         let handle = running.group.clone();
         inner.running.lock().insert(group, Slot::Running(Arc::new(running)));
         drop(reserved);
@@ -204,7 +211,76 @@ impl Groups {
     }
 
     /// Stops a group. Its data stays on disk. Does nothing if the group is not running.
-    pub async fn stop(&self, group: GroupId) {
+    ///
+    /// Returns when nothing writes to its log or state any more, so that it can be started again.
+    pub fn stop(&self, group: GroupId) -> BoxFuture<'_, ()> {
+        async move {
+            let Some(running) = self.running(group) else { return };
+            self.halt(group).await;
+            let _closed = running.machine_in_use.clone().changed().await;
+            if let Err(error) = running.log.clone().drain().await {
+                self.inner.fatal.report(format!("the log of group {group}: {error}"));
+            }
+            self.inner.running.lock().remove(&group);
+        }
+        .boxed()
+    }
+
+    /// Copies the leader's state, for a member whose own state is wrong. The group keeps running.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub fn fetch_state(
+        &self,
+        group: GroupId,
+        leader: NodeId,
+    ) -> BoxFuture<'_, Result<FetchedState, RaftError>> {
+        let inner = &*self.inner;
+        let fetch = Fetch {
+            network: &*inner.network,
+            spool: &inner.spool,
+            blocking_threads: inner.settings.blocking_threads,
+            transfer: inner.transfers.fetch_add(1, Ordering::Relaxed),
+        };
+        async move {
+            let mut status = self.get(group).ok_or_else(|| refill::failed(NOT_RUNNING))?.watch();
+            let fetched = fetch.run(group, leader).await?;
+            let index = fetched.index;
+            let applied = status.wait_for(|status| status.applied >= index);
+            match tokio::time::timeout(inner.settings.timings.install, applied).await {
+                Ok(Ok(_)) => Ok(fetched),
+                Ok(Err(_)) | Err(_) => Err(refill::failed("this member does not follow the log")),
+            }
+        }
+        .boxed()
+    }
+
+    /// Stops the group, also if this fails. If it succeeds, the next start of the group replaces its state.
+    ///
+    /// # Cancel safety
+    ///
+    /// The group may have stopped, and its state may be replaced.
+    pub fn stop_and_replace_state(
+        &self,
+        fetched: FetchedState,
+    ) -> BoxFuture<'_, Result<(), RaftError>> {
+        let FetchedState { group, index, spool } = fetched;
+        async move {
+            let mut log =
+                self.running(group).ok_or_else(|| refill::failed(NOT_RUNNING))?.log.clone();
+            self.stop(group).await;
+            if log.purged().await.map_err(refill::failed)? > Some(index.0) {
+                return Err(refill::failed("the log was purged beyond the copy meanwhile"));
+            }
+            let marked = run_blocking(self.inner.settings.blocking_threads, || spool.mark());
+            marked.await.flatten().map_err(refill::failed)
+        }
+        .boxed()
+    }
+
+    /// Ends the tasks of a group, without waiting for its disk.
+    async fn halt(&self, group: GroupId) {
         let Some(running) = self.running(group) else { return };
         if let Err(error) = running.group.shared.raft.shutdown().await {
             tracing::warn!(%group, %error, "the group did not stop cleanly");
@@ -214,13 +290,13 @@ impl Groups {
             task.abort();
             let _ = task.await;
         }
-        self.inner.running.lock().remove(&group);
     }
 
     /// Stops all groups.
     pub async fn shutdown(&self) {
         for group in self.all() {
-            self.stop(group.id()).await;
+            self.halt(group.id()).await;
+            self.inner.running.lock().remove(&group.id());
         }
     }
 
@@ -235,7 +311,14 @@ impl Groups {
         async move {
             match running {
                 Some(running) => {
-                    incoming::handle(&running.group, &running.receiver, from, request).await
+                    incoming::handle(
+                        &running.group,
+                        &running.receiver,
+                        &running.source,
+                        from,
+                        request,
+                    )
+                    .await
                 }
                 None => RaftReply::Refused(RaftRefusal::UnknownGroup(group)),
             }
@@ -251,6 +334,7 @@ impl Inner {
         kind: GroupKind,
         machine: Machine,
         log: GroupLog,
+        source: Arc<StateSource>,
     ) -> Result<Running, RaftError> {
         let settings = self.settings;
         let config = raft_config(&settings, kind)?;
@@ -298,6 +382,7 @@ impl Inner {
             tokio::spawn(proposer::run(raft.clone(), kind, queue)),
             tokio::spawn(monitor::run(group, raft.clone(), last(), publish, self.fatal.clone())),
             tokio::spawn(monitor::flush_in_time(raft.clone(), unflushed, settings.compaction)),
+            tokio::spawn(Arc::clone(&source).expire()),
         ];
         if kind == GroupKind::Elected {
             let raft = raft.clone();
@@ -322,6 +407,9 @@ impl Inner {
         Ok(Running {
             group: Group { shared: Arc::new(shared) },
             receiver: Receiver::new(group, Arc::clone(&self.spool), settings.blocking_threads),
+            source,
+            log,
+            machine_in_use: started.in_use(),
             tasks: Mutex::new(tasks),
         })
     }

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::convert;
 use crate::group::Group;
+use crate::refill::StateSource;
 use crate::snapshot_receiver::Receiver;
 use crate::state_machine_adapter::SnapshotData;
 use crate::type_config::{Peer, TypeConfig};
@@ -38,6 +39,7 @@ fn stopped(error: impl ToString) -> RaftRefusal {
 pub(crate) async fn handle(
     group: &Group,
     receiver: &Receiver,
+    source: &StateSource,
     from: NodeId,
     request: RaftRequest,
 ) -> RaftReply {
@@ -68,6 +70,13 @@ pub(crate) async fn handle(
                     install(group, from, vote, received.applied, data).await
                 }
                 Err(refusal) => Err(refusal),
+            }
+        }
+        RaftRequest::FetchState { transfer, number } => {
+            let status = group.status();
+            match status.is_leader && status.voters.contains(&from) {
+                true => source.block(transfer, number).await,
+                false => Err(not_allowed("only the leader sends its state, and only to members")),
             }
         }
     };

@@ -42,6 +42,7 @@ mod log_writer;
 mod monitor;
 mod network;
 mod proposer;
+mod refill;
 mod snapshot_receiver;
 mod snapshot_spool;
 mod state_machine;
@@ -60,6 +61,7 @@ pub use log_store::RocksLog;
 pub use log_store_memory::MemoryLog;
 pub use ministry_wire::raft::{Applied, Body, Membership, StoredMembership};
 pub use network::RaftNetwork;
+pub use refill::FetchedState;
 pub use snapshot_spool::{
     FileSpool, FinishedSpool, MemorySpool, SnapshotSpool, SpoolWriter, SpooledSnapshot,
 };

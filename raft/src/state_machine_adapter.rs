@@ -17,6 +17,7 @@ use futures::{Stream, StreamExt};
 use ministry_types::GroupId;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use tokio::sync::watch;
 
 use crate::Applied;
 use crate::convert;
@@ -52,6 +53,8 @@ pub struct Machine {
     fatal: Fatal,
     /// Commands applied since the last flush or the last request for one.
     unflushed: Arc<AtomicU64>,
+    /// Each clone and each running call has a sender.
+    in_use: watch::Sender<()>,
 }
 
 type RaftSnapshot = SnapshotOf<TypeConfig, SnapshotData>;
@@ -81,7 +84,20 @@ impl Machine {
         fatal: Fatal,
     ) -> Machine {
         let unflushed = Arc::default();
-        Machine { group, machine, spool, blocking_threads, fatal, unflushed }
+        Machine {
+            group,
+            machine,
+            spool,
+            blocking_threads,
+            fatal,
+            unflushed,
+            in_use: watch::Sender::new(()),
+        }
+    }
+
+    /// Returns a channel that closes when all clones are dropped and all their calls have ended.
+    pub(crate) fn in_use(&self) -> watch::Receiver<()> {
+        self.in_use.subscribe()
     }
 
     /// Returns the counter of unflushed commands. A caller that triggers a flush sets it to 0.
@@ -110,8 +126,12 @@ impl Machine {
         &self,
         work: impl FnOnce(&dyn StateMachine) -> Result<T, StateError> + Send + 'static,
     ) -> io::Result<T> {
-        let machine = Arc::clone(&self.machine);
-        let result = run_blocking(self.blocking_threads, move || work(&*machine)).await;
+        let (machine, in_use) = (Arc::clone(&self.machine), self.in_use.clone());
+        let call = move || {
+            let _in_use = in_use;
+            work(&*machine)
+        };
+        let result = run_blocking(self.blocking_threads, call).await;
         let result = result.and_then(|result| result.map_err(io::Error::other));
         result.inspect_err(|error| {
             self.fatal.report(format!("the state of group {}: {error}", self.group));

@@ -170,6 +170,13 @@ pub enum RaftRequest {
         /// CRC-32C of all blocks in sequence.
         checksum: u32,
     },
+    /// To the leader: requests a block of its state, for a member whose own state is wrong.
+    FetchState {
+        /// Random number of this transfer, from the member.
+        transfer: u64,
+        /// Number of the block. 0 begins a transfer.
+        number: u64,
+    },
 }
 
 /// The result of an append.
@@ -234,6 +241,13 @@ pub enum RaftReply {
     },
     /// The request was rejected.
     Refused(RaftRefusal),
+    /// To [`RaftRequest::FetchState`].
+    StateBlock {
+        /// The state in the transfer.
+        applied: Applied,
+        /// The bytes with their CRC-32C. `None`: all blocks were sent.
+        block: Option<(Bytes, u32)>,
+    },
 }
 
 /// Requests between members of Raft groups. The sender is the node in the connection's certificate.
