@@ -26,6 +26,7 @@ use ministry_transport::data_stream::DataStreams;
 use ministry_transport::{Connector, Dialer, Listener, Peers, Revocations, Security, Server};
 use ministry_types::government::NodeProfile;
 use ministry_types::kv::Kv;
+use ministry_types::settings::RecoverySettings;
 use ministry_types::{GroupId, MinistryId, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -73,6 +74,8 @@ pub struct Parts {
     pub threads: Threads,
     /// Settings of the Raft groups.
     pub raft: Settings,
+    /// When the cluster gives up on a node or a disk.
+    pub recovery: RecoverySettings,
     /// Set if this node founds a cluster.
     pub founding: Option<Founding>,
     /// Addresses known from the last run, used until the cluster map is available.
@@ -143,6 +146,7 @@ impl Node {
             log.map(),
             Arc::clone(&data),
             threads,
+            parts.recovery.disk_hangs_after.get(),
             Arc::new(move |reason: &str| fatal.report(reason)),
         ));
         let disk = Arc::new(DiskSpace::default());
@@ -152,6 +156,8 @@ impl Node {
             clock,
             map: log.map(),
             data,
+            threads,
+            compare_every: parts.recovery.compare_states_every.get(),
             disk: Arc::clone(&disk),
         };
         let replicas = Arc::new(Replicas::new(context, groups.clone(), Arc::clone(&kv)));
@@ -178,6 +184,7 @@ impl Node {
             calls: Arc::clone(&calls),
             failure_detector: Arc::clone(&status.failure_detector),
             founding: parts.founding,
+            recovery: parts.recovery,
         };
         let registration =
             Arc::new(Registration::new(log.clone(), peers, parts.profile, parts.seeds));
@@ -192,6 +199,7 @@ impl Node {
         tasks.spawn(Server::new(parts.listener, security, revocations.clone(), services).run());
         tasks.spawn(Arc::clone(&registration).run());
         tasks.spawn(Arc::clone(&replicas).follow_map(log.clone()));
+        tasks.spawn(Arc::clone(&replicas).refill_diverged());
         tasks.spawn(log.clone().follow_revocations(revocations));
         tasks.spawn(president::run_when_elected(Arc::new(president)));
         tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads));

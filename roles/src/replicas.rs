@@ -1,4 +1,4 @@
-//! Opens and closes this node's replicas of ministries, and accepts appointments.
+//! Opens and closes this node's replicas of ministries, accepts appointments, and refills replicas.
 //!
 //! The cluster map lists the members of each ministry. An appointment may arrive before the order
 //! that creates the ministry; it opens the replica too.
@@ -10,7 +10,7 @@ use std::time::Duration;
 use ministry_raft::{GroupKind, Groups, RaftError, StateError};
 use ministry_types::government::MinistryEntry;
 use ministry_types::kv::Kv;
-use ministry_types::{MinistryId, NodeId};
+use ministry_types::{LogIndex, MinistryId, NodeId};
 use ministry_wire::node::{Appointment, GroupReport, Handover, MemberChange, NodeRefusal};
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
@@ -20,6 +20,8 @@ use crate::ministry::{NamespaceMachine, Replica, ReplicaContext};
 
 /// Time limit for each of the two steps of a change of members. The president repeats the call.
 pub const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause after an attempt to refill a replica.
+const REFILL_AGAIN: Duration = Duration::from_secs(2);
 
 /// A node, or one of its replicas, could not start.
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +54,7 @@ pub struct Replicas {
     groups: Groups,
     kv: Arc<dyn Kv>,
     replicas: Mutex<BTreeMap<MinistryId, OpenReplica>>,
-    /// Ensures that a replica is opened once. Asynchronous, because opening waits for the log.
+    /// Held while a replica is opened or closed. Asynchronous, because both wait for the log.
     opening: tokio::sync::Mutex<()>,
 }
 
@@ -96,7 +98,8 @@ impl Replicas {
         let state = Arc::clone(&machine);
         let group = self.groups.start(id.group(), GroupKind::Appointed, state).await?;
         let replica = Replica::new(id, group, machine, self.context.clone());
-        let maintenance = tokio::spawn(Arc::clone(&replica).run_maintenance());
+        let maintenance =
+            tokio::spawn(Arc::clone(&replica).run_maintenance(self.groups.fatal().clone()));
         let open = OpenReplica {
             replica: Arc::clone(&replica),
             standing: None,
@@ -161,6 +164,57 @@ impl Replicas {
         }
     }
 
+    /// Refills the replicas whose states the president has found to differ, until dropped.
+    pub async fn refill_diverged(self: Arc<Self>) {
+        let (me, mut map) = (self.context.me, self.context.map.clone());
+        // Differences up to these entries were those of a state that has been replaced.
+        let mut refilled = BTreeMap::<MinistryId, LogIndex>::new();
+        loop {
+            let current = map.borrow_and_update().clone();
+            let due = current.ministries.iter().filter_map(|(id, entry)| {
+                let diverged = entry.diverged.filter(|diverged| diverged.node == me)?;
+                let minister = entry.minister.filter(|minister| *minister != me)?;
+                (refilled.get(id) < Some(&diverged.index)).then_some((*id, minister))
+            });
+            let due: Vec<(MinistryId, NodeId)> = due.collect();
+            if due.is_empty() && map.changed().await.is_err() {
+                return;
+            }
+            for (ministry, minister) in due {
+                match self.refill(ministry, minister).await {
+                    Ok(index) => {
+                        tracing::warn!(%ministry, "this node's state differed from that of the other members and was replaced");
+                        metrics::counter!("ministry_minister_refills_total").increment(1);
+                        refilled.insert(ministry, index);
+                    }
+                    Err(error) => {
+                        tracing::warn!(%ministry, %error, "the state could not be replaced; retrying")
+                    }
+                }
+                tokio::time::sleep(REFILL_AGAIN).await;
+            }
+        }
+    }
+
+    /// Replaces the state of a replica with the minister's. Returns the last entry of the old state.
+    async fn refill(&self, id: MinistryId, minister: NodeId) -> Result<LogIndex, RaftError> {
+        let fetched = self.groups.fetch_state(id.group(), minister).await?;
+        let replaced = {
+            let _only_one = self.opening.lock().await;
+            let open = self.replicas.lock().remove(&id);
+            let old = open.map(|open| open.replica);
+            let old = old.ok_or_else(|| {
+                RaftError::NotAllowed("this node is no longer a member".to_owned())
+            })?;
+            let replaced = self.groups.stop_and_replace_state(fetched).await;
+            replaced.map(|()| old.applied())
+        };
+        if let Err(error) = self.open(id).await {
+            self.groups.fatal().report(format!("ministry {id} could not be started: {error}"));
+        }
+        replaced
+    }
+
     /// Opens the replicas assigned to this node, and closes those of which it is no longer a member.
     pub async fn follow_map(self: Arc<Self>, log: ClusterLog) {
         let mut map = log.map();
@@ -196,6 +250,7 @@ impl Replicas {
                 if self.get(id).is_some_and(|replica| replica.serves().is_none())
                     && log.government().next_ministry() > id
                 {
+                    let _only_one = self.opening.lock().await;
                     self.replicas.lock().remove(&id);
                     self.groups.stop(id.group()).await;
                     tracing::info!(ministry = %id, "this node is no longer a member; replica closed");

@@ -5,7 +5,7 @@
 //! losses and crashes.
 //!
 //! ```text
-//! cargo test --release -p ministry-tests --test simulation           # all, with 100 seeds
+//! cargo test --release -p ministry-tests --test simulation           # all
 //! MINISTRY_SEEDS=200 …                                               # more seeds
 //! MINISTRY_FIRST_SEED=4711 …                                         # others
 //! MINISTRY_SEED=7 … the_seed_of_the_environment -- --exact           # one, with its trace
@@ -56,6 +56,8 @@ const MUTANT: &str = "MINISTRY_MUTANT";
 const SCENARIO: &str = "MINISTRY_SCENARIO";
 /// Environment variable: number of seeds.
 const SEEDS: &str = "MINISTRY_SEEDS";
+/// Environment variable: number of seeds of each scenario.
+const SCENARIO_SEEDS: &str = "MINISTRY_SCENARIO_SEEDS";
 /// Environment variable: first seed.
 const FIRST_SEED: &str = "MINISTRY_FIRST_SEED";
 /// Environment variable: number of parallel processes.
@@ -260,9 +262,10 @@ fn play(scenario: Scenario) {
     }
     let _turn = TURN.lock();
     let folder = tempfile::tempdir().expect("a folder for traces");
-    let trace = folder.path().join("trace");
-    let said = run_apart(1, &trace, &[(SCENARIO, scenario.name())]);
-    assert!(said.good, "{SCENARIO}={} {}", scenario.name(), complain(&[&said]));
+    let seeds: Vec<u64> = (1..=number(SCENARIO_SEEDS).unwrap_or(1)).collect();
+    let said = run_all(&seeds, folder.path(), &[(SCENARIO, scenario.name())]);
+    let failed: Vec<&Said> = said.iter().filter(|said| !said.good).collect();
+    assert!(failed.is_empty(), "{SCENARIO}={} {}", scenario.name(), complain(&failed));
 }
 
 #[test]
@@ -273,6 +276,21 @@ fn a_minister_that_loses_the_other_members_is_replaced() {
 #[test]
 fn a_president_with_a_slow_disk_and_many_ministries_gives_no_needless_orders() {
     play(Scenario::SlowOrders);
+}
+
+#[test]
+fn a_member_with_a_damaged_state_is_found_and_refilled() {
+    play(Scenario::DamagedStates);
+}
+
+#[test]
+fn a_drain_ends_although_the_president_dies_after_each_step() {
+    play(Scenario::DyingPresidents);
+}
+
+#[test]
+fn a_nearly_full_node_passes_data_on_and_frees_its_space() {
+    play(Scenario::FullDisk);
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub async fn work(
 }
 
 /// Asks all nodes, because only the president accepts this.
-async fn drain(peers: &Peers, node: NodeId, draining: bool) {
+pub async fn drain(peers: &Peers, node: NodeId, draining: bool) {
     for number in 0..NODES {
         let asked =
             peers.call(

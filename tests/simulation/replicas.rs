@@ -19,6 +19,9 @@ use parking_lot::Mutex;
 
 use crate::trace;
 
+/// Tag of [`stray_key`]. The comparison in this module leaves the record out.
+const STRAY: u8 = 0xee;
+
 /// State observed on all members.
 #[derive(Debug, Default)]
 struct Shown {
@@ -106,7 +109,16 @@ fn group_of(key: &[u8]) -> u64 {
     key.first_chunk::<8>().map_or(u64::MAX, |bytes| u64::from_be_bytes(*bytes))
 }
 
+/// Returns the key of a record that damage adds to a state. No code of the product reads it, so clients get
+/// right answers, and only the comparison of the members can find it.
+fn stray_key(group: u64) -> Vec<u8> {
+    [&group.to_be_bytes()[..], &[STRAY]].concat()
+}
+
 fn hash_of(key: &[u8], value: &[u8]) -> u64 {
+    if key.get(8..) == Some(&[STRAY]) {
+        return 0;
+    }
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     value.hash(&mut hasher);
@@ -148,11 +160,30 @@ impl WatchedKv {
         Some((group.position?, group.state))
     }
 
+    /// Damages the state of a group, durably.
+    pub fn damage(&self, group: u64) {
+        trace::note(format_args!("group {group}: the state of {} is damaged", self.host));
+        let damaged = self.change(Step::Put(stray_key(group), vec![1])).and_then(|()| self.flush());
+        damaged.expect("a map in memory can be written");
+    }
+
+    /// Returns whether the state of a group has the damage of [`WatchedKv::damage`].
+    pub fn is_damaged(&self, group: u64) -> bool {
+        matches!(self.inner.get(&stray_key(group)), Ok(Some(_)))
+    }
+
     fn change(&self, step: Step) -> Result<(), KvError> {
         let (key, new) = match &step {
             Step::Put(key, value) => (key, Some(value)),
             Step::Delete(key) => (key, None),
             Step::DeleteRange(from, to) => {
+                let id = group_of(from);
+                if (from..to).contains(&&stray_key(id)) && self.is_damaged(id) {
+                    // The copy that replaces a damaged state may be older.
+                    let mut groups = self.groups.lock();
+                    let group = groups.entry(id).or_default();
+                    (group.position, group.reign) = (None, None);
+                }
                 let mut doomed = Vec::new();
                 self.inner.scan(from, to, &mut |key, _| {
                     doomed.push(key.to_vec());

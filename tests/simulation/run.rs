@@ -17,6 +17,7 @@ use crate::counters::Counters;
 use crate::faults::Faults;
 use crate::files::compare_replicas;
 use crate::history::Shared;
+use crate::network::HostId;
 use crate::operator;
 use crate::scenarios::Scenario;
 use crate::trace;
@@ -63,6 +64,8 @@ pub struct Run {
     pub world: World,
     /// The history of the clients.
     pub shared: Shared,
+    /// The nodes whose states were damaged on purpose.
+    pub damaged: BTreeSet<NodeId>,
     faults: Option<Faults>,
     /// The node that served a ministry in an epoch.
     served: BTreeMap<(MinistryId, Epoch), NodeId>,
@@ -83,6 +86,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>, scenario: Option<Scenario>) -> Rep
     let mut run = Run {
         world: World::new(seed, mutant),
         shared,
+        damaged: BTreeSet::new(),
         faults: None,
         served: BTreeMap::new(),
         presidents: BTreeSet::new(),
@@ -118,10 +122,10 @@ impl Run {
         self.until("the cluster comes up", COMES_UP, |run| run.is_served())
     }
 
-    /// Runs all phases. Returns `false` if one did not complete.
-    fn all(&mut self, seed: u64) -> bool {
+    /// Starts the cluster and the clients. Returns the hosts of the clients.
+    pub fn begin_work(&mut self) -> Option<Vec<HostId>> {
         if !self.come_up() || !self.client("prepare", clients::prepare, COMES_UP) {
-            return false;
+            return None;
         }
         let mut hosts = Vec::new();
         for number in 0..CLIENTS {
@@ -132,6 +136,22 @@ impl Run {
             });
             hosts.push(host);
         }
+        Some(hosts)
+    }
+
+    /// Ends the faults and the clients, and compares the result with the history.
+    pub fn end_work(&mut self) -> bool {
+        self.heal() && self.compare()
+    }
+
+    /// Returns the newest cluster map that a node has adopted.
+    pub fn map(&self) -> &ClusterMap {
+        &self.map
+    }
+
+    /// Runs all phases. Returns `false` if one did not complete.
+    fn all(&mut self, seed: u64) -> bool {
+        let Some(hosts) = self.begin_work() else { return false };
         let nodes: Vec<NodeId> = (0..NODES).map(|number| self.world.id(number)).collect();
         let shared = self.shared.clone();
         shared.works(true);
@@ -154,7 +174,7 @@ impl Run {
                 break;
             }
         }
-        self.heal() && self.compare()
+        self.end_work()
     }
 
     /// Ends all faults. The cluster must recover by itself and serve.
@@ -183,7 +203,7 @@ impl Run {
     }
 
     /// Runs a client until it ends.
-    fn client<F>(
+    pub fn client<F>(
         &mut self,
         name: &str,
         program: fn(
@@ -288,6 +308,11 @@ impl Run {
                 old.in_sync.iter().find(|(node, process)| self.world.is_running(**node, **process));
             if let Some((node, _)) = runs {
                 trace::breach(format_args!("{pg} begins anew, but {} has its data", node.short()));
+            }
+        }
+        for diverged in map.ministries.values().filter_map(|entry| entry.diverged) {
+            if !self.damaged.contains(&diverged.node) {
+                trace::breach(format_args!("a sound state is said to differ: {diverged:?}"));
             }
         }
         self.map = map;

@@ -1,5 +1,7 @@
 //! Runs with fixed faults.
 
+mod recoveries;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -35,16 +37,31 @@ pub enum Scenario {
     LostQuorum,
     /// Orders are slow, and there are many ministries to monitor; no node fails.
     SlowOrders,
+    /// The states of a clerk, of the minister, and of a clerk that then crashes are damaged, under load.
+    DamagedStates,
+    /// The minister's node is drained under load. The president crashes after every step of that.
+    DyingPresidents,
+    /// The disk of one node is nearly full.
+    FullDisk,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 2] = [Scenario::LostQuorum, Scenario::SlowOrders];
+    const ALL: [Scenario; 5] = [
+        Scenario::LostQuorum,
+        Scenario::SlowOrders,
+        Scenario::DamagedStates,
+        Scenario::DyingPresidents,
+        Scenario::FullDisk,
+    ];
 
     /// Returns its name for the environment variable.
     pub fn name(self) -> &'static str {
         match self {
             Scenario::LostQuorum => "lost-quorum",
             Scenario::SlowOrders => "slow-orders",
+            Scenario::DamagedStates => "damaged-states",
+            Scenario::DyingPresidents => "dying-presidents",
+            Scenario::FullDisk => "full-disk",
         }
     }
 
@@ -58,6 +75,9 @@ impl Scenario {
         match self {
             Scenario::LostQuorum => lost_quorum(run),
             Scenario::SlowOrders => slow_orders(run),
+            Scenario::DamagedStates => recoveries::damaged_states(run),
+            Scenario::DyingPresidents => recoveries::dying_presidents(run),
+            Scenario::FullDisk => recoveries::full_disk(run),
         }
     }
 }

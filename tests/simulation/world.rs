@@ -24,6 +24,7 @@ use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, MemoryDisk};
 use ministry_transport::{PeerIdentity, Security, Subject};
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::kv::MemoryKv;
+use ministry_types::settings::{RecoverySettings, Seconds};
 use ministry_types::{ClientId, ClusterId, Incarnation, NodeId, ObjectId, Timestamp, TruncateMark};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
@@ -274,6 +275,7 @@ impl World {
             chunks,
             threads: Threads::InPlace,
             raft: Settings { compaction: COMPACTION, ..Settings::simulation(seed) },
+            recovery: RecoverySettings { compare_states_every: Seconds(2), ..Default::default() },
             founding,
             seeds: (0..NODES).filter(|other| *other != number).map(address).collect(),
             device: name,
@@ -377,6 +379,11 @@ impl World {
     pub fn map(&self, number: usize) -> Option<Arc<ClusterMap>> {
         let running = self.machines[number].running.lock();
         running.as_ref().map(|node| node.map().borrow().clone())
+    }
+
+    /// Returns the disk with the file data of a node.
+    pub fn disk(&self, number: usize) -> &MemoryDisk {
+        &self.machines[number].disk
     }
 
     /// Returns the state store of a running node.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ministry_types::format::GOVERNMENT_FORMAT;
-use ministry_types::government::{MinistryCondition, NodeCondition, NodeProfile};
+use ministry_types::government::{Divergence, MinistryCondition, NodeCondition, NodeProfile};
 use ministry_types::placement::GroupChange;
 use ministry_types::{ClusterId, Epoch, Incarnation, InodeId, MinistryId, NodeId, Timestamp};
 use ministry_wire::hello::{Role, Subject};
@@ -143,6 +143,20 @@ pub enum Order {
         /// Its voters.
         members: BTreeSet<NodeId>,
     },
+    /// Records that the state of a member differs from that of the others, or that none does any more.
+    SetDiverged {
+        /// The ministry.
+        ministry: MinistryId,
+        /// The member.
+        diverged: Option<Divergence>,
+    },
+    /// Sets the part of a node's storage weight that is in effect.
+    SetShare {
+        /// The node.
+        node: NodeId,
+        /// From 1 to 100.
+        percent: u8,
+    },
 }
 
 /// The replacement of a member of a ministry.
@@ -177,6 +191,8 @@ impl Order {
             Order::RemoveNode { .. } => "remove-node",
             Order::ReplaceMember { .. } => "replace-member",
             Order::SetMembers { .. } => "members",
+            Order::SetDiverged { .. } => "diverged",
+            Order::SetShare { .. } => "share",
         }
     }
 }
@@ -235,6 +251,8 @@ pub(super) fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Deco
         Some((&GOVERNMENT_FORMAT, rest)) => {
             postcard::from_bytes(rest).map_err(|error| DecodeError(error.to_string()))
         }
+        // Format 4 added two maps at the end of the state. Other records ignore the two lengths.
+        Some((3, rest)) => decode(&[&[GOVERNMENT_FORMAT], rest, &[0, 0]].concat()),
         Some((format, _)) => Err(DecodeError(format!(
             "format {format} is unknown; it was written by a newer version of ministryd"
         ))),

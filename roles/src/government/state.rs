@@ -1,9 +1,12 @@
 //! State of the government, and how orders change it.
 
+mod history;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ministry_types::government::{
-    ClusterMap, Event, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
+    ClusterMap, Divergence, Event, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry,
+    NodeProfile,
 };
 use ministry_types::limits::{INODE_RANGE, JOIN_TOKENS_MAX};
 use ministry_types::ownership::OwnershipMap;
@@ -110,6 +113,9 @@ pub struct Government {
     pgs: PgMap,
     tokens: BTreeMap<String, JoinToken>,
     revoked: BTreeSet<String>,
+    diverged: BTreeMap<MinistryId, Divergence>,
+    /// The share of nodes in percent, and when it was set.
+    shares: BTreeMap<NodeId, (u8, Timestamp)>,
 }
 
 impl Government {
@@ -141,6 +147,26 @@ impl Government {
     /// Returns whether the data and roles of a node are being moved to others.
     pub fn is_draining(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|known| known.draining)
+    }
+
+    /// Returns the percent of a node's storage weight that is in effect.
+    pub fn share(&self, node: NodeId) -> u8 {
+        self.shares.get(&node).map_or(100, |(percent, _)| *percent)
+    }
+
+    /// Returns when the share of each node was last set.
+    pub fn shares_set(&self) -> impl Iterator<Item = Timestamp> {
+        self.shares.values().map(|(_, time)| *time)
+    }
+
+    /// Returns the member of a ministry whose state differs from that of the others.
+    pub fn diverged(&self, ministry: MinistryId) -> Option<Divergence> {
+        self.diverged.get(&ministry).copied()
+    }
+
+    /// Returns whether the state of this member differs from that of the others.
+    pub fn is_diverged(&self, ministry: MinistryId, node: NodeId) -> bool {
+        self.diverged(ministry).is_some_and(|diverged| diverged.node == node)
     }
 
     /// Returns all ministries.
@@ -184,7 +210,7 @@ impl Government {
             let elector = self.electors.contains(id);
             let profile = node.profile.clone();
             let (condition, draining) = (node.condition, node.draining);
-            (*id, NodeEntry { profile, condition, elector, draining })
+            (*id, NodeEntry { profile, condition, elector, draining, share: self.share(*id) })
         });
         let ministries = self.ministries.iter().map(|(id, ministry)| {
             let entry = MinistryEntry {
@@ -192,6 +218,7 @@ impl Government {
                 minister: ministry.minister,
                 members: ministry.members.clone(),
                 joining: ministry.replacement.map(|replacement| replacement.joining),
+                diverged: self.diverged(*id),
                 condition: ministry.condition.clone(),
                 root: ministry.root,
                 path: ministry.path.clone(),
@@ -314,6 +341,14 @@ impl Government {
                 Some(_) => refused("the node is not being drained"),
                 None => refused("there is no such node"),
             },
+            Order::SetDiverged { ministry, diverged } => self.set_diverged(*ministry, *diverged),
+            Order::SetShare { node, percent } => {
+                if !self.nodes.contains_key(node) {
+                    return refused("there is no such node");
+                }
+                self.shares.insert(*node, (*percent, time));
+                OrderReply::Done
+            }
             Order::RemoveNode { node } => self.remove_node(*node),
             Order::ReplaceMember { ministry, replacement } => {
                 self.replace_member(*ministry, *replacement)
@@ -418,6 +453,7 @@ impl Government {
             return refused("the node still stores file data");
         }
         self.nodes.remove(&node);
+        self.shares.remove(&node);
         self.revoked.insert(node.to_string());
         OrderReply::Done
     }
@@ -439,6 +475,17 @@ impl Government {
         }
         ministry.replacement = replacement;
         OrderReply::Done
+    }
+
+    fn set_diverged(&mut self, id: MinistryId, diverged: Option<Divergence>) -> OrderReply {
+        if !self.ministries.contains_key(&id) {
+            return refused("there is no such ministry");
+        }
+        let before = match diverged {
+            Some(diverged) => self.diverged.insert(id, diverged),
+            None => self.diverged.remove(&id),
+        };
+        if before == diverged { refused("this is recorded already") } else { OrderReply::Done }
     }
 
     fn enrol(&mut self, id: &str, subject: Subject) -> Enrolment {
@@ -544,108 +591,10 @@ impl Government {
             known.ranges.push((first, end));
         }
     }
-
-    /// Returns subject and text for the history.
-    fn describe(&self, order: &Order) -> (String, String) {
-        let cluster = || "cluster".to_owned();
-        match order {
-            Order::Found { cluster: id, initial_nodes, .. } => {
-                (cluster(), format!("cluster {id} is founded for {initial_nodes} nodes"))
-            }
-            Order::Invite { id, role, .. } => {
-                (format!("token {id}"), format!("a token for one {role:?} is made").to_lowercase())
-            }
-            Order::Enrol { id, subject } => {
-                (format!("token {id}"), format!("{subject} is enrolled"))
-            }
-            Order::Register { node, profile } => {
-                (format!("node {}", node.short()), format!("the node is at {}", profile.address))
-            }
-            Order::SetNodeCondition { node, condition } => (
-                format!("node {}", node.short()),
-                format!("the node is {}", format!("{condition:?}").to_lowercase()),
-            ),
-            Order::SetElectors { electors } => {
-                (cluster(), format!("the electors are {}", names(electors.iter())))
-            }
-            Order::CreateMinistry { ministry, members, path, .. } => (
-                format!("ministry {ministry}"),
-                format!("it is made for {path} with members {}", names(members.iter())),
-            ),
-            Order::Appoint { ministry, minister, .. } => (
-                format!("ministry {ministry}"),
-                format!("{} is minister, epoch {}", minister.short(), self.last_epoch),
-            ),
-            Order::SetMinistryCondition { ministry, condition } => {
-                let text = match condition {
-                    MinistryCondition::Forming(step) => format!("it is forming: {step}"),
-                    MinistryCondition::Governed => "it is governed".to_owned(),
-                    MinistryCondition::Down(why) => format!("it is down: {why}"),
-                };
-                (format!("ministry {ministry}"), text)
-            }
-            Order::GrantRange { ministry } => {
-                (format!("ministry {ministry}"), "it has a further range of inodes".to_owned())
-            }
-            Order::CompleteHandover { ministry } => {
-                (format!("ministry {ministry}"), "it owns its directory".to_owned())
-            }
-            Order::AbandonHandover { ministry } => {
-                (format!("ministry {ministry}"), "it is dissolved".to_owned())
-            }
-            Order::SetPlacement { groups } => {
-                (cluster(), format!("{} placement groups are laid out", groups.len()))
-            }
-            Order::Revoke { identity } => {
-                (short(identity).to_owned(), "its certificate is refused".to_owned())
-            }
-            Order::SetNodeDraining { node, draining: true } => (
-                format!("node {}", node.short()),
-                "its data and roles are being moved to other nodes".to_owned(),
-            ),
-            Order::SetNodeDraining { node, draining: false } => {
-                (format!("node {}", node.short()), "it can have data and roles again".to_owned())
-            }
-            Order::RemoveNode { node } => {
-                (format!("node {}", node.short()), "the node is removed".to_owned())
-            }
-            Order::ReplaceMember { ministry, replacement } => {
-                let text = match replacement {
-                    Some(Replacement { leaving, joining }) => {
-                        format!("{} begins to replace {}", joining.short(), leaving.short())
-                    }
-                    None => "the replacement of a member is given up".to_owned(),
-                };
-                (format!("ministry {ministry}"), text)
-            }
-            Order::SetMembers { ministry, members } => (
-                format!("ministry {ministry}"),
-                format!("its members are {}", names(members.iter())),
-            ),
-            Order::ChangeGroups { .. } => {
-                let changed = || self.pgs.groups.iter().filter(|g| g.epoch == self.last_epoch);
-                let (count, whole) =
-                    (changed().count(), changed().filter(|g| g.is_whole()).count());
-                let text = match count - whole {
-                    0 => "all their members are in sync".to_owned(),
-                    lacking => format!("in {lacking} of them not all members are in sync"),
-                };
-                (format!("{count} placement groups"), text)
-            }
-        }
-    }
 }
 
 fn refused(why: &str) -> OrderReply {
     OrderReply::Refused(why.to_owned())
-}
-
-fn short(identity: &str) -> &str {
-    identity.get(..8).unwrap_or(identity)
-}
-
-fn names<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> String {
-    nodes.map(NodeId::short).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -764,5 +713,16 @@ mod tests {
         assert_eq!((owner(76), owner(78)), (Some(MinistryId(1)), Some(MinistryId(1))));
         let ranges = &government.ministries()[&MinistryId(2)].ranges;
         assert!(ranges.iter().all(|(first, _)| owner(first.0) == Some(MinistryId(2))));
+    }
+
+    #[test]
+    fn a_state_of_format_3_is_read() {
+        use crate::government::order::{decode, encode};
+        let state = Government { revoked: ["ab".to_owned()].into(), ..Government::default() };
+        let mut bytes = encode(&state);
+        bytes[0] = 3;
+        bytes.truncate(bytes.len() - 2);
+        assert!(bytes.ends_with(b"ab"), "the revoked certificates were its last field");
+        assert_eq!(decode::<Government>(&bytes).unwrap(), state);
     }
 }

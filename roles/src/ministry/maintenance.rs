@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use ministry_namespace::Command;
+use ministry_raft::Fatal;
 use ministry_types::limits::SESSION_TIMEOUT;
 use ministry_types::{Epoch, InodeId, SessionId};
 use ministry_wire::minister::Refusal;
@@ -34,13 +35,18 @@ async fn done<T>(cleanup: impl Iterator<Item = BoxFuture<'static, Option<T>>>) -
 
 impl Replica {
     /// Runs the periodic tasks. A node that leads but is no longer minister transfers leadership. A
-    /// node that is neither leader nor minister does nothing.
+    /// node that is neither leader nor minister only computes digests of its state, and reports to `fatal`
+    /// if it cannot read it.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe. Every step can be repeated.
-    pub async fn run_maintenance(self: Arc<Self>) {
-        tokio::join!(self.keep_rounds(), self.keep_settled());
+    pub async fn run_maintenance(self: Arc<Self>, fatal: Fatal) {
+        let digests = async {
+            let error = self.machine.digests.run(self.context.threads).await;
+            fatal.report(format!("the state of ministry {}: {error}", self.ministry));
+        };
+        tokio::join!(self.keep_rounds(), self.keep_settled(), digests);
     }
 
     async fn keep_rounds(&self) {
@@ -60,6 +66,9 @@ impl Replica {
     async fn round(&self, epoch: Epoch) -> Result<(), Refusal> {
         self.end_silent_sessions(epoch).await?;
         self.take_ranges(epoch).await?;
+        if self.machine.digests.is_due(self.context.compare_every) {
+            self.command(&Command::CompareStates { epoch }).await?;
+        }
         self.purge(epoch).await?;
         self.truncate(epoch).await
     }

@@ -17,6 +17,7 @@
 mod append_turns;
 mod changes;
 mod chunk_cleanup;
+mod digests;
 mod election;
 mod lease_requests;
 mod leases;

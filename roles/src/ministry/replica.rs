@@ -29,6 +29,7 @@ use super::unlogged::UnloggedTable;
 use super::writers::Writers;
 use crate::clock::Clock;
 use crate::disk_space::DiskSpace;
+use crate::storekeeper::Threads;
 
 /// Maximum number of removed files in the reply to a keep-alive.
 const ORPHANS_PER_KEEP_ALIVE: usize = 1024;
@@ -48,6 +49,10 @@ pub struct ReplicaContext {
     pub data: Arc<DataStreams>,
     /// Free space on this node's disk.
     pub disk: Arc<DiskSpace>,
+    /// Threads for reading the whole state.
+    pub threads: Threads,
+    /// Interval at which the members compare their states.
+    pub compare_every: Duration,
 }
 
 /// One ministry on one node.
@@ -138,6 +143,11 @@ impl Replica {
         (epoch > Epoch(0) && reigns && self.group.is_leader()).then_some(epoch)
     }
 
+    /// Returns the index of the last applied entry.
+    pub fn applied(&self) -> LogIndex {
+        self.machine.applied_index()
+    }
+
     /// Returns the epoch of the last applied reign, of any node.
     pub fn reigned(&self) -> Epoch {
         self.machine.reign().map_or(Epoch(0), |(epoch, _)| epoch)
@@ -163,6 +173,7 @@ impl Replica {
             initialised: status.initialised,
             changing: status.changing,
             voters: status.voters,
+            digest: self.machine.digests.last(),
             ranges_known: known,
             ranges_left: left,
             objects: self.machine.namespace().objects(self.machine.reader()).unwrap_or(0),
@@ -187,6 +198,11 @@ impl Replica {
             self.group.add_learner(joining, true, timeout).await?;
         }
         self.group.change_members(members, false, timeout).await
+    }
+
+    /// Makes the members compare their states now, if this node is the minister.
+    pub fn compare_states(&self) {
+        self.machine.digests.hurry();
     }
 
     /// Returns the number of sessions.

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 
+use super::digests::Digests;
 use super::lock_waits::LockWaits;
 use crate::snapshot::{self, kv_failed};
 
@@ -30,6 +31,8 @@ pub struct NamespaceMachine {
     reign: watch::Sender<Option<(Epoch, NodeId)>>,
     /// Calls that wait for a lock.
     pub(super) lock_waits: LockWaits,
+    /// Digests of the state, for the comparison with the other members.
+    pub(super) digests: Digests,
 }
 
 fn encode_applied(applied: &Applied) -> Vec<u8> {
@@ -58,6 +61,7 @@ impl NamespaceMachine {
             applied: Mutex::default(),
             reign: watch::Sender::new(None),
             lock_waits: LockWaits::default(),
+            digests: Digests::default(),
         };
         machine.load()?;
         Ok(machine)
@@ -112,12 +116,22 @@ impl StateMachine for NamespaceMachine {
     }
 
     fn apply(&self, batch: Vec<Committed>) -> Result<Vec<Bytes>, StateError> {
-        let write = |writes| self.kv.write(writes).map(|()| true);
-        let replies = self.carry_out(&batch, self.reader(), write)?;
-        Ok(replies.expect("a store that may wait takes what it is given"))
+        let mut replies = Vec::new();
+        for part in batch.split_inclusive(compares_states) {
+            let write = |writes| self.kv.write(writes).map(|()| true);
+            let more = self.carry_out(part, self.reader(), write)?;
+            replies.extend(more.expect("a store that may wait takes what it is given"));
+            if let Some(last) = part.last().filter(|last| compares_states(last)) {
+                self.digests.request(last.position.index, self.snapshot()?.blocks);
+            }
+        }
+        Ok(replies)
     }
 
     fn apply_at_once(&self, batch: &[Committed]) -> Result<Option<Vec<Bytes>>, StateError> {
+        if batch.iter().any(compares_states) {
+            return Ok(None);
+        }
         let view = self.kv.view();
         view.limit_to_memory(true);
         match self.carry_out(batch, &*view, |writes| self.kv.write_at_once(&writes)) {
@@ -144,6 +158,11 @@ impl StateMachine for NamespaceMachine {
     fn flush(&self) -> Result<(), StateError> {
         self.kv.flush().map_err(kv_failed)
     }
+}
+
+/// Returns whether the members compare their states after this entry.
+fn compares_states(entry: &Committed) -> bool {
+    matches!(&entry.body, Body::Commands(commands) if commands.iter().any(|bytes| Command::compares_states(bytes)))
 }
 
 /// Makes a blocking call while other tasks of the runtime continue. A single-threaded runtime is a

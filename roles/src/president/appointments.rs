@@ -159,6 +159,7 @@ fn successor(
         .max_by_key(|(node, last)| {
             let stays = ministry.minister == Some(*node);
             let leaves = view.government.is_draining(*node)
+                || view.government.is_diverged(id, *node)
                 || ministry.replacement.is_some_and(|replacement| replacement.leaving == *node);
             // Compare the whole position, as voters do: one term may have had two leaders.
             let others = Reverse((*node == view.me, reigns(*node), *node));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ministry_types::ClusterId;
+use ministry_types::settings::RecoverySettings;
 
 use super::failure_detector::FailureDetector;
 use crate::cluster_log::ClusterLog;
@@ -26,4 +27,5 @@ pub(crate) struct PresidentContext {
     pub failure_detector: Arc<FailureDetector>,
     /// Set if this node was started to found a cluster.
     pub founding: Option<Founding>,
+    pub recovery: RecoverySettings,
 }

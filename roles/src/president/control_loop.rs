@@ -99,6 +99,8 @@ impl President {
             government: &government,
             last_reports: &last_reports,
             vacancies: &vacancies,
+            recovery: self.node.recovery,
+            now: self.node.log.clock.now(),
         };
         if self.give(plan(&view)).await {
             self.reconcile();

@@ -1,16 +1,12 @@
 //! Chooses the electors: the voters of the cluster log.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use ministry_types::NodeId;
 use ministry_types::limits::ELECTORS_MAX;
 
 use super::view::{Decision, View};
 use crate::government::Order;
-
-/// An elector that does not answer for this long is replaced.
-const GONE_AFTER: Duration = Duration::from_secs(300);
 
 /// Raises the number of electors to the largest odd number that the answering nodes allow, at most
 /// [`ELECTORS_MAX`]. Otherwise replaces one that is gone for good or drained.
@@ -38,7 +34,9 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
     let usable = present.union(&registered).filter(|node| !is_drained(node)).count();
     // Use an odd number: an even one tolerates no more failures.
     let target = usable.min(ELECTORS_MAX).saturating_sub(1) | 1;
-    let is_gone = |node: &NodeId| is_drained(node) || view.silence(*node) >= GONE_AFTER;
+    let is_gone = |node: &NodeId| {
+        is_drained(node) || view.silence(*node) >= view.recovery.replace_elector_after.get()
+    };
     let new = || registered.iter().copied().filter(|node| !present.contains(node));
     let (electors, why) = if view.government.electors().len() < target {
         let missing = target.saturating_sub(present.len());

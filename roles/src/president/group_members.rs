@@ -27,9 +27,6 @@ use ministry_types::{Incarnation, NodeId, PgId};
 use super::view::{Decision, View};
 use crate::government::Order;
 
-/// A node that does not answer for this long loses its placement groups. Moving them costs more than
-/// to bring the node up to date after a restart.
-pub const GONE_AFTER: Duration = Duration::from_secs(600);
 /// A silent node that has no complete data leaves a group with an additional member after this time,
 /// because it counts for the majorities there.
 const USELESS_AFTER: Duration = Duration::from_secs(30);
@@ -61,17 +58,17 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
 }
 
 /// Returns the nodes that should store data.
-fn candidates(view: &View<'_>) -> Vec<Candidate> {
+pub(super) fn candidates(view: &View<'_>) -> Vec<Candidate> {
     let nodes = view.government.nodes().filter(|(node, _, condition)| {
         *condition != NodeCondition::Revoked
             && !view.government.is_draining(*node)
-            && view.useless_for(*node) < GONE_AFTER
+            && view.useless_for(*node) < view.recovery.move_data_after.get()
     });
     nodes
         .map(|(node, profile, _)| Candidate {
             node,
             failure_domain: profile.failure_domain.clone(),
-            weight: profile.storage_weight,
+            weight: profile.storage_weight * (f64::from(view.government.share(node)) / 100.0),
         })
         .collect()
 }
@@ -165,10 +162,15 @@ impl Mover<'_> {
             Some(old) if self.view.government.is_draining(*old) => {
                 format!("node {new} replaces node {}, which is drained", old.short())
             }
-            Some(old) if self.view.useless_for(*old) >= GONE_AFTER => {
+            Some(old)
+                if self.view.useless_for(*old) >= self.view.recovery.move_data_after.get() =>
+            {
                 let minutes = self.view.useless_for(*old).as_secs() / 60;
                 let old = old.short();
                 format!("node {new} replaces node {old}, which has not answered for {minutes} min")
+            }
+            Some(old) if self.view.government.share(*old) < 100 => {
+                format!("node {new} relieves node {}, whose disk was nearly full", old.short())
             }
             _ => format!("node {new} gets its share of the data"),
         }

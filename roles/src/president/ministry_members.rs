@@ -19,17 +19,12 @@
 //! replacement is given up, and another node is chosen. If the leaving node returns first, it stays.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use ministry_types::{MinistryId, NodeId};
 
 use super::group_members::has_room;
 use super::view::{Decision, View};
 use crate::government::{Ministry, Order, Replacement};
-
-/// A member that does not answer for this long is replaced. The ministry must copy its state to
-/// another node, so a restart should be over by then.
-pub const GONE_AFTER: Duration = Duration::from_secs(30);
 
 /// Returns the orders that are due.
 pub fn plan(view: &View<'_>) -> Vec<Decision> {
@@ -74,7 +69,7 @@ fn why_leave(view: &View<'_>, node: NodeId) -> Option<String> {
     let silence = view.silence(node);
     if view.government.is_draining(node) {
         Some(format!("node {} is drained", node.short()))
-    } else if silence >= GONE_AFTER {
+    } else if silence >= view.recovery.replace_clerk_after.get() {
         Some(format!("node {} has not answered for {} s", node.short(), silence.as_secs()))
     } else {
         None
@@ -110,14 +105,17 @@ fn choose(view: &View<'_>, members: &BTreeSet<NodeId>, leaving: NodeId) -> Optio
 }
 
 /// Appoints another member, so that the minister can be replaced.
-fn hand_over(
+pub(super) fn hand_over(
     view: &View<'_>,
     id: MinistryId,
     ministry: &Ministry,
     why: String,
 ) -> Option<Decision> {
     let can_serve = |node: &NodeId| {
-        Some(*node) != ministry.minister && why_leave(view, *node).is_none() && view.answers(*node)
+        Some(*node) != ministry.minister
+            && why_leave(view, *node).is_none()
+            && view.answers(*node)
+            && !view.government.is_diverged(id, *node)
     };
     let clerks = ministry.members.iter().copied().filter(can_serve);
     let last = |node: NodeId| view.group(node, id).map(|report| report.last_log);

@@ -2,8 +2,8 @@
 //!
 //! `polling` collects reports from the nodes, and `control_loop` makes decisions and carries them
 //! out. [`node_conditions`], [`electors`], [`placement`], [`replicas`], [`group_members`],
-//! [`ministry_members`] and [`appointments`] are pure functions of a [`View`]. `succession` passes the
-//! office to a node that reaches more nodes.
+//! [`disks`], [`divergence`], [`ministry_members`] and [`appointments`] are pure functions of a
+//! [`View`]. `succession` passes the office to a node that reaches more nodes.
 //!
 //! # Invariants
 //!
@@ -17,6 +17,8 @@
 pub mod appointments;
 mod context;
 mod control_loop;
+pub mod disks;
+pub mod divergence;
 pub mod electors;
 pub mod failure_detector;
 mod fs_usage;

@@ -2,7 +2,8 @@
 
 use super::view::{Decision, View};
 use super::{
-    appointments, electors, group_members, ministry_members, node_conditions, placement, replicas,
+    appointments, disks, divergence, electors, group_members, ministry_members, node_conditions,
+    placement, replicas,
 };
 
 /// Returns all decisions that are due, in the order in which they should be proposed.
@@ -11,7 +12,8 @@ pub fn plan(view: &View<'_>) -> Vec<Decision> {
     decisions.extend(electors::plan(view));
     decisions.extend(placement::plan(view));
     decisions.extend(replicas::plan(view));
-    decisions.extend(group_members::plan(view));
+    decisions.extend(group_members::plan(view).or_else(|| disks::plan(view)));
+    decisions.extend(divergence::plan(view));
     decisions.extend(ministry_members::plan(view));
     decisions.extend(appointments::plan(view));
     decisions

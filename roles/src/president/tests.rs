@@ -1,11 +1,15 @@
 //! Tests decisions on synthetic views, without a cluster or a clock.
 
+mod disks;
+mod states;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::government::{MinistryCondition, NodeCondition, NodeProfile};
 use ministry_types::limits::{ELECTORS_MAX, HEARTBEAT_INTERVAL, SUSPECT_AFTER};
 use ministry_types::placement::PlacementGroup;
+use ministry_types::settings::RecoverySettings;
 use ministry_types::{
     ClusterId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId, NodeId,
     PgId, Term, Timestamp,
@@ -17,7 +21,7 @@ use tokio::time::Instant;
 
 use super::failure_detector::FailureDetector;
 use super::vacancies::Vacancies;
-use super::{Decision, LastReport, LastReports, Vacancy, View, group_members, placement, plan};
+use super::{Decision, LastReport, LastReports, Vacancy, View, placement, plan};
 use crate::government::{Government, Order, Proposal};
 
 fn node(i: u8) -> NodeId {
@@ -30,6 +34,7 @@ struct World {
     last_reports: LastReports,
     vacancies: BTreeMap<MinistryId, Vacancy>,
     index: u64,
+    now: Timestamp,
 }
 
 impl World {
@@ -39,6 +44,7 @@ impl World {
             last_reports: BTreeMap::new(),
             vacancies: BTreeMap::new(),
             index: 0,
+            now: Timestamp(1),
         };
         world.give(Order::Found {
             cluster: ClusterId([7; 16]),
@@ -65,7 +71,7 @@ impl World {
     fn give(&mut self, order: Order) {
         self.index += 1;
         let reason = String::new();
-        let proposal = Proposal { president: node(0), time: Timestamp(1), reason, order };
+        let proposal = Proposal { president: node(0), time: self.now, reason, order };
         self.government.apply(LogIndex(self.index), &proposal);
     }
 
@@ -99,6 +105,8 @@ impl World {
             government: &self.government,
             last_reports: &self.last_reports,
             vacancies: &self.vacancies,
+            recovery: Default::default(),
+            now: self.now,
         })
     }
 
@@ -172,6 +180,7 @@ fn group(
         ranges_known: 2,
         ranges_left: 2,
         objects: 1,
+        digest: None,
     }
 }
 
@@ -298,6 +307,8 @@ fn a_new_ministry_takes_idle_nodes_first_and_distinct_racks() {
     world.settle();
     let first = world.government.ministries()[&MinistryId::ROOT].members.clone();
     let view = View {
+        recovery: Default::default(),
+        now: Default::default(),
         me: node(0),
         government: &world.government,
         last_reports: &world.last_reports,
@@ -658,7 +669,7 @@ fn a_node_that_is_gone_for_good_is_replaced_everywhere() {
     world.silence(clerks[0], SUSPECT_AFTER);
     world.work();
     assert!(world.has_role(clerks[0]), "it may come back");
-    world.silence(clerks[0], group_members::GONE_AFTER);
+    world.silence(clerks[0], RecoverySettings::default().move_data_after.get());
     world.work();
     assert!(world.government.electors().contains(&node(clerks[0])), "all others are electors too");
     world.give(Order::SetNodeDraining { node: node(clerks[0]), draining: true });

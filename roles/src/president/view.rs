@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::limits::SUSPECT_AFTER;
-use ministry_types::{MinistryId, NodeId};
+use ministry_types::settings::RecoverySettings;
+use ministry_types::{MinistryId, NodeId, Timestamp};
 use ministry_wire::node::{GroupReport, NodeReport};
 
 use crate::government::{Government, Ministry, Order};
@@ -62,6 +63,10 @@ pub struct View<'a> {
     pub last_reports: &'a LastReports,
     /// Ministries that are not served now.
     pub vacancies: &'a BTreeMap<MinistryId, Vacancy>,
+    /// The president's settings.
+    pub recovery: RecoverySettings,
+    /// The president's wall clock.
+    pub now: Timestamp,
 }
 
 impl View<'_> {
@@ -85,6 +90,11 @@ impl View<'_> {
     /// Returns the ministry's state at a node, if the node answers.
     pub fn group(&self, node: NodeId, ministry: MinistryId) -> Option<&GroupReport> {
         self.last_reports.get(&node).filter(|last| last.answers())?.group(ministry)
+    }
+
+    /// Returns the last report of a node, if the node answers.
+    pub fn report(&self, node: NodeId) -> Option<&NodeReport> {
+        self.last_reports.get(&node).filter(|last| last.answers())?.report.as_ref()
     }
 
     /// Returns the nodes that answer.

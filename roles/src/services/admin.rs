@@ -17,6 +17,7 @@ use crate::activity::Activities;
 use crate::cluster_log::{ClusterLog, OrderError};
 use crate::government::{Order, OrderReply};
 use crate::president::{View, placement};
+use crate::replicas::Replicas;
 use crate::status::StatusSource;
 use crate::storekeeper::Storekeeper;
 
@@ -28,6 +29,7 @@ const TOKEN_ADDRESSES_MAX: usize = 3;
 #[derive(Clone)]
 pub(super) struct AdminService {
     pub log: ClusterLog,
+    pub replicas: Arc<Replicas>,
     pub status: Arc<StatusSource>,
     pub storekeeper: Arc<Storekeeper>,
     pub activities: Arc<Activities>,
@@ -143,6 +145,8 @@ impl Admin for AdminService {
             government: &government,
             last_reports: &last_reports,
             vacancies: &Default::default(),
+            recovery: Default::default(),
+            now: self.log.clock.now(),
         };
         let members = placement::choose_members(&view).ok_or_else(|| {
             refused("a ministry needs three nodes that answer and offer metadata; start more nodes")
@@ -178,6 +182,9 @@ impl Admin for AdminService {
     }
 
     async fn scrub(self, _: Context, start: bool) -> ScrubReport {
+        if start {
+            self.replicas.all().iter().for_each(|replica| replica.compare_states());
+        }
         self.storekeeper.scrub(start)
     }
 

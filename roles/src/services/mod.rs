@@ -90,6 +90,7 @@ impl ServiceRouter {
             Service::Admin => {
                 let service = admin::AdminService {
                     log,
+                    replicas: Arc::clone(&self.calls.replicas),
                     status: Arc::clone(&self.status),
                     storekeeper: Arc::clone(&self.storekeeper),
                     activities: Arc::clone(&self.activities),

@@ -202,7 +202,7 @@ async fn carry_out(
             // Recorded first: a map that is adopted after this shows in the reply.
             peer.node().into_iter().try_for_each(|node| shared.loans.give(node))?;
             let (map, incarnation) = (shared.map().version, shared.incarnation);
-            let is_stalled = shared.local.stalled().is_some();
+            let is_stalled = shared.local.health.stalled().is_some();
             return Ok(no_payload(DataOutcome::Lent { map, incarnation, is_stalled }));
         }
         (DataAction::Settle, _) => return takeover::answer(shared, request.pg, until).await,

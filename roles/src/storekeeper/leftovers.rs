@@ -16,24 +16,34 @@ use std::time::Duration;
 
 use ministry_types::government::ClusterMap;
 use ministry_types::{ObjectId, PgId};
+use tokio::time::Instant;
 
 use super::Shared;
 use super::range_locks::Claim;
 
-/// Time between two searches. Long enough that a node that returns can become a member again, and its
-/// objects are compared instead of copied.
-const INTERVAL: Duration = Duration::from_secs(3600);
+/// Time for which objects are kept if the disk has room. A node that returns can become a member again
+/// meanwhile, and then its objects are compared instead of copied.
+const KEPT: Duration = Duration::from_secs(3600);
+/// Interval at which the groups and the free space are looked at.
+const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Removes leftovers until the storekeeper stops.
 pub(super) async fn run(shared: Arc<Shared>) {
     // An earlier process may have left some.
-    let mut searched = None;
+    let mut left_since = Some(Instant::now());
+    let mut mine = BTreeSet::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let map = shared.map();
-        let mine = groups_of(&map, &shared);
+        let before = std::mem::replace(&mut mine, groups_of(&shared.map(), &shared));
+        if !before.is_subset(&mine) {
+            left_since.get_or_insert_with(Instant::now);
+        }
+        let Some(since) = left_since else { continue };
         // A node that does not know its newest map yet could remove what it needs.
-        if mine.is_empty() || !shared.loans.is_current() || searched.as_ref() == Some(&mine) {
+        if mine.is_empty() || !shared.loans.is_current() {
+            continue;
+        }
+        if since.elapsed() < KEPT && !shared.local.is_filling_up().await {
             continue;
         }
         match search(&shared, &mine).await {
@@ -44,7 +54,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 continue;
             }
         }
-        searched = Some(mine);
+        left_since = None;
     }
 }
 

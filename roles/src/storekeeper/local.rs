@@ -18,13 +18,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_storage::{ChunkError, ChunkStore, Digest, Searched};
 use ministry_types::government::ClusterMap;
-use ministry_types::limits::{BLOCK_BYTES, DISK_STALLED_AFTER};
+use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::{Incarnation, InodeId, ObjectId, PgId, TruncateMark, UncertainRegions};
 use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest};
-use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use super::Shared;
+use super::disk_health::DiskHealth;
 use super::permits::Permits;
 
 /// Called with the reason when the node's disk can no longer be trusted.
@@ -71,66 +70,29 @@ pub(super) struct Digested {
     pub(super) next: Option<u64>,
 }
 
-/// Counts the calls of the chunk store, to notice a disk that hangs.
-struct Calls {
-    running: Mutex<Running>,
-}
-
-struct Running {
-    /// Reads and writes. Syncs may take minutes.
-    count: usize,
-    /// When the last call ended, or the first one began after a pause.
-    progress: Instant,
-}
-
-/// A running call, until it is dropped.
-struct Call {
-    calls: Arc<Calls>,
-    is_sync: bool,
-}
-
-impl Calls {
-    fn new() -> Arc<Calls> {
-        let running = Running { count: 0, progress: Instant::now() };
-        Arc::new(Calls { running: Mutex::new(running) })
-    }
-
-    fn begin(self: &Arc<Self>, is_sync: bool) -> Call {
-        let mut running = self.running.lock();
-        if running.count == 0 {
-            running.progress = Instant::now();
-        }
-        running.count += usize::from(!is_sync);
-        Call { calls: Arc::clone(self), is_sync }
-    }
-}
-
-impl Drop for Call {
-    fn drop(&mut self) {
-        let mut running = self.calls.running.lock();
-        running.count -= usize::from(!self.is_sync);
-        running.progress = Instant::now();
-    }
-}
-
 pub(super) struct Local {
     store: Arc<ChunkStore>,
     threads: Threads,
     work: Arc<Permits>,
     syncs: Arc<Permits>,
-    calls: Arc<Calls>,
+    pub(super) health: Arc<DiskHealth>,
     fatal: FatalHook,
     failed: AtomicBool,
 }
 
 impl Local {
-    pub(super) fn new(store: Arc<ChunkStore>, threads: Threads, fatal: FatalHook) -> Local {
+    pub(super) fn new(
+        store: Arc<ChunkStore>,
+        threads: Threads,
+        hangs_after: Duration,
+        fatal: FatalHook,
+    ) -> Local {
         Local {
             store,
             threads,
             work: Permits::new(WORK_THREADS),
             syncs: Permits::new(SYNC_THREADS),
-            calls: Calls::new(),
+            health: DiskHealth::new(hangs_after),
             fatal,
             failed: AtomicBool::new(false),
         }
@@ -141,12 +103,11 @@ impl Local {
         self.failed.load(Ordering::Relaxed)
     }
 
-    /// Returns how long the disk has been hanging: reads or writes are running, and no call has ended.
-    /// `None`: it works.
-    pub(super) fn stalled(&self) -> Option<Duration> {
-        let running = self.calls.running.lock();
-        let time = running.progress.elapsed();
-        (running.count > 0 && time >= DISK_STALLED_AFTER).then_some(time)
+    /// Returns whether less than a fifth of the disk is available.
+    pub(super) async fn is_filling_up(&self) -> bool {
+        let store = Arc::clone(&self.store);
+        let usage = self.threads.call(move || store.usage()).await;
+        matches!(usage, Some(Ok(usage)) if usage.available_for_files() < usage.total / 5)
     }
 
     /// Syncs an object.
@@ -437,7 +398,7 @@ impl Local {
         call: impl FnOnce(&ChunkStore) -> Result<T, ChunkError> + Send + 'static,
     ) -> Result<T, DataError> {
         let permit = permits.take(inode).await;
-        let running = self.calls.begin(Arc::ptr_eq(permits, &self.syncs));
+        let running = self.health.begin(Arc::ptr_eq(permits, &self.syncs));
         let result = match self.threads {
             Threads::InPlace => call(&self.store),
             Threads::Blocking => {

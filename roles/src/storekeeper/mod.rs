@@ -45,7 +45,7 @@
 //! If a member does not answer, changes wait until the president has removed it from the in-sync
 //! set, usually for less than a second. Changes need two copies: if only the master is left,
 //! they wait for another member. A member whose disk hangs counts as one that does not answer after
-//! [`ministry_types::limits::DISK_STALLED_AFTER`]. Reads need half of the other members for their loans.
+//! the setting `disk_hangs_after`. Reads need half of the other members for their loans.
 //! A damaged block is repaired from another member. If none has a good copy, it is reported as
 //! damaged, and never served. A failed sync ends the process through the
 //! hook given to [`Storekeeper::new`].
@@ -55,6 +55,7 @@ mod catch_up;
 mod connection;
 mod contacts;
 mod copy;
+mod disk_health;
 mod effects;
 mod group_commit;
 mod groups;
@@ -81,6 +82,7 @@ mod validation;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use ministry_storage::ChunkStore;
 pub use ministry_transport::data_stream::ANSWER_WITHIN;
@@ -151,28 +153,28 @@ struct Shared {
 impl Storekeeper {
     /// Creates a storekeeper. `map` is the node's copy of the cluster map. `streams` has all data
     /// connections of this process to other nodes. `fatal` is called at most once, when the chunk
-    /// store can no longer be used, and should end the process. Must be called within a runtime.
+    /// store can no longer be used, and should end the process. A disk without progress for
+    /// `hangs_after` is reported as hanging. Must be called within a runtime.
     pub fn new(
         me: NodeId,
         store: Arc<ChunkStore>,
         map: watch::Receiver<Arc<ClusterMap>>,
         streams: Arc<DataStreams>,
         threads: Threads,
+        hangs_after: Duration,
         fatal: FatalHook,
     ) -> Storekeeper {
-        let memory = MemoryBounds::default();
-        Storekeeper::with_memory(me, store, map, streams, threads, memory, fatal)
+        let local = Local::new(store, threads, hangs_after, fatal);
+        Storekeeper::with_memory(me, local, map, streams, MemoryBounds::default())
     }
 
     /// Like [`Storekeeper::new`], with other memory limits.
     fn with_memory(
         me: NodeId,
-        store: Arc<ChunkStore>,
+        local: Local,
         map: watch::Receiver<Arc<ClusterMap>>,
         streams: Arc<DataStreams>,
-        threads: Threads,
         memory: MemoryBounds,
-        fatal: FatalHook,
     ) -> Storekeeper {
         // The node follows the cluster log, so a hint that the map is outdated is not needed.
         let router = DataRouter::new(Arc::clone(&streams), map.clone(), Arc::default());
@@ -190,7 +192,7 @@ impl Storekeeper {
             copying: Semaphore::new(REGIONS_COPIED_AT_ONCE),
             requests: AtomicU64::new(0),
             router,
-            local: Local::new(store, threads, fatal),
+            local,
             ranges: RangeLocks::new(),
             sources: Arc::default(),
             backlogs: Backlogs::default(),
@@ -241,7 +243,8 @@ impl Storekeeper {
         StorageReport {
             offers: self.shared.offers(),
             silent: self.shared.silent.lock().clone(),
-            disk_stalled: self.shared.local.stalled(),
+            disk_stalled: self.shared.local.health.stalled(),
+            disk_slow: self.shared.local.health.slow(),
             catching_up: self.shared.groups.catching_up(),
             epoch: map.pgs.groups.iter().map(|group| group.epoch).max().unwrap_or_default(),
         }

@@ -445,7 +445,7 @@ pub struct NodeReplaceArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each node verifies the placement groups that it is master of, with all their replicas. It does so once
-a week by itself.
+a week by itself. The members of each ministry also compare their states, as they do every minute.
 
 Examples:
   ministryctl scrub --wait

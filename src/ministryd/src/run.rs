@@ -161,6 +161,7 @@ async fn start(
         chunks: Arc::new(stores.chunks),
         threads: Threads::Blocking,
         raft: Settings::new(rand::random()),
+        recovery: settings.recovery,
         founding: folder.founding()?,
         seeds: folder.addresses(),
         device: stores.device,

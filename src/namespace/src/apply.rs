@@ -184,6 +184,7 @@ impl Work<'_> {
             | Command::Journal { .. } => {
                 unreachable!("`Namespace::apply` handles these")
             }
+            Command::CompareStates { .. } => {}
             Command::Found { time, .. } => self.found(*time)?,
             Command::AddRanges { ranges, .. } => self.add_ranges(ranges)?,
             Command::OpenSession { session, client, .. } => {

@@ -189,6 +189,11 @@ pub enum Command {
         /// The changes.
         steps: Vec<JournalStep>,
     },
+    /// Changes nothing. Each member computes a digest of its state after the log entry with this command.
+    CompareStates {
+        /// Epoch of the reign.
+        epoch: Epoch,
+    },
 }
 
 impl Command {
@@ -205,6 +210,12 @@ impl Command {
     /// Decodes the result of [`Command::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
         decode(bytes)
+    }
+
+    /// Returns whether an encoded command is [`Command::CompareStates`]. Long ones are not decoded.
+    pub fn compares_states(bytes: &[u8]) -> bool {
+        // The format, the variant, and an epoch of up to ten bytes.
+        bytes.len() <= 12 && matches!(decode(bytes), Ok(Command::CompareStates { .. }))
     }
 
     /// Returns the epoch of the reign that proposed it; for [`Command::Reign`] the epoch of the new
@@ -227,6 +238,7 @@ impl Command {
             | Command::Fence { epoch, .. }
             | Command::WithoutRoom { epoch, .. }
             | Command::BeginWithout { epoch, .. }
+            | Command::CompareStates { epoch }
             | Command::Journal { epoch, .. } => *epoch,
         }
     }

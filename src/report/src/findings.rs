@@ -66,6 +66,7 @@ pub fn findings(status: &Status) -> Vec<Finding> {
     of_nodes(status, &mut found);
     of_disks(status, &mut found);
     of_ministries(status, &mut found);
+    of_states(status, &mut found);
     of_placement(status, &mut found);
     if status.president.is_none() {
         // Nothing is taken over or repaired.
@@ -113,7 +114,7 @@ fn of_nodes(status: &Status, found: &mut Findings) {
                 true => (
                     Urgency::Heals,
                     format!(
-                        "Others have its roles, and get its data after 10 minutes. Start its ministryd again. If the \
+                        "Others have its roles, and get its data after 10 minutes by default. Start its ministryd again. If the \
                          machine is lost: 'ministryctl node drain {name} --wait', then 'node remove {name}'."
                     ),
                 ),
@@ -127,6 +128,14 @@ fn of_nodes(status: &Status, found: &mut Findings) {
             };
             let text = format!("node {name} at {address} does not answer");
             found.add(urgency, text, &next, Some("systemctl start ministryd".to_owned()));
+        }
+        if entry.share < 100 {
+            found.add(
+                Urgency::Notice,
+                format!("node {name} has {} % of its share, because its disk was nearly full", entry.share),
+                "The share grows again when 40 % of the disk are free. For a small disk, set a lower storage_weight.",
+                Some(format!("ministryctl why --node {name}")),
+            );
         }
         if entry.draining {
             found.add(
@@ -167,6 +176,15 @@ fn of_disks(status: &Status, found: &mut Findings) {
             let text =
                 format!("the disk of node {node} has not answered for {} s", stalled.as_secs());
             found.add(Urgency::Act, text, next, Some(command));
+        }
+        if let Some(slow) = report.storage.disk_slow {
+            found.add(
+                Urgency::Notice,
+                format!("the disk of node {node} has been slow for {} s", slow.as_secs()),
+                "Look at the load and the kernel's log of that machine. If only this disk stays slow, and others can \
+                 take its data, the node is drained.",
+                None,
+            );
         }
         let (room, total) = (report.disk.available_bytes, report.disk.total_bytes);
         let command = || Some("ministryctl invite --node".to_owned());
@@ -231,6 +249,41 @@ fn of_ministries(status: &Status, found: &mut Findings) {
     }
 }
 
+fn of_states(status: &Status, found: &mut Findings) {
+    for (id, entry) in &status.map.ministries {
+        let name = format!("ministry {id} ({})", entry.path);
+        let reports = status.reports.iter().map(|received| &received.report);
+        let groups = reports
+            .filter(|report| entry.members.contains(&report.node))
+            .flat_map(|report| &report.groups);
+        let digests: Vec<_> = groups
+            .filter(|group| group.group == id.group())
+            .filter_map(|group| group.digest)
+            .collect();
+        let differ = digests
+            .iter()
+            .any(|one| digests.iter().any(|other| one.index == other.index && one != other));
+        if let Some(diverged) = entry.diverged {
+            found.add(
+                Urgency::Heals,
+                format!(
+                    "{name}: the state of node {} differs from that of the others",
+                    diverged.node.short()
+                ),
+                "It gets a new copy. Test the memory and the disk of that machine.",
+                Some("ministryctl events".to_owned()),
+            );
+        } else if differ {
+            found.add(
+                Urgency::Act,
+                format!("{name}: the states of its members differ, and no majority agrees"),
+                "Start its members that are down. If all answer, stop the nodes and rescue the files.",
+                Some("ministryctl ministries".to_owned()),
+            );
+        }
+    }
+}
+
 fn of_placement(status: &Status, found: &mut Findings) {
     let map = &status.map;
     let pgs = pg_summary(map);
@@ -241,10 +294,9 @@ fn of_placement(status: &Status, found: &mut Findings) {
             map.pgs.groups.iter().flat_map(|group| group.members.iter().copied()).collect();
         let (urgency, next) = match members.iter().all(|node| is_alive(map, *node)) {
             true => (Urgency::Heals, "Wait. The status shows how far it is."),
-            false if can_move_data(status, None) => (
-                Urgency::Heals,
-                "Wait. Other nodes get the data 10 minutes after a node has failed.",
-            ),
+            false if can_move_data(status, None) => {
+                (Urgency::Heals, "Wait. Other nodes get the data after 10 minutes by default.")
+            }
             false => (Urgency::Act, "Start the nodes that are down, or let new ones join."),
         };
         found.add(urgency, text, next, Some("ministryctl status".to_owned()));

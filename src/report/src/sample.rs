@@ -33,6 +33,7 @@ fn entry(number: u8, nodes: u8) -> NodeEntry {
         condition: if number == nodes { NodeCondition::Down } else { NodeCondition::Alive },
         elector: number <= 5,
         draining: false,
+        share: 100,
     }
 }
 
@@ -62,6 +63,7 @@ fn received(number: u8) -> ReceivedReport {
         voters: Default::default(),
         changing: false,
         ranges_left: 2,
+        digest: None,
         objects: 0,
         ranges_known: 2,
     };
@@ -89,6 +91,7 @@ pub fn sample(nodes: u8) -> Status {
         minister: Some(id(number)),
         members: (1..=nodes.min(3)).map(id).collect(),
         joining: None,
+        diverged: None,
         condition: match number {
             1 => MinistryCondition::Governed,
             _ => MinistryCondition::Down("no majority of its members answers".into()),

@@ -134,6 +134,10 @@ metrics_table! {
         "Duration of a change of the name space, at the minister.";
     "ministry_minister_query_seconds" Histogram Seconds Stable ["query"]
         "Duration of a query to the name space, at the minister.";
+    "ministry_minister_digest_seconds" Histogram Seconds Stable []
+        "Time to compute the digest of a ministry's state, which its members compare.";
+    "ministry_minister_refills_total" Counter Count Stable []
+        "States of ministries that this node replaced, because they differed from those of the other members.";
     "ministry_minister_busy_total" Counter Count Stable []
         "Client requests that were rejected because this node had too many in progress.";
     "ministry_minister_sessions_expired_total" Counter Count Stable []

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fencing::{Epoch, Era, MapVersion};
+use crate::fencing::{Epoch, Era, LogIndex, MapVersion};
 use crate::ids::{ClusterId, InodeId, MinistryId, NodeId, StoresId};
 use crate::inode::Timestamp;
 use crate::ownership::OwnershipMap;
@@ -57,6 +57,8 @@ pub struct NodeEntry {
     pub elector: bool,
     /// Whether its data and roles are being moved to other nodes.
     pub draining: bool,
+    /// Percent of its storage weight that is in effect. Less than 100: its disk was nearly full.
+    pub share: u8,
 }
 
 /// Condition of a ministry.
@@ -70,6 +72,15 @@ pub enum MinistryCondition {
     Down(String),
 }
 
+/// A member of a ministry whose state differs from that of the majority.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Divergence {
+    /// The member.
+    pub node: NodeId,
+    /// The last entry of the ministry's log after which it was seen to differ.
+    pub index: LogIndex,
+}
+
 /// A ministry in the state of the cluster log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MinistryEntry {
@@ -81,6 +92,8 @@ pub struct MinistryEntry {
     pub members: Vec<NodeId>,
     /// The node that is becoming a member, in place of another one.
     pub joining: Option<NodeId>,
+    /// The member whose state differs from that of the others, until it is refilled.
+    pub diverged: Option<Divergence>,
     /// Its condition.
     pub condition: MinistryCondition,
     /// The directory for which it was formed.

@@ -282,10 +282,6 @@ pub const SUSPECT_AFTER: Duration = Duration::from_millis(300);
 /// loans of a majority, so a deposed one cannot answer with old data. Shorter than
 /// [`SUSPECT_AFTER`], so that the loans to a dead master have usually expired when it is replaced.
 pub const LOAN: Duration = Duration::from_millis(250);
-/// If a storage node is working on a read or write and nothing has ended on its disk for this long, the
-/// disk hangs. The node then leaves the in-sync sets, so that writes do not wait for it. On a slow disk
-/// a short sync ends now and then.
-pub const DISK_STALLED_AFTER: Duration = Duration::from_secs(20);
 /// A minister without acknowledgements of a majority for this long counts as not serving.
 pub const QUORUM_LOST_AFTER: Duration = Duration::from_secs(1);
 /// A minister with a change that waits for this long counts as not serving: its disk hangs.

@@ -5,6 +5,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +51,84 @@ pub enum SettingsError {
         /// The value of the setting.
         label: String,
     },
+    /// A time of the section `recovery` is out of range.
+    #[error("'recovery.{name}' is {seconds}: give at least {least} seconds, because {why}")]
+    TooShort {
+        /// The setting.
+        name: &'static str,
+        /// Its value.
+        seconds: u32,
+        /// The smallest possible value.
+        least: u32,
+        /// The reason for that value.
+        why: &'static str,
+    },
+}
+
+/// A time in whole seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seconds(pub u32);
+
+impl Seconds {
+    /// Returns the time.
+    pub fn get(self) -> Duration {
+        Duration::from_secs(self.0.into())
+    }
+}
+
+/// When the cluster gives up on a node or a disk. No guarantee depends on these times, so nodes may
+/// have different ones: those of the node that decides are in effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RecoverySettings {
+    /// A member of a ministry that does not answer for this long is replaced.
+    pub replace_clerk_after: Seconds,
+    /// An elector that does not answer for this long is replaced.
+    pub replace_elector_after: Seconds,
+    /// A node that does not answer, or whose disk hangs, for this long loses its placement groups.
+    pub move_data_after: Seconds,
+    /// A disk hangs if a read or write is running and nothing has ended for this long.
+    pub disk_hangs_after: Seconds,
+    /// A node whose disk has been slow for this long is drained.
+    pub drain_slow_disk_after: Seconds,
+    /// Interval at which the members of a ministry compare their states.
+    pub compare_states_every: Seconds,
+}
+
+impl Default for RecoverySettings {
+    fn default() -> Self {
+        RecoverySettings {
+            replace_clerk_after: Seconds(30),
+            replace_elector_after: Seconds(300),
+            move_data_after: Seconds(600),
+            disk_hangs_after: Seconds(20),
+            drain_slow_disk_after: Seconds(600),
+            compare_states_every: Seconds(60),
+        }
+    }
+}
+
+impl RecoverySettings {
+    /// Checks the times and their relations.
+    pub fn check(&self) -> Result<(), SettingsError> {
+        let at_least = |name, Seconds(seconds), least, why| match seconds >= least {
+            true => Ok(()),
+            false => Err(SettingsError::TooShort { name, seconds, least, why }),
+        };
+        let (restart, hangs) = ("a restart takes that long", self.disk_hangs_after.0);
+        let first = "a disk that hangs must first be noticed ('recovery.disk_hangs_after')";
+        at_least("replace_clerk_after", self.replace_clerk_after, 5, restart)?;
+        at_least("replace_elector_after", self.replace_elector_after, 5, restart)?;
+        at_least("disk_hangs_after", self.disk_hangs_after, 5, "a busy disk can pause that long")?;
+        at_least("move_data_after", self.move_data_after, hangs, first)?;
+        at_least("drain_slow_disk_after", self.drain_slow_disk_after, hangs, first)?;
+        at_least(
+            "compare_states_every",
+            self.compare_states_every,
+            2,
+            "all members must report before the next comparison",
+        )
+    }
 }
 
 /// The settings of a node.
@@ -72,6 +151,8 @@ pub struct NodeSettings {
     pub log: String,
     /// Log file; default: standard error.
     pub log_file: Option<PathBuf>,
+    /// When the cluster gives up on a node or a disk.
+    pub recovery: RecoverySettings,
 }
 
 impl Default for NodeSettings {
@@ -85,6 +166,7 @@ impl Default for NodeSettings {
             storage_weight: 1.0,
             log: "info".to_owned(),
             log_file: None,
+            recovery: RecoverySettings::default(),
         }
     }
 }
@@ -117,7 +199,7 @@ impl NodeSettings {
         if label.len() > 255 || label.chars().any(|c| c.is_whitespace() || c.is_control()) {
             return Err(SettingsError::FailureDomain { label: label.clone() });
         }
-        Ok(())
+        self.recovery.check()
     }
 }
 
@@ -171,6 +253,17 @@ mod tests {
         for label in ["rack 1", "rack\n1"] {
             assert!(with(|s| s.failure_domain = label.to_owned()).is_err(), "{label}");
         }
+    }
+
+    #[test]
+    fn times_of_recovery_that_do_not_fit_together_are_refused() {
+        assert_eq!(with(|s| s.recovery.move_data_after = Seconds(20)), Ok(()));
+        let error = with(|s| s.recovery.disk_hangs_after = Seconds(700)).unwrap_err().to_string();
+        assert!(
+            error.starts_with("'recovery.move_data_after' is 600: give at least 700"),
+            "{error}"
+        );
+        assert!(with(|s| s.recovery.replace_clerk_after = Seconds(0)).is_err());
     }
 
     #[test]

@@ -69,6 +69,17 @@ pub struct GroupReport {
     pub ranges_left: u32,
     /// Number of objects in the ministry.
     pub objects: u64,
+    /// The last digest that this member has computed of its state.
+    pub digest: Option<StateDigest>,
+}
+
+/// Digest of a ministry's state. All members must have the same after the same log entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateDigest {
+    /// The last entry that the state includes.
+    pub index: LogIndex,
+    /// The first bytes of the SHA-256 of all records.
+    pub hash: [u8; 16],
 }
 
 impl GroupReport {
@@ -138,6 +149,8 @@ pub struct StorageReport {
     pub silent: BTreeSet<NodeId>,
     /// Set if the disk hangs: how long nothing has ended there, although something is running.
     pub disk_stalled: Option<Duration>,
+    /// Set if the disk is slow: for how long it has been.
+    pub disk_slow: Option<Duration>,
     /// Members that the node is bringing up to date.
     pub catching_up: Vec<CatchUpReport>,
     /// The newest epoch of a placement group that the node knows.

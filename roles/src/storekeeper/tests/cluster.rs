@@ -293,7 +293,10 @@ impl Cluster {
         let hook: FatalHook = Arc::new(move |_| fatal.lock().push(id));
         self.president.register(id, address(id.0[0]), streams.incarnation());
         let threads = Threads::Blocking;
-        let keeper = Storekeeper::with_memory(id, store, map, streams, threads, self.memory, hook);
+        let hangs_after =
+            ministry_types::settings::RecoverySettings::default().disk_hangs_after.get();
+        let local = crate::storekeeper::Local::new(store, threads, hangs_after, hook);
+        let keeper = Storekeeper::with_memory(id, local, map, streams, self.memory);
         // Every node gets the newest map at once.
         keeper.map_is_current();
         self.network.nodes.lock().insert(id, Arc::new(keeper));
@@ -543,6 +546,8 @@ impl President {
         }
         let government = self.government.lock().clone();
         let view = View {
+            recovery: Default::default(),
+            now: Default::default(),
             me: node(1),
             government: &government,
             last_reports: &reports,

@@ -215,6 +215,7 @@ impl Cluster {
                 minister: None,
                 members: (1..=3).map(node).collect(),
                 joining: None,
+                diverged: None,
                 condition: MinistryCondition::Governed,
                 root: first,
                 path: String::new(),
@@ -488,7 +489,13 @@ fn node_entry(address: SocketAddr) -> NodeEntry {
         feature_level: 1,
         stores: None,
     };
-    NodeEntry { profile, condition: NodeCondition::Alive, elector: true, draining: false }
+    NodeEntry {
+        profile,
+        condition: NodeCondition::Alive,
+        elector: true,
+        draining: false,
+        share: 100,
+    }
 }
 
 /// The services of one node.

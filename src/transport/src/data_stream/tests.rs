@@ -270,7 +270,7 @@ async fn a_change_that_cannot_be_made_in_time_does_not_break_its_connection() {
         stores: None,
     };
     let condition = NodeCondition::Alive;
-    let entry = NodeEntry { profile, condition, elector: false, draining: false };
+    let entry = NodeEntry { profile, condition, elector: false, draining: false, share: 100 };
     map.nodes.insert(NODE, entry);
     let map = watch::Sender::new(Arc::new(map));
     let router = DataRouter::new(Arc::clone(&bench.streams), map.subscribe(), Arc::default());

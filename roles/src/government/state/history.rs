@@ -1,0 +1,120 @@
+//! The sentences that describe orders in the history.
+
+use ministry_types::NodeId;
+use ministry_types::government::MinistryCondition;
+
+use super::Government;
+use crate::government::order::{Order, Replacement};
+
+impl Government {
+    /// Returns subject and text for the history.
+    pub(super) fn describe(&self, order: &Order) -> (String, String) {
+        let cluster = || "cluster".to_owned();
+        match order {
+            Order::Found { cluster: id, initial_nodes, .. } => {
+                (cluster(), format!("cluster {id} is founded for {initial_nodes} nodes"))
+            }
+            Order::Invite { id, role, .. } => {
+                (format!("token {id}"), format!("a token for one {role:?} is made").to_lowercase())
+            }
+            Order::Enrol { id, subject } => {
+                (format!("token {id}"), format!("{subject} is enrolled"))
+            }
+            Order::Register { node, profile } => {
+                (format!("node {}", node.short()), format!("the node is at {}", profile.address))
+            }
+            Order::SetNodeCondition { node, condition } => (
+                format!("node {}", node.short()),
+                format!("the node is {}", format!("{condition:?}").to_lowercase()),
+            ),
+            Order::SetElectors { electors } => {
+                (cluster(), format!("the electors are {}", names(electors.iter())))
+            }
+            Order::CreateMinistry { ministry, members, path, .. } => (
+                format!("ministry {ministry}"),
+                format!("it is made for {path} with members {}", names(members.iter())),
+            ),
+            Order::Appoint { ministry, minister, .. } => (
+                format!("ministry {ministry}"),
+                format!("{} is minister, epoch {}", minister.short(), self.last_epoch),
+            ),
+            Order::SetMinistryCondition { ministry, condition } => {
+                let text = match condition {
+                    MinistryCondition::Forming(step) => format!("it is forming: {step}"),
+                    MinistryCondition::Governed => "it is governed".to_owned(),
+                    MinistryCondition::Down(why) => format!("it is down: {why}"),
+                };
+                (format!("ministry {ministry}"), text)
+            }
+            Order::GrantRange { ministry } => {
+                (format!("ministry {ministry}"), "it has a further range of inodes".to_owned())
+            }
+            Order::CompleteHandover { ministry } => {
+                (format!("ministry {ministry}"), "it owns its directory".to_owned())
+            }
+            Order::AbandonHandover { ministry } => {
+                (format!("ministry {ministry}"), "it is dissolved".to_owned())
+            }
+            Order::SetPlacement { groups } => {
+                (cluster(), format!("{} placement groups are laid out", groups.len()))
+            }
+            Order::Revoke { identity } => {
+                (short(identity).to_owned(), "its certificate is refused".to_owned())
+            }
+            Order::SetNodeDraining { node, draining: true } => (
+                format!("node {}", node.short()),
+                "its data and roles are being moved to other nodes".to_owned(),
+            ),
+            Order::SetNodeDraining { node, draining: false } => {
+                (format!("node {}", node.short()), "it can have data and roles again".to_owned())
+            }
+            Order::RemoveNode { node } => {
+                (format!("node {}", node.short()), "the node is removed".to_owned())
+            }
+            Order::ReplaceMember { ministry, replacement } => {
+                let text = match replacement {
+                    Some(Replacement { leaving, joining }) => {
+                        format!("{} begins to replace {}", joining.short(), leaving.short())
+                    }
+                    None => "the replacement of a member is given up".to_owned(),
+                };
+                (format!("ministry {ministry}"), text)
+            }
+            Order::SetMembers { ministry, members } => (
+                format!("ministry {ministry}"),
+                format!("its members are {}", names(members.iter())),
+            ),
+            Order::SetDiverged { ministry, diverged } => {
+                let text = match diverged {
+                    Some(diverged) => {
+                        format!("{} gets a new copy of the state", diverged.node.short())
+                    }
+                    None => "no member needs a new copy of the state".to_owned(),
+                };
+                (format!("ministry {ministry}"), text)
+            }
+            Order::SetShare { node, percent } => (
+                format!("node {}", node.short()),
+                format!("{percent} % of its storage weight are in effect"),
+            ),
+            Order::ChangeGroups { .. } => {
+                let changed = || self.pgs.groups.iter().filter(|g| g.epoch == self.last_epoch);
+                let (count, whole) =
+                    (changed().count(), changed().filter(|g| g.is_whole()).count());
+                let text = match count - whole {
+                    0 => "all their members are in sync".to_owned(),
+                    lacking => format!("in {lacking} of them not all members are in sync"),
+                };
+                (format!("{count} placement groups"), text)
+            }
+        }
+    }
+}
+
+fn short(identity: &str) -> &str {
+    identity.get(..8).unwrap_or(identity)
+}
+
+fn names<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> String {
+    nodes.map(NodeId::short).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,118 @@
+//! Moves file data away from disks that are nearly full or slow.
+//!
+//! A nearly full node gets a smaller share: only a part of its storage weight is in effect, as after Ceph's
+//! `reweight-by-utilization`. The share grows again when the disk has room. A node whose disk stays slow is
+//! drained. [`super::group_members`] moves the placement groups in both cases.
+//!
+//! # Invariants
+//!
+//! A share changes only when no group is being moved, and at most one every [`SHARES_APART`], so each
+//! decision sees the effect of the earlier ones. It shrinks only if that moves groups to other disks with
+//! room. A node is drained only while no other is slow or drained, so overload does not empty a cluster.
+//!
+//! # Failure modes
+//!
+//! If no other node can take the data, nothing is moved. `ministryctl doctor` reports the disk.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ministry_types::limits::REPLICAS;
+use ministry_types::placement::{Candidate, members};
+use ministry_types::{NodeId, PgId, Timestamp};
+
+use super::group_members::{candidates, has_room};
+use super::view::{Decision, View};
+use crate::government::Order;
+
+/// Time between two changes of shares. A node needs it to remove what it has passed on.
+pub const SHARES_APART: Duration = Duration::from_secs(60);
+/// Percent of a disk that must be available for it to take data from a nearly full one.
+const TAKES_FROM: u64 = 20;
+/// Percent of a disk that must be available for its share to grow again.
+const GROWS_FROM: u64 = 40;
+/// Percent by which a share changes, and the smallest share.
+const STEP: u8 = 5;
+
+/// Returns the order that is due.
+pub fn plan(view: &View<'_>) -> Option<Decision> {
+    let mut storing = candidates(view);
+    storing.retain(|candidate| candidate.weight > 0.0);
+    drain_slow(view, &storing).or_else(|| change_share(view, &storing))
+}
+
+/// Returns the available percent of a node's disk, if the node answers.
+fn available(view: &View<'_>, node: NodeId) -> Option<u64> {
+    let disk = &view.report(node)?.disk;
+    disk.available_bytes.checked_div(disk.total_bytes / 100)
+}
+
+fn can_take(view: &View<'_>, node: NodeId) -> bool {
+    available(view, node).is_some_and(|percent| percent >= TAKES_FROM)
+}
+
+fn drain_slow(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
+    let slow_for = |of: &Candidate| Some((of.node, view.report(of.node)?.storage.disk_slow?));
+    let [(node, time)] = storing.iter().filter_map(slow_for).collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let takers = || storing.iter().filter(|other| other.node != node && can_take(view, other.node));
+    let is_due = time >= view.recovery.drain_slow_disk_after.get()
+        && takers().count() >= REPLICAS
+        && domains(takers()) == domains(storing.iter())
+        && !view.government.nodes().any(|(other, ..)| view.government.is_draining(other));
+    is_due.then(|| Decision {
+        order: Order::SetNodeDraining { node, draining: true },
+        reason: format!("its disk has been slow for {} s, and no other is", time.as_secs()),
+    })
+}
+
+/// Returns over how many failure domains these nodes can spread a group.
+fn domains<'a>(nodes: impl Iterator<Item = &'a Candidate>) -> usize {
+    nodes.map(|node| &node.failure_domain).collect::<BTreeSet<_>>().len().min(REPLICAS)
+}
+
+fn change_share(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
+    // In both directions, because the clock of an earlier president may have been ahead.
+    let is_recent =
+        |time: Timestamp| Duration::from_nanos(view.now.0.abs_diff(time.0)) < SHARES_APART;
+    let mut groups = view.government.pgs().groups.iter();
+    let is_settled = groups.all(|group| group.is_whole() && group.members.len() <= REPLICAS);
+    if !is_settled || view.government.shares_set().any(is_recent) {
+        return None;
+    }
+    let disks = storing.iter().filter_map(|of| Some((available(view, of.node)?, of.node)));
+    let fullest_first: BTreeSet<(u64, NodeId)> = disks.collect();
+    fullest_first.into_iter().find_map(|(available, node)| {
+        let share = view.government.share(node);
+        let (percent, reason) = if !has_room(view, node) {
+            let reason = format!("its disk has {available} % left, and others have room");
+            (smaller_share(view, storing, node)?, reason)
+        } else if share < 100 && available >= GROWS_FROM {
+            ((share + STEP).min(100), format!("its disk has {available} % left again"))
+        } else {
+            return None;
+        };
+        Some(Decision { order: Order::SetShare { node, percent }, reason })
+    })
+}
+
+/// Returns the largest share with which the node passes a group on to one with room.
+fn smaller_share(view: &View<'_>, storing: &[Candidate], node: NodeId) -> Option<u8> {
+    let share = view.government.share(node);
+    let passes_on = |percent: &u8| {
+        let groups = (0..).map(PgId).zip(&view.government.pgs().groups);
+        groups.filter(|(_, group)| group.members.contains(&node)).any(|(pg, group)| {
+            let can_have =
+                |of: &&Candidate| group.members.contains(&of.node) || can_take(view, of.node);
+            let mut nodes: Vec<Candidate> = storing.iter().filter(can_have).cloned().collect();
+            for own in nodes.iter_mut().filter(|of| of.node == node) {
+                own.weight *= f64::from(*percent) / f64::from(share);
+            }
+            nodes.len() > REPLICAS && !members(pg, &nodes, REPLICAS).contains(&node)
+        })
+    };
+    // The smallest share first: in a cluster that is full everywhere, this runs in every round.
+    let steps = (1..share / STEP).rev().map(|steps| steps * STEP);
+    passes_on(&STEP).then_some(steps)?.find(passes_on)
+}

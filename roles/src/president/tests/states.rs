@@ -1,0 +1,40 @@
+//! Members of a ministry whose states differ.
+
+use ministry_wire::node::StateDigest;
+
+use super::*;
+
+impl World {
+    /// Lets members report digests (index, hash). Returns the member that is known to differ then.
+    fn compare(&mut self, members: [u8; 3], digests: [(u64, u8); 3]) -> Option<(u8, u64)> {
+        for (i, (index, hash)) in members.into_iter().zip(digests) {
+            let report = self.last_reports.get_mut(&node(i)).and_then(|last| last.report.as_mut());
+            let digest = StateDigest { index: LogIndex(index), hash: [hash; 16] };
+            report.expect("it answers").groups[0].digest = Some(digest);
+        }
+        self.settle();
+        self.government.diverged(MinistryId::ROOT).map(|known| (known.node.0[0], known.index.0))
+    }
+}
+
+#[test]
+fn a_member_differs_only_from_a_majority_at_the_same_index() {
+    let (mut world, minister, [one, other], _) = World::governed();
+    let mut compare = |digests| world.compare([minister, one, other], digests);
+    assert_eq!(compare([(5, 1), (5, 1), (4, 2)]), None, "it lags");
+    assert_eq!(compare([(5, 1), (5, 2), (5, 3)]), None, "no majority agrees");
+    assert_eq!(compare([(5, 1), (5, 1), (5, 2)]), Some((other, 5)));
+    assert_eq!(compare([(5, 1), (4, 7), (4, 7)]), Some((other, 5)), "these are older");
+    assert_eq!(compare([(6, 3), (6, 3), (6, 4)]), Some((other, 6)));
+    assert_eq!(compare([(6, 3), (6, 3), (6, 3)]), None);
+}
+
+#[test]
+fn a_minister_that_differs_is_replaced() {
+    let (mut world, minister, [one, other], _) = World::governed();
+    assert_eq!(
+        world.compare([minister, one, other], [(5, 2), (5, 1), (5, 1)]),
+        Some((minister, 5))
+    );
+    assert_ne!(world.government.ministries()[&MinistryId::ROOT].minister, Some(node(minister)));
+}
