@@ -184,7 +184,7 @@ impl Machine {
         responders: Vec<Option<ApplyResponder<TypeConfig>>>,
     ) -> io::Result<()> {
         let counts: Vec<usize> = batch.iter().map(|entry| entry.body.command_count()).collect();
-        let wanted = counts.iter().sum();
+        let wanted: usize = counts.iter().sum();
         // A few commands take less time than a switch to another thread.
         let at_once = if self.blocking_threads && wanted <= AT_ONCE_COMMANDS_MAX {
             self.on_this_thread(|machine| machine.apply_at_once(&batch))?

@@ -29,6 +29,7 @@ mod programs;
 mod rescue;
 mod scripts;
 mod space;
+mod tracing;
 mod write_behind;
 
 use std::path::Path;

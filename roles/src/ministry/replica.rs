@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ministry_namespace::{Command, CommandReply};
 use ministry_raft::{Group, ProposeError, Proposed, RaftError, ReadError};
 use ministry_transport::data_stream::DataStreams;
+use ministry_transport::trace::{self, Stage};
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SESSION_TIMEOUT};
 use ministry_types::{
@@ -283,6 +284,7 @@ impl Replica {
         &self,
         command: &Command,
     ) -> Result<(LogIndex, CommandReply), Refusal> {
+        let _waiting = trace::waiting(Stage::Log);
         let proposed = self.group.propose(Bytes::from(command.encode()));
         let proposed =
             timeout(ATTEMPT_TIMEOUT, proposed).await.unwrap_or(Err(ProposeError::Unknown));

@@ -140,7 +140,7 @@ fn begin(
         Ok(place) => {
             let caller = Arc::clone(caller);
             let job = Job { request, payload, caller, place, answer, _room: room };
-            shared.spawn(job.run(Arc::clone(shared)));
+            job.start(shared);
         }
         Err(error) => {
             tracing::debug!(inode = %request.inode, action = request.action.word(), %error,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use ministry_transport::trace;
 use ministry_types::{Epoch, NodeId};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataReply, DataRequest};
 use ministry_wire::hello::PeerIdentity;
@@ -50,8 +51,18 @@ struct Turn {
 type Done = Result<(DataOutcome, Bytes), DataError>;
 
 impl Job {
-    /// Carries the request out and sends the reply.
-    pub(super) async fn run(mut self, shared: Arc<Shared>) {
+    /// Starts a task that carries the request out and sends the reply.
+    pub(super) fn start(self, shared: &Arc<Shared>) {
+        let Some(id) = self.request.trace else {
+            return shared.spawn(self.run(Arc::clone(shared)));
+        };
+        let DataRequest { action, inode, pg, .. } = &self.request;
+        let request = format!("{} inode {inode} group {pg}", action.word());
+        let mut work = Box::pin(self.run(Arc::clone(shared)));
+        shared.spawn(async move { trace::logged(id, request, work.as_mut()).await });
+    }
+
+    async fn run(mut self, shared: Arc<Shared>) {
         let begun = Instant::now();
         let until = begun + ANSWER_WITHIN;
         let turn = async {

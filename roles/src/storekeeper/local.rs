@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_storage::{ChunkError, ChunkStore, Digest, Searched};
+use ministry_transport::trace::{self, Stage};
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::{Incarnation, InodeId, ObjectId, PgId, TruncateMark, UncertainRegions};
@@ -397,6 +398,7 @@ impl Local {
         inode: Option<InodeId>,
         call: impl FnOnce(&ChunkStore) -> Result<T, ChunkError> + Send + 'static,
     ) -> Result<T, DataError> {
+        let _waiting = trace::waiting(Stage::Disk);
         let permit = permits.take(inode).await;
         let running = self.health.begin(Arc::ptr_eq(permits, &self.syncs));
         let result = match self.threads {

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use ministry_transport::trace::{self, Stage};
 use ministry_types::{Epoch, InodeId, ObjectId, PgId};
 use ministry_wire::data::{DataError, DataOutcome, DataRequest, SyncTicket};
 use tokio::time::{Instant, timeout_at};
@@ -58,6 +59,7 @@ pub(super) async fn sync(
     ticket: Option<SyncTicket>,
     until: Instant,
 ) -> Result<DataOutcome, DataError> {
+    let _waiting = trace::waiting(Stage::Disk);
     let incarnation = shared.streams.incarnation();
     let known = ticket.filter(|ticket| ticket.incarnation == incarnation);
     let key = (request.pg, since.unwrap_or_default(), request.inode);

@@ -410,6 +410,7 @@ async fn forwarded_requests_are_taken_from_the_master_of_the_group_only() {
     let (master, slave) = (cluster.members(0)[0], cluster.members(0)[1]);
     let payload = bytes(1, 100);
     let request = DataRequest {
+        trace: None,
         id: 0,
         source: DataSource::default(),
         pg: PgId(0),

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ministry_transport::Peers;
+use ministry_transport::trace::{self, Stage};
 use ministry_types::limits::{OPERATION_TIMEOUT, SETTLE_INTERVAL};
 use ministry_types::operations::{Answer, Operation, Outcome, Query};
 use ministry_types::{Attributes, Caller, ChangeStamp, FsError, InodeId, MinistryId, SessionId};
@@ -616,6 +617,7 @@ impl ClientInner {
 
     /// Waits before a file-system call starts again.
     pub async fn wait(&self, backoff: &mut Backoff) {
+        let _waiting = trace::waiting(Stage::Retry);
         metrics::counter!("ministry_client_retries_total", "reason" => "conflict").increment(1);
         tokio::time::sleep(backoff.wait(&self.rng)).await;
     }

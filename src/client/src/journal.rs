@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Namespace, Overlay, QueryRefusal, Rehearsed, access_is_due};
+use ministry_transport::trace::{self, Stage};
 use ministry_types::kv::{KvError, Step};
 use ministry_types::limits::INODE_BLOCK;
 use ministry_types::operations::{AccessTimes, Answer, JournalStep, Operation, Outcome, Query};
@@ -518,6 +519,7 @@ impl Journal {
 
     /// Waits until a call that was told to wait can be tried again, at most for a moment.
     pub async fn progress(&self) {
+        let _waiting = trace::waiting(Stage::WriteBehind);
         // The next attempt decides. A notification that was missed costs no more than this time.
         let _ = tokio::time::timeout(GATHER, self.progress.notified()).await;
     }
@@ -542,6 +544,7 @@ impl Journal {
                     return inner.ended >= until && inner.losses == losses;
                 }
             }
+            let _waiting = trace::waiting(Stage::WriteBehind);
             self.urgent.notify_one();
             progress.await;
         }

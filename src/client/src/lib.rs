@@ -86,6 +86,7 @@ mod write_rights;
 pub use client::{Caching, Client, ClientConfig, ConnectError, DataSetup};
 pub use file_data::FileData;
 pub use locks::{LockRequest, WaitFor};
+pub use ministry_transport::trace;
 pub use names::{Listing, NewMode, NewObject};
 pub use open_files::{AccessRules, FileHandle, OpenFlags};
 pub use session_lease::{BootClock, LeaseClock};

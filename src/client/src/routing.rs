@@ -15,6 +15,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ministry_transport::trace::{self, Stage};
 use ministry_transport::{CallError, Peers, Service, Target};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Epoch, InodeId, LogIndex, MapVersion, MinistryId, NodeId};
@@ -117,6 +118,7 @@ impl Ministries {
     where
         F: Future<Output = Result<Result<T, Refusal>, RpcError>>,
     {
+        let _waiting = trace::waiting(Stage::Minister);
         let Some(route) = self.route(ministry) else {
             return Attempt::NotDone(Refused::NobodyKnown);
         };
@@ -154,6 +156,7 @@ impl Ministries {
 
     /// Waits after a refused attempt, for a newer map or for the backoff.
     pub async fn after_refusal(&self, refused: Refused, backoff: &mut Backoff) {
+        let _waiting = trace::waiting(Stage::Retry);
         metrics::counter!("ministry_client_retries_total", "reason" => refused.word()).increment(1);
         match refused {
             Refused::NotMinister { hint: true } if backoff.follow_hint() => {}
@@ -175,6 +178,7 @@ impl Ministries {
 
     /// Waits after an attempt whose outcome is unknown.
     pub async fn after_doubt(&self, doubt: UnknownReason, backoff: &mut Backoff) {
+        let _waiting = trace::waiting(Stage::Retry);
         metrics::counter!("ministry_client_retries_total", "reason" => doubt.word()).increment(1);
         if doubt != UnknownReason::Moved {
             self.pause(self.maps.newest().version.next(), backoff).await;

@@ -28,6 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use ministry_transport::trace::{self, Stage};
 use ministry_types::limits::{
     OPERATION_TIMEOUT, UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX,
 };
@@ -264,6 +265,7 @@ impl WriteBehind {
     ///
     /// Cancel safe.
     async fn written(&self) {
+        let _waiting = trace::waiting(Stage::WriteBehind);
         // A notification that was missed costs no more than this time.
         let _either = tokio::time::timeout(DELAY, self.progress.notified()).await;
     }
@@ -303,6 +305,7 @@ impl WriteBehind {
                 _ => return,
             }
         };
+        let _waiting = trace::waiting(Stage::WriteBehind);
         self.due.notify_one();
         loop {
             let progress = self.progress.notified();

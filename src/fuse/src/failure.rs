@@ -62,6 +62,11 @@ impl Failure {
         }
     }
 
+    /// Returns the label for the metric: `program` for ordinary answers such as `ENOENT`.
+    pub(crate) fn cause(self) -> &'static str {
+        if self.level() == Level::TRACE { "program" } else { "system" }
+    }
+
     /// Logs the failure at its level.
     pub(crate) fn log(self, operation: &'static str) {
         match self.level() {

@@ -47,8 +47,9 @@ impl MinistryFilesystem {
         new: NewObject,
         reply: ReplyEntry,
     ) {
+        let call = self.call(operation, req, parent);
         let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
-        self.serve_entry(operation, reply, move |adapter| async move {
+        self.serve_entry(call, reply, move |adapter| async move {
             adapter.client.create(&who.caller(), parent, &name, new).await
         });
     }
@@ -65,8 +66,9 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let call = self.call("lookup", req, parent);
         let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
-        self.serve_entry("lookup", reply, move |adapter| async move {
+        self.serve_entry(call, reply, move |adapter| async move {
             if name == b"." {
                 return adapter.by_number(&who.caller(), parent).await;
             }
@@ -86,12 +88,13 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
+        let call = self.call("getattr", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             let attributes = adapter.client.getattr(&who.caller(), inode).await?;
             Ok(adapter.show(&attributes))
         };
-        self.serve("getattr", reply, work, |reply, shown| {
+        self.serve(call, reply, work, |reply, shown| {
             reply.attr(&TIME_TO_LIVE, &shown);
         });
     }
@@ -114,23 +117,25 @@ impl Filesystem for MinistryFilesystem {
         _flags: Option<BsdFileFlags>,
         reply: ReplyAttr,
     ) {
+        let call = self.call("setattr", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let fields = SetFields { mode, uid, gid, size, atime, mtime };
         let work = move |adapter: Arc<Adapter>| async move {
             let attributes = adapter.set_attributes(&who.caller(), inode, fields, fh).await?;
             Ok(adapter.show(&attributes))
         };
-        self.serve("setattr", reply, work, |reply, shown| {
+        self.serve(call, reply, work, |reply, shown| {
             reply.attr(&TIME_TO_LIVE, &shown);
         });
     }
 
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
+        let call = self.call("readlink", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             Ok(adapter.client.readlink(&who.caller(), inode).await?)
         };
-        self.serve("readlink", reply, work, |reply, target: Vec<u8>| reply.data(&target));
+        self.serve(call, reply, work, |reply, target: Vec<u8>| reply.data(&target));
     }
 
     fn mknod(
@@ -179,15 +184,17 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let call = self.call("unlink", req, parent);
         let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
-        self.serve_empty("unlink", reply, move |adapter| async move {
+        self.serve_empty(call, reply, move |adapter| async move {
             adapter.client.unlink(&who.caller(), parent, &name).await
         });
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let call = self.call("rmdir", req, parent);
         let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
-        self.serve_empty("rmdir", reply, move |adapter| async move {
+        self.serve_empty(call, reply, move |adapter| async move {
             adapter.client.rmdir(&who.caller(), parent, &name).await
         });
     }
@@ -202,10 +209,11 @@ impl Filesystem for MinistryFilesystem {
         flags: RenameFlags,
         reply: ReplyEmpty,
     ) {
+        let call = self.call("rename", req, parent);
         let who = Requester::of(req);
         let (parent, name) = (self.inode(parent), owned(name));
         let (new_parent, new_name) = (self.inode(newparent), owned(newname));
-        self.serve_empty("rename", reply, move |adapter| async move {
+        self.serve_empty(call, reply, move |adapter| async move {
             let mode = convert::rename_mode(flags)?;
             let (from, to) = ((parent, name.as_slice()), (new_parent, new_name.as_slice()));
             adapter.client.rename(&who.caller(), from, to, mode).await
@@ -220,20 +228,22 @@ impl Filesystem for MinistryFilesystem {
         newname: &OsStr,
         reply: ReplyEntry,
     ) {
+        let call = self.call("link", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let (parent, name) = (self.inode(newparent), owned(newname));
-        self.serve_entry("link", reply, move |adapter| async move {
+        self.serve_entry(call, reply, move |adapter| async move {
             adapter.client.link(&who.caller(), inode, parent, &name).await
         });
     }
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        let call = self.call("open", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let opening = convert::opening(flags.0);
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.open(who.caller(), inode, opening).await
         };
-        self.serve("open", reply, work, |reply, opened| reply.opened(opened.number, opened.flags));
+        self.serve(call, reply, work, |reply, opened| reply.opened(opened.number, opened.flags));
     }
 
     fn create(
@@ -246,20 +256,21 @@ impl Filesystem for MinistryFilesystem {
         flags: i32,
         reply: ReplyCreate,
     ) {
+        let call = self.call("create", req, parent);
         let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
         let mode = convert::new_mode(mode, umask);
         let opening = convert::opening(flags);
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.create(who.caller(), parent, &name, mode, opening).await
         };
-        self.serve("create", reply, work, |reply, (shown, opened)| {
+        self.serve(call, reply, work, |reply, (shown, opened)| {
             reply.created(&TIME_TO_LIVE, &shown, GENERATION, opened.number, opened.flags);
         });
     }
 
     fn read(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         offset: u64,
@@ -268,10 +279,11 @@ impl Filesystem for MinistryFilesystem {
         _lock_owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        let call = self.call("read", req, ino);
         let inode = self.inode(ino);
         let work =
             move |adapter: Arc<Adapter>| async move { adapter.read(inode, fh, offset, size).await };
-        self.serve("read", reply, work, |reply, data: Bytes| reply.data(&data));
+        self.serve(call, reply, work, |reply, data: Bytes| reply.data(&data));
     }
 
     fn write(
@@ -286,6 +298,7 @@ impl Filesystem for MinistryFilesystem {
         _lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        let call = self.call("write", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         // fuser reuses this buffer for the next request.
         let data = Bytes::copy_from_slice(data);
@@ -293,18 +306,19 @@ impl Filesystem for MinistryFilesystem {
         let write = WriteRequest { offset, data, flags: write_flags, status };
         let work =
             move |adapter: Arc<Adapter>| async move { adapter.write(who, inode, fh, write).await };
-        self.serve("write", reply, work, |reply, written| reply.written(written));
+        self.serve(call, reply, work, |reply, written| reply.written(written));
     }
 
     fn flush(
         &self,
-        _req: &Request,
-        _ino: INodeNo,
+        req: &Request,
+        ino: INodeNo,
         fh: FileHandle,
         lock_owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        self.serve_empty("flush", reply, move |adapter| async move {
+        let call = self.call("flush", req, ino);
+        self.serve_empty(call, reply, move |adapter| async move {
             adapter.flush(fh, lock_owner.0).await
         });
     }
@@ -321,10 +335,11 @@ impl Filesystem for MinistryFilesystem {
         pid: u32,
         reply: ReplyLock,
     ) {
+        let call = self.call("getlk", req, ino);
         let asked =
             asked_lock(req, (self.inode(ino), fh, lock_owner), (start, end), (typ, pid, false));
         let work = move |adapter: Arc<Adapter>| async move { adapter.test_lock(asked).await };
-        self.serve("getlk", reply, work, |reply, held| match held {
+        self.serve(call, reply, work, |reply, held| match held {
             None => reply.locked(0, 0, libc::F_UNLCK, 0),
             Some(HeldLock { pid, mode, range, .. }) => {
                 reply.locked(range.first, range.last, locks::word_of(mode), pid);
@@ -352,66 +367,71 @@ impl Filesystem for MinistryFilesystem {
 
     fn release(
         &self,
-        _req: &Request,
-        _ino: INodeNo,
+        req: &Request,
+        ino: INodeNo,
         fh: FileHandle,
         _flags: OpenFlags,
         _lock_owner: Option<LockOwner>,
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        self.serve_empty("release", reply, move |adapter| async move { adapter.release(fh).await });
+        let call = self.call("release", req, ino);
+        self.serve_empty(call, reply, move |adapter| async move { adapter.release(fh).await });
     }
 
     fn fsync(
         &self,
-        _req: &Request,
-        _ino: INodeNo,
+        req: &Request,
+        ino: INodeNo,
         fh: FileHandle,
         datasync: bool,
         reply: ReplyEmpty,
     ) {
+        let call = self.call("fsync", req, ino);
         self.serve_empty(
-            "fsync",
+            call,
             reply,
             move |adapter| async move { adapter.sync(fh, datasync).await },
         );
     }
 
     fn opendir(&self, req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+        let call = self.call("opendir", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.open_directory(who.caller(), inode).await
         };
-        self.serve("opendir", reply, work, |reply, number| {
+        self.serve(call, reply, work, |reply, number| {
             reply.opened(number, fuser::FopenFlags::empty());
         });
     }
 
     fn readdir(
         &self,
-        _req: &Request,
-        _ino: INodeNo,
+        req: &Request,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         reply: ReplyDirectory,
     ) {
-        self.serve_listing(fh, offset, reply);
+        let call = self.call("readdir", req, ino);
+        self.serve_listing(call, fh, offset, reply);
     }
 
     fn readdirplus(
         &self,
-        _req: &Request,
-        _ino: INodeNo,
+        req: &Request,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
+        let call = self.call("readdirplus", req, ino);
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.list_with_attributes(fh, offset).await
         };
         let view = self.adapter.view;
-        self.serve("readdirplus", reply, work, move |mut reply, (mut page, own, parent)| {
+        self.serve(call, reply, work, move |mut reply, (mut page, own, parent)| {
             let directory = own.inode;
             let mut put = |_, cookie, name: &[u8], entry: Option<&Entry>| {
                 let attributes = match (cookie, entry) {
@@ -443,24 +463,25 @@ impl Filesystem for MinistryFilesystem {
         }
     }
 
-    /// Does nothing: a majority has synced every directory change before it is answered.
     fn fsyncdir(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         _fh: FileHandle,
         _datasync: bool,
         reply: ReplyEmpty,
     ) {
+        let call = self.call("fsyncdir", req, ino);
         let inode = self.inode(ino);
-        self.serve_empty("fsyncdir", reply, move |adapter| async move {
+        self.serve_empty(call, reply, move |adapter| async move {
             adapter.client.fsync_directory(inode).await
         });
     }
 
-    fn statfs(&self, _req: &Request, _ino: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
+        let call = self.call("statfs", req, ino);
         let work = |adapter: Arc<Adapter>| async move { Ok(adapter.client.statfs().await?) };
-        self.serve("statfs", reply, work, |reply, usage| {
+        self.serve(call, reply, work, |reply, usage| {
             let room = convert::room(&usage);
             let (block, name) = (convert::STATFS_BLOCK_BYTES, limits::NAME_BYTES_MAX as u32);
             let (files, files_free) = (room.files, room.files_free);
@@ -487,43 +508,48 @@ impl Filesystem for MinistryFilesystem {
         _position: u32,
         reply: ReplyEmpty,
     ) {
+        let call = self.call("setxattr", req, ino);
         let (who, inode, name) = (Requester::of(req), self.inode(ino), owned(name));
         let value = Bytes::copy_from_slice(value);
-        self.serve_empty("setxattr", reply, move |adapter| async move {
+        self.serve_empty(call, reply, move |adapter| async move {
             let mode = convert::xattr_mode(flags)?;
             adapter.client.setxattr(&who.caller(), inode, &name, value, mode).await
         });
     }
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        let call = self.call("getxattr", req, ino);
         let (who, inode, name) = (Requester::of(req), self.inode(ino), owned(name));
         let work = move |adapter: Arc<Adapter>| async move {
             let value = adapter.client.getxattr(&who.caller(), inode, &name).await?;
             Ok(convert::xattr_reply(value, size)?)
         };
-        self.serve("getxattr", reply, work, answer_xattr);
+        self.serve(call, reply, work, answer_xattr);
     }
 
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
+        let call = self.call("listxattr", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             let names = adapter.client.listxattr(&who.caller(), inode).await?;
             Ok(convert::xattr_reply(convert::xattr_list(&names), size)?)
         };
-        self.serve("listxattr", reply, work, answer_xattr);
+        self.serve(call, reply, work, answer_xattr);
     }
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let call = self.call("removexattr", req, ino);
         let (who, inode, name) = (Requester::of(req), self.inode(ino), owned(name));
-        self.serve_empty("removexattr", reply, move |adapter| async move {
+        self.serve_empty(call, reply, move |adapter| async move {
             adapter.client.removexattr(&who.caller(), inode, &name).await
         });
     }
 
     fn access(&self, req: &Request, ino: INodeNo, mask: AccessFlags, reply: ReplyEmpty) {
+        let call = self.call("access", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let mask = mask.bits() as u32;
-        self.serve_empty("access", reply, move |adapter| async move {
+        self.serve_empty(call, reply, move |adapter| async move {
             adapter.client.access(&who.caller(), inode, mask).await
         });
     }
@@ -566,26 +592,28 @@ impl Filesystem for MinistryFilesystem {
         mode: i32,
         reply: ReplyEmpty,
     ) {
+        let call = self.call("fallocate", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
-        self.serve_empty("fallocate", reply, move |adapter| async move {
+        self.serve_empty(call, reply, move |adapter| async move {
             adapter.fallocate(who, inode, fh, offset, length, mode).await
         });
     }
 
     fn lseek(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         offset: i64,
         whence: i32,
         reply: ReplyLseek,
     ) {
+        let call = self.call("lseek", req, ino);
         let inode = self.inode(ino);
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.seek(inode, fh, offset, whence).await
         };
-        self.serve("lseek", reply, work, |reply, found| match found {
+        self.serve(call, reply, work, |reply, found| match found {
             Some(offset) => reply.offset(offset),
             None => reply.error(Errno::ENXIO),
         });
@@ -605,13 +633,14 @@ impl Filesystem for MinistryFilesystem {
         _flags: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
+        let call = self.call("copy_file_range", req, ino_in);
         let who = Requester::of(req);
         let from = (self.inode(ino_in), fh_in, offset_in);
         let to = (self.inode(ino_out), fh_out, offset_out);
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.copy_range(who, from, to, len).await
         };
-        self.serve("copy_file_range", reply, work, |reply, copied| reply.written(copied));
+        self.serve(call, reply, work, |reply, copied| reply.written(copied));
     }
 }
 

@@ -34,7 +34,9 @@ use crate::adapter::Adapter;
 use crate::capabilities::Tuning;
 use crate::fusermount;
 use crate::mount_table::{self, FILE_SYSTEM_TYPE, MountEntry};
+use crate::observer::Observer;
 use crate::options::MountOptions;
+use crate::profile::Profiler;
 use crate::service::MinistryFilesystem;
 
 const FUSE_DEVICE: &str = "/dev/fuse";
@@ -117,6 +119,7 @@ pub enum Unmount {
 pub struct Mount {
     place: Place,
     adapter: Arc<Adapter>,
+    profiler: Arc<Profiler>,
     ended: watch::Receiver<Option<Result<(), String>>>,
     _follows_options: AbortOnDropHandle<()>,
 }
@@ -140,7 +143,10 @@ impl Mount {
         let tuning =
             Tuning { max_background: options.max_background, readdirplus: options.readdirplus };
         let adapter = Arc::new(Adapter::new(client, options.view()));
-        let filesystem = MinistryFilesystem::new(Arc::clone(&adapter), runtime.clone(), tuning);
+        let profiler = Arc::new(Profiler::default());
+        let observer = Observer::new(options, Arc::clone(&profiler));
+        let filesystem =
+            MinistryFilesystem::new(Arc::clone(&adapter), runtime.clone(), observer, tuning);
         let device = if rustix::process::geteuid().is_root() {
             mount_directly(&path, options)?
         } else {
@@ -169,12 +175,17 @@ impl Mount {
         }
         let follow = access_times::follow(adapter.client.clone(), place.clone());
         let follows_options = AbortOnDropHandle::new(runtime.spawn(follow));
-        Ok(Mount { place, adapter, ended, _follows_options: follows_options })
+        Ok(Mount { place, adapter, profiler, ended, _follows_options: follows_options })
     }
 
     /// Returns the mount point, without symbolic links.
     pub fn path(&self) -> &Path {
         &self.place.path
+    }
+
+    /// Returns the profiler of the mount.
+    pub fn profiler(&self) -> Arc<Profiler> {
+        Arc::clone(&self.profiler)
     }
 
     /// Returns the device of the mount as `major:minor`.

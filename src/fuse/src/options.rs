@@ -9,6 +9,7 @@
 //! device nodes of the cluster get no rights on this machine unless an option permits it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use ministry_types::InodeId;
 use ministry_types::operations::AccessTimes;
@@ -54,6 +55,10 @@ pub struct MountOptions {
     pub read_ahead_kib: u32,
     /// Whether listings contain attributes. Only useful with leases: see the module `capabilities`.
     pub readdirplus: bool,
+    /// Whether every request is logged with an id, also by the nodes that work on it.
+    pub trace: bool,
+    /// Requests that take this long are logged.
+    pub slow: Duration,
 }
 
 impl MountOptions {
@@ -77,6 +82,8 @@ impl MountOptions {
             max_background: 128,
             read_ahead_kib: 1024,
             readdirplus: false,
+            trace: false,
+            slow: Duration::from_secs(1),
         }
     }
 

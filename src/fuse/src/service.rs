@@ -14,7 +14,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -22,18 +22,21 @@ use std::time::Duration;
 use fuser::{
     Errno, FileHandle, Generation, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
     ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs,
-    ReplyWrite, ReplyXattr,
+    ReplyWrite, ReplyXattr, Request,
 };
+use ministry_client::trace;
 use ministry_types::operations::Entry;
 use ministry_types::{Attributes, FileKind, FsError, InodeId, limits};
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::adapter::Adapter;
 use crate::capabilities::Tuning;
 use crate::convert;
 use crate::failure::Failure;
 use crate::locks::Asked;
+use crate::observer::Observer;
+use crate::profile::Call;
 
 /// How long the kernel may cache names and attributes. The mount is not notified when another
 /// client changes them, so they are not cached at all. This makes mounts coherent.
@@ -85,24 +88,21 @@ refuse!(
     ReplyXattr
 );
 
-/// Counts a request as in progress until it is dropped.
-struct UnderWay {
-    operation: &'static str,
-    began: Instant,
-}
-
-impl UnderWay {
-    fn begin(operation: &'static str) -> UnderWay {
-        metrics::gauge!("ministry_fuse_inflight").increment(1.0);
-        UnderWay { operation, began: Instant::now() }
-    }
-}
-
-impl Drop for UnderWay {
-    fn drop(&mut self) {
-        metrics::gauge!("ministry_fuse_inflight").decrement(1.0);
-        metrics::histogram!("ministry_fuse_operation_seconds", "operation" => self.operation)
-            .record(self.began.elapsed().as_secs_f64());
+/// Sends the reply to a request. Returns its failure.
+fn reply_with<R: Refuse, T>(
+    reply: R,
+    result: Result<T, Failure>,
+    answer: impl FnOnce(R, T),
+) -> Option<Failure> {
+    match result {
+        Ok(value) => {
+            answer(reply, value);
+            None
+        }
+        Err(failure) => {
+            reply.refuse(failure.errno());
+            Some(failure)
+        }
     }
 }
 
@@ -123,12 +123,18 @@ fn begin<T>(
 pub(crate) struct MinistryFilesystem {
     pub(crate) adapter: Arc<Adapter>,
     runtime: Handle,
+    observer: Arc<Observer>,
     pub(crate) tuning: Tuning,
 }
 
 impl MinistryFilesystem {
-    pub(crate) fn new(adapter: Arc<Adapter>, runtime: Handle, tuning: Tuning) -> Self {
-        MinistryFilesystem { adapter, runtime, tuning }
+    pub(crate) fn new(
+        adapter: Arc<Adapter>,
+        runtime: Handle,
+        observer: Arc<Observer>,
+        tuning: Tuning,
+    ) -> Self {
+        MinistryFilesystem { adapter, runtime, observer, tuning }
     }
 
     /// Returns the inode for a number of the kernel.
@@ -136,10 +142,15 @@ impl MinistryFilesystem {
         self.adapter.view.inode(number)
     }
 
+    /// Describes a request about an object.
+    pub(crate) fn call(&self, operation: &'static str, req: &Request, number: INodeNo) -> Call {
+        Call { operation, inode: self.inode(number), thread: req.pid() }
+    }
+
     /// Executes a request with its deadline and answers it. Spawns a task if it has to wait.
     pub(crate) fn serve<R, T, F>(
         &self,
-        operation: &'static str,
+        call: Call,
         reply: R,
         work: impl FnOnce(Arc<Adapter>) -> F + Send + 'static,
         answer: impl FnOnce(R, T) + Send + 'static,
@@ -148,37 +159,34 @@ impl MinistryFilesystem {
         T: Send + 'static,
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        let under_way = UnderWay::begin(operation);
-        let finish = move |result: Result<T, Failure>| {
-            match result {
-                Ok(value) => answer(reply, value),
-                Err(failure) => {
-                    failure.log(operation);
-                    reply.refuse(failure.errno());
-                }
-            }
-            drop(under_way);
-        };
+        let under_way = self.observer.begin(call);
         // Boxed, because a spawned future is moved, and may be large.
-        let mut work = Box::pin(work(Arc::clone(&self.adapter)));
+        let mut work = Box::pin(trace::scope(under_way.trace, work(Arc::clone(&self.adapter))));
         match begin(&self.runtime, work.as_mut()) {
             Poll::Ready(result) => {
+                let waits = trace::end(work.as_mut());
                 drop(work);
-                finish(result);
+                under_way.end(waits, reply_with(reply, result, answer));
             }
-            Poll::Pending => {
-                self.runtime.spawn(async move {
-                    let result = timeout(timeout_of(operation), work).await;
-                    finish(result.unwrap_or(Err(Failure::Fs(FsError::TimedOut))));
-                });
-            }
+            Poll::Pending => self.spawn(Box::pin(async move {
+                let result = timeout(timeout_of(call.operation), work.as_mut()).await;
+                let waits = trace::end(work.as_mut());
+                drop(work);
+                let result = result.unwrap_or(Err(Failure::Fs(FsError::TimedOut)));
+                under_way.end(waits, reply_with(reply, result, answer));
+            })),
         }
+    }
+
+    /// Takes a box, so that the code of a task is not compiled again for each operation.
+    fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        self.runtime.spawn(task);
     }
 
     /// As [`MinistryFilesystem::serve`], for requests that return an object.
     pub(crate) fn serve_entry<F>(
         &self,
-        operation: &'static str,
+        call: Call,
         reply: ReplyEntry,
         work: impl FnOnce(Arc<Adapter>) -> F + Send + 'static,
     ) where
@@ -190,7 +198,7 @@ impl MinistryFilesystem {
             show.page_cache.saw(&attributes);
             Ok(show.view.entry(&attributes).ok_or(FsError::NotFound)?)
         };
-        self.serve(operation, reply, work, |reply, shown| {
+        self.serve(call, reply, work, |reply, shown| {
             reply.entry(&TIME_TO_LIVE, &shown, GENERATION);
         });
     }
@@ -198,7 +206,7 @@ impl MinistryFilesystem {
     /// As [`MinistryFilesystem::serve`], for requests without a result.
     pub(crate) fn serve_empty<F, E>(
         &self,
-        operation: &'static str,
+        call: Call,
         reply: ReplyEmpty,
         work: impl FnOnce(Arc<Adapter>) -> F + Send + 'static,
     ) where
@@ -206,7 +214,7 @@ impl MinistryFilesystem {
         E: Into<Failure>,
     {
         let work = |adapter| async move { work(adapter).await.map_err(Into::into) };
-        self.serve(operation, reply, work, |reply: ReplyEmpty, ()| reply.ok());
+        self.serve(call, reply, work, |reply: ReplyEmpty, ()| reply.ok());
     }
 
     /// Executes a lock request. It has no deadline here, because a wait for a lock may take hours,
@@ -214,39 +222,38 @@ impl MinistryFilesystem {
     pub(crate) fn serve_lock(&self, asked: Asked, reply: ReplyEmpty) {
         let operation = if asked.sleeps { "setlkw" } else { "setlk" };
         let adapter = Arc::clone(&self.adapter);
-        self.runtime.spawn(async move {
-            let under_way = UnderWay::begin(operation);
-            match adapter.set_lock(asked).await {
-                Ok(()) => reply.ok(),
-                Err(failure) => {
-                    failure.log(operation);
-                    reply.refuse(failure.errno());
-                }
-            }
-            drop(under_way);
-        });
+        let under_way =
+            self.observer.begin(Call { operation, inode: asked.inode, thread: asked.thread });
+        self.spawn(Box::pin(async move {
+            let mut work = pin!(trace::scope(under_way.trace, adapter.set_lock(asked)));
+            let failure = reply_with(reply, work.as_mut().await, |reply, ()| reply.ok());
+            under_way.end(trace::end(work), failure);
+        }));
     }
 
     /// Lists names into the buffer of the reply.
-    pub(crate) fn serve_listing(&self, number: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let adapter = Arc::clone(&self.adapter);
-        self.runtime.spawn(async move {
-            let under_way = UnderWay::begin("readdir");
+    pub(crate) fn serve_listing(
+        &self,
+        call: Call,
+        number: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
+        let (adapter, under_way) = (Arc::clone(&self.adapter), self.observer.begin(call));
+        self.spawn(Box::pin(async move {
             let put = |inode, cookie, name: &[u8], entry: Option<&Entry>| {
                 let kind = entry.map_or(FileKind::Directory, |entry| entry.kind);
                 let (inode, kind) = (convert::inode_number(inode), convert::file_type(kind));
                 reply.add(inode, cookie, kind, OsStr::from_bytes(name))
             };
-            let result = timeout(REQUEST_TIMEOUT, adapter.list(number, offset, put)).await;
-            match result.unwrap_or(Err(Failure::Fs(FsError::TimedOut))) {
-                Ok(()) => reply.ok(),
-                Err(failure) => {
-                    failure.log("readdir");
-                    reply.refuse(failure.errno());
-                }
-            }
-            drop(under_way);
-        });
+            let (result, waits) = {
+                let mut work =
+                    pin!(trace::scope(under_way.trace, adapter.list(number, offset, put)));
+                (timeout(REQUEST_TIMEOUT, work.as_mut()).await, trace::end(work))
+            };
+            let result = result.unwrap_or(Err(Failure::Fs(FsError::TimedOut)));
+            under_way.end(waits, reply_with(reply, result, |reply, ()| reply.ok()));
+        }));
     }
 }
 

@@ -84,6 +84,8 @@ pub enum Command {
     Roles(WatchArgs),
     /// Show the busiest clients.
     Top,
+    /// Record the calls of a mount on this machine, and show where their time went.
+    Profile(ProfileArgs),
     /// Show the orders in the cluster log with their reasons, oldest first.
     Events(EventsArgs),
     /// Show the ministries (metadata shards): path, state, minister, clerks.
@@ -121,6 +123,26 @@ pub enum Command {
     /// Unmount the file system.
     #[command(visible_alias = "unmount")]
     Umount(UmountArgs),
+}
+
+/// `ministryctl profile`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  ministryctl profile /mnt/ministry --for 30s
+
+A call can wait for several things at once:
+  minister        the answer of a minister, with its log and the recall of leases
+  storage         the answer of a storage node, with its disk and the other replicas
+  write-behind    earlier writes and changes of this mount that were not sent yet
+  retry           the next attempt, after a failover or a conflict")]
+pub struct ProfileArgs {
+    /// Mount point.
+    #[arg(value_name = "DIR")]
+    pub directory: PathBuf,
+    /// How long to record.
+    #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = time)]
+    pub time: Duration,
 }
 
 /// `ministryctl rescue`.

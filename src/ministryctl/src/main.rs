@@ -48,7 +48,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         _ => {}
     }
     // Commands report their own errors; log lines of the libraries are only for debugging.
-    logging::init(&LogTarget::Stderr, "off").map_err(|error| Failure::new(Kind::Usage, error))?;
+    logging::init(&LogTarget::Stderr, "off", false)
+        .map_err(|error| Failure::new(Kind::Usage, error))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(commands::run(cli))
 }

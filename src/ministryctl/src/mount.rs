@@ -16,6 +16,7 @@ mod options;
 mod place;
 mod plan;
 mod presence;
+pub mod profile_socket;
 mod serve;
 mod source;
 mod unmount;
@@ -24,6 +25,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use ministry_types::settings::LogFormat;
 
 use crate::cli::{Global, address};
 use crate::failure::{Failure, Kind};
@@ -42,7 +44,10 @@ Options for -o (see docs/operations/mount.md):
   noatime, relatime, strictatime, nodiratime, sync, dirsync
   credentials=DIR         folder with the client's credentials
   timeout=30s             how long to wait for the cluster
-  log=FILE, metrics=IP:PORT, name=NAME, nonempty
+  cache=full|read|none    what the mount caches
+  slow=1s                 log calls that take this long, with what they waited for
+  trace                   log every call with an id, here and on the nodes
+  log=FILE, log_format=json, metrics=IP:PORT, name=NAME, nonempty
   max_background=N, read_ahead=KIB, readdirplus
 Options for mount(8) and systemd (defaults, noauto, nofail, _netdev, user, x-…) are ignored.
 
@@ -82,6 +87,9 @@ pub struct MountArgs {
     /// Log file of the background process [default: below /var/log/ministry, or ~/.local/state].
     #[arg(long, value_name = "FILE", conflicts_with = "foreground")]
     pub log: Option<PathBuf>,
+    /// Format of the log [default: text].
+    #[arg(long, value_name = "text|json")]
+    pub log_format: Option<LogFormat>,
     /// Address for /metrics and /health of this mount, IP:PORT [default: not served].
     #[arg(long, value_name = "ADDR", value_parser = address)]
     pub metrics: Option<SocketAddr>,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
-use ministry_types::settings::NodeSettings;
+use ministry_types::settings::{LogFormat, NodeSettings};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -128,6 +128,9 @@ pub struct SettingFlags {
     /// Log file [default: standard error].
     #[arg(long, value_name = "FILE")]
     pub log_file: Option<PathBuf>,
+    /// Format of the log [default: text].
+    #[arg(long, value_name = "text|json")]
+    pub log_format: Option<LogFormat>,
 }
 
 impl SettingFlags {
@@ -142,6 +145,7 @@ impl SettingFlags {
         set(&mut settings.failure_domain, &self.failure_domain);
         set(&mut settings.storage_weight, &self.weight);
         set(&mut settings.offers_metadata, &self.metadata);
+        set(&mut settings.log_format, &self.log_format);
         settings.advertise = self.advertise.or(settings.advertise);
         settings.metrics = self.metrics.or(settings.metrics);
         if self.log_file.is_some() {

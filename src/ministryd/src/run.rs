@@ -24,7 +24,7 @@ use ministry_telemetry::http::{Health, HealthSource, PageServer};
 use ministry_telemetry::logging::{self, LogTarget};
 use ministry_telemetry::{process, recorder};
 use ministry_transport::{Security, TcpAccept, TcpConnector};
-use ministry_types::settings::NodeSettings;
+use ministry_types::settings::{LogFormat, NodeSettings};
 use ministry_types::{Incarnation, StoresId, Timestamp};
 use parking_lot::Mutex;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -56,7 +56,8 @@ impl Clock for WallClock {
 pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Result<(), Failure> {
     let settings = settings::load(data, config, flags)?;
     let target = settings.log_file.clone().map_or(LogTarget::Stderr, LogTarget::File);
-    logging::init(&target, &settings.log).map_err(Failure::usage)?;
+    logging::init(&target, &settings.log, settings.log_format == LogFormat::Json)
+        .map_err(Failure::usage)?;
     let folder = Arc::new(DataFolder::open(data)?);
     let mut signals = Signals::new()?;
     raise_file_limit();

@@ -4,6 +4,7 @@
 //! says what to do. All functions are pure.
 
 pub mod findings;
+pub mod profile;
 pub mod sample;
 pub mod schema;
 pub mod status;

@@ -10,6 +10,7 @@ use std::sync::Mutex;
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::time::SystemTime;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 /// Name of the environment variable with the log filter.
 pub const FILTER_VARIABLE: &str = "MINISTRY_LOG";
@@ -76,20 +77,21 @@ fn open(path: &Path) -> Result<File, LoggingError> {
 }
 
 /// Sets up logging for this process. `default` is the filter if `MINISTRY_LOG` is not set.
-pub fn init(target: &LogTarget, default: &str) -> Result<(), LoggingError> {
+/// With `json`, each line is a JSON object.
+pub fn init(target: &LogTarget, default: &str, json: bool) -> Result<(), LoggingError> {
     let chosen = std::env::var(FILTER_VARIABLE).unwrap_or_else(|_| default.to_owned());
+    let (writer, colours) = match target {
+        LogTarget::Stderr => (BoxMakeWriter::new(std::io::stderr), std::io::stderr().is_terminal()),
+        LogTarget::File(path) => (BoxMakeWriter::new(Mutex::new(open(path)?)), false),
+    };
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter(&chosen)?)
         .with_timer(SystemTime)
-        .with_target(true);
-    let result = match target {
-        LogTarget::Stderr => {
-            let colours = std::io::stderr().is_terminal();
-            builder.with_ansi(colours).with_writer(std::io::stderr).try_init()
-        }
-        LogTarget::File(path) => {
-            builder.with_ansi(false).with_writer(Mutex::new(open(path)?)).try_init()
-        }
+        .with_target(true)
+        .with_writer(writer);
+    let result = match json {
+        true => builder.json().flatten_event(true).try_init(),
+        false => builder.with_ansi(colours).try_init(),
     };
     result.map_err(|_| LoggingError::Twice)
 }

@@ -224,6 +224,10 @@ metrics_table! {
         "File data that programs read and wrote.";
     "ministry_fuse_operation_seconds" Histogram Seconds Stable ["operation"]
         "Duration of a kernel request, until it was answered.";
+    "ministry_fuse_errors_total" Counter Count Stable ["operation", "cause"]
+        "Kernel requests that failed: with an ordinary answer such as ENOENT ('program'), or otherwise ('system').";
+    "ministry_fuse_slow_calls_total" Counter Count Stable []
+        "Kernel requests that took longer than the mount option 'slow'.";
     "ministry_fuse_inflight" Gauge Count Stable []
         "Kernel requests that are not answered yet.";
 }

@@ -45,6 +45,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::dial::Dialer;
 use crate::stream::BoxedStream;
+use crate::trace::{self, Stage};
 use change_slots::ChangeSlots;
 use connection::Connection;
 
@@ -263,6 +264,8 @@ impl DataPeer {
         mut request: DataRequest,
         payload: Bytes,
     ) -> Result<(DataReply, Bytes), DataStreamError> {
+        let _waiting = trace::waiting(Stage::Storage);
+        request.trace = request.trace.or_else(trace::current);
         let is_urgent = request.action.is_urgent();
         let number = if is_urgent { DATA_STREAMS_PER_PEER } else { lane_of(request.inode) };
         let lane = &self.lanes[number];

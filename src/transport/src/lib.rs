@@ -35,6 +35,7 @@ pub mod serve;
 pub mod server;
 pub mod stream;
 pub mod token;
+pub mod trace;
 
 pub use authority::Authority;
 pub use dial::{ConnectError, Dialer};

@@ -38,6 +38,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::dial::{ConnectError, Dialer};
+use crate::trace;
 
 /// Pause after the first failed connection attempt.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -147,6 +148,9 @@ impl CallError {
 pub fn far_context() -> Context {
     let mut context = context::current();
     context.deadline = std::time::Instant::now() + TARPC_DEADLINE;
+    if let Some(id) = trace::current() {
+        id.attach(&mut context);
+    }
     context
 }
 

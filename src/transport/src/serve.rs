@@ -39,6 +39,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::stream::BoxedStream;
+use crate::trace::{self, TraceId};
 
 /// Answers requests until the connection ends.
 pub async fn serve<S, Req, Resp, F, Fut>(stream: BoxedStream, service: S, run: F)
@@ -73,9 +74,15 @@ where
                 let answer =
                     tarpc::server::serve(move |context, message| run(service, context, message));
                 let time = time_of(&mut times, request.get().message.name());
+                let traced = TraceId::of(&request.get().context)
+                    .map(|id| (id, request.get().message.name().to_owned()));
                 let work = async move {
                     let begun = Instant::now();
-                    request.execute(answer).await;
+                    let work = std::pin::pin!(request.execute(answer));
+                    match traced {
+                        None => work.await,
+                        Some((id, name)) => Box::pin(trace::logged(id, name, work)).await,
+                    }
                     time.record(begun.elapsed());
                 };
                 let mut work = AssertUnwindSafe(work).catch_unwind().boxed();

@@ -65,6 +65,29 @@ pub enum SettingsError {
     },
 }
 
+/// Format of the lines of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// For people.
+    #[default]
+    Text,
+    /// One JSON object in each line.
+    Json,
+}
+
+impl std::str::FromStr for LogFormat {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<LogFormat, &'static str> {
+        match text {
+            "text" => Ok(LogFormat::Text),
+            "json" => Ok(LogFormat::Json),
+            _ => Err("give 'text' or 'json'"),
+        }
+    }
+}
+
 /// A time in whole seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seconds(pub u32);
@@ -151,6 +174,8 @@ pub struct NodeSettings {
     pub log: String,
     /// Log file; default: standard error.
     pub log_file: Option<PathBuf>,
+    /// Format of the log.
+    pub log_format: LogFormat,
     /// When the cluster gives up on a node or a disk.
     pub recovery: RecoverySettings,
 }
@@ -166,6 +191,7 @@ impl Default for NodeSettings {
             storage_weight: 1.0,
             log: "info".to_owned(),
             log_file: None,
+            log_format: LogFormat::Text,
             recovery: RecoverySettings::default(),
         }
     }

@@ -22,7 +22,10 @@ use ministry_types::{
     TruncateMark, UncertainRegions,
 };
 use serde::de::DeserializeOwned;
+
+use crate::trace::TraceId;
 use serde::{Deserialize, Serialize};
+
 use tokio_util::codec::{Decoder, Encoder};
 
 /// Maximum size of a header. The checksums of a full frame and all truncate marks of a file fit.
@@ -84,6 +87,8 @@ pub struct DataRequest {
     pub change: Option<ChangeId>,
     /// Set if the master sends the request to another member, which must not forward it.
     pub forwarded: Option<Forwarded>,
+    /// Set if the receiver should log the request. The master forwards it.
+    pub trace: Option<TraceId>,
     /// The action.
     pub action: DataAction,
 }
@@ -100,6 +105,7 @@ impl DataRequest {
             truncates: Vec::new(),
             change: None,
             forwarded: None,
+            trace: None,
             action,
         }
     }
@@ -630,6 +636,7 @@ mod tests {
             truncates: vec![TruncateMark { sequence: 1, size: 2 }],
             change: None,
             forwarded: None,
+            trace: None,
             action,
         };
         Frame { header, payload }

@@ -18,3 +18,4 @@ pub mod join;
 pub mod minister;
 pub mod node;
 pub mod raft;
+pub mod trace;

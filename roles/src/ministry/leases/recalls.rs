@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ministry_transport::trace::{self, Stage};
 use ministry_types::{InodeId, SessionId};
 use ministry_wire::minister::Refusal;
 use tokio::sync::Notify;
@@ -139,6 +140,7 @@ impl LeaseTable {
         lapses: &impl Fn(SessionId) -> Option<Instant>,
         deadline: Instant,
     ) -> Result<(), Refusal> {
+        let _waiting = trace::waiting(Stage::Recall);
         loop {
             let progress = self.progress.notified();
             tokio::pin!(progress);

@@ -46,7 +46,7 @@ async fn a_small_file_lives_in_its_inode_and_moves_out_when_it_grows() {
     let file = open(&client, OpenFlags::READ_WRITE).await;
     write(&client, &file, 0, vec![1; INLINE_BYTES_MAX]).await;
     assert!(!is_chunked(&client, &file).await);
-    assert_eq!(cluster.storage().bytes(file.inode()), []);
+    assert_eq!(cluster.storage().bytes(file.inode()), [0u8; 0]);
     write(&client, &file, INLINE_BYTES_MAX as u64 - 1, vec![2; 2]).await;
     assert!(is_chunked(&client, &file).await);
     let seen = open(&reader, OpenFlags::READ).await;

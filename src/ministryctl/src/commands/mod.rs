@@ -11,6 +11,7 @@ mod network;
 mod node;
 mod overview;
 mod place;
+mod profile;
 mod rescue;
 mod revoke;
 mod scrub;
@@ -42,6 +43,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Doctor(args) => overview::doctor(&global, &args).await,
         Command::Roles(args) => overview::roles(&global, &args).await,
         Command::Top => top::run(&global).await,
+        Command::Profile(args) => profile::run(&global, &args).await,
         Command::Events(args) => events::run(&global, &args).await,
         Command::Ministries(args) => overview::ministries(&global, &args).await,
         Command::Ministry(MinistryCommand::Create(args)) => ministry::create(&global, &args).await,

@@ -16,6 +16,7 @@ use std::time::Duration;
 use ministry_client::Caching;
 use ministry_fuse::MountOptions;
 use ministry_types::operations::AccessTimes;
+use ministry_types::settings::LogFormat;
 
 use crate::cli::{address, time};
 use crate::failure::Failure;
@@ -24,7 +25,8 @@ use crate::mount::usage;
 /// Every option that has an effect, listed in the error for an unknown option.
 const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev nodev relatime \
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
-    timeout= log= metrics= cache= max_background= read_ahead= readdirplus noreaddirplus nonempty remount";
+    timeout= log= log_format= trace slow= metrics= cache= \
+    max_background= read_ahead= readdirplus noreaddirplus nonempty remount";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.
 const IGNORED: [&str; 22] = [
@@ -91,6 +93,12 @@ pub struct Options {
     pub timeout: Option<Duration>,
     /// `log=`.
     pub log: Option<PathBuf>,
+    /// `log_format=`.
+    pub log_format: Option<LogFormat>,
+    /// `trace`.
+    pub trace: bool,
+    /// `slow=`.
+    pub slow: Option<Duration>,
     /// `metrics=`.
     pub metrics: Option<SocketAddr>,
     /// `cache=`.
@@ -182,10 +190,11 @@ impl Options {
             "dirsync" => self.sync_directories = true,
             "readdirplus" => self.readdirplus = true,
             "noreaddirplus" => self.readdirplus = false,
+            "trace" => self.trace = true,
             "nonempty" => self.non_empty = true,
             "remount" => self.remount = true,
             "uid" | "gid" | "subdir" | "name" | "credentials" | "timeout" | "log" | "metrics"
-            | "cache" | "max_background" | "read_ahead" => {
+            | "log_format" | "slow" | "cache" | "max_background" | "read_ahead" => {
                 return Err(usage(format!("the option '{name}' needs a value: {name}=…")));
             }
             _ => return Ok(false),
@@ -202,6 +211,10 @@ impl Options {
             "credentials" => self.credentials = Some(filled(name, value)?.into()),
             "timeout" => self.timeout = Some(time(value).map_err(|why| wrong(name, value, &why))?),
             "log" => self.log = Some(filled(name, value)?.into()),
+            "log_format" => {
+                self.log_format = Some(value.parse().map_err(|why| wrong(name, value, why))?)
+            }
+            "slow" => self.slow = Some(time(value).map_err(|why| wrong(name, value, &why))?),
             "metrics" => {
                 self.metrics = Some(address(value).map_err(|why| wrong(name, value, &why))?);
             }
@@ -243,6 +256,8 @@ impl Options {
             max_background: self.max_background.unwrap_or(plain.max_background),
             read_ahead_kib: self.read_ahead_kib.unwrap_or(plain.read_ahead_kib),
             readdirplus: self.readdirplus,
+            trace: self.trace,
+            slow: self.slow.unwrap_or(plain.slow),
             ..plain
         }
     }

@@ -43,6 +43,7 @@ impl Plan {
         options.dev |= args.dev;
         options.metrics = options.metrics.or(args.metrics);
         options.log = options.log.or_else(|| args.log.clone());
+        options.log_format = options.log_format.or(args.log_format);
         options.credentials = options.credentials.or_else(|| args.identity.clone());
         let source = args.source.as_deref().map_or_else(|| Ok(Source::default()), Source::parse)?;
         let plan = Plan::new(source, args.directory.clone(), options, global.timeout())?;

@@ -36,7 +36,8 @@ fn folder() -> Option<PathBuf> {
     Some(run.or_else(home)?.join("ministry"))
 }
 
-fn path_of(device: &str) -> Option<PathBuf> {
+/// Returns the path of the lock file of the mount with this device number.
+pub fn path_of(device: &str) -> Option<PathBuf> {
     folder().map(|folder| folder.join(format!("mount-{device}")))
 }
 

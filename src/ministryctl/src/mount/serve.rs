@@ -14,6 +14,7 @@ use ministry_telemetry::http::{Health, PageServer};
 use ministry_telemetry::logging::{self, LogTarget, LoggingError};
 use ministry_telemetry::{process, recorder};
 use ministry_transport::{Role, Security, TcpConnector};
+use ministry_types::settings::LogFormat;
 use ministry_types::{Caller, FileKind, FsError, InodeId, limits};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -26,6 +27,7 @@ use crate::credentials::Credentials;
 use crate::failure::{Failure, Kind};
 use crate::mount::plan::Plan;
 use crate::mount::presence::Presence;
+use crate::mount::profile_socket::ProfileSocket;
 use crate::mount::{background, place, usage};
 
 /// Pause between two attempts to connect.
@@ -42,7 +44,11 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
     if reporting {
         background::detach();
     }
-    match logging::init(&LogTarget::Stderr, "info") {
+    match logging::init(
+        &LogTarget::Stderr,
+        "info",
+        plan.options.log_format == Some(LogFormat::Json),
+    ) {
         // The main program may have initialized logging already.
         Ok(()) | Err(LoggingError::Twice) => {}
         Err(error) => return Err(Failure::new(Kind::Usage, error)),
@@ -161,6 +167,8 @@ async fn mount_and_wait(
         .context("cannot start the mount")?
         .map_err(explain)?;
     let presence = Presence::announce(mount.device());
+    let profiles =
+        presence.as_ref().and_then(|_| ProfileSocket::serve(mount.device(), mount.profiler()));
     tracing::info!(path = %mount.path().display(), device = mount.device(), "mounted");
     if reporting {
         background::report_mounted();
@@ -172,6 +180,7 @@ async fn mount_and_wait(
         _ = hang_up.recv() => end(&mount).await,
     };
     tracing::info!(path = %mount.path().display(), "unmounted");
+    drop(profiles);
     // Hold the lock until the sessions are closed and every write is logged: `umount` waits for it.
     shut_down(&client).await;
     drop(presence);

@@ -30,6 +30,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::change_slots::ChangeSlot;
 use super::{ANSWER_WITHIN, DataStreamError, DataStreams};
+use crate::trace::{self, Stage};
 
 /// Pauses between attempts. The last one is repeated.
 const PAUSES: [Duration; 5] = [
@@ -229,6 +230,7 @@ impl DataRouter {
             if pause_ends + last_try >= deadline {
                 return Err(DataFailure::TimedOut(passing.cause));
             }
+            let _waiting = trace::waiting(Stage::Retry);
             if passing.wants_map {
                 self.map_wanted.notify_one();
                 // If the map's owner has ended, `changed` returns at once: sleep to avoid a busy

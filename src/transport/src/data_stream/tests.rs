@@ -100,6 +100,7 @@ impl Bench {
 
 fn request(inode: u64, action: DataAction) -> DataRequest {
     DataRequest {
+        trace: None,
         id: 0,
         source: DataSource::default(),
         pg: PgId(0),
