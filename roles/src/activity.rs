@@ -9,10 +9,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use ministry_transport::PeerIdentity;
-use ministry_types::ClientId;
-use ministry_wire::admin::ClientActivity;
+use ministry_types::{ClientId, MinistryId};
+use ministry_wire::admin::{ClientActivity, UserActivity};
 use ministry_wire::hello::Subject;
 use parking_lot::Mutex;
+
+/// Pairs of ministry and user that are counted for one client. With more, their counts begin again, and one
+/// look of `top` shows too little.
+const USERS_MAX: usize = 256;
 
 /// The requests of one client since it connected.
 #[derive(Debug, Default)]
@@ -21,17 +25,33 @@ pub struct Activity {
     queries: AtomicU64,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
+    users: Mutex<BTreeMap<(MinistryId, u32), UserActivity>>,
 }
 
 impl Activity {
-    /// Counts changes of names and attributes.
-    pub fn changed(&self, count: usize) {
-        self.changes.fetch_add(count as u64, Ordering::Relaxed);
+    /// Counts a change of names or attributes.
+    pub fn changed(&self, ministry: MinistryId, uid: u32) {
+        self.changes.fetch_add(1, Ordering::Relaxed);
+        self.count_user(ministry, uid, |user| user.changes += 1);
     }
 
     /// Counts a query for names or attributes.
-    pub fn queried(&self) {
+    pub fn queried(&self, ministry: MinistryId, uid: u32) {
         self.queries.fetch_add(1, Ordering::Relaxed);
+        self.count_user(ministry, uid, |user| user.queries += 1);
+    }
+
+    fn count_user(&self, ministry: MinistryId, uid: u32, count: fn(&mut UserActivity)) {
+        let mut users = self.users.lock();
+        if users.len() >= USERS_MAX && !users.contains_key(&(ministry, uid)) {
+            users.clear();
+        }
+        count(users.entry((ministry, uid)).or_insert(UserActivity {
+            ministry,
+            uid,
+            changes: 0,
+            queries: 0,
+        }));
     }
 
     /// Counts file data that the client has read.
@@ -82,6 +102,7 @@ impl Activities {
                 queries: count(&activity.queries),
                 read_bytes: count(&activity.read_bytes),
                 written_bytes: count(&activity.written_bytes),
+                users: activity.users.lock().values().copied().collect(),
             });
         }
         found
@@ -103,8 +124,9 @@ mod tests {
         let node = activities.of(peer(Subject::Node(NodeId([2; 32]))), address(1));
         let (one, other) = (activities.of(client, address(2)), activities.of(client, address(3)));
         node.wrote(1);
-        one.changed(2);
-        one.queried();
+        one.changed(MinistryId(1), 7);
+        other.changed(MinistryId(1), 8);
+        one.queried(MinistryId(1), 7);
         other.wrote(5);
         other.read(6);
         drop(one);
@@ -112,6 +134,8 @@ mod tests {
         assert_eq!(found.len(), 1);
         let counts = (found[0].changes, found[0].queries);
         assert_eq!((counts, found[0].read_bytes, found[0].written_bytes), ((2, 1), 6, 5));
+        let users = found[0].users.iter().map(|user| (user.uid, user.changes, user.queries));
+        assert!(users.eq([(7, 1, 1), (8, 1, 0)]));
         drop(other);
         assert_eq!(activities.report(), []);
         let _next = activities.of(peer(Subject::Client(ClientId([3; 16]))), address(4));

@@ -239,6 +239,7 @@ fn clients_and_their_locks_are_seen_while_they_work() {
         });
         is_working.store(false, Ordering::Relaxed);
         assert_eq!(load["address"], "127.0.0.1");
+        assert!(cluster.ctl(&["top", "--by", "ministry"]).ok().contains("1 (/)"));
     });
     live_view(&cluster);
 }

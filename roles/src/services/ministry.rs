@@ -132,7 +132,7 @@ impl Ministry for MinistryService {
     async fn change(self, _: Context, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
         counted(Box::pin(async {
             let _room = self.shared.admission.admit(change_bytes(&request.operation))?;
-            self.activity.changed(1);
+            self.activity.changed(request.ministry, request.caller.uid);
             self.replica(request.ministry)?.change(request, self.client()).await
         }))
         .await
@@ -142,7 +142,9 @@ impl Ministry for MinistryService {
         // Without admission, as for reclaims: requests that were admitted can wait for these changes. A
         // client has one journal under way.
         counted(Box::pin(async {
-            self.activity.changed(request.steps.len());
+            for step in &request.steps {
+                self.activity.changed(request.ministry, step.caller.uid);
+            }
             self.replica(request.ministry)?.journal(request, self.client()).await
         }))
         .await
@@ -151,7 +153,7 @@ impl Ministry for MinistryService {
     async fn query(self, _: Context, request: QueryRequest) -> Result<QueryReply, Refusal> {
         counted(Box::pin(async {
             let _room = self.shared.admission.admit(answer_bytes(&request.query))?;
-            self.activity.queried();
+            self.activity.queried(request.ministry, request.caller.uid);
             self.replica(request.ministry)?.query(request, self.client()).await
         }))
         .await

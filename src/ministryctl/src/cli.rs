@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use ministry_types::settings::NodeSettings;
 
 use crate::mount::{MountArgs, UmountArgs};
@@ -82,8 +82,8 @@ pub enum Command {
     Doctor(WatchArgs),
     /// Show the roles of each node.
     Roles(WatchArgs),
-    /// Show the busiest clients.
-    Top,
+    /// Show the busiest clients, users or ministries.
+    Top(TopArgs),
     /// Record the calls of a mount on this machine, and show where their time went.
     Profile(ProfileArgs),
     /// Show the orders in the cluster log with their reasons, oldest first.
@@ -123,6 +123,25 @@ pub enum Command {
     /// Unmount the file system.
     #[command(visible_alias = "unmount")]
     Umount(UmountArgs),
+}
+
+/// `ministryctl top`.
+#[derive(Debug, Args)]
+pub struct TopArgs {
+    /// What each row is. JSON has all three.
+    #[arg(long, value_enum, default_value = "client")]
+    pub by: TopBy,
+}
+
+/// The rows of `top`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum TopBy {
+    /// A mount, with its requests and its file data.
+    Client,
+    /// A user id, with its requests on all mounts.
+    User,
+    /// A ministry, with the requests for its subtree.
+    Ministry,
 }
 
 /// `ministryctl profile`.

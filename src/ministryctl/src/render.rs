@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use ministry_report::schema::{
-    CatchingUpOut, DoctorOut, EventOut, LeasesOut, MinistryOut, NodeOut, PgOut, RoleOut,
+    CatchingUpOut, DoctorOut, EventOut, LeasesOut, LoadOut, MinistryOut, NodeOut, PgOut, RoleOut,
     ScrubbedOut, StatusOut, TopOut, WhereOut,
 };
 use ministry_report::text::{bytes, short};
@@ -288,6 +288,16 @@ pub fn top(found: &TopOut) -> String {
             bytes(client.read_bytes as u64),
             bytes(client.written_bytes as u64),
         ]);
+    }
+    text(&table)
+}
+
+/// `top --by user`, `top --by ministry`.
+pub fn loads(heading: &str, loads: &[LoadOut]) -> String {
+    let mut table = table(&[heading, "CHANGES/S", "QUERIES/S"]);
+    for LoadOut { id, path, changes, queries } in loads {
+        let name = path.as_ref().map_or_else(|| id.to_string(), |path| format!("{id} ({path})"));
+        table.add_row([name, format!("{changes:.0}"), format!("{queries:.0}")]);
     }
     text(&table)
 }

@@ -291,6 +291,23 @@ pub struct FindingOut {
 pub struct TopOut {
     /// The clients, the busiest first.
     pub clients: Vec<ClientLoadOut>,
+    /// The changes and queries by user id, the busiest first.
+    pub users: Vec<LoadOut>,
+    /// The same by the subtree of each ministry.
+    pub ministries: Vec<LoadOut>,
+}
+
+/// Changes and queries per second.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct LoadOut {
+    /// Id of the user, or number of the ministry.
+    pub id: u64,
+    /// Path of the ministry.
+    pub path: Option<String>,
+    /// Changes of names and attributes.
+    pub changes: f64,
+    /// Queries for names and attributes.
+    pub queries: f64,
 }
 
 /// What a client requests, per second.
@@ -616,7 +633,10 @@ mod tests {
             written_bytes: 0.0,
         };
         let fields = "address changes client queries read_bytes written_bytes";
-        assert_eq!(schema(TopOut { clients: vec![load] }), below("clients", fields));
+        let part = vec![LoadOut { id: 1, path: Some("/".to_owned()), changes: 0.0, queries: 0.0 }];
+        let top = TopOut { clients: vec![load], users: part.clone(), ministries: part };
+        let parts = ["ministries", "users"].map(|name| below(name, "changes id path queries"));
+        assert_eq!(schema(top), format!("{} {}", below("clients", fields), parts.join(" ")));
     }
 
     #[test]

@@ -16,9 +16,9 @@ use ministry_wire::node::CatchUpReport;
 
 use crate::findings::{Finding, Urgency, findings};
 use crate::schema::{
-    CatchingUpOut, ClientLoadOut, DoctorOut, EventOut, FindingOut, LeaseOut, LeasesOut, LockOut,
-    MinistryOut, NodeDrainedOut, NodeOut, PgOut, PgSummaryOut, RecallOut, RoleOut, StatusOut,
-    TopOut, UsageOut,
+    CatchingUpOut, ClientLoadOut, DoctorOut, EventOut, FindingOut, LeaseOut, LeasesOut, LoadOut,
+    LockOut, MinistryOut, NodeDrainedOut, NodeOut, PgOut, PgSummaryOut, RecallOut, RoleOut,
+    StatusOut, TopOut, UsageOut,
 };
 
 /// `status`.
@@ -69,10 +69,12 @@ pub type ActivityLook = (Instant, Vec<ClientActivity>);
 
 /// `top`: the rates between two looks at each node. Nodes that are missing in one of them do not count.
 pub fn top(
+    map: &ClusterMap,
     before: &BTreeMap<NodeId, ActivityLook>,
     now: &BTreeMap<NodeId, ActivityLook>,
 ) -> TopOut {
-    let mut loads = BTreeMap::new();
+    let (mut loads, mut users, mut ministries) =
+        (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for (node, (at, clients)) in now {
         let Some((then, earlier)) = before.get(node) else { continue };
         let seconds = at.duration_since(*then).as_secs_f64().max(0.001);
@@ -97,6 +99,22 @@ pub fn top(
             load.queries += rate(|one| one.queries);
             load.read_bytes += rate(|one| one.read_bytes);
             load.written_bytes += rate(|one| one.written_bytes);
+            for user in &after.users {
+                let mut earlier = begun.iter().flat_map(|begun| &begun.users);
+                let earlier =
+                    earlier.find(|one| (one.ministry, one.uid) == (user.ministry, user.uid));
+                let (changes, queries) = earlier.map_or((0, 0), |one| (one.changes, one.queries));
+                let path = map.ministries.get(&user.ministry).map(|entry| entry.path.clone());
+                for (sums, id, path) in [
+                    (&mut users, u64::from(user.uid), None),
+                    (&mut ministries, user.ministry.0, path),
+                ] {
+                    let sum =
+                        sums.entry(id).or_insert(LoadOut { id, path, changes: 0.0, queries: 0.0 });
+                    sum.changes += user.changes.saturating_sub(changes) as f64 / seconds;
+                    sum.queries += user.queries.saturating_sub(queries) as f64 / seconds;
+                }
+            }
         }
     }
     let mut clients: Vec<ClientLoadOut> = loads.into_values().collect();
@@ -105,7 +123,15 @@ pub fn top(
         load.changes + load.queries + (load.read_bytes + load.written_bytes) / 65_536.0
     };
     clients.sort_by(|one, other| cost(other).total_cmp(&cost(one)));
-    TopOut { clients }
+    TopOut { clients, users: busiest_first(users), ministries: busiest_first(ministries) }
+}
+
+fn busiest_first(loads: BTreeMap<u64, LoadOut>) -> Vec<LoadOut> {
+    let mut loads: Vec<LoadOut> = loads.into_values().collect();
+    loads.sort_by(|one, other| {
+        (other.changes + other.queries).total_cmp(&(one.changes + one.queries))
+    });
+    loads
 }
 
 /// Returns whether there are a president and placement groups, and all ministries serve.
@@ -375,6 +401,7 @@ pub fn time(time: Timestamp) -> String {
 mod tests {
     use ministry_types::limits::DATA_FRAME_BYTES_MAX;
     use ministry_types::{ClientId, Epoch};
+    use ministry_wire::admin::UserActivity;
     use ministry_wire::node::DiskReport;
 
     use super::*;
@@ -442,6 +469,12 @@ mod tests {
             queries: 0,
             read_bytes,
             written_bytes: 0,
+            users: vec![UserActivity {
+                ministry: MinistryId::ROOT,
+                uid: u32::from(client % 2),
+                changes,
+                queries: 0,
+            }],
         };
         let began = Instant::now();
         let look = |node: u8, seconds, clients| {
@@ -458,7 +491,10 @@ mod tests {
             // This node did not answer before.
             look(3, 2, vec![activity(1, 1_000_000, 0)]),
         ];
-        let out = top(&before.into(), &now.into()).clients;
+        let TopOut { clients: out, users, ministries } =
+            top(&sample(3).map, &before.into(), &now.into());
+        assert!(users.iter().map(|user| (user.id, user.changes)).eq([(1, 12.0), (0, 0.0)]));
+        assert_eq!((ministries[0].path.is_some(), ministries[0].changes), (true, 12.0));
         let seen: Vec<_> = out.iter().map(|one| (&one.address[..], one.changes)).collect();
         assert_eq!(seen, [("10.0.0.2", 0.0), ("10.0.0.1", 10.0), ("10.0.0.3", 2.0)]);
         assert_eq!(out[0].read_bytes, f64::from(1 << 29));

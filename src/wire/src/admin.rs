@@ -90,7 +90,7 @@ pub struct ScrubReport {
 }
 
 /// What a client has requested of one node, since it connected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientActivity {
     /// The client.
     pub client: ClientId,
@@ -104,6 +104,21 @@ pub struct ClientActivity {
     pub read_bytes: u64,
     /// File data that it has written. Only the master of a placement group counts it.
     pub written_bytes: u64,
+    /// Its changes and queries, by ministry and user.
+    pub users: Vec<UserActivity>,
+}
+
+/// What one user of a client has requested of one ministry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserActivity {
+    /// The ministry.
+    pub ministry: MinistryId,
+    /// The user.
+    pub uid: u32,
+    /// Changes of names and attributes.
+    pub changes: u64,
+    /// Queries for names and attributes.
+    pub queries: u64,
 }
 
 /// Requests of administrators.

@@ -42,7 +42,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Status(args) => overview::status(&global, &args).await,
         Command::Doctor(args) => overview::doctor(&global, &args).await,
         Command::Roles(args) => overview::roles(&global, &args).await,
-        Command::Top => top::run(&global).await,
+        Command::Top(args) => top::run(&global, &args).await,
         Command::Profile(args) => profile::run(&global, &args).await,
         Command::Events(args) => events::run(&global, &args).await,
         Command::Ministries(args) => overview::ministries(&global, &args).await,

@@ -16,7 +16,7 @@ pub async fn run(global: &Global, args: &RevokeArgs) -> Result<(), Failure> {
     let id = match args.id.parse::<ClientId>() {
         Ok(id) => id,
         Err(_) => {
-            let looks = top::activity(&mut access).await?;
+            let (_, looks) = top::activity(&mut access).await?;
             let clients = looks.into_values().flat_map(|(_, clients)| clients);
             choose(clients.map(|client| client.client).collect(), &args.id)?
         }
