@@ -1,4 +1,4 @@
-//! Progress of the work that brings a member up to date.
+//! Progress of the work that brings a member up to date, or of a scrub.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use super::Shared;
 use super::levelling::{ALL_BYTES, Failure, Levelling, Purpose};
+use super::progress::Progress;
 
 /// Time from the start of the process until the first scrub.
 const FIRST_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -77,7 +78,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             last = begun;
         }
         next = Instant::now() + INTERVAL;
-        shared.scrub.count(|report| report.is_running = false);
+        shared.scrub.count(|report| (report.is_running, report.permille) = (false, 1000));
         let ScrubReport { files, repaired_bytes, failed, .. } = shared.scrub.report();
         tracing::info!(
             files,
@@ -90,6 +91,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 async fn scrub(shared: &Arc<Shared>) -> Result<(), String> {
+    let progress = Progress::new(0);
+    progress.expect(shared.local.folders().await.map_err(|error| error.to_string())?);
     let mut folder = Some(0);
     while let Some(from) = folder {
         // The roles may change between two folders.
@@ -100,15 +103,20 @@ async fn scrub(shared: &Arc<Shared>) -> Result<(), String> {
         let listed = shared.local.list(from, mine).await.map_err(|error| error.to_string())?;
         let Some((found, objects)) = listed else { break };
         for object in objects {
-            verify(shared, object).await;
+            verify(shared, object, &progress).await;
+            let done = progress.report(shared.me);
+            shared.scrub.count(|report| {
+                (report.bytes, report.permille) = (done.compared_bytes, done.permille)
+            });
         }
+        progress.advance();
         folder = found.checked_add(1);
     }
     Ok(())
 }
 
 /// Verifies an object at all in-sync members.
-async fn verify(shared: &Arc<Shared>, object: ObjectId) {
+async fn verify(shared: &Arc<Shared>, object: ObjectId, progress: &Progress) {
     let map = shared.map();
     let Some(group) = map.pgs.get(object.pg) else { return };
     let since = group.master_since;
@@ -117,7 +125,7 @@ async fn verify(shared: &Arc<Shared>, object: ObjectId) {
     }
     let members = || shared.in_sync_slaves(object.pg, since);
     let purpose = Purpose::Scrub;
-    let levelling = Levelling { shared, since, object, purpose, progress: None };
+    let levelling = Levelling { shared, since, object, purpose, progress: Some(progress) };
     let verified = levelling.run(std::slice::from_ref(&ALL_BYTES), members).await;
     shared.scrub.count(|report| match verified {
         Ok(copied) => {

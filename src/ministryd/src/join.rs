@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::anyhow;
+use ministry_telemetry::progress::Progress;
 use ministry_transport::join::{EnrollError, enroll};
 use ministry_transport::token::TokenError;
 use ministry_transport::{JoinToken, PrivateKey, Role, TcpConnector};
@@ -42,6 +43,7 @@ pub async fn join(args: &JoinArgs) -> Result<(), Failure> {
     // Saved before it is certified, so that a retry with the same token uses the same key.
     let key = PrivateKey::load_or_create(&folder.identity(), Role::Node)?;
     let joining = enroll(&TcpConnector, &token, key, Role::Node, Some(profile));
+    let progress = Progress::begin("waiting for the president");
     let joined = match timeout(args.timeout, joining).await {
         Ok(result) => result.map_err(explain)?,
         Err(_) => {
@@ -52,6 +54,7 @@ pub async fn join(args: &JoinArgs) -> Result<(), Failure> {
             .into());
         }
     };
+    drop(progress);
     let mut addresses: Vec<SocketAddr> = joined.nodes.iter().map(|node| node.address).collect();
     if addresses.is_empty() {
         addresses = token.addresses;

@@ -14,4 +14,5 @@ pub mod http;
 pub mod logging;
 pub mod names;
 pub mod process;
+pub mod progress;
 pub mod recorder;

@@ -87,6 +87,10 @@ pub struct ScrubReport {
     pub repaired_bytes: u64,
     /// Files that could not be verified or repaired.
     pub failed: u64,
+    /// Verified bytes. Replicas count once.
+    pub bytes: u64,
+    /// Part of the work that is done, of 1000.
+    pub permille: u32,
 }
 
 /// What a client has requested of one node, since it connected.

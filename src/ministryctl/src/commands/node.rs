@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_report::schema::NodeDrainedOut;
 use ministry_report::status as report;
+use ministry_telemetry::progress::Progress;
 use ministry_types::NodeId;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use tokio::time::{Instant, sleep};
@@ -50,16 +51,15 @@ async fn until_empty(
     node: NodeId,
 ) -> Result<NodeDrainedOut, Failure> {
     access.wait_long(global);
-    let mut shown = None;
+    let (progress, mut total) = (Progress::begin("draining"), 0);
     loop {
         let out = report::drained(&access.status().await?, node);
         if out.is_empty {
             return Ok(out);
         }
-        if shown.as_ref() != Some(&out) {
-            eprintln!("{}", left(&out));
-            shown = Some(out.clone());
-        }
+        let parts = (out.placement_groups + out.ministries) as u64;
+        total = parts.max(total);
+        progress.set(total - parts, total, left(&out));
         if Instant::now() >= access.deadline() {
             let text = format!(
                 "{}; it goes on: use a longer --timeout to wait for the end. If nothing moves, \

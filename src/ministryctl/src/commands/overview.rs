@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ministry_report::schema::{MinistriesOut, NodesOut, PgsOut, RolesOut};
 use ministry_report::status as report;
+use ministry_telemetry::progress::Progress;
 use ministry_wire::admin::Status;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -45,6 +46,7 @@ pub async fn status(global: &Global, args: &StatusArgs) -> Result<(), Failure> {
 }
 
 async fn wait_until_serving(access: &mut Access) -> Result<Status, Failure> {
+    let _progress = Progress::begin("waiting until the cluster serves");
     loop {
         let answer = access.status().await?;
         if report::serves(&answer) {

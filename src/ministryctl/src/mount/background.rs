@@ -7,13 +7,14 @@
 //! If the second process exits without a report, the first one prints the path of its log.
 
 use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, IsTerminal, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, anyhow};
+use ministry_telemetry::progress::Progress;
 
 use crate::credentials::home;
 use crate::failure::{Failure, Kind};
@@ -52,6 +53,9 @@ pub fn start(plan: &Plan) -> Result<(), Failure> {
         .spawn()
         .context("cannot start the process that serves the mount")?;
     let output = child.stdout.take().ok_or_else(|| anyhow!("no standard output"))?;
+    // mount(8) and service managers expect one line, and only for an error.
+    let _progress =
+        std::io::stderr().is_terminal().then(|| Progress::begin("waiting for the cluster"));
     let mut report = String::new();
     BufReader::new(output).read_line(&mut report).context("cannot read the report")?;
     match parse_report(report.trim_end()) {

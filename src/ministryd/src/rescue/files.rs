@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use ministry_roles::ministry::NamespaceMachine;
 use ministry_storage::{BlockTrust, SalvagedObject};
+use ministry_telemetry::progress::Progress;
 use ministry_types::limits::{BLOCK_BYTES, LISTING_ENTRIES_MAX};
 use ministry_types::operations::{AccessTimes, Answer, Entry, Query};
 use ministry_types::{
@@ -68,7 +69,17 @@ pub fn write_tree(
     target: &Path,
 ) -> anyhow::Result<Report> {
     let report = Report { missing: metadata.outdated.clone(), ..Report::default() };
-    let mut writer = Writer { sources, metadata, target, report, names: HashMap::new() };
+    let objects = |machine: &NamespaceMachine| machine.namespace().objects(machine.reader()).ok();
+    let objects = metadata.ministries.values().filter_map(objects).sum();
+    let mut writer = Writer {
+        sources,
+        metadata,
+        target,
+        report,
+        names: HashMap::new(),
+        objects,
+        progress: Progress::begin("rescuing"),
+    };
     let mut pending = vec![(InodeId::ROOT, PathBuf::new())];
     // A directory gets its mode and its times after everything in it.
     let mut written = Vec::new();
@@ -93,6 +104,9 @@ struct Writer<'a> {
     report: Report,
     /// The first path of each file with several names.
     names: HashMap<InodeId, PathBuf>,
+    /// Number of all files and directories.
+    objects: u64,
+    progress: Progress,
 }
 
 /// The replicas of a chunk.
@@ -103,6 +117,13 @@ struct Replicas {
 }
 
 impl Writer<'_> {
+    /// Updates the progress. `begun`: the bytes of the present file that are written.
+    fn show(&self, begun: u64) {
+        let Report { directories, files, bytes, .. } = self.report;
+        let text = format!("{files} files, {}", self.progress.bytes(bytes + begun));
+        self.progress.set(directories + files, self.objects, text);
+    }
+
     fn ministry(&self, inode: InodeId) -> anyhow::Result<&NamespaceMachine> {
         let owner = self.metadata.map.ownership.owner(inode);
         let owner = owner.ok_or_else(|| anyhow!("no ministry owns inode {inode}"))?;
@@ -200,6 +221,7 @@ impl Writer<'_> {
             }
         }
         self.report.files += 1;
+        self.show(0);
         if attributes.links > 1 {
             self.names.insert(inode, path.to_owned());
         }
@@ -232,6 +254,7 @@ impl Writer<'_> {
                 let length = (count * BLOCK).min(of.size - first * BLOCK) as usize;
                 write_data(file, &data[..length], &trust, first).context("cannot write it")?;
                 at = first + count;
+                self.show(at * BLOCK);
             }
         }
         let lost = [
