@@ -134,3 +134,25 @@ groups:
         annotations:
           summary: 'The nodes have {{ $value }} different versions.'
           runbook_url: docs/operations/runbooks/versions-differ.md
+      - alert: MinistryReplicasMissing
+        expr: 'max(sum by (instance) (ministry_president_placement_groups{state!="whole"})) > 0'
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} placement groups lack a replica.'
+          runbook_url: docs/operations/runbooks/replicas-missing.md
+      - alert: MinistryStateReplaced
+        expr: 'increase(ministry_minister_refills_total[1h]) > 0'
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The metadata on node {{ $labels.node }} was wrong and was replaced.'
+          runbook_url: docs/operations/runbooks/state-replaced.md
+      - alert: MinistryMountLostData
+        expr: 'increase(ministry_client_lost_bytes_total[1h]) > 0 or increase(ministry_client_journal_lost_total[1h]) > 0'
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The mount {{ $labels.instance }} could not store changes that it had accepted.'
+          runbook_url: docs/operations/runbooks/mount-lost-data.md

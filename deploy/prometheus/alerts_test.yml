@@ -323,3 +323,56 @@ tests:
             exp_annotations:
               summary: 'The nodes have 2 different versions.'
               runbook_url: docs/operations/runbooks/versions-differ.md
+  - name: MinistryReplicasMissing
+    interval: 1m
+    input_series:
+      - series: 'ministry_president_placement_groups{state="degraded"}'
+        values: '0 7x60'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: MinistryReplicasMissing
+        exp_alerts: []
+      - eval_time: 40m
+        alertname: MinistryReplicasMissing
+        exp_alerts:
+          - exp_labels:
+              severity: 'warning'
+            exp_annotations:
+              summary: '7 placement groups lack a replica.'
+              runbook_url: docs/operations/runbooks/replicas-missing.md
+  - name: MinistryStateReplaced
+    interval: 1m
+    input_series:
+      - series: 'ministry_minister_refills_total{node="a"}'
+        values: '0 1x60'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: MinistryStateReplaced
+        exp_alerts: []
+      - eval_time: 40m
+        alertname: MinistryStateReplaced
+        exp_alerts:
+          - exp_labels:
+              node: 'a'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The metadata on node a was wrong and was replaced.'
+              runbook_url: docs/operations/runbooks/state-replaced.md
+  - name: MinistryMountLostData
+    interval: 1m
+    input_series:
+      - series: 'ministry_client_lost_bytes_total{instance="a"}'
+        values: '0 1x60'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: MinistryMountLostData
+        exp_alerts: []
+      - eval_time: 40m
+        alertname: MinistryMountLostData
+        exp_alerts:
+          - exp_labels:
+              instance: 'a'
+              severity: 'critical'
+            exp_annotations:
+              summary: 'The mount a could not store changes that it had accepted.'
+              runbook_url: docs/operations/runbooks/mount-lost-data.md

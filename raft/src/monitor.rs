@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ministry_types::limits::QUORUM_LOST_AFTER;
 use ministry_types::{GroupId, LogPosition};
+use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal as RaftFatal;
 use tokio::sync::watch;
@@ -30,13 +32,20 @@ pub(crate) async fn run(
     let leads = metrics::gauge!("ministry_raft_is_leader", "group" => label);
     let mut changes = raft.metrics();
     loop {
-        let (now, stopped) = {
+        let (now, acknowledged, stopped) = {
             let metrics = changes.borrow_watched();
-            (status(&metrics, last()), metrics.running_state.clone().err())
+            (
+                status(&metrics, last()),
+                metrics.last_quorum_acked,
+                metrics.running_state.clone().err(),
+            )
         };
         applied.set(now.applied.0 as f64);
         lag.set(now.committed.0.saturating_sub(now.applied.0) as f64);
-        leads.set(if now.is_leader { 1.0 } else { 0.0 });
+        // A leader that has lost its majority stays leader until it hears of another one.
+        let is_followed =
+            acknowledged.is_some_and(|at| at.into_inner().elapsed() < QUORUM_LOST_AFTER);
+        leads.set(if now.is_leader && is_followed { 1.0 } else { 0.0 });
         publish.send_if_modified(|before| {
             let changed = *before != now;
             *before = now;

@@ -1,13 +1,13 @@
 //! fsx: random reads, writes, mapped reads and writes, truncations, preallocations, holes, range
 //! copies, syncs and reopens of one file. Each result is checked against the expected content.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 
 use ministry_tests::sizes::{is_long, size};
 use ministry_tests::{Cluster, Program, tree};
 
-use crate::{MINUTE, healthy};
+use crate::{MINUTE, healthy, tool};
 
 /// Half of the seeds run on each mount. A short run uses the first four.
 const SEEDS: [u32; 10] = [1, 20, 303, 4004, 50_005, 6, 77, 808, 9009, 10_010];
@@ -39,19 +39,11 @@ posix_fadvise = 1
 copy_file_range = 3
 ";
 
-/// Returns the program that tests/run installed, or else the one in the path.
-fn fsx() -> PathBuf {
-    let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
-    let cache = std::env::var_os("XDG_CACHE_HOME").map_or(home.join(".cache"), PathBuf::from);
-    let installed = cache.join("ministry/tools/bin/fsx");
-    if installed.exists() { installed } else { PathBuf::from("fsx") }
-}
-
 fn exercise(folder: &Path, scratch: &Path, seed: u32, operations: u64) {
     let settings = scratch.join(format!("fsx-{seed}.toml"));
     std::fs::write(&settings, SETTINGS).unwrap();
     let began = Instant::now();
-    Program::new(fsx())
+    Program::new(tool("fsx"))
         .args(["-S", &seed.to_string(), "-N", &operations.to_string(), "-f"])
         .arg(&settings)
         .arg("-P")

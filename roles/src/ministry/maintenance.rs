@@ -50,11 +50,21 @@ impl Replica {
     }
 
     async fn keep_rounds(&self) {
+        let ministry = self.ministry.to_string();
+        let sessions =
+            metrics::gauge!("ministry_minister_sessions", "ministry" => ministry.clone());
+        let clerk_lag = metrics::gauge!("ministry_minister_clerk_lag", "ministry" => ministry);
         let mut ticks = interval(ROUND);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             self.yield_lead().await;
+            sessions.set(self.session_count() as f64);
+            let status = self.group.status();
+            clerk_lag.set(
+                status.voters.iter().filter_map(|clerk| status.lag(*clerk)).max().unwrap_or(0)
+                    as f64,
+            );
             let Some(epoch) = self.serves() else { continue };
             self.measure_locks();
             if let Err(refusal) = self.round(epoch).await {

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::context::PresidentContext;
+use super::gauges::Gauges;
 use super::plan::plan;
 use super::polling::poll_nodes;
 use super::reconciler::Reconciler;
@@ -34,6 +35,7 @@ struct President {
     node: Arc<PresidentContext>,
     vacancies: Vacancies,
     reconciler: Reconciler,
+    gauges: Gauges,
 }
 
 impl President {
@@ -41,7 +43,7 @@ impl President {
     fn new(node: Arc<PresidentContext>) -> President {
         node.failure_detector.clear();
         let reconciler = Reconciler::new(Arc::clone(&node));
-        President { node, vacancies: Vacancies::default(), reconciler }
+        President { node, vacancies: Vacancies::default(), reconciler, gauges: Gauges::new() }
     }
 
     /// Runs until this node no longer leads the cluster log.
@@ -102,6 +104,7 @@ impl President {
             recovery: self.node.recovery,
             now: self.node.log.clock.now(),
         };
+        self.gauges.update(&view);
         if self.give(plan(&view)).await {
             self.reconcile();
         }

@@ -22,6 +22,7 @@ pub mod divergence;
 pub mod electors;
 pub mod failure_detector;
 mod fs_usage;
+mod gauges;
 pub mod group_members;
 pub mod ministry_members;
 pub mod node_conditions;

@@ -201,6 +201,8 @@ impl Storekeeper {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
+        // Shown before the first write waits.
+        metrics::gauge!("ministry_storekeeper_waiting").increment(0);
         let keeping = Arc::clone(&shared);
         shared.spawn(async move { keeping.local.maintain(|| keeping.uncertain()).await });
         shared.spawn(master_tasks::run(Arc::clone(&shared)));

@@ -148,6 +148,8 @@ impl Client {
         }
         let core = &self.core;
         if !within && core.keep(handle, offset, &data).await? {
+            metrics::counter!("ministry_client_bytes_total", "direction" => "write")
+                .increment(written);
             return Ok(written);
         }
         let mut locks = handle.locks();

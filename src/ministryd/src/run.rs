@@ -105,7 +105,7 @@ async fn serve_pages(
     stopped: tokio::sync::oneshot::Receiver<()>,
     tasks: &mut JoinSet<()>,
 ) -> Result<(), Failure> {
-    let metrics = recorder::install()?;
+    let metrics = recorder::install(recorder::Process::Node)?;
     gauge!("ministry_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     tasks.spawn(process::run_sampler());
     tasks.spawn(recorder::run_upkeep(metrics.clone()));

@@ -174,16 +174,10 @@ fn catching_up(status: &Status) -> Vec<CatchingUpOut> {
             copied_bytes: parts.iter().map(|part| part.copied_bytes).sum(),
             percent: (done / u64::from(groups.max(1)) / 10) as u32,
             seconds: parts.iter().map(|part| part.elapsed.as_secs()).max().unwrap_or_default(),
-            seconds_left: parts.iter().map(|part| seconds_left(part)).max().flatten(),
+            seconds_left: parts.iter().filter_map(|part| Some(part.time_left()?.as_secs())).max(),
         }
     };
     nodes.into_iter().map(sum).collect()
-}
-
-/// Returns the estimated time until the end, if a part of the work is done.
-fn seconds_left(part: &CatchUpReport) -> Option<u64> {
-    let left = 1000u64.saturating_sub(u64::from(part.permille));
-    (part.permille > 0).then(|| part.elapsed.as_secs() * left / u64::from(part.permille))
 }
 
 pub(crate) fn is_alive(map: &ClusterMap, node: NodeId) -> bool {

@@ -115,7 +115,7 @@ metrics_table! {
     "ministry_raft_apply_lag" Gauge Count Stable ["group"]
         "Entries in this node's log of the group that are not applied yet.";
     "ministry_raft_is_leader" Gauge Count Stable ["group"]
-        "1 if this node leads the group, else 0; group 0 is the cluster log.";
+        "1 if this node leads the group and a majority follows it, else 0; group 0 is the cluster log.";
     "ministry_raft_commit_seconds" Histogram Seconds Stable []
         "Time from proposing a command until the leader has applied it.";
     "ministry_raft_log_sync_seconds" Histogram Seconds Stable []
@@ -128,6 +128,14 @@ metrics_table! {
         "Appends that wait for the log writer.";
     "ministry_president_orders_total" Counter Count Stable ["order"]
         "Orders that this node issued as president; appointments are 'appoint'.";
+    "ministry_president_placement_groups" Gauge Count Stable ["state"]
+        "Placement groups with all replicas in sync ('whole'), with fewer ('degraded'), and with too few for writes ('waiting'); 0 on other nodes.";
+    "ministry_president_catch_up_left_seconds" Gauge Seconds Stable []
+        "Estimated time until the nodes that are being brought up to date are in sync; 0 on other nodes.";
+    "ministry_minister_sessions" Gauge Count Stable ["ministry"]
+        "Sessions of clients; 0 at clerks.";
+    "ministry_minister_clerk_lag" Gauge Count Stable ["ministry"]
+        "Entries of the log that the slowest clerk lacks; 0 at clerks.";
     "ministry_minister_accession_seconds" Histogram Seconds Stable []
         "Time from an appointment until the new minister serves.";
     "ministry_minister_change_seconds" Histogram Seconds Stable ["operation"]
@@ -244,6 +252,30 @@ pub fn describe_all() {
             Kind::Counter => describe_counter!(metric.name, metric.unit, metric.help),
             Kind::Gauge => describe_gauge!(metric.name, metric.unit, metric.help),
             Kind::Histogram => describe_histogram!(metric.name, metric.unit, metric.help),
+        }
+    }
+}
+
+/// The kind of process that has metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Process {
+    /// `ministryd`.
+    Node,
+    /// `ministryctl mount`.
+    Mount,
+}
+
+/// Shows the process's counters without labels as 0. Prometheus sees no increase in a counter that appears
+/// with its first event, so an alert would miss that event.
+pub fn start_counters(process: Process) {
+    for metric in
+        ALL.iter().filter(|metric| metric.kind == Kind::Counter && metric.labels.is_empty())
+    {
+        let is_of_mount = ["ministry_client_", "ministry_fuse_"]
+            .iter()
+            .any(|start| metric.name.starts_with(start));
+        if is_of_mount == (process == Process::Mount) {
+            metrics::counter!(metric.name).increment(0);
         }
     }
 }

@@ -7,6 +7,7 @@ pub use metrics_exporter_prometheus::{PrometheusHandle, PrometheusRecorder};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::names;
+pub use crate::names::Process;
 
 /// Upper bounds of the buckets for durations: from a call over an open connection to the timeout of
 /// an operation.
@@ -55,9 +56,10 @@ pub fn recorder() -> Result<PrometheusRecorder, RecorderError> {
 }
 
 /// Installs the recorder of this process and describes all metrics. Call it once.
-pub fn install() -> Result<PrometheusHandle, RecorderError> {
+pub fn install(process: Process) -> Result<PrometheusHandle, RecorderError> {
     let handle = builder()?.install_recorder()?;
     names::describe_all();
+    names::start_counters(process);
     Ok(handle)
 }
 

@@ -140,6 +140,15 @@ pub struct CatchUpReport {
     pub elapsed: Duration,
 }
 
+impl CatchUpReport {
+    /// Returns the estimated time until the end, if a part of the work is done.
+    pub fn time_left(&self) -> Option<Duration> {
+        self.elapsed
+            .saturating_mul(1000u32.saturating_sub(self.permille))
+            .checked_div(self.permille)
+    }
+}
+
 /// What a node reports about the file data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct StorageReport {

@@ -226,7 +226,7 @@ async fn serve_metrics(
     address: SocketAddr,
     options: &MountOptions,
 ) -> Result<(), Failure> {
-    let metrics = recorder::install()?;
+    let metrics = recorder::install(recorder::Process::Mount)?;
     let mount_point = options.mount_point.display().to_string();
     let health = Arc::new(move || Health {
         healthy: true,

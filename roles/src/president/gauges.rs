@@ -1,0 +1,49 @@
+//! Metrics of the whole cluster, which only the president knows.
+
+use std::time::Duration;
+
+use metrics::{Gauge, gauge};
+use ministry_types::limits::REPLICAS;
+use ministry_types::placement::COPIES_MIN;
+
+use super::view::View;
+
+/// The gauges of a president. Dropping them sets them to 0.
+pub(super) struct Gauges {
+    /// Placement groups that are whole, degraded, and waiting.
+    groups: [Gauge; 3],
+    catch_up_left: Gauge,
+}
+
+impl Gauges {
+    pub fn new() -> Gauges {
+        let groups = ["whole", "degraded", "waiting"]
+            .map(|state| gauge!("ministry_president_placement_groups", "state" => state));
+        Gauges { groups, catch_up_left: gauge!("ministry_president_catch_up_left_seconds") }
+    }
+
+    pub fn update(&self, view: &View<'_>) {
+        let (mut whole, mut degraded, mut waiting) = (0, 0, 0);
+        for group in &view.government.pgs().groups {
+            match group.in_sync.keys().filter(|node| view.answers(**node)).count() {
+                copies if copies >= REPLICAS.min(group.members.len()) => whole += 1,
+                COPIES_MIN.. => degraded += 1,
+                _ => waiting += 1,
+            }
+        }
+        self.groups
+            .iter()
+            .zip([whole, degraded, waiting])
+            .for_each(|(gauge, count)| gauge.set(count));
+        let reports = view.last_reports.keys().filter_map(|node| view.report(*node));
+        let parts = reports.flat_map(|report| &report.storage.catching_up);
+        self.catch_up_left
+            .set(parts.filter_map(|part| part.time_left()).max().unwrap_or(Duration::ZERO));
+    }
+}
+
+impl Drop for Gauges {
+    fn drop(&mut self) {
+        self.groups.iter().chain([&self.catch_up_left]).for_each(|gauge| gauge.set(0));
+    }
+}
