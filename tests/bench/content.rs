@@ -18,7 +18,7 @@ use crate::places::Places;
 
 const PAGE: usize = 4096;
 
-/// Writes new files of 4 KiB without a sync; then another mount reads them for the first time.
+/// Writes new files of 4 KiB without a sync; then another mount reads them twice.
 pub fn small(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
     let content = tree::bytes(7, PAGE);
     let mut sides = Vec::new();
@@ -33,18 +33,64 @@ pub fn small(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
             file.write_all(&content)
         })?;
         let mut found = Vec::with_capacity(PAGE);
-        let read = each(&paths(&other), |path| {
+        let mut read = |path: &PathBuf| {
             found.clear();
             File::open(path)?.read_to_end(&mut found)?;
             // Wrong data would make the measurement meaningless.
             assert!(found == content, "{path:?} is not what was written");
             Ok(())
-        })?;
+        };
+        sides.push([write, each(&paths(&other), &mut read)?, each(&paths(&other), read)?]);
         std::fs::remove_dir_all(&folder)?;
-        sides.push([write, read]);
     }
-    let titles = ["write 4 KiB, close", "read 4 KiB"];
+    let titles = ["write 4 KiB, close", "read 4 KiB", "read 4 KiB, again"];
     Ok(figures(titles.map(|name| (name, sizes.small, "file")), sides))
+}
+
+/// Writes a file in order in small calls; then another mount reads it in small calls.
+pub fn small_calls(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
+    let bytes = sizes.overwritten_mib * MIB;
+    let mut sides = Vec::new();
+    for [top, other] in places.twice() {
+        let mut file = File::create_new(top.join("small-calls"))?;
+        let write = once(bytes / PAGE, move || {
+            Ok((0..bytes / PAGE).try_for_each(|_| file.write_all(&[b's'; PAGE]))?)
+        })?;
+        let read = |size: usize| {
+            let (mut file, mut buffer) = (File::open(other.join("small-calls"))?, vec![0; size]);
+            each(&vec![(); bytes / size], |()| file.read_exact(&mut buffer))
+        };
+        sides.push([write, read(PAGE)?, read(10 << 10)?]);
+        std::fs::remove_file(top.join("small-calls"))?;
+    }
+    let titles = [
+        ("sequential writes of 4 KiB, close", PAGE),
+        ("sequential reads of 4 KiB", PAGE),
+        ("sequential reads of 10 KiB, again", 10 << 10),
+    ];
+    Ok(figures(titles.map(|(name, size)| (name, bytes / size, "call")), sides))
+}
+
+/// Two mounts use one file in turns.
+pub fn in_turns(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
+    let turns: Vec<usize> = (0..sizes.overwrites).collect();
+    let mut sides = Vec::new();
+    for tops in places.twice() {
+        let [one, other] = tops.map(|top| top.join("turns"));
+        std::fs::write(&one, 0usize.to_be_bytes())?;
+        let seen = each(&turns, |turn| {
+            File::options().write(true).open(&one)?.write_all(&turn.to_be_bytes())?;
+            assert_eq!(std::fs::read(&other)?, turn.to_be_bytes());
+            Ok(())
+        })?;
+        let append = |path| File::options().append(true).open(path);
+        let mut files = [append(&one)?, append(&other)?];
+        sides.push([seen, each(&turns, |turn| files[turn % 2].write_all(&[b'a'; 100]))?]);
+        drop(files);
+        std::fs::remove_file(one)?;
+    }
+    let titles = ["overwrite, read by another mount", "appends of two mounts in turns"];
+    Ok(figures(titles.map(|name| (name, turns.len(), "turn")), sides))
 }
 
 /// Measures one large file.

@@ -90,7 +90,13 @@ impl Places {
     /// disk below the nodes, bindfs and the local folder.
     pub fn forget(&mut self) -> Result<()> {
         for place in 0..self.mounts.len() {
-            self.cluster.mount_process(self.mounts[place]).kill();
+            let mount = self.cluster.mount_process(self.mounts[place]);
+            // If it were killed, the next write would wait until its leases have expired.
+            mount
+                .process()
+                .stop(std::time::Duration::from_secs(30))
+                .context("a mount does not end")?;
+            mount.kill();
             self.mounts[place] = self.cluster.add_mount();
         }
         self.start_bindfs();

@@ -13,7 +13,7 @@ use crate::figures::{Figure, number};
 #[derive(Debug, Serialize)]
 pub struct Target {
     /// Description.
-    pub what: &'static str,
+    pub what: String,
     /// `at least` or `at most`.
     pub bound: &'static str,
     /// The target value.
@@ -37,38 +37,64 @@ fn by_bindfs(figure: &Figure) -> Option<f64> {
     figure.ratios.bindfs
 }
 
-fn by_local(figure: &Figure) -> Option<f64> {
-    figure.ratios.local
+fn rate(figure: &Figure) -> Option<f64> {
+    Some(figure.ministry.rate)
 }
 
-fn time_by_bindfs(figure: &Figure) -> Option<f64> {
-    figure.ratios.bindfs.map(|ratio| 1.0 / ratio)
+fn p50(figure: &Figure) -> Option<f64> {
+    figure.ministry.p50_ms
 }
 
 fn p50_by_bindfs(figure: &Figure) -> Option<f64> {
     Some(figure.ministry.p50_ms? / figure.bindfs.as_ref()?.p50_ms?)
 }
 
-/// Description, figure, ratio, bound, target value.
-const ALL: [(&str, &str, Ratio, &str, f64); 10] = [
-    ("creates, 1 caller, by etcd's puts", "create, empty", by_etcd, AT_LEAST, 1.0),
-    ("creates, 8 callers, by etcd's puts", "create, empty, by 8", by_etcd, AT_LEAST, 1.5),
-    ("library, 64 callers, by etcd's puts", "library: create, by 64", by_etcd, AT_LEAST, 2.0),
-    ("fsynced 4 KiB create, p50 by bindfs", "create 4 KiB, fsync", p50_by_bindfs, AT_MOST, 2.0),
-    ("sequential write+fsync, by local", "sequential write, fsync", by_local, AT_LEAST, 0.15),
-    ("sequential write+fsync, by bindfs", "sequential write, fsync", by_bindfs, AT_LEAST, 1.0),
-    ("cold sequential read, by bindfs", "sequential read, cold", by_bindfs, AT_LEAST, 0.4),
-    ("uncached stat, by bindfs", "stat", by_bindfs, AT_LEAST, 0.22),
-    ("unpacking, time by bindfs", "unpack a tree", time_by_bindfs, AT_MOST, 4.0),
-    ("4 KiB write+close, by bindfs", "write 4 KiB, close", by_bindfs, AT_LEAST, 0.5),
+/// What is compared with a target: its name, its value, and the kind of bound.
+type Scale = (&'static str, Ratio, &'static str);
+
+const RATE: Scale = ("rate", rate, AT_LEAST);
+const BY_BINDFS: Scale = ("by bindfs", by_bindfs, AT_LEAST);
+const BY_ETCD: Scale = ("by etcd", by_etcd, AT_LEAST);
+const P50: Scale = ("p50", p50, AT_MOST);
+const P50_BY_BINDFS: Scale = ("p50 by bindfs", p50_by_bindfs, AT_MOST);
+
+/// Figure, scale, target value.
+const ALL: [(&str, Scale, f64); 27] = [
+    ("create, empty", BY_BINDFS, 3.0),
+    ("create, empty, by 8", BY_BINDFS, 1.5),
+    ("stat", BY_BINDFS, 1.2),
+    ("rename", BY_BINDFS, 1.0),
+    ("unlink", BY_BINDFS, 1.0),
+    ("write 4 KiB, close", BY_BINDFS, 3.0),
+    ("read 4 KiB, again", BY_BINDFS, 1.5),
+    ("unpack a tree", BY_BINDFS, 2.0),
+    ("find -ls by another mount", BY_BINDFS, 1.0),
+    ("remove a tree", BY_BINDFS, 1.5),
+    ("list 100,000 with attributes", BY_BINDFS, 3.0),
+    ("sequential write, fsync", BY_BINDFS, 2.0),
+    ("sequential read, cold", BY_BINDFS, 0.8),
+    ("sequential read, again", BY_BINDFS, 1.0),
+    ("random write of 4 KiB, fsync", BY_BINDFS, 2.0),
+    ("sequential writes of 4 KiB, close", BY_BINDFS, 0.5),
+    ("sequential reads of 4 KiB", BY_BINDFS, 0.3),
+    ("sequential reads of 10 KiB, again", BY_BINDFS, 0.4),
+    ("create 4 KiB, fsync", P50_BY_BINDFS, 1.2),
+    ("create 4 KiB, fsync", P50, 1.8),
+    ("overwrite 4 KiB, fsync", RATE, 800.0),
+    ("overwrite 4 KiB, fsync, 8 on a file", RATE, 2000.0),
+    ("overwrite 4 KiB, fsync, 8 files", RATE, 2000.0),
+    ("sequential write, fsync", RATE, 210.0),
+    ("overwrite, read by another mount", P50, 0.5),
+    ("appends of two mounts in turns", RATE, 1000.0),
+    ("library: create, by 64", BY_ETCD, 2.0),
 ];
 
 /// Returns the targets whose figures were measured.
 pub fn reached(figures: &[Figure]) -> Vec<Target> {
-    let target = |(what, name, ratio, bound, wanted): (_, _, Ratio, _, f64)| {
+    let target = |(name, (scale, ratio, bound), wanted): (&str, Scale, f64)| {
         let measured = ratio(figures.iter().find(|figure| figure.name == name)?)?;
         let met = if bound == AT_LEAST { measured >= wanted } else { measured <= wanted };
-        Some(Target { what, bound, wanted, measured, met })
+        Some(Target { what: format!("{name}: {scale}"), bound, wanted, measured, met })
     };
     ALL.into_iter().filter_map(target).collect()
 }
@@ -78,6 +104,6 @@ impl fmt::Display for Target {
         let Target { what, bound, wanted, measured, met } = self;
         let verdict = if *met { "met" } else { "missed" };
         let (wanted, measured) = (number(*wanted), number(*measured));
-        write!(f, "{what:<36} {bound:<8} {wanted:>5}   measured {measured:>6}   {verdict}")
+        write!(f, "{what:<46} {bound:<8} {wanted:>5}   measured {measured:>6}   {verdict}")
     }
 }

@@ -14,7 +14,7 @@ use crate::places::Places;
 /// Parallel callers that fill the large directory of the cluster.
 const CALLERS: usize = 64;
 
-/// Measures unpacking with `tar`, a sync, and the removal.
+/// Measures unpacking with `tar`, a sync, `find -ls` through another mount, and the removal.
 pub fn unpack(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
     let scratch = places.cluster.scratch();
     let (source, archive) = (scratch.join("source"), scratch.join("source.tar"));
@@ -22,7 +22,7 @@ pub fn unpack(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
     Program::new("tar").arg("-cf").arg(&archive).arg("-C").arg(&source).arg(".").ok();
     std::fs::remove_dir_all(&source)?;
     let mut sides = Vec::new();
-    for top in places.all() {
+    for [top, other] in places.twice() {
         let folder = top.join("unpacked");
         std::fs::create_dir(&folder)?;
         let began = Instant::now();
@@ -36,11 +36,17 @@ pub fn unpack(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
         let unpacked = Side::new(sizes.tree as f64, began.elapsed(), &[]);
         rustix::fs::syncfs(File::open(&folder)?)?;
         let synced = Side::new(sizes.tree as f64, began.elapsed(), &[]);
+        let find = Program::new("find").arg(other.join("unpacked")).args(["-fls", "/dev/null"]);
+        let found = once(sizes.tree, || {
+            find.ok();
+            Ok(())
+        })?;
         let removed = once(sizes.tree, || Ok(std::fs::remove_dir_all(&folder)?))?;
-        sides.push([unpacked, synced, removed]);
+        sides.push([unpacked, synced, found, removed]);
     }
     std::fs::remove_file(&archive)?;
-    let titles = ["unpack a tree", "unpack a tree, sync", "remove a tree"];
+    let titles =
+        ["unpack a tree", "unpack a tree, sync", "find -ls by another mount", "remove a tree"];
     Ok(figures(titles.map(|name| (name, sizes.tree, "file")), sides))
 }
 
