@@ -10,6 +10,7 @@ mod coherence;
 mod containers;
 mod content;
 mod damage;
+mod diverged;
 mod exerciser;
 mod file_handles;
 mod full_disk;
