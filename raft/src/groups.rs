@@ -39,6 +39,7 @@ use crate::type_config::{Peer, Raft, Runtime};
 
 /// Bytes of pending commands, over all groups.
 const COMMANDS_WAITING_BYTES_MAX: usize = 64 << 20;
+const PURGED: &str = "the log was purged beyond the copy meanwhile";
 const NOT_RUNNING: &str = "the group is not running";
 
 /// The log of a node.
@@ -249,6 +250,7 @@ impl Groups {
             let index = fetched.index;
             let applied = status.wait_for(|status| status.applied >= index);
             match tokio::time::timeout(inner.settings.timings.install, applied).await {
+                Ok(Ok(status)) if status.purged > index => Err(refill::failed(PURGED)),
                 Ok(Ok(_)) => Ok(fetched),
                 Ok(Err(_)) | Err(_) => Err(refill::failed("this member does not follow the log")),
             }
@@ -271,7 +273,7 @@ impl Groups {
                 self.running(group).ok_or_else(|| refill::failed(NOT_RUNNING))?.log.clone();
             self.stop(group).await;
             if log.purged().await.map_err(refill::failed)? > Some(index.0) {
-                return Err(refill::failed("the log was purged beyond the copy meanwhile"));
+                return Err(refill::failed(PURGED));
             }
             let marked = run_blocking(self.inner.settings.blocking_threads, || spool.mark());
             marked.await.flatten().map_err(refill::failed)

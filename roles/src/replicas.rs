@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_raft::{GroupKind, Groups, RaftError, StateError};
-use ministry_types::government::MinistryEntry;
+use ministry_types::government::{ClusterMap, MinistryEntry, NodeCondition};
 use ministry_types::kv::Kv;
 use ministry_types::{LogIndex, MinistryId, NodeId};
 use ministry_wire::node::{Appointment, GroupReport, Handover, MemberChange, NodeRefusal};
@@ -20,7 +20,9 @@ use crate::ministry::{NamespaceMachine, Replica, ReplicaContext};
 
 /// Time limit for each of the two steps of a change of members. The president repeats the call.
 pub const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after an attempt to refill a replica.
+/// Longest pause between two attempts to refill a replica.
+const REFILL_PAUSE_MAX: Duration = Duration::from_secs(600);
+/// Pause after a refill. It doubles with each failure, because each attempt copies the whole state.
 const REFILL_AGAIN: Duration = Duration::from_secs(2);
 
 /// A node, or one of its replicas, could not start.
@@ -90,6 +92,10 @@ impl Replicas {
 
     /// Opens the replica of a ministry that this node is a member of.
     async fn open(&self, id: MinistryId) -> Result<Arc<Replica>, StartError> {
+        // Also before the lock, so that an appointment does not wait while another replica is installed.
+        if let Some(replica) = self.get(id) {
+            return Ok(replica);
+        }
         let _only_one = self.opening.lock().await;
         if let Some(replica) = self.get(id) {
             return Ok(replica);
@@ -169,11 +175,12 @@ impl Replicas {
         let (me, mut map) = (self.context.me, self.context.map.clone());
         // Differences up to these entries were those of a state that has been replaced.
         let mut refilled = BTreeMap::<MinistryId, LogIndex>::new();
+        let mut pause = REFILL_AGAIN;
         loop {
             let current = map.borrow_and_update().clone();
             let due = current.ministries.iter().filter_map(|(id, entry)| {
                 let diverged = entry.diverged.filter(|diverged| diverged.node == me)?;
-                let minister = entry.minister.filter(|minister| *minister != me)?;
+                let minister = refill_source(&current, *id, me)?;
                 (refilled.get(id) < Some(&diverged.index)).then_some((*id, minister))
             });
             let due: Vec<(MinistryId, NodeId)> = due.collect();
@@ -186,12 +193,14 @@ impl Replicas {
                         tracing::warn!(%ministry, "this node's state differed from that of the other members and was replaced");
                         metrics::counter!("ministry_minister_refills_total").increment(1);
                         refilled.insert(ministry, index);
+                        pause = REFILL_AGAIN;
                     }
                     Err(error) => {
                         tracing::warn!(%ministry, %error, "the state could not be replaced; retrying")
                     }
                 }
-                tokio::time::sleep(REFILL_AGAIN).await;
+                tokio::time::sleep(pause).await;
+                pause = (2 * pause).min(REFILL_PAUSE_MAX);
             }
         }
     }
@@ -201,6 +210,9 @@ impl Replicas {
         let fetched = self.groups.fetch_state(id.group(), minister).await?;
         let replaced = {
             let _only_one = self.opening.lock().await;
+            if refill_source(&self.context.map.borrow(), id, self.context.me).is_none() {
+                return Err(RaftError::NotAllowed("the ministry needs this member now".to_owned()));
+            }
             let open = self.replicas.lock().remove(&id);
             let old = open.map(|open| open.replica);
             let old = old.ok_or_else(|| {
@@ -261,6 +273,15 @@ impl Replicas {
             }
         }
     }
+}
+
+/// Returns the minister, if the ministry keeps its majority while this member replaces its state.
+fn refill_source(map: &ClusterMap, id: MinistryId, me: NodeId) -> Option<NodeId> {
+    let entry = map.ministries.get(&id).filter(|entry| entry.members.contains(&me))?;
+    let others =
+        entry.members.iter().filter(|node| **node != me).filter_map(|node| map.nodes.get(node));
+    let alive = others.filter(|node| node.condition == NodeCondition::Alive).count();
+    entry.minister.filter(|minister| *minister != me && 2 * alive > entry.members.len())
 }
 
 /// Returns whether the node is a member of the ministry, or becomes one.

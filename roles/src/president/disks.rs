@@ -57,8 +57,15 @@ fn drain_slow(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
         return None;
     };
     let takers = || storing.iter().filter(|other| other.node != node && can_take(view, other.node));
+    let spare = |of: &Candidate| {
+        view.report(of.node)
+            .map(|report| report.disk.available_bytes.saturating_sub(report.disk.total_bytes / 10))
+    };
+    let disk = &view.report(node)?.disk;
     let is_due = time >= view.recovery.drain_slow_disk_after.get()
         && takers().count() >= REPLICAS
+        && takers().filter_map(spare).sum::<u64>()
+            >= disk.total_bytes.saturating_sub(disk.free_bytes)
         && domains(takers()) == domains(storing.iter())
         && !view.government.nodes().any(|(other, ..)| view.government.is_draining(other));
     is_due.then(|| Decision {
@@ -104,12 +111,15 @@ fn smaller_share(view: &View<'_>, storing: &[Candidate], node: NodeId) -> Option
         let groups = (0..).map(PgId).zip(&view.government.pgs().groups);
         groups.filter(|(_, group)| group.members.contains(&node)).any(|(pg, group)| {
             let can_have =
-                |of: &&Candidate| group.members.contains(&of.node) || can_take(view, of.node);
+                |of: &&Candidate| group.members.contains(&of.node) || has_room(view, of.node);
             let mut nodes: Vec<Candidate> = storing.iter().filter(can_have).cloned().collect();
             for own in nodes.iter_mut().filter(|of| of.node == node) {
                 own.weight *= f64::from(*percent) / f64::from(share);
             }
-            nodes.len() > REPLICAS && !members(pg, &nodes, REPLICAS).contains(&node)
+            let fits = |new: &NodeId| {
+                *new != node && (group.members.contains(new) || can_take(view, *new))
+            };
+            members(pg, &nodes, REPLICAS).iter().all(fits)
         })
     };
     // The smallest share first: in a cluster that is full everywhere, this runs in every round.

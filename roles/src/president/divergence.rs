@@ -16,7 +16,6 @@
 use ministry_types::government::Divergence;
 use ministry_types::{MinistryId, NodeId};
 
-use super::ministry_members::hand_over;
 use super::view::{Decision, View, is_served};
 use crate::government::{Ministry, Order};
 
@@ -65,7 +64,12 @@ fn compare(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Decis
 /// Appoints another member if the state of the minister differs.
 fn depose(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Decision> {
     let minister = ministry.minister.filter(|node| view.government.is_diverged(id, *node))?;
-    let why =
+    let reason =
         format!("the state of minister {} differs from that of the majority", minister.short());
-    hand_over(view, id, ministry, why).filter(|_| is_served(view.last_reports, id, ministry))
+    // Also a clerk that is being drained: it has the right state.
+    let clerks = ministry.members.iter().copied().filter(|node| *node != minister);
+    let (_, clerk) =
+        clerks.filter_map(|node| Some((view.group(node, id)?.last_log, node))).max()?;
+    let order = Order::Appoint { ministry: id, minister: clerk, succeeds: ministry.epoch };
+    is_served(view.last_reports, id, ministry).then_some(Decision { order, reason })
 }

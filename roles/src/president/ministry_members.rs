@@ -41,6 +41,10 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
         let order = Order::SetMembers { ministry: id, members: report.voters.clone() };
         return Some(Decision { order, reason: "its minister has changed the voters".to_owned() });
     }
+    if view.government.is_diverged(id, minister) {
+        // A new member would get its wrong state.
+        return None;
+    }
     if let Some(Replacement { leaving, joining }) = ministry.replacement {
         if leaving == minister {
             return hand_over(view, id, ministry, format!("node {} is replaced", leaving.short()));
@@ -105,7 +109,7 @@ fn choose(view: &View<'_>, members: &BTreeSet<NodeId>, leaving: NodeId) -> Optio
 }
 
 /// Appoints another member, so that the minister can be replaced.
-pub(super) fn hand_over(
+fn hand_over(
     view: &View<'_>,
     id: MinistryId,
     ministry: &Ministry,

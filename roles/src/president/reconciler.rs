@@ -150,7 +150,10 @@ impl Reconciler {
             else {
                 continue;
             };
-            if !is_served(last_reports, *id, ministry) || replacement.leaving == minister {
+            if !is_served(last_reports, *id, ministry)
+                || replacement.leaving == minister
+                || government.is_diverged(*id, minister)
+            {
                 continue;
             }
             let change = MemberChange {

@@ -36,14 +36,16 @@ pub(super) async fn run(shared: Arc<Shared>) {
         tokio::time::sleep(INTERVAL).await;
         let before = std::mem::replace(&mut mine, groups_of(&shared.map(), &shared));
         if !before.is_subset(&mine) {
-            left_since.get_or_insert_with(Instant::now);
+            left_since = Some(Instant::now());
         }
         let Some(since) = left_since else { continue };
         // A node that does not know its newest map yet could remove what it needs.
-        if mine.is_empty() || !shared.loans.is_current() {
+        if shared.map().pgs.groups.is_empty() || !shared.loans.is_current() {
             continue;
         }
-        if since.elapsed() < KEPT && !shared.local.is_filling_up().await {
+        // A drained node keeps its data until it is wiped.
+        let may_keep = since.elapsed() < KEPT || mine.is_empty();
+        if may_keep && !shared.local.is_filling_up().await {
             continue;
         }
         match search(&shared, &mine).await {

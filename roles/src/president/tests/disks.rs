@@ -19,8 +19,12 @@ impl World {
         for _ in 0..60 {
             for (i, total_bytes) in (0..).zip(sizes) {
                 let available_bytes = total_bytes.saturating_sub(100 * self.groups_of(i));
-                self.report_of(i).disk =
-                    DiskReport { total_bytes, available_bytes, ..DiskReport::default() };
+                self.report_of(i).disk = DiskReport {
+                    total_bytes,
+                    available_bytes,
+                    free_bytes: available_bytes,
+                    ..DiskReport::default()
+                };
             }
             self.work();
             self.now.0 += SHARES_APART.as_nanos() as i64;
@@ -73,4 +77,12 @@ fn a_disk_that_stays_slow_is_drained_if_it_is_the_only_one() {
     assert_eq!(orders(&[0], limit / 2), []);
     assert_eq!(orders(&[0, 1], limit), [], "the cluster is overloaded");
     assert_eq!(orders(&[2], limit), [], "it is alone in its rack");
+}
+
+#[test]
+fn a_slow_disk_is_not_drained_if_its_data_does_not_fit_elsewhere() {
+    let mut world = with_large_disks();
+    world.store([0, 1, 2, 3, 4].map(|i| 127 * world.groups_of(i)));
+    world.report_of(0).storage.disk_slow = Some(Duration::MAX);
+    assert_eq!(world.plan(), []);
 }

@@ -1,5 +1,6 @@
 //! Members of a ministry whose states differ.
 
+use ministry_types::government::Divergence;
 use ministry_wire::node::StateDigest;
 
 use super::*;
@@ -37,4 +38,16 @@ fn a_minister_that_differs_is_replaced() {
         Some((minister, 5))
     );
     assert_ne!(world.government.ministries()[&MinistryId::ROOT].minister, Some(node(minister)));
+}
+
+#[test]
+fn a_minister_that_differs_fills_no_new_member() {
+    let (mut world, minister, clerks, _) = World::governed();
+    let diverged = Some(Divergence { node: node(minister), index: LogIndex(5) });
+    world.give(Order::SetDiverged { ministry: MinistryId::ROOT, diverged });
+    for clerk in clerks {
+        world.give(Order::SetNodeDraining { node: node(clerk), draining: true });
+    }
+    let orders: Vec<&str> = world.plan().iter().map(|decision| decision.order.word()).collect();
+    assert!(orders.contains(&"appoint") && !orders.contains(&"replace-member"), "{orders:?}");
 }
