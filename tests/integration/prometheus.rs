@@ -8,6 +8,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::process::Command;
+use std::time::Instant;
 
 use ministry_tests::process::{Process, Spawner};
 use ministry_tests::{Cluster, Plan, tree, wait};
@@ -39,6 +40,8 @@ const EMPTY_WHEN_WELL: [&str; 2] = ["Rejected connections", "Repeated attempts"]
 struct Prometheus {
     address: String,
     fired: BTreeSet<&'static str>,
+    /// When no alert was firing.
+    quiet_at: Instant,
     _process: Process,
     _spawner: Spawner,
 }
@@ -46,15 +49,14 @@ struct Prometheus {
 impl Prometheus {
     fn start(cluster: &Cluster, mount: &str) -> Prometheus {
         let (folder, address) = (cluster.scratch(), cluster.ports().spare(0));
-        let settings =
-            include_str!("../../deploy/prometheus/prometheus.yml").replace("5s", "250ms");
+        let settings = include_str!("../../deploy/prometheus/prometheus.yml").replace("5s", "1s");
         let mounts = format!("  - job_name: mounts\n    static_configs: [targets: ['{mount}']]\n");
         fs::write(folder.join("prometheus.yml"), settings + &mounts).unwrap();
         let rules = ALERTS.lines().filter(|line| !line.trim().starts_with("for: "));
         let rules = ["[5m]", "[15m]", "[1h]"]
             .iter()
             .fold(rules.collect::<Vec<_>>().join("\n"), |rules, range| {
-                rules.replace(range, "[5s]")
+                rules.replace(range, "[8s]")
             });
         fs::write(folder.join("alerts.yml"), rules).unwrap();
         cluster.ctl(&["monitoring", "targets", "--output", text(&folder.join("nodes.json"))]).ok();
@@ -67,7 +69,13 @@ impl Prometheus {
         ]);
         let spawner = Spawner::new();
         let process = spawner.start(command, &cluster.top().join("log/prometheus.log"));
-        Prometheus { address, fired: BTreeSet::new(), _process: process, _spawner: spawner }
+        Prometheus {
+            address,
+            fired: BTreeSet::new(),
+            quiet_at: Instant::now(),
+            _process: process,
+            _spawner: spawner,
+        }
     }
 
     /// Returns whether a query has a result. `None`: Prometheus does not serve yet.
@@ -85,20 +93,24 @@ impl Prometheus {
         wait::until_true(MINUTE, query, || self.has_data(query) == Some(true));
     }
 
-    /// Waits until the alerts fire. Repeats `fault` until then.
+    /// Waits until the alerts have fired. Repeats `fault` until then.
     fn fires(&mut self, names: &[&'static str], mut fault: impl FnMut()) {
         for name in names {
             wait::until_true(MINUTE, name, || {
                 fault();
-                self.has_data(&format!("ALERTS{{alertname='Ministry{name}'}}")) == Some(true)
+                let seconds = self.quiet_at.elapsed().as_secs().max(1);
+                self.has_data(&format!(
+                    "last_over_time(ALERTS{{alertname='Ministry{name}'}}[{seconds}s])"
+                )) == Some(true)
             });
             self.fired.insert(name);
         }
     }
 
     /// Waits until no alert fires, except those about the machine that runs the test.
-    fn is_quiet(&self) {
+    fn is_quiet(&mut self) {
         self.wait_for("absent(ALERTS{alertname!~'Ministry(MemoryLow|SlowLog)'})");
+        self.quiet_at = Instant::now();
     }
 }
 

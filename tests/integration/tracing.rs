@@ -66,12 +66,18 @@ fn a_profile_shows_the_operations_of_a_mount_and_their_waits() {
     let mut file = File::create(top.join("synced")).unwrap();
     let mut work = || file.write_all(&[1; 10_000]).and_then(|()| file.sync_all()).unwrap();
     work();
-    let command = cluster.plain_ctl().args(["profile", text(top), "--for", "1500ms"]);
-    let profiles = std::thread::spawn(move || (command.ok(), command.arg("--json").ok()));
+    let command = cluster.plain_ctl().args(["profile", text(top), "--for", "500ms"]);
+    let profiles = std::thread::spawn(move || {
+        [command.clone(), command.arg("--json")].map(|command| {
+            wait::until(MINUTE, "a sync ends within a profile", || {
+                Some(command.ok()).filter(|out| out.contains("fsync"))
+            })
+        })
+    });
     while !profiles.is_finished() {
         work();
     }
-    let (page, json) = profiles.join().unwrap();
+    let [page, json] = profiles.join().unwrap();
     assert!(page.lines().any(|line| line.contains("fsync") && line.contains("storage")), "{page}");
     let profile: Value = serde_json::from_str(&json).unwrap();
     let mut operations = profile["operations"].as_array().unwrap().iter();

@@ -337,7 +337,8 @@ mod tests {
         for name in KNOWN.split_whitespace() {
             let text = match name.strip_suffix('=') {
                 Some("subdir") => "subdir=/x".to_owned(),
-                Some("timeout") => "timeout=3s".to_owned(),
+                Some(name @ ("timeout" | "slow")) => format!("{name}=3s"),
+                Some("log_format") => "log_format=json".to_owned(),
                 Some("metrics") => "metrics=127.0.0.1:1".to_owned(),
                 Some("cache") => "cache=none".to_owned(),
                 Some(name) => format!("{name}=7"),

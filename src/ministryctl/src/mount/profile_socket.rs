@@ -1,7 +1,7 @@
 //! The socket through which `ministryctl profile` asks the process of a mount. It lies beside the lock file.
 //!
 //! The mount records from the moment of the connection until the other side shuts its direction down. It then
-//! sends a [`ProfileOut`], or the reason for a refusal, as JSON. Only root and the mount's user are served.
+//! sends a [`ProfileOut`], or the reason for a refusal, as JSON. Only the mount's user is served.
 //!
 //! # Failure modes
 //!
@@ -35,7 +35,7 @@ pub struct ProfileSocket {
 }
 
 impl ProfileSocket {
-    /// Serves profiles. The caller must hold the lock of the device.
+    /// Serves profiles of the mount with this device number.
     pub fn serve(device: &str, profiler: Arc<Profiler>) -> Option<ProfileSocket> {
         let path = path_of(device)?;
         // A mount that was killed has left its socket.
@@ -47,7 +47,12 @@ impl ProfileSocket {
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut answers = JoinSet::new();
-            while let Ok((stream, _)) = listener.accept().await {
+            loop {
+                let Ok((stream, _)) = listener.accept().await else {
+                    // The process may have no free descriptor now.
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    continue;
+                };
                 while answers.try_join_next().is_some() {}
                 answers.spawn(answer(stream, Arc::clone(&profiler)));
             }
@@ -63,7 +68,7 @@ impl Drop for ProfileSocket {
 }
 
 async fn answer(mut stream: UnixStream, profiler: Arc<Profiler>) -> io::Result<()> {
-    let is_allowed = [0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid());
+    let is_allowed = stream.peer_cred()?.uid() == rustix::process::geteuid().as_raw();
     let answer = if !is_allowed {
         Err("only the user who has mounted it can profile a mount")
     } else if let Some(recording) = profiler.begin() {

@@ -167,8 +167,7 @@ async fn mount_and_wait(
         .context("cannot start the mount")?
         .map_err(explain)?;
     let presence = Presence::announce(mount.device());
-    let profiles =
-        presence.as_ref().and_then(|_| ProfileSocket::serve(mount.device(), mount.profiler()));
+    let profiles = ProfileSocket::serve(mount.device(), mount.profiler());
     tracing::info!(path = %mount.path().display(), device = mount.device(), "mounted");
     if reporting {
         background::report_mounted();
