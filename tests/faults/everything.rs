@@ -1,10 +1,12 @@
-//! Kills all processes at random moments, repeatedly; the cluster must recover each time.
+//! Kills all processes at random moments, repeatedly, mostly with a loss of power of all disks. The
+//! cluster must recover each time.
 
 use std::time::{Duration, Instant};
 
 use ministry_tests::load::{Kind, Load};
+use ministry_tests::loop_disk::LoopDisk;
 use ministry_tests::sizes::size;
-use ministry_tests::{Cluster, wait};
+use ministry_tests::{Cluster, Plan, wait};
 use rand::Rng;
 
 use crate::Seed;
@@ -12,19 +14,38 @@ use crate::Seed;
 /// Share of rounds in which everything is killed again during the recovery.
 const KILLED_TWICE: f64 = 0.25;
 
+/// Kills everything. With `power_too`, the disks then lose what was not synced.
+fn kill(cluster: &mut Cluster, power_too: bool) {
+    cluster.kill_all(true);
+    if !power_too || cluster.disks().is_empty() {
+        return;
+    }
+    let unsynced = cluster.data(0).join("unsynced");
+    std::fs::write(&unsynced, "lost").unwrap();
+    cluster.disks().iter().for_each(LoopDisk::fail);
+    cluster.disks().iter().for_each(LoopDisk::recover);
+    assert_ne!(
+        std::fs::read(&unsynced).unwrap_or_default(),
+        b"lost",
+        "the disk has kept everything"
+    );
+    // Its name may have survived.
+    let _ = std::fs::remove_file(unsynced);
+}
+
 /// Runs the load until a random moment, kills everything and starts it again.
-fn round(cluster: &mut Cluster, load: Load, seed: &mut Seed) -> Load {
+fn round(cluster: &mut Cluster, load: Load, seed: &mut Seed, power_too: bool) -> Load {
     let running = load.start(cluster.mount(0));
     std::thread::sleep(seed.millis(50..1_500));
     running.falling();
-    cluster.kill_all(true);
+    kill(cluster, power_too);
     let load = running.stop();
     if seed.random.random_bool(KILLED_TWICE) {
         for node in 0..cluster.nodes() {
             cluster.start_node(node);
         }
         std::thread::sleep(seed.millis(0..600));
-        cluster.kill_all(true);
+        kill(cluster, power_too);
     }
     cluster.start_all();
     cluster.add_mount();
@@ -44,8 +65,10 @@ fn nothing_is_left_behind(cluster: &Cluster, folders: &[&str]) {
 #[test]
 fn everything_synced_survives_the_death_of_all_processes() {
     let mut seed = Seed::of("everything_synced_survives_the_death_of_all_processes");
-    let rounds = size("MINISTRY_ROUNDS", 4, 60);
-    let mut cluster = Cluster::start();
+    let rounds = size("MINISTRY_ROUNDS", 4, 80);
+    let loop_disks = LoopDisk::is_possible();
+    println!("disks lose power: {loop_disks}");
+    let mut cluster = Cluster::with(Plan { loop_disks, ..Plan::default() });
     std::fs::create_dir(cluster.mount(0).join("second")).unwrap();
     let made = cluster.create_ministry("/second");
     assert!(made.status.success(), "{made}");
@@ -64,7 +87,7 @@ fn everything_synced_survives_the_death_of_all_processes() {
     let (mut interrupted, mut operations) = (0, 0);
     for number in 0..rounds {
         let began = Instant::now();
-        load = round(&mut cluster, load, &mut seed);
+        load = round(&mut cluster, load, &mut seed, number % 4 != 1);
         let (cut_off, count) = (load.interrupted(), load.count());
         interrupted += cut_off;
         operations += count;

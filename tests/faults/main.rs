@@ -9,6 +9,7 @@ mod links;
 mod majority;
 mod mounts;
 mod one_node;
+mod pauses;
 
 use std::time::Duration;
 

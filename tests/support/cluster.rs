@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::loop_disk::LoopDisk;
 use crate::mount::Mount;
 use crate::network::Network;
 use crate::ports::Ports;
@@ -34,11 +35,13 @@ pub struct Plan {
     pub disk_bytes: Option<u64>,
     /// Whether each node has its own network namespace, so that links can be cut.
     pub network: bool,
+    /// Whether each node has a disk that can fail, instead of a folder on the common disk.
+    pub loop_disks: bool,
 }
 
 impl Default for Plan {
     fn default() -> Plan {
-        Plan { nodes: 5, mounts: 1, disk_bytes: None, network: false }
+        Plan { nodes: 5, mounts: 1, disk_bytes: None, network: false, loop_disks: false }
     }
 }
 
@@ -56,6 +59,7 @@ pub struct Cluster {
     nodes: Vec<Node>,
     spawner: Spawner,
     network: Option<Network>,
+    disks: Vec<LoopDisk>,
     ports: Ports,
     folder: Option<TempDir>,
     top: PathBuf,
@@ -96,6 +100,10 @@ impl Cluster {
         if let Some(bytes) = plan.disk_bytes {
             (0..plan.nodes).for_each(|node| sandbox::small_disk(&cluster.data(node), bytes));
         }
+        if plan.loop_disks {
+            cluster.disks =
+                (0..plan.nodes).map(|node| LoopDisk::create(&cluster.data(node))).collect();
+        }
         cluster.found(plan.nodes);
         cluster.join_nodes(plan.nodes);
         cluster.wait_until_serving();
@@ -134,6 +142,7 @@ impl Cluster {
             nodes: Vec::new(),
             spawner: Spawner::new(),
             network,
+            disks: Vec::new(),
             ports: Ports::reserve(),
             folder: Some(folder),
             top,
@@ -259,6 +268,11 @@ impl Cluster {
     /// Returns the network, if [`Plan::network`] was set.
     pub fn network(&self) -> &Network {
         self.network.as_ref().expect("a plan with a network")
+    }
+
+    /// Returns the disks of the nodes, if [`Plan::loop_disks`] was set.
+    pub fn disks(&self) -> &[LoopDisk] {
+        &self.disks
     }
 
     /// Returns the number of nodes.

@@ -9,6 +9,7 @@
 
 pub mod cluster;
 pub mod load;
+pub mod loop_disk;
 pub mod mount;
 pub mod network;
 pub mod ports;

@@ -82,6 +82,22 @@ impl Network {
         ip(&format!("-n n{from} neigh replace {to} lladdr {NOWHERE} dev eth0 nud permanent"));
     }
 
+    /// Loses this percent of the packets to and from a node while `during` runs.
+    pub fn lose_packets(&self, node: usize, percent: u32, during: impl FnOnce()) {
+        let tc = |arguments: String| Program::new("tc").args(arguments.split(' '));
+        // Classic BPF, because some kernels have no netem: load a random number, and drop the packet if it is small.
+        let filter =
+            format!("4,32 0 0 4294963256,37 1 0 {},6 0 0 2,6 0 0 0", u32::MAX / 100 * percent);
+        tc(format!("qdisc add dev v{node} clsact")).ok();
+        for way in ["ingress", "egress"] {
+            tc(format!("filter add dev v{node} {way} bpf da bytecode")).arg(&filter).ok();
+        }
+        during();
+        let counts = tc(format!("-s qdisc show dev v{node} ingress")).ok();
+        assert!(counts.contains("dropped ") && !counts.contains("dropped 0,"), "{counts}");
+        tc(format!("qdisc del dev v{node} clsact")).ok();
+    }
+
     /// Repairs all links.
     pub fn heal(&self) {
         for node in 0..self.nodes {

@@ -1,0 +1,124 @@
+//! Measures the longest pause that a program sees in each kind of fault. Each node is also master of some
+//! placement groups and slave of others.
+//!
+//! The times are printed and not judged, because they depend on the machine. An error or a wrong byte fails the
+//! test. `MINISTRY_FAULT` selects faults by a part of their name.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use ministry_tests::load::{Kind, Load};
+use ministry_tests::loop_disk::LoopDisk;
+use ministry_tests::sizes::size;
+use ministry_tests::{Cluster, Plan, wait};
+
+use crate::{GOING_ON, Seed};
+
+/// Duration of a fault.
+const LASTS: Duration = Duration::from_secs(2);
+/// Rounds after which a new cluster is started, because the load and its verification grow.
+const ROUNDS_PER_CLUSTER: u64 = 10;
+
+const PLACES: [(Kind, &str); 4] = [
+    (Kind::Small, "small"),
+    (Kind::Overwrite, "overwrite"),
+    (Kind::Append, "append"),
+    (Kind::Rename, "rename"),
+];
+
+type Fault = fn(&mut Cluster);
+
+/// Name, rounds in a short run, and the fault. Other tests have the faults without such rounds.
+const FAULTS: [(&str, u64, Fault); 8] = [
+    ("no fault", 0, |_| sleep(LASTS)),
+    ("killed minister", 0, |cluster| kill(cluster, cluster.minister(1))),
+    ("killed president", 0, |cluster| kill(cluster, cluster.president())),
+    ("killed storage node", 0, |cluster| kill(cluster, without_office(cluster))),
+    ("paused minister", 0, |cluster| {
+        let node = cluster.minister(1);
+        cluster.pause_node(node);
+        sleep(LASTS);
+        cluster.resume_node(node);
+    }),
+    ("node cut from all but the president", 0, |cluster| {
+        let (node, president) = (without_office(cluster), cluster.president());
+        for other in (0..cluster.nodes()).filter(|other| ![node, president].contains(other)) {
+            cluster.network().cut(node, other);
+            cluster.network().cut(other, node);
+        }
+        sleep(LASTS);
+        cluster.network().heal();
+    }),
+    ("20 % loss at the minister", 1, |cluster| {
+        cluster.network().lose_packets(cluster.minister(1), 20, || sleep(LASTS));
+    }),
+    ("failed disk of the minister", 1, |cluster| {
+        let node = cluster.minister(1);
+        cluster.disks()[node].fail();
+        wait::until_true(GOING_ON, "the node ends", || !cluster.runs(node));
+        cluster.kill_node(node);
+        sleep(LASTS);
+        cluster.disks()[node].recover();
+        cluster.start_node(node);
+    }),
+];
+
+fn kill(cluster: &mut Cluster, node: usize) {
+    cluster.kill_node(node);
+    sleep(LASTS);
+    cluster.start_node(node);
+}
+
+fn without_office(cluster: &Cluster) -> usize {
+    let leaders = [cluster.minister(1), cluster.president()];
+    (0..cluster.nodes()).find(|node| !leaders.contains(node)).expect("five nodes")
+}
+
+/// Returns the longest operation of each round.
+fn measure(fault: Fault, rounds: u64, loop_disks: bool, seed: &mut Seed) -> Vec<Duration> {
+    let mut cluster =
+        Cluster::with(Plan { mounts: 2, network: true, loop_disks, ..Plan::default() });
+    let mut load = Load::new(seed.number, &PLACES);
+    load.prepare(cluster.mount(0));
+    let mut pauses = Vec::new();
+    for _ in 0..rounds {
+        let running = load.start(cluster.mount(0));
+        sleep(seed.millis(200..400));
+        fault(&mut cluster);
+        running.wait_until_all_go_on(GOING_ON);
+        load = running.stop();
+        pauses.extend(
+            PLACES.iter().flat_map(|(_, name)| load.operations(name)).map(|one| one.took()).max(),
+        );
+        cluster.wait_until_serving();
+        cluster.wait_until_healthy();
+        load.verify(cluster.mount(1));
+    }
+    cluster.assert_all_run();
+    pauses
+}
+
+#[test]
+fn each_fault_costs_programs_only_a_pause() {
+    let mut seed = Seed::of("each_fault_costs_programs_only_a_pause");
+    let wanted = std::env::var("MINISTRY_FAULT").unwrap_or_default();
+    for (name, rounds, fault) in FAULTS.into_iter().filter(|(name, ..)| name.contains(&wanted)) {
+        let (rounds, loop_disks) = (size("MINISTRY_ROUNDS", rounds, 100), name.contains("disk"));
+        if rounds == 0 || (loop_disks && !LoopDisk::is_possible()) {
+            println!("{name}: left out");
+            continue;
+        }
+        let mut pauses = Vec::new();
+        for done in (0..rounds).step_by(ROUNDS_PER_CLUSTER as usize) {
+            pauses.extend(measure(
+                fault,
+                ROUNDS_PER_CLUSTER.min(rounds - done),
+                loop_disks,
+                &mut seed,
+            ));
+        }
+        pauses.sort();
+        let [p50, p99] = [50, 99].map(|percent| pauses[(pauses.len() * percent).div_ceil(100) - 1]);
+        println!("{name}: {rounds} rounds, longest pause p50 {p50:.2?}, p99 {p99:.2?}");
+    }
+}
