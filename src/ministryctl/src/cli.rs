@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 use ministry_types::settings::NodeSettings;
 
 use crate::mount::{MountArgs, UmountArgs};
@@ -390,7 +390,7 @@ Examples:
   ministryctl why /mnt/ministry/src          orders about the ministry of a path
   ministryctl why --node 4c1e02ab            orders that name a node
   ministryctl why --order 310                an order, with earlier ones about the same")]
-#[group(required = true, multiple = false, args = ["path", "node", "order"])]
+#[command(group = ArgGroup::new("subject").required(true).args(["path", "node", "order"]))]
 pub struct WhyArgs {
     /// Path inside a mount of Ministry.
     pub path: Option<PathBuf>,
@@ -571,6 +571,13 @@ mod tests {
     #[test]
     fn the_command_line_is_well_formed() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn why_takes_one_subject_and_a_number_of_orders() {
+        parse("why --node 4c --last 3").unwrap();
+        parse("why --last 3").unwrap_err();
+        parse("why --node 4c --order 3").unwrap_err();
     }
 
     #[test]
