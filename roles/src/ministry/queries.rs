@@ -9,7 +9,7 @@ use ministry_namespace::{Covered, QueryRefusal, Recorder, Unlogged, UnloggedView
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::leases::LeasedRecords;
 use ministry_types::operations::Answer;
-use ministry_types::{ClientId, Epoch, FsError, InodeId, LogIndex, SessionId};
+use ministry_types::{ClientId, Epoch, InodeId, LogIndex, SessionId};
 use ministry_wire::minister::{Leases, QueryReply, QueryRequest, Refusal};
 use tokio::time::Instant;
 
@@ -63,22 +63,13 @@ impl Replica {
         };
         let has_waited = sharing.take().is_some()
             || reign_state.leases.was_taken_lately(request.session, request.query.routing_inode());
-        let mut leases = None;
+        let (answer, read) = answer.map_err(|error| self.unreadable(&error))?;
         let result = match answer {
-            Ok((Ok(answer), read)) => {
-                leases = asker.and_then(|asker| self.lease(&reign_state, asker, since, read, None));
-                Ok(answer)
-            }
-            Ok((Err(QueryRefusal::Fs(error)), read)) => {
-                leases = asker.and_then(|asker| self.lease(&reign_state, asker, since, read, None));
-                Err(error)
-            }
-            Ok((Err(QueryRefusal::Elsewhere { owner }), _)) => return Err(self.elsewhere(owner)),
-            Err(error) => {
-                tracing::error!(ministry = %self.ministry, %error, "the state could not be read");
-                Err(FsError::Damaged)
-            }
+            Ok(answer) => Ok(answer),
+            Err(QueryRefusal::Fs(error)) => Err(error),
+            Err(QueryRefusal::Elsewhere { owner }) => return Err(self.elsewhere(owner)),
         };
+        let leases = asker.and_then(|asker| self.lease(&reign_state, asker, since, read, None));
         metrics::histogram!("ministry_minister_query_seconds", "query" => request.query.word())
             .record(started.elapsed().as_secs_f64());
         Ok(QueryReply { index, result, reign: reign_state.reign, leases, has_waited })

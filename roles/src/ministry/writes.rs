@@ -156,8 +156,11 @@ impl Replica {
         Ok(logged.is_some_and(|logged| unlogged.changes_times_alone(&logged)))
     }
 
+    /// Returns a refusal after which the client asks again. The comparison of states replaces a
+    /// minister whose state is wrong, and its log entry ends a node whose disk has failed.
     pub(super) fn unreadable(&self, error: &ministry_types::kv::KvError) -> Refusal {
         tracing::error!(ministry = %self.ministry, %error, "the state could not be read");
+        self.compare_states();
         Refusal::Unknown
     }
 

@@ -487,7 +487,9 @@ fn to_wire(error: ChunkError) -> DataError {
         ChunkError::Damaged { block } => DataError::Damaged { block },
         ChunkError::NoSpace => DataError::NoSpace,
         ChunkError::Invalid(text) => DataError::Invalid(text),
-        ChunkError::DamagedStore(text) | ChunkError::Io(text) => DataError::Disk(text),
+        ChunkError::DamagedStore(text) | ChunkError::Device(text) | ChunkError::Io(text) => {
+            DataError::Disk(text)
+        }
         ChunkError::Fatal(text) => unreachable!("a final failure is never answered: {text}"),
     }
 }

@@ -35,7 +35,7 @@
 //! the last [`ChunkStore::maintain`]. [`ChunkStore::uncertain`] returns these regions, for a
 //! comparison with the master.
 //!
-//! A failed sync, or a failure that leaves data and checksums inconsistent, is
+//! A failed sync, a failed device, or a failure that leaves data and checksums inconsistent, is
 //! [`ChunkError::Fatal`]. All later calls return the same error, and the process must end. Syncs
 //! are never retried. The next process writes the affected data again (see the recovery module). A
 //! full disk is [`ChunkError::NoSpace`]; a prefix of the new data may then be written.
@@ -113,7 +113,11 @@ pub enum ChunkError {
     /// A file of the store itself is damaged.
     #[error("the data folder is damaged: {0}")]
     DamagedStore(String),
-    /// An operation other than a sync failed.
+    /// The device or its file system has failed. An open store returns [`ChunkError::Fatal`]
+    /// instead, so that other nodes take over.
+    #[error("the disk failed: {0}")]
+    Device(String),
+    /// An operation failed for another reason, such as the limit of open files.
     #[error("the disk failed: {0}")]
     Io(String),
     /// The content of the disk is unknown. The process must end. The next start recovers.
@@ -127,6 +131,9 @@ impl ChunkError {
             Some(libc::ENOSPC | libc::EDQUOT) => ChunkError::NoSpace,
             Some(libc::EFBIG) => {
                 ChunkError::Invalid(format!("{path} would exceed the file size limit of the disk"))
+            }
+            Some(libc::EIO | libc::EROFS | libc::ESHUTDOWN | libc::EUCLEAN | libc::ENODEV) => {
+                ChunkError::Device(format!("cannot {action} {path}: {error}"))
             }
             _ => ChunkError::Io(format!("cannot {action} {path}: {error}")),
         }
@@ -537,7 +544,10 @@ impl ChunkStore {
         if let Some(failed) = self.failed.get() {
             return Err(failed.clone());
         }
-        let result = call();
+        let result = call().map_err(|error| match error {
+            ChunkError::Device(reason) => ChunkError::Fatal(reason),
+            other => other,
+        });
         match &result {
             Err(error @ ChunkError::Fatal(_)) => {
                 tracing::error!(%error, "the chunk store failed and rejects all requests");

@@ -77,6 +77,8 @@ struct Faults {
     reserved: bool,
     /// Number of syncs until they fail. `None` for no failures.
     syncs_left: Option<u64>,
+    /// The errno of all opens of files. `None` for no failures.
+    open_error: Option<i32>,
     /// Number of syncs, including failed ones.
     syncs: u64,
     /// The same, but concurrent syncs count as one.
@@ -336,6 +338,11 @@ impl MemoryDisk {
         self.tree.lock().faults.syncs_left = Some(count);
     }
 
+    /// Makes all opens of files fail with this errno, or with `None` succeed again.
+    pub fn fail_opens(&self, errno: Option<i32>) {
+        self.tree.lock().faults.open_error = errno;
+    }
+
     /// Blocks syncs (`true`), like a busy disk, until the next call with `false`.
     pub fn hold_syncs(&self, held: bool) {
         self.slowness.state.lock().is_held = held;
@@ -408,6 +415,9 @@ impl fmt::Debug for MemoryDisk {
 
 impl Disk for MemoryDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        if let Some(errno) = self.tree.lock().faults.open_error {
+            return Err(io::Error::from_raw_os_error(errno));
+        }
         let mut tree = self.tree.lock();
         let content = match tree.names.files.get(path) {
             Some(content) => Arc::clone(content),

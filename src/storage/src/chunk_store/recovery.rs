@@ -75,7 +75,9 @@ pub(super) fn recover(
         }
         match recover_one(disk, object, &regions, in_doubt) {
             Ok(is_found) => objects += usize::from(is_found),
-            Err(error @ (ChunkError::Damaged { .. } | ChunkError::Io(_))) => {
+            Err(
+                error @ (ChunkError::Damaged { .. } | ChunkError::Device(_) | ChunkError::Io(_)),
+            ) => {
                 tracing::error!(%object, %error, "cannot recompute the checksums of an object");
             }
             Err(error) => return Err(error),

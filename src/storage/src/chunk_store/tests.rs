@@ -335,6 +335,19 @@ fn a_failed_sync_is_fatal_wherever_it_happens_and_is_never_tried_again() {
 }
 
 #[test]
+fn a_failed_device_is_fatal_and_a_lack_of_descriptors_is_not() {
+    for (errno, is_fatal) in [(libc::EIO, true), (libc::EROFS, true), (libc::EMFILE, false)] {
+        let disk = MemoryDisk::default();
+        let store = open(&disk);
+        disk.fail_opens(Some(errno));
+        let error = store.write(OBJECT, 0, b"data", None, &[]).unwrap_err();
+        assert_eq!(matches!(error, ChunkError::Fatal(_)), is_fatal, "{error}");
+        disk.fail_opens(None);
+        assert_eq!(store.write(OBJECT, 0, b"data", None, &[]).is_err(), is_fatal);
+    }
+}
+
+#[test]
 fn a_full_disk_refuses_writes_and_leaves_what_was_there() {
     for room in 0..12u64 {
         let disk = MemoryDisk::default();
