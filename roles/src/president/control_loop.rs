@@ -41,7 +41,7 @@ struct President {
 impl President {
     /// Starts with an empty failure detector: reports to an earlier president do not count.
     fn new(node: Arc<PresidentContext>) -> President {
-        node.failure_detector.clear();
+        node.failure_detector.begin_presidency(Instant::now());
         let reconciler = Reconciler::new(Arc::clone(&node));
         President { node, vacancies: Vacancies::default(), reconciler, gauges: Gauges::new() }
     }

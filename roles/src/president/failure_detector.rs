@@ -2,11 +2,12 @@
 //!
 //! [`super::polling`] polls every node each [`HEARTBEAT_INTERVAL`] and records the reports here.
 //! Decisions use a copy. Nothing is logged. A new president starts without reports, and ignores
-//! silence from before its term.
+//! silence from before its term. The exception is a predecessor whose polls have stopped: its
+//! silence starts at [`PREDECESSOR_SILENCE`], so that its other roles do not wait a second time.
 //!
 //! # Invariants
 //!
-//! A node's silence includes only time in which it was polled. It is measured on the president's
+//! A node's silence grows only while it is polled. It is measured on the president's
 //! own clock ([`FailureDetector::time`]), which stops while the president is paused. So after a
 //! pause, the reports that have arrived are read before any node is suspected.
 
@@ -15,12 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::NodeId;
-use ministry_types::limits::HEARTBEAT_INTERVAL;
+use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER};
 use ministry_wire::node::NodeReport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::view::{LastReport, LastReports};
+
+/// Initial silence of a predecessor whose polls have stopped. It has one round to answer.
+const PREDECESSOR_SILENCE: Duration = SUSPECT_AFTER.saturating_sub(HEARTBEAT_INTERVAL);
 
 /// The reports of the nodes, shared between polling and decisions.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +37,9 @@ struct Inner {
     /// The president's time at the last round of polls, and when that round began.
     round: Option<(Duration, Instant)>,
     nodes: BTreeMap<NodeId, Known>,
+    /// The last poll that this node got from another president.
+    last_poll: Option<(NodeId, Instant)>,
+    silent_predecessor: Option<NodeId>,
 }
 
 #[derive(Debug)]
@@ -53,8 +60,17 @@ impl Inner {
 impl FailureDetector {
     /// Clears all reports for a new presidency. The time continues, so that a late reply to the
     /// previous presidency is recognized as old.
-    pub fn clear(&self) {
-        self.inner.lock().nodes.clear();
+    pub fn begin_presidency(&self, now: Instant) {
+        let mut inner = self.inner.lock();
+        inner.nodes.clear();
+        inner.silent_predecessor = inner.last_poll.take().and_then(|(president, at)| {
+            (now.saturating_duration_since(at) >= SUSPECT_AFTER).then_some(president)
+        });
+    }
+
+    /// Records that another president has polled this node.
+    pub fn polled_by(&self, president: NodeId, now: Instant) {
+        self.inner.lock().last_poll = Some((president, now));
     }
 
     /// Returns the president's time: how long it has polled the nodes. Each round counts as
@@ -104,10 +120,13 @@ impl FailureDetector {
     pub fn snapshot(&self, now: Instant) -> LastReports {
         let inner = self.inner.lock();
         let time = inner.time(now);
-        let last = |known: &Known| LastReport {
-            report: known.report.clone(),
-            silence: time.saturating_sub(known.heard),
+        let last = |node: NodeId, known: &Known| {
+            let mut silence = time.saturating_sub(known.heard);
+            if known.report.is_none() && inner.silent_predecessor == Some(node) {
+                silence += PREDECESSOR_SILENCE;
+            }
+            LastReport { report: known.report.clone(), silence }
         };
-        inner.nodes.iter().map(|(node, known)| (*node, last(known))).collect()
+        inner.nodes.iter().map(|(node, known)| (*node, last(*node, known))).collect()
     }
 }

@@ -435,6 +435,26 @@ fn answered_rounds(last_reports: &FailureDetector, now: &mut Instant, nodes: &[u
 }
 
 #[test]
+fn a_predecessor_whose_polls_have_stopped_has_one_round_to_answer() {
+    let is_suspected = |polled_ago, answers| {
+        let (detector, mut now) = (FailureDetector::default(), Instant::now());
+        detector.polled_by(node(1), now);
+        now += polled_ago;
+        detector.begin_presidency(now);
+        let asked = detector.begin_round(now, [1, 2].into_iter().map(node));
+        if answers {
+            detector.record(asked, report(1, Vec::new()));
+        }
+        let snapshot = detector.snapshot(now + HEARTBEAT_INTERVAL);
+        assert!(snapshot[&node(2)].silence < SUSPECT_AFTER);
+        snapshot[&node(1)].silence >= SUSPECT_AFTER
+    };
+    assert!(is_suspected(SUSPECT_AFTER, false));
+    assert!(!is_suspected(SUSPECT_AFTER, true));
+    assert!(!is_suspected(HEARTBEAT_INTERVAL, false));
+}
+
+#[test]
 fn a_president_that_stood_still_blames_nobody() {
     let (last_reports, mut now) = (FailureDetector::default(), Instant::now());
     answered_rounds(&last_reports, &mut now, &[1, 2], 10);

@@ -73,6 +73,7 @@ impl ServiceRouter {
                     replicas: Arc::clone(&self.calls.replicas),
                     reporter: Arc::clone(&self.calls.reporter),
                     calls: Arc::clone(&self.calls),
+                    failure_detector: Arc::clone(&self.status.failure_detector),
                     from: incoming.known_peer().node()?,
                 };
                 serve(incoming.stream, service.serve(), Serve::serve).boxed()

@@ -9,9 +9,11 @@ use ministry_wire::node::{
     Appointment, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
 };
 use tarpc::context::Context;
+use tokio::time::Instant;
 
 use crate::cluster_log::ClusterLog;
 use crate::node_calls::NodeCalls;
+use crate::president::failure_detector::FailureDetector;
 use crate::replicas::Replicas;
 use crate::reporter::Reporter;
 
@@ -21,6 +23,7 @@ pub(super) struct NodeService {
     pub replicas: Arc<Replicas>,
     pub reporter: Arc<Reporter>,
     pub calls: Arc<NodeCalls>,
+    pub failure_detector: Arc<FailureDetector>,
     pub from: NodeId,
 }
 
@@ -36,6 +39,7 @@ impl Node for NodeService {
     async fn ping(self, _: Context, ping: Ping) -> NodeReport {
         if self.check_caller().is_ok() {
             self.reporter.note(&ping);
+            self.failure_detector.polled_by(self.from, Instant::now());
         }
         self.reporter.report()
     }

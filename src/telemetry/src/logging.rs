@@ -60,7 +60,7 @@ pub fn check_filter(text: &str) -> Result<(), LoggingError> {
 /// logs that once. A filter can override these levels.
 const QUIET: &str = "openraft=warn,openraft::core::heartbeat=error,\
     openraft::core::raft_core=error,openraft::engine::handler::replication_handler=error,\
-    openraft::replication=error,tarpc=warn";
+    openraft::replication=error,tarpc=warn,tarpc::client=error";
 
 fn filter(text: &str) -> Result<EnvFilter, LoggingError> {
     EnvFilter::builder()

@@ -207,8 +207,14 @@ impl DataRouter {
         let last_try = if question.action.is_change() { LAST_TRY } else { Duration::ZERO };
         let slot = question.action.needs_id().then(|| self.streams.changes.take()).flatten();
         let change = slot.as_ref().map(ChangeSlot::id);
+        let mut tried = None;
         loop {
             let current = Arc::clone(&map.borrow_and_update());
+            let epoch = current.pgs.get(question.pg).map(|group| group.epoch);
+            if std::mem::replace(&mut tried, epoch) != epoch {
+                // A new master is ready within milliseconds.
+                pauses = PAUSES.iter();
+            }
             let passing = match self.try_once(&current, question, change, payload, deadline).await {
                 Ok(Ok((outcome, bytes))) => match verify(question, &outcome, &bytes) {
                     Ok(()) => return Ok((outcome, bytes)),
