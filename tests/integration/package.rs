@@ -1,9 +1,12 @@
 //! The Debian package has programs that run, and everything that they need.
 
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
+use std::process::Command;
 
-use ministry_tests::Program;
 use ministry_tests::cluster::binaries;
+use ministry_tests::process::Spawner;
+use ministry_tests::{Cluster, Plan, Program};
 
 use crate::{MINUTE, text};
 
@@ -29,5 +32,24 @@ fn the_package_has_programs_that_run_and_their_pages() {
     }
     for unit in ["ministryd.service", "ministry-mount@.service"] {
         assert!(top.join("lib/systemd/system").join(unit).exists(), "{unit}");
+    }
+}
+
+#[test]
+fn a_node_tells_systemd_that_it_runs_even_without_a_quorum() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    cluster.kill_all(true);
+    let path = cluster.top().join("notify");
+    let systemd = UnixDatagram::bind(&path).unwrap();
+    systemd.set_read_timeout(Some(MINUTE)).unwrap();
+    let mut command = Command::new(binaries().join("ministryd"));
+    command.args(["run", "--data"]).arg(cluster.data(0));
+    command.env("NOTIFY_SOCKET", path).env("WATCHDOG_USEC", "400000").env_remove("WATCHDOG_PID");
+    let spawner = Spawner::new();
+    let _node = spawner.start(command, &cluster.top().join("log/service.log"));
+    for expected in ["READY=1\n", "WATCHDOG=1\n", "WATCHDOG=1\n"] {
+        let mut message = [0; 64];
+        let length = systemd.recv(&mut message).unwrap();
+        assert_eq!(String::from_utf8_lossy(&message[..length]), expected);
     }
 }

@@ -18,6 +18,7 @@ mod join;
 mod pages;
 mod rescue;
 mod run;
+mod service_manager;
 mod settings;
 
 use std::process::ExitCode;

@@ -35,6 +35,7 @@ use crate::cli::SettingFlags;
 use crate::failure::Failure;
 use crate::folder::{DataFolder, write_addresses};
 use crate::pages::Pages;
+use crate::service_manager::ServiceManager;
 use crate::{health, join, settings};
 
 /// Interval between updates of the health page.
@@ -221,6 +222,7 @@ async fn watch(
     health: &Mutex<Health>,
     signals: &mut Signals,
 ) -> Ended {
+    let mut service_manager = ServiceManager::report_ready().await;
     let mut looks = interval(LOOK_INTERVAL);
     let mut map = node.map();
     let mut founding = folder.founding().is_ok_and(|founding| founding.is_some());
@@ -232,6 +234,7 @@ async fn watch(
             () = signals.wait() => return Ended::Signal,
             _ = looks.tick() => {
                 *health.lock() = health::of(&node.status());
+                service_manager.report_alive().await;
                 if founding && node.is_founded() {
                     founding = false;
                     forget_founding(Arc::clone(folder)).await;
