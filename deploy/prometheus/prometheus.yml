@@ -4,7 +4,7 @@ global:
   scrape_interval: 5s
   evaluation_interval: 5s
 
-rule_files: [alerts.yml]
+rule_files: [alerts.yml, records.yml]
 
 scrape_configs:
   - job_name: ministry

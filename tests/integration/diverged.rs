@@ -28,18 +28,25 @@ fn falsify(cluster: &Cluster, node: usize) -> bool {
     was_there
 }
 
-#[test]
-fn a_wrong_record_is_found_and_replaced_while_programs_work() {
-    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+/// Returns the node.
+pub fn restart_a_node_with_a_wrong_record(cluster: &mut Cluster) -> usize {
     let top = cluster.mount(0).to_owned();
     std::fs::write(top.join("small"), CONTENT).unwrap();
     std::fs::File::open(top.join("small")).unwrap().sync_all().unwrap();
     // The minister has certainly applied it, and comes back as a clerk.
     let victim = cluster.minister(1);
     cluster.stop_node(victim);
-    assert!(falsify(&cluster, victim));
+    assert!(falsify(cluster, victim));
     std::fs::write(top.join("after"), "").unwrap();
     cluster.start_all();
+    victim
+}
+
+#[test]
+fn a_wrong_record_is_found_and_replaced_while_programs_work() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let top = cluster.mount(0).to_owned();
+    let victim = restart_a_node_with_a_wrong_record(&mut cluster);
     let mut names = 0..;
     wait::until_true(MINUTE, "the difference is found, and then gone", || {
         cluster.ctl(&["scrub"]).ok();

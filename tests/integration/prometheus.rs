@@ -14,21 +14,20 @@ use ministry_tests::process::{Process, Spawner};
 use ministry_tests::{Cluster, Plan, tree, wait};
 use serde_json::Value;
 
-use crate::{MINUTE, text, tool};
+use crate::{MINUTE, diverged, text, tool};
 
 const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yml");
+const RECORDS: &str = include_str!("../../deploy/prometheus/records.yml");
 const DISK_BYTES: u64 = 512 << 20;
 
 /// Alerts whose faults this test does not make. `alerts_test.yml` checks them with made-up values.
-const NOT_PROVOKED: [&str; 11] = [
+const NOT_PROVOKED: [&str; 9] = [
     "ApplyLag",
     "Busy",
     "ManyAppointments",
     "MemoryLow",
-    "MountLostData",
     "ScrubOverdue",
     "SlowLog",
-    "StateReplaced",
     "VersionsDiffer",
     "WritesLost",
     "WritesWait",
@@ -56,9 +55,10 @@ impl Prometheus {
         let rules = ["[5m]", "[15m]", "[1h]"]
             .iter()
             .fold(rules.collect::<Vec<_>>().join("\n"), |rules, range| {
-                rules.replace(range, "[8s]")
+                rules.replace(range, "[15s]")
             });
         fs::write(folder.join("alerts.yml"), rules).unwrap();
+        fs::write(folder.join("records.yml"), RECORDS).unwrap();
         cluster.ctl(&["monitoring", "targets", "--output", text(&folder.join("nodes.json"))]).ok();
         let mut command = Command::new(tool("prometheus"));
         command.current_dir(&folder).args([
@@ -145,8 +145,13 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     let (later, now): (Vec<_>, Vec<_>) =
         queries().into_iter().partition(|(title, _)| EMPTY_WHEN_WELL.contains(&title.as_str()));
     now.iter().for_each(|(_, query)| prometheus.wait_for(query));
+    for record in RECORDS.lines().filter_map(|line| line.trim().strip_prefix("- record: ")) {
+        prometheus.wait_for(record);
+    }
     prometheus.is_quiet();
 
+    falsify_a_state(&mut cluster, &mut prometheus);
+    stop_a_mount(&mut cluster, &mut prometheus);
     damage(&cluster, &mut prometheus);
     prometheus.fires(&["ConnectionsRefused"], || {
         let mut stranger = TcpStream::connect(cluster.ports().node(0)).unwrap();
@@ -162,6 +167,30 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     let all = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ministry"));
     let others: BTreeSet<&str> = all.filter(|name| !prometheus.fired.contains(name)).collect();
     assert_eq!(others, NOT_PROVOKED.into());
+}
+
+fn falsify_a_state(cluster: &mut Cluster, prometheus: &mut Prometheus) {
+    diverged::restart_a_node_with_a_wrong_record(cluster);
+    // `increase` needs a sample of the new process from before the repair.
+    prometheus.wait_for("count(timestamp(ministry_minister_refills_total) > time() - 1) == 3");
+    prometheus.fires(&["StateReplaced"], || drop(cluster.ctl(&["scrub"]).ok()));
+}
+
+/// The mount stands still until its session has ended. It may have sent everything just before.
+fn stop_a_mount(cluster: &mut Cluster, prometheus: &mut Prometheus) {
+    let has_lost = (0..5).any(|round| {
+        let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join(format!("new-{round}")));
+        fs::create_dir(&here).unwrap();
+        File::create(here.join("synced")).unwrap().sync_all().unwrap();
+        (0..50).for_each(|name| drop(File::create(here.join(name.to_string())).unwrap()));
+        cluster.mount_process(1).process().signal(libc::SIGSTOP);
+        let arrived = fs::read_dir(there).unwrap().count();
+        cluster.mount_process(1).process().signal(libc::SIGCONT);
+        let _lost = File::open(here).and_then(|directory| directory.sync_all());
+        arrived <= 50
+    });
+    assert!(has_lost, "the mount was never stopped in time");
+    prometheus.fires(&["MountLostData"], || {});
 }
 
 /// The first damaged block of a node must be enough.
