@@ -30,6 +30,7 @@ fn the_package_has_programs_that_run_and_their_pages() {
     for path in ["sbin/mount.fuse.ministry", "sbin/umount.fuse.ministry"] {
         assert_eq!(std::fs::read_link(top.join(path)).unwrap(), Path::new("/usr/bin/ministryctl"));
     }
+    assert!(top.join("usr/share/man/man8/mount.fuse.ministry.8.gz").exists());
     for unit in ["ministryd.service", "ministry-mount@.service"] {
         assert!(top.join("lib/systemd/system").join(unit).exists(), "{unit}");
     }
