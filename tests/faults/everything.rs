@@ -1,6 +1,7 @@
 //! Kills all processes at random moments, repeatedly, mostly with a loss of power of all disks. The
 //! cluster must recover each time.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use ministry_tests::load::{Kind, Load};
@@ -87,12 +88,17 @@ fn everything_synced_survives_the_death_of_all_processes() {
     let (mut interrupted, mut operations) = (0, 0);
     for number in 0..rounds {
         let began = Instant::now();
-        load = round(&mut cluster, load, &mut seed, number % 4 != 1);
+        let power_too = loop_disks && number % 4 != 1;
+        load = round(&mut cluster, load, &mut seed, power_too);
         let (cut_off, count) = (load.interrupted(), load.count());
         interrupted += cut_off;
         operations += count;
         let back = began.elapsed();
-        load.verify(cluster.mount(0));
+        if power_too {
+            load.verify_after_power_loss(cluster.mount(0));
+        } else {
+            load.verify(cluster.mount(0));
+        }
         println!(
             "round {number}: {count} operations, {cut_off} interrupted, back after {back:.2?}, \
              checked after {:.2?}",
@@ -105,4 +111,30 @@ fn everything_synced_survives_the_death_of_all_processes() {
     println!("{operations} operations acknowledged, {interrupted} interrupted in {rounds} rounds");
     nothing_is_left_behind(&cluster, &places.map(|(_, folder)| folder));
     cluster.assert_all_run();
+}
+
+#[test]
+fn an_unsynced_append_does_not_harm_synced_bytes_of_its_block() {
+    let loop_disks = LoopDisk::is_possible();
+    let mut cluster = Cluster::with(Plan { nodes: 3, loop_disks, ..Plan::default() });
+    let other = cluster.add_mount();
+    let (synced, added) = ([b's'; 12_199], [b'a'; 131]);
+    let mut file = std::fs::File::create(cluster.mount(0).join("file")).unwrap();
+    file.write_all(&synced).and_then(|()| file.sync_all()).unwrap();
+    file.write_all(&added).unwrap();
+    drop(file);
+    // The minister logs the size before another mount sees it.
+    let size = std::fs::read(cluster.mount(other).join("file")).unwrap().len();
+    kill(&mut cluster, true);
+    cluster.start_all();
+    cluster.add_mount();
+    let found = std::fs::read(cluster.mount(0).join("file")).unwrap();
+    assert_eq!(found.len(), size);
+    let tail = found.strip_prefix(&synced).expect("the synced bytes are there");
+    assert!(tail.iter().all(|byte| [0, b'a'].contains(byte)), "{tail:?}");
+    println!(
+        "{} of {} added bytes are zeros",
+        tail.iter().filter(|byte| **byte == 0).count(),
+        tail.len()
+    );
 }

@@ -7,6 +7,7 @@
 //! The failure of a minister loses no acknowledged write, synced or not, because the clients send
 //! them again. Most changes are synced anyway, to test that path. If the mount fails too, only
 //! synced writes must survive, and then the load syncs all of them ([`Load::synced`]).
+//! If all disks lose power, an interrupted change may also have extended a file with zeros.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -174,7 +175,14 @@ impl Load {
     /// change becomes the expected content.
     pub fn verify(&mut self, mount: &Path) {
         for writer in &mut self.writers {
-            writer.verify(mount);
+            writer.verify(mount, false);
+        }
+    }
+
+    /// Like [`Load::verify`], but pages that an interrupted change has added to a file may be zeros.
+    pub fn verify_after_power_loss(&mut self, mount: &Path) {
+        for writer in &mut self.writers {
+            writer.verify(mount, true);
         }
     }
 
@@ -449,7 +457,7 @@ impl Writer {
         if self.syncs_all { Ok(rustix::fs::fsync(folder)?) } else { Ok(()) }
     }
 
-    fn verify(&mut self, mount: &Path) {
+    fn verify(&mut self, mount: &Path, power_was_lost: bool) {
         let top = mount.join(&self.folder);
         let mut found = read_all(&top);
         let must = self.files.clone();
@@ -469,7 +477,9 @@ impl Writer {
         if let Some(change) = &pending
             && let Err(wrong) = change.allows(&must, &found)
         {
-            panic!("{who}: {} was under way: {wrong}", change.describe());
+            let is_allowed = power_was_lost && change.lacks_only_added_pages(&must, &found);
+            assert!(is_allowed, "{who}: {} was under way: {wrong}", change.describe());
+            println!("{who}: {} was under way and has left zeros", change.describe());
         }
         std::mem::swap(&mut self.files, &mut found);
     }
@@ -536,6 +546,21 @@ impl Change {
             Change::Rename { from, to } => format!("renaming {from} to {to}"),
             Change::Remove { name } => format!("removing {name}"),
         }
+    }
+
+    /// Returns whether the file has all its old bytes, and each added page is right or zeros.
+    fn lacks_only_added_pages(&self, before: &Files, found: &Files) -> bool {
+        let (Change::Make { name, content: added } | Change::Append { name, bytes: added }) = self
+        else {
+            return false;
+        };
+        let old = before.get(name).map_or(&[][..], Vec::as_slice);
+        let (zeros, new) = ([old, &vec![0; added.len()]].concat(), [old, added].concat());
+        found.get(name).is_some_and(|is| {
+            let end = is.len();
+            (old.len()..=new.len()).contains(&end)
+                && not_torn(&zeros[..end], &new[..end], is, old.len()..end).is_ok()
+        })
     }
 
     /// Returns an error if `found` is not a state that an interrupted change may leave.
