@@ -148,11 +148,11 @@ impl Client {
             incarnation: rng.next_u64(),
         });
         let rng = Arc::new(Mutex::new(rng));
-        let pollers = (0..POLLERS).map(|position| Poller {
+        let pollers = (0..POLLERS).map(|number| Poller {
             maps: Arc::clone(&maps),
             peers: peers.clone(),
             seeds: seeds.clone(),
-            position,
+            number,
             rng: Arc::clone(&rng),
         });
         let pollers = pollers.map(|poller| AbortOnDropHandle::new(tokio::spawn(poller.run())));

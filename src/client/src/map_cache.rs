@@ -39,6 +39,7 @@ pub(crate) struct MapCache {
     doubted: Arc<Notify>,
     peers: Peers,
     revocations: Revocations,
+    polled: Mutex<Polled>,
 }
 
 impl MapCache {
@@ -47,7 +48,7 @@ impl MapCache {
     pub fn new(first: ClusterMap, peers: Peers, revocations: Revocations) -> MapCache {
         revocations.set(revoked(&first));
         let newest = watch::Sender::new(Arc::new(first));
-        MapCache { newest, doubted: Arc::default(), peers, revocations }
+        MapCache { newest, doubted: Arc::default(), peers, revocations, polled: Mutex::default() }
     }
 
     pub fn newest(&self) -> Arc<ClusterMap> {
@@ -142,25 +143,26 @@ pub(crate) struct Poller {
     pub peers: Peers,
     /// Seed addresses, in addition to those of the map.
     pub seeds: Vec<SocketAddr>,
-    /// Position of the first node to poll.
-    pub position: usize,
+    /// Number of this poller, below [`POLLERS`].
+    pub number: usize,
     /// For the jitter of waits.
     pub rng: Arc<Mutex<SmallRng>>,
 }
 
 impl Poller {
     /// Runs until it is dropped. Cancel-safe.
-    pub async fn run(mut self) {
+    pub async fn run(self) {
         let mut backoff = Backoff::new();
+        let mut target = self.next_target();
         loop {
-            let target = self.candidate();
             let known = self.maps.newest().version;
             let poll = ask(&self.peers, target, known, POLL_WAIT);
             let answer = tokio::select! {
                 biased;
                 answer = poll => answer,
                 () = self.maps.doubted.notified() => {
-                    self.ask_another().await;
+                    target = self.next_target();
+                    self.ask_at_once(target).await;
                     // Many requests may report an outdated map at once: one query serves them all.
                     tokio::time::sleep(backoff.wait(&self.rng)).await;
                     continue;
@@ -170,20 +172,22 @@ impl Poller {
                 Ok(map) => {
                     backoff = Backoff::new();
                     map.into_iter().for_each(|map| self.maps.offer(map));
+                    let all = targets(&self.maps.newest(), &self.seeds);
+                    if !self.maps.polled.lock().may_stay(self.number, &all) {
+                        target = self.next_target();
+                    }
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cluster map query failed");
-                    self.position = self.position.wrapping_add(POLLERS);
+                    target = self.next_target();
                     tokio::time::sleep(backoff.wait(&self.rng)).await;
                 }
             }
         }
     }
 
-    /// Requests the map from the next node, without a long poll.
-    async fn ask_another(&mut self) {
-        self.position = self.position.wrapping_add(POLLERS);
-        let target = self.candidate();
+    /// Requests the map without a long poll.
+    async fn ask_at_once(&self, target: Target) {
         let known = self.maps.newest().version;
         match ask(&self.peers, target, known, Duration::ZERO).await {
             Ok(map) => map.into_iter().for_each(|map| self.maps.offer(map)),
@@ -191,14 +195,32 @@ impl Poller {
         }
     }
 
-    /// Returns the node to query. Steps of [`POLLERS`] keep the two pollers on different nodes.
-    /// Each lap begins one position later, so that each poller reaches every node.
-    fn candidate(&self) -> Target {
-        let map = self.maps.newest();
-        let all = targets(&map, &self.seeds);
-        assert!(!all.is_empty(), "a client has at least one address");
-        let lap = self.position / all.len();
-        all[(self.position + lap) % all.len()]
+    fn next_target(&self) -> Target {
+        self.maps.polled.lock().advance(self.number, &targets(&self.maps.newest(), &self.seeds))
+    }
+}
+
+/// The node of each poller.
+#[derive(Debug, Default)]
+struct Polled([Option<Target>; POLLERS]);
+
+impl Polled {
+    fn is_of_another(&self, poller: usize, target: Target) -> bool {
+        self.0.iter().enumerate().any(|(other, polled)| other != poller && *polled == Some(target))
+    }
+
+    fn may_stay(&self, poller: usize, all: &[Target]) -> bool {
+        self.0[poller]
+            .is_some_and(|target| all.contains(&target) && !self.is_of_another(poller, target))
+    }
+
+    /// Moves a poller to the next node that no other one polls. If both waited for a node that hangs, the
+    /// client would not hear of its successor.
+    fn advance(&mut self, poller: usize, all: &[Target]) -> Target {
+        let present = all.iter().position(|target| self.0[poller] == Some(*target));
+        let mut lap = all.iter().cycle().skip(present.map_or(0, |at| at + 1)).take(all.len());
+        let free = lap.find(|target| !self.is_of_another(poller, **target));
+        *self.0[poller].insert(*free.or(all.first()).expect("a client has at least one address"))
     }
 }
 
@@ -209,4 +231,21 @@ pub(crate) fn targets(map: &ClusterMap, seeds: &[SocketAddr]) -> Vec<Target> {
     let strangers =
         seeds.iter().filter(|seed| map.nodes.values().all(|entry| entry.profile.address != **seed));
     known.chain(strangers.map(|seed| Target::any(*seed))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_poller_visits_every_node_except_that_of_the_other_one() {
+        let all: Vec<Target> =
+            (0..5).map(|port| Target::any(([10, 0, 0, 1], port).into())).collect();
+        let mut polled = Polled::default();
+        assert_eq!(polled.advance(0, &all[..1]), polled.advance(1, &all[..1]));
+        assert!(!polled.may_stay(1, &all), "the cluster has grown");
+        let visited: Vec<u16> = (0..6).map(|_| polled.advance(1, &all).address.port()).collect();
+        assert_eq!(visited, [1, 2, 3, 4, 1, 2]);
+        assert!(polled.may_stay(0, &all) && !polled.may_stay(0, &all[1..]));
+    }
 }
