@@ -41,6 +41,35 @@ fn a_traced_write_is_in_the_logs_of_the_minister_and_of_all_replicas() {
 }
 
 #[test]
+fn calls_that_are_sent_later_can_be_followed_to_all_nodes() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
+    let mount = cluster.add_mount_with("trace,log_format=json,cache=full");
+    cluster.wait_until_healthy();
+    let top = cluster.mount(mount).to_owned();
+    let mut file = File::create(top.join("data")).unwrap();
+    (0..200).for_each(|_| file.write_all(&[1; 5_000]).unwrap());
+    drop(file);
+    std::fs::create_dir(top.join("new")).unwrap();
+    (0..50).for_each(|name| drop(File::create(top.join(format!("new/{name}"))).unwrap()));
+    let log = cluster.mount_process(mount).process().log().to_owned();
+    for (operation, at_node) in [("write", "disk:"), ("create", "applied")] {
+        let batched = logged(&mut cluster, mount, |line| {
+            let Some(id) = line["trace"].as_str().filter(|_| line["message"] == "batched") else {
+                return false;
+            };
+            let call = format!(r#""trace":"{id}","operation":"{operation}""#);
+            std::fs::read_to_string(&log).unwrap().contains(&call)
+        });
+        let id = batched["continues_as"].as_str().unwrap();
+        wait::until_true(MINUTE, "all nodes log the batch", || {
+            (0..3).all(|node| {
+                cluster.log_of(node).lines().any(|line| line.contains(id) && line.contains(at_node))
+            })
+        });
+    }
+}
+
+#[test]
 fn a_slow_call_is_logged_with_what_it_waited_for() {
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
     let mount = cluster.add_mount_with("slow=200ms,log_format=json,cache=none");

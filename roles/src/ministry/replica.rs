@@ -285,7 +285,11 @@ impl Replica {
         command: &Command,
     ) -> Result<(LogIndex, CommandReply), Refusal> {
         let _waiting = trace::waiting(Stage::Log);
-        let proposed = self.group.propose(Bytes::from(command.encode()));
+        let encoded = match trace::current().id {
+            Some(id) => Command::Traced { id: id.0, command: Box::new(command.clone()) }.encode(),
+            None => command.encode(),
+        };
+        let proposed = self.group.propose(Bytes::from(encoded));
         let proposed =
             timeout(ATTEMPT_TIMEOUT, proposed).await.unwrap_or(Err(ProposeError::Unknown));
         let Proposed { position, reply } = proposed.map_err(|error| match error {

@@ -15,6 +15,7 @@ use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, Stat
 use ministry_types::format::NAMESPACE_FORMAT;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
 use ministry_types::{Epoch, LogIndex, MinistryId, NodeId};
+use ministry_wire::trace::TraceId;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
@@ -186,7 +187,7 @@ impl NamespaceMachine {
         let mut overlay = Overlay::remembering(state);
         let count = batch.iter().map(|committed| committed.body.command_count()).sum();
         let mut replies = Vec::with_capacity(count);
-        let mut reigned = false;
+        let (mut reigned, mut traced) = (false, Vec::new());
         for committed in batch {
             match &committed.body {
                 Body::Blank => {}
@@ -199,6 +200,9 @@ impl NamespaceMachine {
                         let command = Command::decode(bytes)
                             .map_err(|error| StateError(error.to_string()))?;
                         reigned |= matches!(command, Command::Reign { .. });
+                        if let Command::Traced { id, .. } = command {
+                            traced.push((TraceId(id), committed.position.index));
+                        }
                         let answer =
                             self.namespace.apply(&mut overlay, &command).map_err(kv_failed)?;
                         replies.push(Bytes::from(answer.encode()));
@@ -215,6 +219,9 @@ impl NamespaceMachine {
         }
         *self.applied.lock() = applied;
         self.lock_waits.settled(&settled);
+        for (trace, index) in traced {
+            tracing::info!(%trace, ministry = %self.namespace.ministry(), %index, "applied");
+        }
         if reigned {
             let reign = self.namespace.reign(self.reader()).map_err(kv_failed)?;
             self.reign.send_replace(reign);

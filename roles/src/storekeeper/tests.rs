@@ -411,6 +411,7 @@ async fn forwarded_requests_are_taken_from_the_master_of_the_group_only() {
     let payload = bytes(1, 100);
     let request = DataRequest {
         trace: None,
+        user: 0,
         id: 0,
         source: DataSource::default(),
         pg: PgId(0),

@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Namespace, Overlay, QueryRefusal, Rehearsed, access_is_due};
-use ministry_transport::trace::{self, Stage};
+use ministry_transport::trace::{self, Origin, Stage};
 use ministry_types::kv::{KvError, Step};
 use ministry_types::limits::INODE_BLOCK;
 use ministry_types::operations::{AccessTimes, Answer, JournalStep, Operation, Outcome, Query};
@@ -101,7 +101,8 @@ struct Inner {
     closing: usize,
     /// Others may have used the directories without the last changes. The minister knows.
     is_doubtful: bool,
-    steps: VecDeque<JournalStep>,
+    /// The changes to send, with the calls that made them.
+    steps: VecDeque<(JournalStep, Origin)>,
     /// Number of changes that were sent or lost.
     ended: u64,
     /// Files in chunks with a new truncation, and the number of changes until it is in the log. Storage must
@@ -393,7 +394,7 @@ impl Journal {
                 inner.directories.insert(number);
             }
         }
-        inner.steps.push_back(step);
+        inner.steps.push_back((step, trace::current()));
         let after = self.rules.attributes(&inner.copy, inode)?;
         if let (Some(before), Some(after)) = (before, after)
             && before.layout.is_chunked()
@@ -591,7 +592,7 @@ impl Journal {
         }
         let (ended, until) = (inner.ended, inner.until());
         let changing: HashSet<InodeId> =
-            inner.steps.iter().map(|step| step.operation.routing_inode()).collect();
+            inner.steps.iter().map(|(step, _)| step.operation.routing_inode()).collect();
         let mut leaving = BTreeSet::new();
         for inode in inodes.iter().copied().filter(|inode| inner.here.contains(inode)) {
             let known_at = *inner.removed.entry(inode).or_insert(until);
@@ -665,12 +666,22 @@ impl Journal {
     pub fn next_steps(&self) -> Vec<JournalStep> {
         let inner = self.inner.lock();
         let mut bytes = 0;
-        let steps = inner.steps.iter().take(STEPS_AT_ONCE).take_while(|step| {
-            let is_first = bytes == 0;
-            bytes += step.bytes();
-            is_first || bytes <= BYTES_AT_ONCE
-        });
+        let steps =
+            inner.steps.iter().map(|(step, _)| step).take(STEPS_AT_ONCE).take_while(|step| {
+                let is_first = bytes == 0;
+                bytes += step.bytes();
+                is_first || bytes <= BYTES_AT_ONCE
+            });
         steps.cloned().collect()
+    }
+
+    /// Returns the call under whose id the next `count` changes are sent, and logs that for the others.
+    pub fn origin(&self, count: usize) -> Origin {
+        let inner = self.inner.lock();
+        let mut origins = inner.steps.iter().take(count).map(|(_, origin)| *origin);
+        let first = origins.find(|origin| origin.id.is_some()).unwrap_or_default();
+        origins.for_each(|origin| origin.continues_as(first));
+        first
     }
 
     /// Records that the first changes are in the log.

@@ -21,6 +21,7 @@ use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, poll, stream};
+use ministry_transport::trace;
 use ministry_types::limits::{CACHED_DATA_BYTES_MAX, DATA_FRAME_BYTES_MAX, OPERATION_TIMEOUT};
 use ministry_types::operations::{AccessTimes, Answer, Query};
 use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId, Layout};
@@ -79,10 +80,10 @@ impl Client {
         if let Some(bytes) = ahead.next(&read, known.size) {
             let (core, ahead) = (Arc::clone(&self.core), Arc::clone(ahead));
             // Ends by itself, at the latest after the time of an operation.
-            tokio::spawn(async move {
+            tokio::spawn(trace::scope(trace::current(), async move {
                 core.fetch(&known, bytes, &ahead).await;
                 ahead.end();
-            });
+            }));
         }
     }
 }

@@ -28,7 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use ministry_transport::trace::{self, Stage};
+use ministry_transport::trace::{self, Origin, Stage};
 use ministry_types::limits::{
     OPERATION_TIMEOUT, UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX,
 };
@@ -116,6 +116,8 @@ struct Kept {
     data: Extents,
     /// Through which the newest data was written.
     handle: Option<FileHandle>,
+    /// The call that wrote the oldest data.
+    origin: Origin,
     /// When the oldest data came.
     since: Instant,
     used: Instant,
@@ -145,6 +147,7 @@ pub(crate) enum Keeping {
 #[derive(Debug)]
 struct Sending {
     handle: FileHandle,
+    origin: Origin,
     term: Term,
     ctime: Timestamp,
     data: Vec<(u64, Bytes)>,
@@ -202,6 +205,7 @@ impl WriteBehind {
             ctime: attributes.ctime,
             data: Extents::default(),
             handle: None,
+            origin: Origin::default(),
             since: now,
             used: now,
             newest,
@@ -242,9 +246,10 @@ impl WriteBehind {
         }
         let now = Instant::now();
         if file.data.bytes() == 0 {
-            file.since = now;
+            (file.since, file.origin) = (now, trace::current());
             self.due.notify_one();
         }
+        trace::current().continues_as(file.origin);
         let offset = offset.unwrap_or(file.size);
         inner.bytes += file.data.insert(offset, data);
         file.size = file.size.max(offset + data.len() as u64);
@@ -370,7 +375,15 @@ impl WriteBehind {
             }
             (file.sending, file.is_urgent) = (bytes, false);
             let (term, ctime, newest) = (file.alone.0, file.ctime, file.newest);
-            due.push(Sending { handle, term, ctime, data: file.data.take(), bytes, newest });
+            due.push(Sending {
+                handle,
+                origin: file.origin,
+                term,
+                ctime,
+                data: file.data.take(),
+                bytes,
+                newest,
+            });
             true
         });
         (due, wake)
@@ -407,7 +420,7 @@ pub(crate) async fn write_later(core: Weak<ClientInner>, behind: Arc<WriteBehind
             let Some(core) = core.upgrade() else { return };
             // Ends at the latest after the time of an operation.
             tokio::spawn(async move {
-                let result = core.write_kept(&sending).await;
+                let result = trace::scope(sending.origin, core.write_kept(&sending)).await;
                 if let Err(error) = &result {
                     core.lost(&sending, error);
                 }

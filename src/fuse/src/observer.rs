@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_client::trace::{self, TraceId, Waits};
+use ministry_client::trace::{self, Origin, TraceId, Waits};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -33,8 +33,7 @@ pub(crate) struct UnderWay {
     observer: Arc<Observer>,
     call: Call,
     began: Instant,
-    /// Its id in the logs.
-    pub(crate) trace: Option<TraceId>,
+    pub(crate) origin: Origin,
 }
 
 impl Observer {
@@ -50,8 +49,13 @@ impl Observer {
 
     pub(crate) fn begin(self: &Arc<Self>, call: Call) -> UnderWay {
         self.in_flight.increment(1.0);
-        let trace = self.traces.then(|| TraceId(rand::random::<NonZeroU64>()));
-        UnderWay { observer: Arc::clone(self), call, began: Instant::now(), trace }
+        let id = self.traces.then(|| TraceId(rand::random::<NonZeroU64>()));
+        UnderWay {
+            observer: Arc::clone(self),
+            call,
+            began: Instant::now(),
+            origin: Origin { id, user: call.user },
+        }
     }
 
     fn may_log_slow(&self) -> bool {
@@ -68,7 +72,7 @@ impl UnderWay {
     /// Reports that the request was answered.
     pub(crate) fn end(self, waits: Waits, failure: Option<Failure>) {
         let (time, observer) = (self.began.elapsed(), &self.observer);
-        let Call { operation, inode, thread } = self.call;
+        let Call { operation, inode, thread, .. } = self.call;
         metrics::histogram!("ministry_fuse_operation_seconds", "operation" => operation)
             .record(time);
         if let Some(failure) = failure {
@@ -83,7 +87,7 @@ impl UnderWay {
         if is_slow {
             metrics::counter!("ministry_fuse_slow_calls_total").increment(1);
         }
-        let (trace, millis) = (self.trace.map(tracing::field::display), trace::millis(time));
+        let (trace, millis) = (self.origin.id.map(tracing::field::display), trace::millis(time));
         if is_slow && observer.may_log_slow() {
             tracing::warn!(trace, operation, %inode, thread, errno, millis, %waits, "slow call");
         } else if observer.traces {

@@ -26,6 +26,8 @@ pub struct Call {
     pub inode: InodeId,
     /// The thread that waits for it; 0 for requests of the kernel itself.
     pub thread: u32,
+    /// The user of that thread.
+    pub user: u32,
 }
 
 /// A request that was answered.
@@ -136,7 +138,7 @@ mod tests {
     fn a_profile_has_the_requests_of_its_time_and_keeps_the_slowest() {
         let profiler = Arc::new(Profiler::default());
         let read = |millis| {
-            let call = Call { operation: "read", inode: InodeId(7), thread: 1 };
+            let call = Call { operation: "read", inode: InodeId(7), thread: 1, user: 0 };
             let (time, errno) = (Duration::from_millis(millis), (millis == 3).then_some(libc::EIO));
             profiler.record(&Answered { call, time, waits: Waits::default(), errno });
         };

@@ -144,7 +144,7 @@ impl MinistryFilesystem {
 
     /// Describes a request about an object.
     pub(crate) fn call(&self, operation: &'static str, req: &Request, number: INodeNo) -> Call {
-        Call { operation, inode: self.inode(number), thread: req.pid() }
+        Call { operation, inode: self.inode(number), thread: req.pid(), user: req.uid() }
     }
 
     /// Executes a request with its deadline and answers it. Spawns a task if it has to wait.
@@ -161,7 +161,7 @@ impl MinistryFilesystem {
     {
         let under_way = self.observer.begin(call);
         // Boxed, because a spawned future is moved, and may be large.
-        let mut work = Box::pin(trace::scope(under_way.trace, work(Arc::clone(&self.adapter))));
+        let mut work = Box::pin(trace::scope(under_way.origin, work(Arc::clone(&self.adapter))));
         match begin(&self.runtime, work.as_mut()) {
             Poll::Ready(result) => {
                 let waits = trace::end(work.as_mut());
@@ -222,10 +222,14 @@ impl MinistryFilesystem {
     pub(crate) fn serve_lock(&self, asked: Asked, reply: ReplyEmpty) {
         let operation = if asked.sleeps { "setlkw" } else { "setlk" };
         let adapter = Arc::clone(&self.adapter);
-        let under_way =
-            self.observer.begin(Call { operation, inode: asked.inode, thread: asked.thread });
+        let under_way = self.observer.begin(Call {
+            operation,
+            inode: asked.inode,
+            thread: asked.thread,
+            user: asked.caller.uid,
+        });
         self.spawn(Box::pin(async move {
-            let mut work = pin!(trace::scope(under_way.trace, adapter.set_lock(asked)));
+            let mut work = pin!(trace::scope(under_way.origin, adapter.set_lock(asked)));
             let failure = reply_with(reply, work.as_mut().await, |reply, ()| reply.ok());
             under_way.end(trace::end(work), failure);
         }));
@@ -248,7 +252,7 @@ impl MinistryFilesystem {
             };
             let (result, waits) = {
                 let mut work =
-                    pin!(trace::scope(under_way.trace, adapter.list(number, offset, put)));
+                    pin!(trace::scope(under_way.origin, adapter.list(number, offset, put)));
                 (timeout(REQUEST_TIMEOUT, work.as_mut()).await, trace::end(work))
             };
             let result = result.unwrap_or(Err(Failure::Fs(FsError::TimedOut)));

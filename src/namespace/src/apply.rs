@@ -68,6 +68,9 @@ impl Namespace {
         state: &mut Overlay<'_>,
         command: &Command,
     ) -> Result<CommandReply, KvError> {
+        if let Command::Traced { command, .. } = command {
+            return self.apply(state, command);
+        }
         let current = self.reign(state)?.map_or(Epoch(0), |(epoch, _)| epoch);
         if let Command::Reign { epoch, node, time } = command {
             if *epoch <= current {
@@ -180,6 +183,7 @@ impl Work<'_> {
             | Command::Change { .. }
             | Command::Settle { .. }
             | Command::WithoutRoom { .. }
+            | Command::Traced { .. }
             | Command::WriteAgain { .. }
             | Command::Journal { .. } => {
                 unreachable!("`Namespace::apply` handles these")

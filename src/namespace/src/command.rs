@@ -194,6 +194,13 @@ pub enum Command {
         /// Epoch of the reign.
         epoch: Epoch,
     },
+    /// A command of a traced request. Each member logs the id when it has applied the command.
+    Traced {
+        /// Id of the request in the logs.
+        id: std::num::NonZeroU64,
+        /// The command.
+        command: Box<Command>,
+    },
 }
 
 impl Command {
@@ -240,6 +247,7 @@ impl Command {
             | Command::BeginWithout { epoch, .. }
             | Command::CompareStates { epoch }
             | Command::Journal { epoch, .. } => *epoch,
+            Command::Traced { command, .. } => command.epoch(),
         }
     }
 }

@@ -265,7 +265,8 @@ impl DataPeer {
         payload: Bytes,
     ) -> Result<(DataReply, Bytes), DataStreamError> {
         let _waiting = trace::waiting(Stage::Storage);
-        request.trace = request.trace.or_else(trace::current);
+        let origin = trace::current();
+        (request.trace, request.user) = (request.trace.or(origin.id), origin.user);
         let is_urgent = request.action.is_urgent();
         let number = if is_urgent { DATA_STREAMS_PER_PEER } else { lane_of(request.inode) };
         let lane = &self.lanes[number];

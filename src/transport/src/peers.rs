@@ -148,7 +148,7 @@ impl CallError {
 pub fn far_context() -> Context {
     let mut context = context::current();
     context.deadline = std::time::Instant::now() + TARPC_DEADLINE;
-    if let Some(id) = trace::current() {
+    if let Some(id) = trace::current().id {
         id.attach(&mut context);
     }
     context

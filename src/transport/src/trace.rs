@@ -69,10 +69,30 @@ pub fn millis(time: Duration) -> f64 {
     time.as_micros() as f64 / 1000.0
 }
 
+/// On whose behalf work is done.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The id in the logs, if the request is traced.
+    pub id: Option<TraceId>,
+    /// The user for whom storage counts the bytes.
+    pub user: u32,
+}
+
+impl Origin {
+    /// Logs that the work of this request is done together with that of another one, under the other's id.
+    pub fn continues_as(self, other: Origin) {
+        if let (Some(id), Some(other)) = (self.id, other.id)
+            && id != other
+        {
+            tracing::info!(trace = %id, continues_as = %other, "batched");
+        }
+    }
+}
+
 /// The state of one request.
 #[derive(Debug, Default)]
 pub struct Trace {
-    id: Option<TraceId>,
+    origin: Origin,
     waits: Waits,
     /// Number of running waits of each stage.
     open: [u32; WORDS.len()],
@@ -97,8 +117,8 @@ tokio::task_local! {
 pub type Scope<F> = TaskLocalFuture<RefCell<Trace>, F>;
 
 /// Runs `work` as one request.
-pub fn scope<F: Future>(id: Option<TraceId>, work: F) -> Scope<F> {
-    CURRENT.scope(RefCell::new(Trace { id, ..Trace::default() }), work)
+pub fn scope<F: Future>(origin: Origin, work: F) -> Scope<F> {
+    CURRENT.scope(RefCell::new(Trace { origin, ..Trace::default() }), work)
 }
 
 /// Returns the waits of a request that has ended or is given up. It must not be polled again.
@@ -110,9 +130,9 @@ pub fn end<F: Future>(scope: Pin<&mut Scope<F>>) -> Waits {
     trace.waits
 }
 
-/// Returns the id of the running request, if it has one.
-pub fn current() -> Option<TraceId> {
-    CURRENT.try_with(|trace| trace.borrow().id).ok().flatten()
+/// Returns the origin of the running request.
+pub fn current() -> Origin {
+    CURRENT.try_with(|trace| trace.borrow().origin).unwrap_or_default()
 }
 
 /// A wait, until it is dropped.
@@ -148,7 +168,7 @@ pub async fn logged(
     work: Pin<&mut (dyn Future<Output = ()> + Send)>,
 ) {
     let began = Instant::now();
-    let mut work = std::pin::pin!(scope(Some(id), work));
+    let mut work = std::pin::pin!(scope(Origin { id: Some(id), user: 0 }, work));
     work.as_mut().await;
     let (millis, waits) = (millis(began.elapsed()), end(work));
     tracing::info!(trace = %id, request, millis, %waits, "served");
@@ -164,7 +184,7 @@ mod tests {
             let _waiting = waiting(stage);
             tokio::time::sleep(Duration::from_millis(millis)).await;
         };
-        let mut request = std::pin::pin!(scope(None, async {
+        let mut request = std::pin::pin!(scope(Origin::default(), async {
             tokio::join!(
                 wait(Stage::Storage, 10),
                 wait(Stage::Storage, 30),

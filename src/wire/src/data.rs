@@ -89,6 +89,8 @@ pub struct DataRequest {
     pub forwarded: Option<Forwarded>,
     /// Set if the receiver should log the request. The master forwards it.
     pub trace: Option<TraceId>,
+    /// The user for whom `ministryctl top` counts the bytes; the sending end sets it. It gives no rights.
+    pub user: u32,
     /// The action.
     pub action: DataAction,
 }
@@ -106,6 +108,7 @@ impl DataRequest {
             change: None,
             forwarded: None,
             trace: None,
+            user: 0,
             action,
         }
     }
@@ -637,6 +640,7 @@ mod tests {
             change: None,
             forwarded: None,
             trace: None,
+            user: 0,
             action,
         };
         Frame { header, payload }

@@ -150,6 +150,7 @@ async fn one_inode_whose_disk_hangs_leaves_threads_to_the_others() {
 fn read_of(inode: InodeId, id: u64) -> DataRequest {
     DataRequest {
         trace: None,
+        user: 0,
         id,
         source: DataSource { incarnation: 99, lane: 0, generation: 1 },
         pg: PgId(0),

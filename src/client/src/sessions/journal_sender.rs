@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
+use ministry_transport::trace;
 use ministry_wire::minister::{JournalRequest, RequestId};
 
 use super::{Session, Sessions};
@@ -39,6 +40,7 @@ pub(super) async fn send_journal(
             journal.nothing_to_send(&here.cache);
             continue;
         }
+        let origin = journal.origin(steps.len());
         slot.next_change();
         let ministry = here.ministry;
         let id = RequestId { session: here.id, slot: slot.number(), sequence: slot.sequence() };
@@ -50,7 +52,7 @@ pub(super) async fn send_journal(
             let attempt = ministries.attempt(ministry, |client, context| async move {
                 client.journal(context, request).await
             });
-            match attempt.await {
+            match trace::scope(origin, attempt).await {
                 Attempt::Done(reply) => break reply,
                 Attempt::NotDone(refused) => {
                     let (Some(sessions), Some(here)) = (sessions.upgrade(), session.upgrade())

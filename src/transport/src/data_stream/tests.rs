@@ -101,6 +101,7 @@ impl Bench {
 fn request(inode: u64, action: DataAction) -> DataRequest {
     DataRequest {
         trace: None,
+        user: 0,
         id: 0,
         source: DataSource::default(),
         pg: PgId(0),
