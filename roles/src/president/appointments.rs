@@ -28,7 +28,7 @@ use ministry_types::{Epoch, LogPosition, MinistryId, NodeId};
 use ministry_wire::node::GroupReport;
 
 use super::node_conditions::DOWN_AFTER;
-use super::view::{Decision, View, is_served};
+use super::view::{Decision, View, first_cause, is_served, not_chosen};
 use crate::government::{Ministry, Order};
 
 /// How long an appointed member may take until it serves: the previous minister's lease must
@@ -155,24 +155,64 @@ fn successor(
         view.government.ministries().values().filter(|m| m.minister == Some(node)).count()
     };
     let can_win = voters.iter().copied().filter(|(_, last)| votes(*last) >= majority(&effective));
-    let (chosen, position) = can_win
-        .max_by_key(|(node, last)| {
-            let stays = ministry.minister == Some(*node);
-            let leaves = view.government.is_draining(*node)
-                || view.government.is_diverged(id, *node)
-                || ministry.replacement.is_some_and(|replacement| replacement.leaving == *node);
-            // Compare the whole position, as voters do: one term may have had two leaders.
-            let others = Reverse((*node == view.me, reigns(*node), *node));
-            (Reverse((failures(view, id, ministry, *node), leaves)), *last, stays, others)
-        })
+    let rank = |&(node, last): &(NodeId, LogPosition)| Rank {
+        failures: failures(view, id, ministry, node),
+        leaves: view.government.is_draining(node)
+            || view.government.is_diverged(id, node)
+            || ministry.replacement.is_some_and(|replacement| replacement.leaving == node),
+        last: Reverse(last),
+        is_clerk: ministry.minister != Some(node),
+        is_president: node == view.me,
+        reigns: reigns(node),
+        node,
+    };
+    let best = can_win
+        .map(|voter| rank(&voter))
+        .min()
         .expect("the highest position of a majority can win");
+    let (chosen, Reverse(position)) = (best.node, best.last);
+    let others = effective.iter().filter(|node| **node != chosen).map(|node| {
+        let cause = match voters.iter().find(|(voter, _)| voter == node) {
+            Some((_, last)) if votes(*last) < majority(&effective) => "lacks log entries",
+            Some(voter) => rank(voter).loses_to(&best),
+            None if view.answers(*node) => "cannot vote",
+            None => "does not answer",
+        };
+        (*node, cause)
+    });
     let how = format!(
         "{} can win: {} of {members} members answer and hold nothing later than its last entry \
          ({position})",
         chosen.short(),
         votes(position),
     );
-    Ok((chosen, how))
+    Ok((chosen, how + &not_chosen(others)))
+}
+
+/// How well a member suits as minister. The lowest is chosen.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    failures: u32,
+    leaves: bool,
+    /// The whole position, as voters compare it: one term may have had two leaders.
+    last: Reverse<LogPosition>,
+    is_clerk: bool,
+    is_president: bool,
+    reigns: usize,
+    node: NodeId,
+}
+
+impl Rank {
+    fn loses_to(&self, best: &Rank) -> &'static str {
+        first_cause([
+            (self.failures > best.failures, "has failed to take over"),
+            (self.leaves != best.leaves, "is being replaced"),
+            (self.last > best.last, "has a shorter log"),
+            (self.is_clerk != best.is_clerk, "was not the minister"),
+            (self.is_president != best.is_president, "is the president"),
+            (self.reigns > best.reigns, "leads more ministries"),
+        ])
+    }
 }
 
 fn majority(members: &BTreeSet<NodeId>) -> usize {

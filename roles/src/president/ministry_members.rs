@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use ministry_types::{MinistryId, NodeId};
 
 use super::group_members::has_room;
-use super::view::{Decision, View};
+use super::view::{Decision, View, first_cause, not_chosen};
 use crate::government::{Ministry, Order, Replacement};
 
 /// Returns the orders that are due.
@@ -59,13 +59,13 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
     let others = members.iter().copied().filter(|node| *node != minister);
     let (leaving, why) =
         others.chain([minister]).find_map(|node| Some((node, why_leave(view, node)?)))?;
-    let joining = choose(view, &members, leaving)?;
+    let (joining, others) = choose(view, &members, leaving)?;
     if leaving == minister {
         return hand_over(view, id, ministry, why);
     }
     let replacement = Some(Replacement { leaving, joining });
     let order = Order::ReplaceMember { ministry: id, replacement };
-    Some(Decision { order, reason: why })
+    Some(Decision { order, reason: why + &others })
 }
 
 /// Returns why a member must be replaced.
@@ -80,8 +80,13 @@ fn why_leave(view: &View<'_>, node: NodeId) -> Option<String> {
     }
 }
 
-/// Chooses the node that joins: in a failure domain of its own if possible, then one with few roles.
-fn choose(view: &View<'_>, members: &BTreeSet<NodeId>, leaving: NodeId) -> Option<NodeId> {
+/// Chooses the node that joins: in a failure domain of its own if possible, then one with few roles. Also
+/// returns why the others were not chosen.
+fn choose(
+    view: &View<'_>,
+    members: &BTreeSet<NodeId>,
+    leaving: NodeId,
+) -> Option<(NodeId, String)> {
     let domain = |node: NodeId| {
         let mut nodes = view.government.nodes();
         nodes.find(|(id, _, _)| *id == node).map(|(_, profile, _)| &profile.failure_domain)
@@ -92,20 +97,47 @@ fn choose(view: &View<'_>, members: &BTreeSet<NodeId>, leaving: NodeId) -> Optio
         let has_role = |ministry: &&Ministry| ministry.wanted_members().contains(&node);
         view.government.ministries().values().filter(has_role).count()
     };
-    let can_join = |(node, profile, _): &(NodeId, &ministry_types::government::NodeProfile, _)| {
-        profile.offers_metadata
-            && view.answers(*node)
-            && !view.government.is_draining(*node)
-            && !members.contains(node)
-    };
-    let nodes = view.government.nodes().filter(can_join);
-    nodes
-        .min_by_key(|(node, profile, _)| {
-            let is_full = !has_room(view, *node);
-            let is_taken = taken.contains(&profile.failure_domain);
-            (is_full, is_taken, roles(*node), *node == view.me, *node)
-        })
-        .map(|(node, _, _)| node)
+    let outside = view
+        .government
+        .nodes()
+        .filter(|(node, profile, _)| profile.offers_metadata && !members.contains(node));
+    let ranks = outside.map(|(node, profile, _)| Rank {
+        is_silent: !view.answers(node),
+        is_drained: view.government.is_draining(node),
+        is_full: !has_room(view, node),
+        shares_domain: taken.contains(&profile.failure_domain),
+        roles: roles(node),
+        is_president: node == view.me,
+        node,
+    });
+    let mut ranks: BTreeSet<Rank> = ranks.collect();
+    let best = ranks.pop_first().filter(|best| !best.is_silent && !best.is_drained)?;
+    Some((best.node, not_chosen(ranks.iter().map(|other| (other.node, other.loses_to(&best))))))
+}
+
+/// How well a node suits as a new member. The lowest is chosen.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_silent: bool,
+    is_drained: bool,
+    is_full: bool,
+    shares_domain: bool,
+    roles: usize,
+    is_president: bool,
+    node: NodeId,
+}
+
+impl Rank {
+    fn loses_to(&self, best: &Rank) -> &'static str {
+        first_cause([
+            (self.is_silent, "does not answer"),
+            (self.is_drained, "is drained"),
+            (self.is_full != best.is_full, "has a nearly full disk"),
+            (self.shares_domain != best.shares_domain, "shares a failure domain with a member"),
+            (self.roles > best.roles, "has more roles"),
+            (self.is_president, "is the president"),
+        ])
+    }
 }
 
 /// Appoints another member, so that the minister can be replaced.

@@ -248,6 +248,22 @@ fn the_successor_is_the_member_with_the_last_entry_whatever_is_known_to_be_commi
 }
 
 #[test]
+fn an_appointment_says_why_the_other_members_were_not_chosen() {
+    let (mut world, minister, [ahead, behind], _) = World::governed();
+    let report = world.last_reports.get_mut(&node(ahead)).and_then(|last| last.report.as_mut());
+    report.unwrap().groups[0].last_log.index.0 += 1;
+    world.silence(minister, SUSPECT_AFTER);
+    let appointment =
+        world.plan().into_iter().find(|one| matches!(one.order, Order::Appoint { .. }));
+    let reason = appointment.unwrap().reason;
+    for (member, words) in
+        [(ahead, "can win"), (behind, "lacks log entries"), (minister, "does not answer")]
+    {
+        assert!(reason.contains(&format!("{} {words}", node(member).short())), "{reason}");
+    }
+}
+
+#[test]
 fn without_a_majority_nobody_is_appointed_and_the_ministry_is_down_with_the_reason() {
     let mut world = World::new(5);
     world.settle();

@@ -111,3 +111,25 @@ pub struct Decision {
     /// The reason, a sentence for `ministryctl events`.
     pub reason: String,
 }
+
+/// Alternatives that a reason names. A large cluster has too many.
+const ALTERNATIVES_MAX: usize = 4;
+
+/// Returns the end of a reason: the nodes that were not chosen, each with its cause.
+pub(super) fn not_chosen(nodes: impl Iterator<Item = (NodeId, &'static str)>) -> String {
+    let mut nodes = nodes.map(|(node, cause)| format!("{} {cause}", node.short()));
+    let named = nodes.by_ref().take(ALTERNATIVES_MAX).collect::<Vec<_>>().join(", ");
+    match nodes.count() {
+        0 if named.is_empty() => named,
+        0 => format!("; not chosen: {named}"),
+        more => format!("; not chosen: {named}, and {more} more"),
+    }
+}
+
+/// Returns the first criterion in which a node is worse than the chosen one.
+pub(super) fn first_cause(causes: impl IntoIterator<Item = (bool, &'static str)>) -> &'static str {
+    causes
+        .into_iter()
+        .find_map(|(applies, cause)| applies.then_some(cause))
+        .unwrap_or("would do as well")
+}
