@@ -1,67 +1,57 @@
 //! Counts what each client requests of this node, for `ministryctl top`.
 //!
-//! A counter belongs to the connections of a client and ends with the last of them. So their number is bounded by the
-//! number of connections.
+//! # Invariants
+//!
+//! Requests are counted only while somebody looks. Otherwise a request takes no lock here. A sample has
+//! at most [`OBJECTS_MAX`] objects of each client, and one more for each further user.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use arc_swap::ArcSwap;
 use ministry_transport::PeerIdentity;
-use ministry_types::{ClientId, MinistryId};
-use ministry_wire::admin::{ClientActivity, UserActivity};
+use ministry_types::{ClientId, InodeId};
+use ministry_wire::admin::{ACTIVITY_SPAN, ClientActivity, Load};
 use ministry_wire::hello::Subject;
 use parking_lot::Mutex;
 
-/// Pairs of ministry and user that are counted for one client. With more, their counts begin again, and one
-/// look of `top` shows too little.
-const USERS_MAX: usize = 256;
+/// Objects of one client that a sample counts separately.
+const OBJECTS_MAX: usize = 1024;
 
-/// The requests of one client since it connected.
+/// The requests of one client in one sample, by user and object.
+type Loads = Mutex<BTreeMap<(u32, InodeId), Load>>;
+
+/// Counts the requests of one client. It ends with the client's last connection.
 #[derive(Debug, Default)]
 pub struct Activity {
-    changes: AtomicU64,
-    queries: AtomicU64,
-    read_bytes: AtomicU64,
-    written_bytes: AtomicU64,
-    users: Mutex<BTreeMap<(MinistryId, u32), UserActivity>>,
+    samples: ArcSwap<Vec<Weak<Loads>>>,
 }
 
 impl Activity {
-    /// Counts a change of names or attributes.
-    pub fn changed(&self, ministry: MinistryId, uid: u32) {
-        self.changes.fetch_add(1, Ordering::Relaxed);
-        self.count_user(ministry, uid, |user| user.changes += 1);
-    }
-
-    /// Counts a query for names or attributes.
-    pub fn queried(&self, ministry: MinistryId, uid: u32) {
-        self.queries.fetch_add(1, Ordering::Relaxed);
-        self.count_user(ministry, uid, |user| user.queries += 1);
-    }
-
-    fn count_user(&self, ministry: MinistryId, uid: u32, count: fn(&mut UserActivity)) {
-        let mut users = self.users.lock();
-        if users.len() >= USERS_MAX && !users.contains_key(&(ministry, uid)) {
-            users.clear();
+    /// Adds a request to the running samples.
+    pub fn count(&self, user: u32, inode: InodeId, count: impl Fn(&mut Load)) {
+        for sample in self.samples.load().iter().filter_map(Weak::upgrade) {
+            let (mut loads, mut key) = (sample.lock(), (user, inode));
+            if loads.len() >= OBJECTS_MAX {
+                // The children of a directory have neighbouring numbers.
+                let neighbours =
+                    loads.range(..=key).next_back().into_iter().chain(loads.range(key..).next());
+                let of_user = neighbours.map(|(key, _)| *key).filter(|(other, _)| *other == user);
+                key = of_user.min_by_key(|(_, other)| other.0.abs_diff(inode.0)).unwrap_or(key);
+            }
+            count(loads.entry(key).or_default());
         }
-        count(users.entry((ministry, uid)).or_insert(UserActivity {
-            ministry,
-            uid,
-            changes: 0,
-            queries: 0,
-        }));
     }
 
-    /// Counts file data that the client has read.
-    pub fn read(&self, bytes: usize) {
-        self.read_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-    }
-
-    /// Counts file data that the client has written.
-    pub fn wrote(&self, bytes: usize) {
-        self.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    /// Counts until the result is dropped.
+    fn begin_sample(&self) -> Arc<Loads> {
+        let sample = Arc::default();
+        self.samples.rcu(|samples| {
+            let running = samples.iter().filter(|sample| sample.strong_count() > 0).cloned();
+            running.chain([Arc::downgrade(&sample)]).collect::<Vec<_>>()
+        });
+        sample
     }
 }
 
@@ -89,23 +79,19 @@ impl Activities {
         activity
     }
 
-    /// Returns the counters of all clients with a connection.
-    pub fn report(&self) -> Vec<ClientActivity> {
-        let mut found = Vec::new();
-        for ((client, address), activity) in self.clients.lock().iter() {
-            let Some(activity) = activity.upgrade() else { continue };
-            let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-            found.push(ClientActivity {
-                client: *client,
-                address: *address,
-                changes: count(&activity.changes),
-                queries: count(&activity.queries),
-                read_bytes: count(&activity.read_bytes),
-                written_bytes: count(&activity.written_bytes),
-                users: activity.users.lock().values().copied().collect(),
-            });
-        }
-        found
+    /// Counts the requests of the connected clients for [`ACTIVITY_SPAN`]. Cancel safe.
+    pub async fn sample(&self) -> Vec<ClientActivity> {
+        let begin = |(key, activity): (&(ClientId, IpAddr), &Weak<Activity>)| {
+            Some((*key, activity.upgrade()?.begin_sample()))
+        };
+        let samples: Vec<_> = self.clients.lock().iter().filter_map(begin).collect();
+        tokio::time::sleep(ACTIVITY_SPAN).await;
+        let ended = samples.into_iter().map(|((client, address), loads)| ClientActivity {
+            client,
+            address,
+            loads: std::mem::take(&mut loads.lock()),
+        });
+        ended.collect()
     }
 }
 
@@ -115,30 +101,39 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_client_counts_once_however_many_connections_it_has() {
+    #[tokio::test(start_paused = true)]
+    async fn a_client_counts_once_however_many_connections_it_has() {
         let activities = Activities::default();
-        let peer = |subject| PeerIdentity { cluster: ClusterId::default(), subject };
-        let client = peer(Subject::Client(ClientId([1; 16])));
-        let address = |port| SocketAddr::from(([10, 0, 0, 1], port));
-        let node = activities.of(peer(Subject::Node(NodeId([2; 32]))), address(1));
-        let (one, other) = (activities.of(client, address(2)), activities.of(client, address(3)));
-        node.wrote(1);
-        one.changed(MinistryId(1), 7);
-        other.changed(MinistryId(1), 8);
-        one.queried(MinistryId(1), 7);
-        other.wrote(5);
-        other.read(6);
-        drop(one);
-        let found = activities.report();
-        assert_eq!(found.len(), 1);
-        let counts = (found[0].changes, found[0].queries);
-        assert_eq!((counts, found[0].read_bytes, found[0].written_bytes), ((2, 1), 6, 5));
-        let users = found[0].users.iter().map(|user| (user.uid, user.changes, user.queries));
-        assert!(users.eq([(7, 1, 1), (8, 1, 0)]));
-        drop(other);
-        assert_eq!(activities.report(), []);
-        let _next = activities.of(peer(Subject::Client(ClientId([3; 16]))), address(4));
-        assert_eq!(activities.clients.lock().len(), 1, "the first client is forgotten");
+        let connect = |subject, port| {
+            activities.of(
+                PeerIdentity { cluster: ClusterId::default(), subject },
+                ([10, 0, 0, 1], port).into(),
+            )
+        };
+        let client = Subject::Client(ClientId([1; 16]));
+        let all =
+            [connect(Subject::Node(NodeId([2; 32])), 1), connect(client, 2), connect(client, 3)];
+        let work =
+            async || all.iter().for_each(|one| one.count(7, InodeId(9), |load| load.changes += 1));
+        work().await;
+        let (found, of_another_operator, ()) =
+            tokio::join!(activities.sample(), activities.sample(), work());
+        assert_eq!((found.len(), found[0].loads[&(7, InodeId(9))].changes), (1, 2));
+        assert_eq!(found, of_another_operator);
+        drop(all);
+        assert_eq!(activities.sample().await, []);
+    }
+
+    #[test]
+    fn a_full_sample_keeps_the_sum_of_each_user() {
+        let activity = Activity::default();
+        let sample = activity.begin_sample();
+        for user in [5, 6] {
+            (0..5_000)
+                .for_each(|inode| activity.count(user, InodeId(inode), |load| load.queries += 1));
+        }
+        let loads = sample.lock();
+        assert_eq!((loads.len(), loads[&(6, InodeId(0))].queries), (OBJECTS_MAX + 1, 5_000));
+        assert_eq!(loads.values().map(|load| load.queries).sum::<u64>(), 10_000);
     }
 }

@@ -30,6 +30,7 @@ mod programs;
 mod prometheus;
 mod rescue;
 mod scripts;
+mod scrub;
 mod space;
 mod tracing;
 mod write_behind;

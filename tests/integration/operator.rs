@@ -223,6 +223,12 @@ fn clients_and_their_locks_are_seen_while_they_work() {
     assert_eq!(lock["pid"], std::process::id(), "{who}");
     assert!(cluster.ctl(&["who", text(&path)]).ok().contains("flock, exclusive"));
     let client = lock["client"].as_str().unwrap().to_owned();
+    let is_open_at = |clients: &[&str]| {
+        wait::until_true(Duration::from_secs(20), "who shows where the file is open", || {
+            cluster.json(&["who", text(&path)])["open"] == serde_json::json!(clients)
+        })
+    };
+    is_open_at(&[&client]);
     let is_working = AtomicBool::new(true);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -237,11 +243,43 @@ fn clients_and_their_locks_are_seen_while_they_work() {
             let ours = clients.into_iter().find(|one| one["client"] == client.as_str())?;
             (ours["written_bytes"].as_f64()? > 0.0).then_some(ours)
         });
+        let by_ministry = cluster.ctl(&["top", "--by", "ministry"]).run();
         is_working.store(false, Ordering::Relaxed);
         assert_eq!(load["address"], "127.0.0.1");
-        assert!(cluster.ctl(&["top", "--by", "ministry"]).ok().contains("1 (/)"));
+        assert!(by_ministry.out.contains("1 (/)"), "{by_ministry}");
     });
+    drop(file);
+    is_open_at(&[]);
     live_view(&cluster);
+}
+
+#[test]
+fn top_finds_the_user_and_the_directory_that_write() {
+    let cluster = Cluster::start();
+    Program::script("mkdir -p home/ann/results; chown 1234 home/ann/results")
+        .dir(cluster.mount(0))
+        .ok();
+    let writes = Program::script(
+        "until [ -e stop ]; do dd if=/dev/zero of=data bs=8k count=50 conv=notrunc status=none; done",
+    );
+    let place = cluster.mount(0).join("home/ann/results");
+    let writes = writes.dir(&place).user(1234, 1234, &[]);
+    let writer = std::thread::spawn(move || writes.ok());
+    wait::until_true(
+        Duration::from_secs(20),
+        "all written bytes are those of the user, in her directory",
+        || {
+            let top = cluster.json(&["top"]);
+            let [client, user, subtree] =
+                ["clients", "users", "subtrees"].map(|rows| &top[rows][0]);
+            let bytes = &client["written_bytes"];
+            bytes.as_f64() > Some(1e6)
+                && (user["id"] == 1234 && user["written_bytes"] == *bytes)
+                && (subtree["path"] == "/home/ann" && subtree["written_bytes"] == *bytes)
+        },
+    );
+    std::fs::write(place.join("stop"), "").unwrap();
+    writer.join().unwrap();
 }
 
 /// A live view needs a terminal, and ends with a key.
@@ -253,6 +291,14 @@ fn live_view(cluster: &Cluster) {
     let line = format!("(sleep 2; printf q) | script -qec {command} /dev/null");
     let shown = Program::script(&line).env("TERM", "xterm").ok();
     assert!(shown.contains("president") && shown.contains("q: end"), "{shown:?}");
+    let lines = Program::script(&format!(
+        "{} | head -2",
+        cluster.ctl(&["roles", "--watch", "--json"]).line()
+    ))
+    .ok();
+    let documents =
+        lines.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+    assert_eq!(documents.filter(|document| document["roles"].is_array()).count(), 2);
 }
 
 #[test]

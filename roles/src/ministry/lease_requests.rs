@@ -177,6 +177,7 @@ impl Replica {
         let held = found.held.into_iter().filter_map(|(kind, held)| lock(kind, held, false));
         let waiting = found.waiting.into_iter().filter_map(|(kind, held)| lock(kind, held, true));
         let locks = held.chain(waiting).collect();
-        Ok(Some(ObjectLeases { inode, leases, locks, last_recall }))
+        let open = self.sessions.clients_with_open(inode);
+        Ok(Some(ObjectLeases { inode, open, leases, locks, last_recall }))
     }
 }

@@ -75,6 +75,26 @@ impl Replica {
         Ok(QueryReply { index, result, reign: reign_state.reign, leases, has_waited })
     }
 
+    /// Returns the paths of these directories, and of the directories of these files, if this node is their
+    /// minister. For statistics: the read is not linearizable, and leaves out what it cannot find.
+    pub async fn directories(&self, inodes: &[InodeId]) -> Vec<(InodeId, String)> {
+        let map = Arc::clone(&self.context.map.borrow());
+        let entry = map.ministries.get(&self.ministry).filter(|_| self.serves().is_some());
+        let Some(top) = entry.map(|entry| entry.path.clone()) else { return Vec::new() };
+        let is_ours = |inode: &InodeId| map.ownership.owner(*inode) == Some(self.ministry);
+        let inodes: Vec<InodeId> = inodes.iter().copied().filter(is_ours).collect();
+        let machine = Arc::clone(&self.machine);
+        let find = move |inode| {
+            let below = machine.namespace().directory_path(machine.reader(), inode).ok()??;
+            Some((
+                inode,
+                format!("{}/{}", top.trim_end_matches('/'), String::from_utf8_lossy(&below)),
+            ))
+        };
+        let found = self.context.threads.call(|| inodes.into_iter().filter_map(find).collect());
+        found.await.unwrap_or_default()
+    }
+
     /// Answers a query from the present state. Returns the moment for [`LeaseTable::grant`], an index
     /// that the answer includes, and the answer with the records that were read.
     async fn answer(
@@ -159,6 +179,7 @@ impl Replica {
         if leased.is_empty() {
             return None;
         }
+        metrics::counter!("ministry_minister_grants_total").increment(leased.len() as u64);
         let is_leased =
             |key: &Bytes| namespace.lease_of(key).is_some_and(|of| leased.contains(&of.inode()));
         read.records.retain(|(key, _)| is_leased(key));

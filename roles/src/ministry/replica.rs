@@ -367,6 +367,9 @@ impl Replica {
             // A change waits until it gives up its leases or they lapse.
             return Err(Refusal::Busy { retry_after: Duration::from_millis(50) });
         }
+        if let Some(open) = &request.open {
+            self.sessions.set_open(session, open);
+        }
         let idle = reign_state.writers.remove(session, request.requested, &request.returned);
         reign_state.leases.forget_files(session, &idle);
         if !request.closed.is_empty() {

@@ -12,17 +12,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ministry_types::limits::SESSIONS_PER_MINISTRY_MAX;
-use ministry_types::{ClientId, SessionId};
+use ministry_types::limits::{REPORTED_OPEN_FILES_MAX, SESSIONS_PER_MINISTRY_MAX};
+use ministry_types::{ClientId, InodeId, SessionId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Standing {
     client: ClientId,
     heard: Instant,
     /// When the client was last told how long it can rely on the session.
     renewed: Instant,
+    /// The files that the client has reported as open.
+    open: Vec<InodeId>,
 }
 
 /// The sessions of a reign.
@@ -43,9 +45,9 @@ struct Inner {
 impl Sessions {
     /// Starts a reign with the sessions of the replicated state.
     pub fn begin(&self, known: impl IntoIterator<Item = (SessionId, ClientId)>, now: Instant) {
-        let fresh = known
-            .into_iter()
-            .map(|(id, client)| (id, Standing { client, heard: now, renewed: now }));
+        let fresh = known.into_iter().map(|(id, client)| {
+            (id, Standing { client, heard: now, renewed: now, open: Vec::new() })
+        });
         *self.inner.lock() = Inner { living: fresh.collect(), ..Inner::default() };
     }
 
@@ -62,7 +64,9 @@ impl Sessions {
             return false;
         }
         inner.ending.remove(&session);
-        inner.living.insert(session, Standing { client, heard: now, renewed: now });
+        inner
+            .living
+            .insert(session, Standing { client, heard: now, renewed: now, open: Vec::new() });
         true
     }
 
@@ -101,6 +105,24 @@ impl Sessions {
     /// Returns the client of a session that has not ended.
     pub fn client(&self, session: SessionId) -> Option<ClientId> {
         self.inner.lock().living.get(&session).map(|standing| standing.client)
+    }
+
+    /// Records the open files of a session.
+    pub fn set_open(&self, session: SessionId, files: &[InodeId]) {
+        if let Some(standing) = self.inner.lock().living.get_mut(&session) {
+            standing.open = files.iter().copied().take(REPORTED_OPEN_FILES_MAX).collect();
+        }
+    }
+
+    /// Returns the clients that have reported a file as open.
+    pub fn clients_with_open(&self, file: InodeId) -> Vec<ClientId> {
+        let inner = self.inner.lock();
+        inner
+            .living
+            .values()
+            .filter(|standing| standing.open.contains(&file))
+            .map(|standing| standing.client)
+            .collect()
     }
 
     /// Returns whether another session can be opened.

@@ -342,6 +342,11 @@ impl UnloggedTable {
     pub fn files(&self) -> usize {
         self.inner.lock().unlogged.size()
     }
+
+    /// Returns the memory of all unlogged changes.
+    pub fn bytes(&self) -> usize {
+        self.inner.lock().bytes
+    }
 }
 
 /// A write to apply.

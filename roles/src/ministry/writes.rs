@@ -233,6 +233,8 @@ impl Replica {
             }
             metrics::gauge!("ministry_minister_unlogged_files")
                 .set(reign_state.unlogged.files() as f64);
+            metrics::gauge!("ministry_minister_unlogged_bytes")
+                .set(reign_state.unlogged.bytes() as f64);
         }
     }
 

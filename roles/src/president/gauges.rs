@@ -13,13 +13,21 @@ pub(super) struct Gauges {
     /// Placement groups that are whole, degraded, and waiting.
     groups: [Gauge; 3],
     catch_up_left: Gauge,
+    catch_up_left_bytes: Gauge,
 }
 
 impl Gauges {
     pub fn new() -> Gauges {
+        // Prometheus sees no increase in a series that appears with its first event.
+        metrics::counter!("ministry_president_orders_total", "order" => "appoint").increment(0);
+        let _shown = metrics::histogram!("ministry_president_vacancy_seconds");
         let groups = ["whole", "degraded", "waiting"]
             .map(|state| gauge!("ministry_president_placement_groups", "state" => state));
-        Gauges { groups, catch_up_left: gauge!("ministry_president_catch_up_left_seconds") }
+        Gauges {
+            groups,
+            catch_up_left: gauge!("ministry_president_catch_up_left_seconds"),
+            catch_up_left_bytes: gauge!("ministry_president_catch_up_left_bytes"),
+        }
     }
 
     pub fn update(&self, view: &View<'_>) {
@@ -37,6 +45,8 @@ impl Gauges {
             .for_each(|(gauge, count)| gauge.set(count));
         let reports = view.last_reports.keys().filter_map(|node| view.report(*node));
         let parts = reports.flat_map(|report| &report.storage.catching_up);
+        self.catch_up_left_bytes
+            .set(parts.clone().filter_map(|part| part.bytes_left()).sum::<u64>() as f64);
         self.catch_up_left
             .set(parts.filter_map(|part| part.time_left()).max().unwrap_or(Duration::ZERO));
     }
@@ -44,6 +54,9 @@ impl Gauges {
 
 impl Drop for Gauges {
     fn drop(&mut self) {
-        self.groups.iter().chain([&self.catch_up_left]).for_each(|gauge| gauge.set(0));
+        self.groups
+            .iter()
+            .chain([&self.catch_up_left, &self.catch_up_left_bytes])
+            .for_each(|gauge| gauge.set(0));
     }
 }

@@ -16,6 +16,8 @@ struct Record {
     epoch: Epoch,
     minister: Option<NodeId>,
     since: Duration,
+    /// When the ministry was last known to be served.
+    served: Duration,
     failed: BTreeMap<NodeId, u32>,
 }
 
@@ -39,14 +41,22 @@ impl Vacancies {
         let mut vacancies = BTreeMap::new();
         for (id, ministry) in ministries {
             if is_served(last_reports, *id, ministry) {
-                self.records.remove(id);
+                // A new president has no reports at first. That alone is no vacancy.
+                if let Some(record) =
+                    self.records.remove(id).filter(|record| !record.failed.is_empty())
+                {
+                    metrics::histogram!("ministry_president_vacancy_seconds")
+                        .record(now.saturating_sub(record.served));
+                }
                 continue;
             }
             let (epoch, minister) = (ministry.epoch, ministry.minister);
+            let last = minister.and_then(|node| last_reports.get(&node));
             let record = self.records.entry(*id).or_insert_with(|| Record {
                 epoch,
                 minister,
                 since: now,
+                served: now.saturating_sub(last.map_or(Duration::ZERO, |last| last.silence)),
                 failed: BTreeMap::new(),
             });
             if record.epoch != epoch {

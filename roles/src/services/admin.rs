@@ -1,5 +1,6 @@
 //! RPC service for operators.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,10 @@ use ministry_transport::{Authority, Role};
 use ministry_types::government::Event;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX, JOIN_TOKENS_MAX};
 use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, Timestamp};
-use ministry_wire::admin::{Admin, AdminError, ClientActivity, Invitation, ScrubReport, Status};
+use ministry_wire::admin::{
+    Admin, AdminError, ClientActivity, Invitation, OBJECTS_PER_REQUEST_MAX, ScrubPart, ScrubReport,
+    Status,
+};
 use tarpc::context::Context;
 use tokio::time::{Instant, timeout};
 
@@ -188,8 +192,25 @@ impl Admin for AdminService {
         self.storekeeper.scrub(start)
     }
 
+    async fn scrub_part(self, _: Context, part: ScrubPart) -> bool {
+        self.storekeeper.scrub_part(part)
+    }
+
+    async fn scrubbed_part(self, _: Context) -> ScrubReport {
+        self.storekeeper.scrubbed_part()
+    }
+
     async fn clients(self, _: Context) -> Vec<ClientActivity> {
-        self.activities.report()
+        self.activities.sample().await
+    }
+
+    async fn directories(self, _: Context, mut inodes: Vec<InodeId>) -> BTreeMap<InodeId, String> {
+        inodes.truncate(OBJECTS_PER_REQUEST_MAX);
+        let mut found = BTreeMap::new();
+        for replica in self.replicas.all() {
+            found.extend(replica.directories(&inodes).await);
+        }
+        found
     }
 
     async fn revoke(self, _: Context, identity: String) -> Result<(), AdminError> {

@@ -68,12 +68,20 @@ impl MinistryService {
     }
 }
 
-/// Counts requests that are rejected as busy. Callers box the request, because the future of a
-/// connection's request is moved several times and is as large as the largest of them.
-async fn counted<T>(request: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
+/// Counts requests that fail. Callers box the request, because the future of a connection's request is moved
+/// several times and is as large as the largest of them.
+async fn counted<T>(
+    operation: &'static str,
+    has_failed: fn(&T) -> bool,
+    request: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
     let result = request.await;
     if matches!(result, Err(Refusal::Busy { .. })) {
         metrics::counter!("ministry_minister_busy_total").increment(1);
+    }
+    if result.as_ref().map_or(true, has_failed) {
+        let cause = if result.is_ok() { "program" } else { "refused" };
+        metrics::counter!("ministry_minister_errors_total", "operation" => operation, "cause" => cause).increment(1);
     }
     result
 }
@@ -130,33 +138,40 @@ impl Ministry for MinistryService {
     }
 
     async fn change(self, _: Context, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
-        counted(Box::pin(async {
+        let operation = request.operation.word();
+        let served = Box::pin(async {
             let _room = self.shared.admission.admit(change_bytes(&request.operation))?;
-            self.activity.changed(request.ministry, request.caller.uid);
+            self.activity.count(request.caller.uid, request.operation.routing_inode(), |load| {
+                load.changes += 1
+            });
             self.replica(request.ministry)?.change(request, self.client()).await
-        }))
-        .await
+        });
+        counted(operation, |reply| reply.result.is_err(), served).await
     }
 
     async fn journal(self, _: Context, request: JournalRequest) -> Result<JournalReply, Refusal> {
         // Without admission, as for reclaims: requests that were admitted can wait for these changes. A
         // client has one journal under way.
-        counted(Box::pin(async {
+        let served = Box::pin(async {
             for step in &request.steps {
-                self.activity.changed(request.ministry, step.caller.uid);
+                self.activity.count(step.caller.uid, step.operation.routing_inode(), |load| {
+                    load.changes += 1
+                });
             }
             self.replica(request.ministry)?.journal(request, self.client()).await
-        }))
-        .await
+        });
+        counted("journal", |reply| reply.error.is_some(), served).await
     }
 
     async fn query(self, _: Context, request: QueryRequest) -> Result<QueryReply, Refusal> {
-        counted(Box::pin(async {
+        let operation = request.query.word();
+        let served = Box::pin(async {
             let _room = self.shared.admission.admit(answer_bytes(&request.query))?;
-            self.activity.queried(request.ministry, request.caller.uid);
+            self.activity
+                .count(request.caller.uid, request.query.routing_inode(), |load| load.queries += 1);
             self.replica(request.ministry)?.query(request, self.client()).await
-        }))
-        .await
+        });
+        counted(operation, |reply| reply.result.is_err(), served).await
     }
 
     async fn usage(self, _: Context) -> Option<FsUsage> {

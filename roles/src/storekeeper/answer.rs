@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ministry_wire::data::{DataError, DataReply};
+use ministry_wire::data::{DataError, DataReply, DataRequest};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 
@@ -62,6 +62,12 @@ impl Answer {
             slot.memory = Some(taken);
         }
         Ok(())
+    }
+
+    /// Sends an error as the reply, and counts it.
+    pub(super) fn refuse(&mut self, request: &DataRequest, error: DataError) {
+        metrics::counter!("ministry_storekeeper_errors_total", "action" => request.action.word(), "error" => error.word()).increment(1);
+        self.send(DataReply { id: request.id, result: Err(error) }, Bytes::new());
     }
 
     /// Sends the reply. Later calls have no effect.

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use ministry_transport::data_stream::frames::{FrameReader, FrameWriter};
 use ministry_transport::{BoxedStream, PeerIdentity};
 use ministry_types::limits::DATA_REQUESTS_PER_STREAM_MAX;
-use ministry_wire::data::{DataError, DataReply, DataRequest, FrameError, FrameLengths};
+use ministry_wire::data::{DataError, DataRequest, FrameError, FrameLengths};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
@@ -75,8 +75,7 @@ async fn take_requests(
         let mut answer = Answer::new(queue.clone(), Arc::clone(&reads), permit);
         let arrival = in_time(arrive(shared, &caller, &mut reader, lengths)).await?;
         let Arrival { request, payload: Some((payload, room)) } = arrival else {
-            let reply = DataReply { id: arrival.request.id, result: Err(DataError::Busy) };
-            answer.send(reply, Bytes::new());
+            answer.refuse(&arrival.request, DataError::Busy);
             continue;
         };
         if !begin(shared, &caller, request, payload, answer, room) {
@@ -145,7 +144,7 @@ fn begin(
         Err(error) => {
             tracing::debug!(inode = %request.inode, action = request.action.word(), %error,
                 "data request rejected");
-            answer.send(DataReply { id: request.id, result: Err(error) }, Bytes::new());
+            answer.refuse(&request, error);
         }
     }
     true
@@ -190,7 +189,7 @@ async fn send_answers(
 
 #[cfg(test)]
 mod tests {
-    use ministry_wire::data::DataOutcome;
+    use ministry_wire::data::{DataOutcome, DataReply};
     use tokio::io::AsyncReadExt;
 
     use super::*;

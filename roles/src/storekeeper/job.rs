@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use metrics::Label;
 use ministry_transport::trace;
 use ministry_types::{Epoch, NodeId};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataReply, DataRequest};
@@ -87,8 +88,7 @@ impl Job {
                 Err(_) => {
                     let disk = || "the master's own disk".to_owned();
                     let waiting = DataError::Waiting(missing.stalled().unwrap_or_else(disk));
-                    let reply = DataReply { id: self.request.id, result: Err(waiting) };
-                    self.answer.send(reply, Bytes::new());
+                    self.answer.refuse(&self.request, waiting);
                     if !self.request.action.is_change() {
                         // The sender repeats it, so continuing would only add load.
                         return;
@@ -149,34 +149,50 @@ impl Job {
     /// Sends the reply, unless one was sent before.
     fn finish(&mut self, begun: Instant, done: Done) {
         self.observe(begun, &done);
-        let (result, bytes) = match done {
-            Ok((outcome, bytes)) => (Ok(outcome), bytes),
-            Err(error) => (Err(error), Bytes::new()),
-        };
-        self.answer.send(DataReply { id: self.request.id, result }, bytes);
+        match done {
+            Ok((outcome, bytes)) => {
+                self.answer.send(DataReply { id: self.request.id, result: Ok(outcome) }, bytes)
+            }
+            Err(error) => self.answer.refuse(&self.request, error),
+        }
+    }
+
+    fn count_bytes(&self, direction: &'static str, bytes: usize) {
+        metrics::counter!("ministry_storekeeper_bytes_total", "direction" => direction)
+            .increment(bytes as u64);
+        if self.caller.peer().node().is_none() {
+            let labels =
+                [Label::new("pg", self.request.pg.to_string()), Label::new("direction", direction)];
+            metrics::counter!("ministry_storekeeper_pg_requests_total", labels.iter()).increment(1);
+            metrics::counter!("ministry_storekeeper_pg_bytes_total", labels.iter())
+                .increment(bytes as u64);
+        }
     }
 
     fn observe(&self, begun: Instant, done: &Done) {
         let action = self.request.action.word();
+        let DataRequest { user, inode, .. } = self.request;
         metrics::histogram!("ministry_storekeeper_request_seconds", "action" => action)
             .record(begun.elapsed().as_secs_f64());
         match done {
             Ok((DataOutcome::Written { .. }, _)) => {
-                metrics::counter!("ministry_storekeeper_bytes_total", "direction" => "in")
-                    .increment(self.payload.len() as u64);
-                self.caller.activity.wrote(self.payload.len());
+                self.count_bytes("in", self.payload.len());
+                self.caller
+                    .activity
+                    .count(user, inode, |load| load.written_bytes += self.payload.len() as u64);
             }
             Ok((_, bytes)) if !bytes.is_empty() => {
-                metrics::counter!("ministry_storekeeper_bytes_total", "direction" => "out")
-                    .increment(bytes.len() as u64);
-                self.caller.activity.read(bytes.len());
+                self.count_bytes("out", bytes.len());
+                self.caller
+                    .activity
+                    .count(user, inode, |load| load.read_bytes += bytes.len() as u64);
             }
             Ok(_) => {}
             Err(error @ (DataError::Damaged { .. } | DataError::Disk(_))) => {
-                tracing::error!(inode = %self.request.inode, action, %error, "data request failed");
+                tracing::error!(%inode, action, %error, "data request failed");
             }
             Err(error) => {
-                tracing::debug!(inode = %self.request.inode, action, %error, "request not done");
+                tracing::debug!(%inode, action, %error, "request not done");
             }
         }
     }

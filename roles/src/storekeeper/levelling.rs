@@ -333,6 +333,7 @@ impl Levelling<'_> {
             let action = DataAction::Restore { offset: bytes.start, length, checksums };
             self.send(node, action, payload, number).await?;
             metrics::counter!("ministry_storekeeper_copied_bytes_total").increment(copied);
+            self.shared.copied_bytes.fetch_add(copied, Ordering::Relaxed);
         }
         if is_hole {
             let action = DataAction::Restore { offset: bytes.start, length, checksums: Vec::new() };

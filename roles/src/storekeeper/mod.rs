@@ -81,7 +81,7 @@ mod validation;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ministry_storage::ChunkStore;
@@ -91,7 +91,7 @@ use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::{BoxedStream, PeerIdentity};
 use ministry_types::government::ClusterMap;
 use ministry_types::{Incarnation, NodeId};
-use ministry_wire::admin::ScrubReport;
+use ministry_wire::admin::{ScrubPart, ScrubReport};
 use ministry_wire::node::StorageReport;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -138,6 +138,8 @@ struct Shared {
     copying: Semaphore,
     /// Number of requests of clients, which have priority over work in the background.
     requests: AtomicU64,
+    /// File data that was copied to other members.
+    copied_bytes: AtomicU64,
     local: Local,
     ranges: Arc<RangeLocks>,
     sources: Arc<Senders>,
@@ -188,9 +190,10 @@ impl Storekeeper {
             effects: Effects::default(),
             loans: Loans::new(),
             silent: Mutex::default(),
-            scrub: Scrub::new(),
+            scrub: Scrub::default(),
             copying: Semaphore::new(REGIONS_COPIED_AT_ONCE),
             requests: AtomicU64::new(0),
+            copied_bytes: AtomicU64::new(0),
             router,
             local,
             ranges: RangeLocks::new(),
@@ -236,7 +239,17 @@ impl Storekeeper {
         if start {
             self.shared.scrub.start();
         }
-        self.shared.scrub.report()
+        self.shared.scrub.whole.report()
+    }
+
+    /// Begins to scrub a part of the data. `false`: another part is being scrubbed.
+    pub fn scrub_part(&self, part: ScrubPart) -> bool {
+        scrub::start_part(&self.shared, part)
+    }
+
+    /// Returns the state of the last scrub of a part.
+    pub fn scrubbed_part(&self) -> ScrubReport {
+        self.shared.scrub.part.report()
     }
 
     /// Returns the node's report for the president.
@@ -248,6 +261,7 @@ impl Storekeeper {
             disk_stalled: self.shared.local.health.stalled(),
             disk_slow: self.shared.local.health.slow(),
             catching_up: self.shared.groups.catching_up(),
+            copied_bytes: self.shared.copied_bytes.load(Ordering::Relaxed),
             epoch: map.pgs.groups.iter().map(|group| group.epoch).max().unwrap_or_default(),
         }
     }

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ministry_types::limits::OPEN_FILES_MAX;
+use ministry_types::limits::{OPEN_FILES_MAX, REPORTED_OPEN_FILES_MAX};
 use ministry_types::operations::AccessTimes;
 use ministry_types::{Attributes, Caller, FsError, InodeId};
 use parking_lot::Mutex;
@@ -334,6 +334,18 @@ impl OpenTable {
         let losses_reported = AtomicU64::new(file.losses.load(Ordering::Acquire));
         let read_ahead = Arc::default();
         Ok(Opened { table: Arc::clone(self), file, losses_reported, read_ahead, id })
+    }
+
+    /// Returns the open files to report to a ministry.
+    pub fn reported(&self, is_wanted: impl Fn(&InodeId) -> bool) -> Vec<InodeId> {
+        self.inner
+            .lock()
+            .open
+            .keys()
+            .copied()
+            .filter(is_wanted)
+            .take(REPORTED_OPEN_FILES_MAX)
+            .collect()
     }
 
     /// Begins to create a file. Must be called before the minister is asked. If the reply is delayed,

@@ -8,15 +8,18 @@
 //!
 //! The kind of a [`Failure`] distinguishes unreachable, refused and unknown outcome.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use ministry_transport::{
     CallError, ConnectError, Dialer, Peers, Revocations, Role, Security, Service, Target,
     TcpConnector,
 };
 use ministry_types::NodeId;
+use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::admin::{AdminClient, AdminError, AdminRequest, AdminResponse, Status};
 use tarpc::client::RpcError;
@@ -127,13 +130,21 @@ impl Access {
         }
     }
 
-    /// Sends a request to one node. `None`: it does not answer.
-    pub async fn ask<R, F, Fut>(&self, address: SocketAddr, request: F) -> Option<R>
+    /// Sends a request once to each node that is alive, at the same time. `None`: the node has not answered.
+    pub async fn ask_all<R, F, Fut>(
+        &self,
+        map: &ClusterMap,
+        request: F,
+    ) -> BTreeMap<NodeId, Option<R>>
     where
-        F: FnOnce(AdminClient, Context) -> Fut,
+        F: Fn(AdminClient, Context) -> Fut,
         Fut: Future<Output = Result<R, RpcError>>,
     {
-        self.call(address, request).await.ok()
+        let alive = map.nodes.iter().filter(|(_, entry)| entry.condition == NodeCondition::Alive);
+        let asked = alive.map(async |(node, entry)| {
+            (*node, self.call(entry.profile.address, &request).await.ok())
+        });
+        join_all(asked).await.into_iter().collect()
     }
 
     /// Sends a change to the president.

@@ -82,7 +82,7 @@ pub enum Command {
     Doctor(WatchArgs),
     /// Show the roles of each node.
     Roles(WatchArgs),
-    /// Show the busiest clients, users or ministries.
+    /// Show the busiest clients, users, ministries or subtrees.
     Top(TopArgs),
     /// Record the calls of a mount on this machine, and show where their time went.
     Profile(ProfileArgs),
@@ -97,7 +97,7 @@ pub enum Command {
     Pgs(WatchArgs),
     /// Show the ministry of a path and the storage nodes of its data.
     Where(WhereArgs),
-    /// Show which clients cache a file or directory, write to it without asking, or have locks on it.
+    /// Show which clients have a file open, cache it, write to it without asking, or have locks on it.
     #[command(visible_alias = "who")]
     Leases(LeasesArgs),
     /// Show the orders that led to the present state of a path, a node or an earlier order.
@@ -108,7 +108,7 @@ pub enum Command {
     /// Connect Prometheus with the cluster.
     #[command(subcommand)]
     Monitoring(MonitoringCommand),
-    /// Verify all stored file data, and repair damaged blocks.
+    /// Verify stored file data, and repair damaged blocks.
     Scrub(ScrubArgs),
     /// Copy all files out of the data folders of nodes that do not run.
     Rescue(RescueArgs),
@@ -128,9 +128,12 @@ pub enum Command {
 /// `ministryctl top`.
 #[derive(Debug, Args)]
 pub struct TopArgs {
-    /// What each row is. JSON has all three.
+    /// What each row is. JSON has all of them.
     #[arg(long, value_enum, default_value = "client")]
     pub by: TopBy,
+    /// Number of names in the path of a subtree.
+    #[arg(long, value_name = "N", default_value_t = 2)]
+    pub depth: usize,
 }
 
 /// The rows of `top`.
@@ -140,8 +143,10 @@ pub enum TopBy {
     Client,
     /// A user id, with its requests on all mounts.
     User,
-    /// A ministry, with the requests for its subtree.
+    /// A ministry, with the requests for its names and their data.
     Ministry,
+    /// A directory, with everything in it.
+    Subtree,
 }
 
 /// `ministryctl profile`.
@@ -490,8 +495,19 @@ a week by itself. The members of each ministry also compare their states, as the
 
 Examples:
   ministryctl scrub --wait
+  ministryctl scrub /mnt/ministry/home/ann
+  ministryctl scrub --node 4c1e02ab
   ministryctl scrub --progress")]
 pub struct ScrubArgs {
+    /// Verify only this file or directory of a mount, and wait for the end.
+    #[arg(conflicts_with_all = ["node", "progress"])]
+    pub path: Option<PathBuf>,
+    /// PATH is a path from the root of the file system.
+    #[arg(long, requires = "path")]
+    pub fs_path: bool,
+    /// Verify only the data of which this node has a replica, and wait for the end.
+    #[arg(long, value_name = "NODE", conflicts_with = "progress")]
+    pub node: Option<String>,
     /// Wait until the end, at most --timeout.
     #[arg(long)]
     pub wait: bool,

@@ -3,11 +3,12 @@
 use std::fmt::Write;
 
 use ministry_report::schema::{
-    CatchingUpOut, DoctorOut, EventOut, LeasesOut, LoadOut, MinistryOut, NodeOut, PgOut, RoleOut,
-    ScrubbedOut, StatusOut, TopOut, WhereOut,
+    CatchingUpOut, ClientLoadOut, DoctorOut, EventOut, LeasesOut, LoadOut, MinistryOut, NodeOut,
+    PgOut, RoleOut, ScrubbedOut, StatusOut, SubtreeLoadOut, TopOut, WhereOut,
 };
 use ministry_report::text::{bytes, short};
 
+use crate::cli::TopBy;
 use crate::table::{list, or_dash, table, text};
 
 fn shorts(identities: &[String]) -> String {
@@ -276,28 +277,29 @@ pub fn doctor(found: &DoctorOut) -> String {
 }
 
 /// `top`.
-pub fn top(found: &TopOut) -> String {
-    let headings = ["CLIENT", "ADDRESS", "CHANGES/S", "QUERIES/S", "READ/S", "WRITTEN/S"];
-    let mut table = table(&headings);
-    for client in &found.clients {
+pub fn top(found: &TopOut, by: TopBy) -> String {
+    let client =
+        |one: &ClientLoadOut| (format!("{} at {}", short(&one.client), one.address), one.rates);
+    let numbered = |LoadOut { id, path, rates }: &LoadOut| {
+        (path.as_ref().map_or_else(|| id.to_string(), |path| format!("{id} ({path})")), *rates)
+    };
+    let subtree = |one: &SubtreeLoadOut| (one.path.clone(), one.rates);
+    let (heading, rows): (_, Vec<_>) = match by {
+        TopBy::Client => ("CLIENT", found.clients.iter().map(client).collect()),
+        TopBy::User => ("USER", found.users.iter().map(numbered).collect()),
+        TopBy::Ministry => ("MINISTRY", found.ministries.iter().map(numbered).collect()),
+        TopBy::Subtree => ("SUBTREE", found.subtrees.iter().map(subtree).collect()),
+    };
+    let mut table = table(&[heading, "CHANGES/S", "QUERIES/S", "READ/S", "WRITTEN/S"]);
+    for (name, rates) in rows {
         table.add_row([
-            short(&client.client).to_owned(),
-            client.address.clone(),
-            format!("{:.0}", client.changes),
-            format!("{:.0}", client.queries),
-            bytes(client.read_bytes as u64),
-            bytes(client.written_bytes as u64),
+            // Users choose these names. They must not control the operator's terminal.
+            name.replace(char::is_control, "?"),
+            format!("{:.0}", rates.changes),
+            format!("{:.0}", rates.queries),
+            bytes(rates.read_bytes as u64),
+            bytes(rates.written_bytes as u64),
         ]);
-    }
-    text(&table)
-}
-
-/// `top --by user`, `top --by ministry`.
-pub fn loads(heading: &str, loads: &[LoadOut]) -> String {
-    let mut table = table(&[heading, "CHANGES/S", "QUERIES/S"]);
-    for LoadOut { id, path, changes, queries } in loads {
-        let name = path.as_ref().map_or_else(|| id.to_string(), |path| format!("{id} ({path})"));
-        table.add_row([name, format!("{changes:.0}"), format!("{queries:.0}")]);
     }
     text(&table)
 }
@@ -332,6 +334,10 @@ pub fn leases(found: &LeasesOut) -> String {
             ]);
         }
         let _ = write!(page, "\n{}", text(&table));
+    }
+    if !found.open.is_empty() {
+        let clients: Vec<&str> = found.open.iter().map(|client| short(client)).collect();
+        page.push_str(&wrapped(&format!("open at: {}", clients.join(", "))));
     }
     if let Some(last) = &found.last_recall {
         let (ago, took) = (span(last.seconds_ago), span(last.took_seconds));

@@ -98,7 +98,8 @@ pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Re
     }
 }
 
-/// Starts the tasks that serve the pages of the node and that update the gauges.
+/// Starts the tasks that serve the pages of the node and that update the gauges. Without the pages, no
+/// metrics are recorded.
 async fn serve_pages(
     settings: &NodeSettings,
     health: &Arc<Mutex<Health>>,
@@ -106,11 +107,11 @@ async fn serve_pages(
     stopped: tokio::sync::oneshot::Receiver<()>,
     tasks: &mut JoinSet<()>,
 ) -> Result<(), Failure> {
+    let Some(address) = settings.metrics else { return Ok(()) };
     let metrics = recorder::install(recorder::Process::Node)?;
     gauge!("ministry_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     tasks.spawn(process::run_sampler());
     tasks.spawn(recorder::run_upkeep(metrics.clone()));
-    let Some(address) = settings.metrics else { return Ok(()) };
     let health = Arc::clone(health);
     let source: HealthSource = Arc::new(move || health.lock().clone());
     let server = PageServer::bind(address, metrics.clone(), source).await?;

@@ -33,6 +33,7 @@ mod keys;
 mod lock_table;
 mod locks;
 mod orphans;
+mod paths;
 mod permissions;
 mod query;
 mod ranges;

@@ -9,3 +9,4 @@ pub mod sample;
 pub mod schema;
 pub mod status;
 pub mod text;
+pub mod top;

@@ -291,39 +291,58 @@ pub struct FindingOut {
 pub struct TopOut {
     /// The clients, the busiest first.
     pub clients: Vec<ClientLoadOut>,
-    /// The changes and queries by user id, the busiest first.
+    /// The same by user id.
     pub users: Vec<LoadOut>,
-    /// The same by the subtree of each ministry.
+    /// The same by ministry.
     pub ministries: Vec<LoadOut>,
+    /// The same by directory.
+    pub subtrees: Vec<SubtreeLoadOut>,
 }
 
-/// Changes and queries per second.
+/// The requests of a user, or to a ministry.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct LoadOut {
     /// Id of the user, or number of the ministry.
     pub id: u64,
     /// Path of the ministry.
     pub path: Option<String>,
-    /// Changes of names and attributes.
-    pub changes: f64,
-    /// Queries for names and attributes.
-    pub queries: f64,
+    /// The requests.
+    #[serde(flatten)]
+    pub rates: RatesOut,
 }
 
-/// What a client requests, per second.
+/// The requests for a directory and everything in it that has no row of its own.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct SubtreeLoadOut {
+    /// Its path inside the file system.
+    pub path: String,
+    /// The requests.
+    #[serde(flatten)]
+    pub rates: RatesOut,
+}
+
+/// The requests of a client.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ClientLoadOut {
     /// Id of the client's key.
     pub client: String,
     /// Its IP address.
     pub address: String,
+    /// The requests.
+    #[serde(flatten)]
+    pub rates: RatesOut,
+}
+
+/// Requests per second.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize)]
+pub struct RatesOut {
     /// Changes of names and attributes.
     pub changes: f64,
     /// Queries for names and attributes.
     pub queries: f64,
-    /// File data that it reads, in bytes.
+    /// File data that is read, in bytes.
     pub read_bytes: f64,
-    /// File data that it writes, in bytes; replicas count once.
+    /// File data that is written, in bytes; replicas count once.
     pub written_bytes: f64,
 }
 
@@ -334,6 +353,8 @@ pub struct LeasesOut {
     pub path: String,
     /// Inode number.
     pub inode: u64,
+    /// Ids of the clients that have the file open, up to a second ago.
+    pub open: Vec<String>,
     /// The leases.
     pub leases: Vec<LeaseOut>,
     /// The advisory locks on the file, and the requests that wait for one.
@@ -598,6 +619,7 @@ mod tests {
         let leases = LeasesOut {
             path: String::new(),
             inode: 1,
+            open: Vec::new(),
             leases: vec![LeaseOut { client, lease, age_seconds: 0.1, recalled: false }],
             locks: vec![LockOut {
                 client: String::new(),
@@ -611,7 +633,7 @@ mod tests {
             last_recall: Some(RecallOut { seconds_ago: 0.1, took_seconds: 0.1 }),
         };
         let wanted = format!(
-            "inode {} {} {} path",
+            "inode {} {} {} open path",
             below("last_recall", "seconds_ago took_seconds"),
             below("leases", "age_seconds client lease recalled"),
             below("locks", "client first kind last mode pid waiting"),
@@ -624,19 +646,23 @@ mod tests {
         let doctor = report::doctor(&sample(3));
         let fields = below("findings", "command next text urgency");
         assert_eq!(schema(doctor), format!("{fields} needs_you"));
-        let load = ClientLoadOut {
-            client: String::new(),
-            address: String::new(),
-            changes: 0.0,
-            queries: 0.0,
-            read_bytes: 0.0,
-            written_bytes: 0.0,
+        let rates = RatesOut::default();
+        let part = vec![LoadOut { id: 1, path: None, rates }];
+        let top = TopOut {
+            clients: vec![ClientLoadOut { client: String::new(), address: String::new(), rates }],
+            users: part.clone(),
+            ministries: part,
+            subtrees: vec![SubtreeLoadOut { path: String::new(), rates }],
         };
-        let fields = "address changes client queries read_bytes written_bytes";
-        let part = vec![LoadOut { id: 1, path: Some("/".to_owned()), changes: 0.0, queries: 0.0 }];
-        let top = TopOut { clients: vec![load], users: part.clone(), ministries: part };
-        let parts = ["ministries", "users"].map(|name| below(name, "changes id path queries"));
-        assert_eq!(schema(top), format!("{} {}", below("clients", fields), parts.join(" ")));
+        let parts = [
+            ("clients", "address changes client"),
+            ("ministries", "changes id path"),
+            ("subtrees", "changes path"),
+            ("users", "changes id path"),
+        ];
+        let parts = parts
+            .map(|(name, first)| below(name, &format!("{first} queries read_bytes written_bytes")));
+        assert_eq!(schema(top), parts.join(" "));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ministry_types::government::{
     ClusterMap, Event, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry,
@@ -10,15 +10,14 @@ use ministry_types::government::{
 use ministry_types::locks::{LockKind, LockMode, LockRange};
 use ministry_types::placement::PlacementGroup;
 use ministry_types::{MinistryId, NodeId, PgId, Timestamp};
-use ministry_wire::admin::{ClientActivity, ReceivedReport, Status};
+use ministry_wire::admin::{ReceivedReport, Status};
 use ministry_wire::minister::{LeaseKind, LeaseReport, LockReport, ObjectLeases};
 use ministry_wire::node::CatchUpReport;
 
 use crate::findings::{Finding, Urgency, findings};
 use crate::schema::{
-    CatchingUpOut, ClientLoadOut, DoctorOut, EventOut, FindingOut, LeaseOut, LeasesOut, LoadOut,
-    LockOut, MinistryOut, NodeDrainedOut, NodeOut, PgOut, PgSummaryOut, RecallOut, RoleOut,
-    StatusOut, TopOut, UsageOut,
+    CatchingUpOut, DoctorOut, EventOut, FindingOut, LeaseOut, LeasesOut, LockOut, MinistryOut,
+    NodeDrainedOut, NodeOut, PgOut, PgSummaryOut, RecallOut, RoleOut, StatusOut, UsageOut,
 };
 
 /// `status`.
@@ -62,76 +61,6 @@ pub fn doctor(status: &Status) -> DoctorOut {
         needs_you: findings.iter().any(|finding| finding.urgency == Urgency::Act),
         findings: findings.iter().map(out).collect(),
     }
-}
-
-/// What a node has told about the activity of its clients, and when.
-pub type ActivityLook = (Instant, Vec<ClientActivity>);
-
-/// `top`: the rates between two looks at each node. Nodes that are missing in one of them do not count.
-pub fn top(
-    map: &ClusterMap,
-    before: &BTreeMap<NodeId, ActivityLook>,
-    now: &BTreeMap<NodeId, ActivityLook>,
-) -> TopOut {
-    let (mut loads, mut users, mut ministries) =
-        (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    for (node, (at, clients)) in now {
-        let Some((then, earlier)) = before.get(node) else { continue };
-        let seconds = at.duration_since(*then).as_secs_f64().max(0.001);
-        for after in clients {
-            let is_same =
-                |one: &&ClientActivity| (one.client, one.address) == (after.client, after.address);
-            // A client that has connected since counts from zero.
-            let begun = earlier.iter().find(is_same);
-            let rate = |count: fn(&ClientActivity) -> u64| {
-                count(after).saturating_sub(begun.map_or(0, count)) as f64 / seconds
-            };
-            let load =
-                loads.entry((after.client, after.address)).or_insert_with(|| ClientLoadOut {
-                    client: after.client.to_string(),
-                    address: after.address.to_string(),
-                    changes: 0.0,
-                    queries: 0.0,
-                    read_bytes: 0.0,
-                    written_bytes: 0.0,
-                });
-            load.changes += rate(|one| one.changes);
-            load.queries += rate(|one| one.queries);
-            load.read_bytes += rate(|one| one.read_bytes);
-            load.written_bytes += rate(|one| one.written_bytes);
-            for user in &after.users {
-                let mut earlier = begun.iter().flat_map(|begun| &begun.users);
-                let earlier =
-                    earlier.find(|one| (one.ministry, one.uid) == (user.ministry, user.uid));
-                let (changes, queries) = earlier.map_or((0, 0), |one| (one.changes, one.queries));
-                let path = map.ministries.get(&user.ministry).map(|entry| entry.path.clone());
-                for (sums, id, path) in [
-                    (&mut users, u64::from(user.uid), None),
-                    (&mut ministries, user.ministry.0, path),
-                ] {
-                    let sum =
-                        sums.entry(id).or_insert(LoadOut { id, path, changes: 0.0, queries: 0.0 });
-                    sum.changes += user.changes.saturating_sub(changes) as f64 / seconds;
-                    sum.queries += user.queries.saturating_sub(queries) as f64 / seconds;
-                }
-            }
-        }
-    }
-    let mut clients: Vec<ClientLoadOut> = loads.into_values().collect();
-    // A request costs about as much as moving 64 KiB.
-    let cost = |load: &ClientLoadOut| {
-        load.changes + load.queries + (load.read_bytes + load.written_bytes) / 65_536.0
-    };
-    clients.sort_by(|one, other| cost(other).total_cmp(&cost(one)));
-    TopOut { clients, users: busiest_first(users), ministries: busiest_first(ministries) }
-}
-
-fn busiest_first(loads: BTreeMap<u64, LoadOut>) -> Vec<LoadOut> {
-    let mut loads: Vec<LoadOut> = loads.into_values().collect();
-    loads.sort_by(|one, other| {
-        (other.changes + other.queries).total_cmp(&(one.changes + one.queries))
-    });
-    loads
 }
 
 /// Returns whether there are a president and placement groups, and all ministries serve.
@@ -366,6 +295,7 @@ pub fn leases(path: &Path, found: &ObjectLeases) -> LeasesOut {
     LeasesOut {
         path: path.to_string_lossy().into_owned(),
         inode: found.inode.0,
+        open: found.open.iter().map(ToString::to_string).collect(),
         leases: found.leases.iter().map(lease).collect(),
         locks: found.locks.iter().map(lock).collect(),
         last_recall: found.last_recall.map(recall),
@@ -393,9 +323,8 @@ pub fn time(time: Timestamp) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ministry_types::Epoch;
     use ministry_types::limits::DATA_FRAME_BYTES_MAX;
-    use ministry_types::{ClientId, Epoch};
-    use ministry_wire::admin::UserActivity;
     use ministry_wire::node::DiskReport;
 
     use super::*;
@@ -452,46 +381,6 @@ mod tests {
         let idle: Vec<bool> = roles.iter().map(|role| role.idle).collect();
         assert_eq!(idle, [false, false, false, true, true]);
         assert_eq!((roles[0].master_of_pgs, roles[1].slave_in_pgs), (4, 4));
-    }
-
-    #[test]
-    fn rates_are_summed_over_the_nodes_and_the_busiest_client_is_first() {
-        let activity = |client: u8, changes: u64, read_bytes: u64| ClientActivity {
-            client: ClientId([client; 16]),
-            address: [10, 0, 0, client].into(),
-            changes,
-            queries: 0,
-            read_bytes,
-            written_bytes: 0,
-            users: vec![UserActivity {
-                ministry: MinistryId::ROOT,
-                uid: u32::from(client % 2),
-                changes,
-                queries: 0,
-            }],
-        };
-        let began = Instant::now();
-        let look = |node: u8, seconds, clients| {
-            (NodeId([node; 32]), (began + Duration::from_secs(seconds), clients))
-        };
-        let before = [
-            look(1, 0, vec![activity(1, 10, 0), activity(2, 7, 0)]),
-            look(2, 0, vec![activity(1, 100, 0)]),
-        ];
-        let now = [
-            look(1, 2, vec![activity(1, 30, 0), activity(2, 7, 1 << 30)]),
-            // The client has connected to this node again, and another one is new.
-            look(2, 4, vec![activity(1, 0, 0), activity(3, 8, 0)]),
-            // This node did not answer before.
-            look(3, 2, vec![activity(1, 1_000_000, 0)]),
-        ];
-        let TopOut { clients: out, users, ministries } =
-            top(&sample(3).map, &before.into(), &now.into());
-        assert!(users.iter().map(|user| (user.id, user.changes)).eq([(1, 12.0), (0, 0.0)]));
-        assert_eq!((ministries[0].path.is_some(), ministries[0].changes), (true, 12.0));
-        let seen: Vec<_> = out.iter().map(|one| (&one.address[..], one.changes)).collect();
-        assert_eq!(seen, [("10.0.0.2", 0.0), ("10.0.0.1", 10.0), ("10.0.0.3", 2.0)]);
-        assert_eq!(out[0].read_bytes, f64::from(1 << 29));
     }
 
     #[test]

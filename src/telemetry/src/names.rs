@@ -116,6 +116,8 @@ metrics_table! {
         "Entries in this node's log of the group that are not applied yet.";
     "ministry_raft_is_leader" Gauge Count Stable ["group"]
         "1 if this node leads the group and a majority follows it, else 0; group 0 is the cluster log.";
+    "ministry_raft_term" Gauge Count Stable ["group"]
+        "Raft term of the group; each election raises it.";
     "ministry_raft_commit_seconds" Histogram Seconds Stable []
         "Time from proposing a command until the leader has applied it.";
     "ministry_raft_log_sync_seconds" Histogram Seconds Stable []
@@ -132,6 +134,10 @@ metrics_table! {
         "Placement groups with all replicas in sync ('whole'), with fewer ('degraded'), and with too few for writes ('waiting'); 0 on other nodes.";
     "ministry_president_catch_up_left_seconds" Gauge Seconds Stable []
         "Estimated time until the nodes that are being brought up to date are in sync; 0 on other nodes.";
+    "ministry_president_catch_up_left_bytes" Gauge Bytes Stable []
+        "Estimated file data that is still to be copied in the placement groups that are being brought up to date; 0 on other nodes.";
+    "ministry_president_vacancy_seconds" Histogram Seconds Stable []
+        "Time for which a ministry was not served, from the last answer of its minister.";
     "ministry_minister_sessions" Gauge Count Stable ["ministry"]
         "Sessions of clients; 0 at clerks.";
     "ministry_minister_clerk_lag" Gauge Count Stable ["ministry"]
@@ -142,6 +148,8 @@ metrics_table! {
         "Duration of a change of the name space, at the minister.";
     "ministry_minister_query_seconds" Histogram Seconds Stable ["query"]
         "Duration of a query to the name space, at the minister.";
+    "ministry_minister_errors_total" Counter Count Stable ["operation", "cause"]
+        "Changes and queries that ended with an error for the program ('program'), or that the client must repeat ('refused').";
     "ministry_minister_digest_seconds" Histogram Seconds Stable []
         "Time to compute the digest of a ministry's state, which its members compare.";
     "ministry_minister_refills_total" Counter Count Stable []
@@ -154,6 +162,8 @@ metrics_table! {
         "Acknowledged writes that were lost: clients sent them to a new minister after others had changed the files.";
     "ministry_minister_unlogged_files" Gauge Count Stable []
         "Files with writes or access times that only this minister's memory has, not yet its log.";
+    "ministry_minister_unlogged_bytes" Gauge Bytes Stable []
+        "Memory of these writes and access times.";
     "ministry_minister_locks" Gauge Count Stable ["ministry", "state"]
         "Advisory locks of the ministry that are held, and requests that wait for one.";
     "ministry_minister_lock_wait_seconds" Histogram Seconds Stable []
@@ -162,6 +172,8 @@ metrics_table! {
         "Files whose data clients may change at storage, so that no other client caches it.";
     "ministry_minister_leased_inodes" Gauge Count Stable []
         "Inodes on which clients have leases.";
+    "ministry_minister_grants_total" Counter Count Stable []
+        "Leases that were granted or confirmed with an answer.";
     "ministry_minister_recalls_total" Counter Count Stable []
         "Leases that changes had to take back from other clients.";
     "ministry_minister_own_inodes" Gauge Count Stable []
@@ -174,6 +186,12 @@ metrics_table! {
         "Duration of a file data request, at the node that received it.";
     "ministry_storekeeper_bytes_total" Counter Bytes Stable ["direction"]
         "File data that this node received and sent.";
+    "ministry_storekeeper_errors_total" Counter Count Stable ["action", "error"]
+        "File data requests that were answered with an error. Their senders repeat most of them.";
+    "ministry_storekeeper_pg_requests_total" Counter Count Stable ["pg", "direction"]
+        "Writes ('in') and reads ('out') of clients in each placement group. Replicas do not count.";
+    "ministry_storekeeper_pg_bytes_total" Counter Bytes Stable ["pg", "direction"]
+        "File data of these requests.";
     "ministry_storekeeper_queue_depth" Gauge Count Stable []
         "File data requests in progress.";
     "ministry_storekeeper_waiting" Gauge Count Stable []

@@ -243,6 +243,10 @@ pub const LISTING_BYTES_MAX: usize = 256 << 10;
 ///
 /// When met: `ENFILE`. A single program reaches its own limit in the kernel first (`EMFILE`).
 pub const OPEN_FILES_MAX: usize = 1 << 20;
+/// Open files that a client reports to one ministry.
+///
+/// When met: `ministryctl who` does not show that the others are open.
+pub const REPORTED_OPEN_FILES_MAX: usize = 1 << 14;
 /// Steps from an object to the root when the library builds its path; a longer path is taken for
 /// damage. The tree may be deeper than a path in a system call, which the kernel limits to
 /// `PATH_MAX` (4096 bytes, `ENAMETOOLONG`) and 40 symbolic links (`ELOOP`).

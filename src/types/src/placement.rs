@@ -158,6 +158,23 @@ impl PgMap {
         (count > 0).then(|| PgId((mix(mix(inode.0) ^ chunk) & (count - 1)) as u32))
     }
 
+    /// Returns the placement groups of a range of chunks.
+    pub fn groups_of(
+        &self,
+        inode: InodeId,
+        chunks: std::ops::Range<ChunkNumber>,
+    ) -> BTreeSet<PgId> {
+        let mut groups = BTreeSet::new();
+        for chunk in chunks {
+            groups.extend(self.group_of(inode, chunk));
+            // A large file has chunks in all groups, so the loop can end early.
+            if groups.len() == self.groups.len() {
+                break;
+            }
+        }
+        groups
+    }
+
     /// Returns a group by its number.
     pub fn get(&self, pg: PgId) -> Option<&PlacementGroup> {
         self.groups.get(pg.0 as usize)

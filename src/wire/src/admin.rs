@@ -4,11 +4,12 @@
 //! and soft state (which nodes answer, how full the disks are). Other nodes do not forward these
 //! requests; they reply with [`AdminError::NotPresident`] and the president's address.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ministry_types::government::{ClusterMap, Event};
-use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, Term, Timestamp};
+use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, ObjectId, Term, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::minister::FsUsage;
@@ -76,6 +77,15 @@ pub struct Invitation {
     pub expires: Timestamp,
 }
 
+/// Data to verify. Each node takes the placement groups that it is master of.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScrubPart {
+    /// Everything of which this node has a replica.
+    Node(NodeId),
+    /// At most [`OBJECTS_PER_REQUEST_MAX`] objects.
+    Objects(Vec<ObjectId>),
+}
+
 /// What a scrub of one node has found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct ScrubReport {
@@ -93,36 +103,42 @@ pub struct ScrubReport {
     pub permille: u32,
 }
 
-/// What a client has requested of one node, since it connected.
+/// Time for which a node counts the requests of its clients.
+pub const ACTIVITY_SPAN: Duration = Duration::from_secs(1);
+/// Maximum number of objects in a request for their directories, or for their scrub.
+pub const OBJECTS_PER_REQUEST_MAX: usize = 4096;
+
+/// What a client has requested of one node within [`ACTIVITY_SPAN`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientActivity {
     /// The client.
     pub client: ClientId,
     /// Address of its machine.
     pub address: IpAddr,
-    /// Changes of names and attributes.
-    pub changes: u64,
-    /// Queries for names and attributes.
-    pub queries: u64,
-    /// File data that it has read.
-    pub read_bytes: u64,
-    /// File data that it has written. Only the master of a placement group counts it.
-    pub written_bytes: u64,
-    /// Its changes and queries, by ministry and user.
-    pub users: Vec<UserActivity>,
+    /// Its requests by user id and object. With very many objects, some count for a neighbouring inode.
+    pub loads: BTreeMap<(u32, InodeId), Load>,
 }
 
-/// What one user of a client has requested of one ministry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UserActivity {
-    /// The ministry.
-    pub ministry: MinistryId,
-    /// The user.
-    pub uid: u32,
+/// A number of requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Load {
     /// Changes of names and attributes.
     pub changes: u64,
     /// Queries for names and attributes.
     pub queries: u64,
+    /// File data that was read.
+    pub read_bytes: u64,
+    /// File data that was written. Only the master of a placement group counts it.
+    pub written_bytes: u64,
+}
+
+impl std::ops::AddAssign for Load {
+    fn add_assign(&mut self, other: Load) {
+        self.changes += other.changes;
+        self.queries += other.queries;
+        self.read_bytes += other.read_bytes;
+        self.written_bytes += other.written_bytes;
+    }
 }
 
 /// Requests of administrators.
@@ -148,8 +164,16 @@ pub trait Admin {
     async fn remove_node(node: NodeId) -> Result<(), AdminError>;
     /// To each node: returns the state of its scrub. `start`: begins one, unless it is running.
     async fn scrub(start: bool) -> ScrubReport;
-    /// To each node: returns the activity of the clients that are connected to it.
+    /// To each node: begins a scrub of a part of the data, beside that of all data. `false`: another such scrub is
+    /// running.
+    async fn scrub_part(part: ScrubPart) -> bool;
+    /// To each node: returns the state of its last scrub of a part.
+    async fn scrubbed_part() -> ScrubReport;
+    /// To each node: counts the requests of its clients for [`ACTIVITY_SPAN`], then returns them.
     async fn clients() -> Vec<ClientActivity>;
+    /// To each node: returns the paths of these directories, and of the directories of these files, as far as it is
+    /// their minister. Takes no lease back, so the newest changes of clients are missing.
+    async fn directories(inodes: Vec<InodeId>) -> BTreeMap<InodeId, String>;
     /// Revokes the certificate of a node or client.
     async fn revoke(identity: String) -> Result<(), AdminError>;
 }

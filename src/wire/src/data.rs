@@ -482,6 +482,25 @@ pub enum DataError {
     Invalid(String),
 }
 
+impl DataError {
+    /// Returns the name of the error in metrics.
+    pub fn word(&self) -> &'static str {
+        match self {
+            DataError::WrongEpoch { .. } => "wrong_epoch",
+            DataError::Restarted => "restarted",
+            DataError::StaleTruncate { .. } => "stale_truncate",
+            DataError::Purged => "purged",
+            DataError::ChecksumMismatch => "checksum_mismatch",
+            DataError::Damaged { .. } => "damaged",
+            DataError::Waiting(_) => "waiting",
+            DataError::NoSpace => "no_space",
+            DataError::Disk(_) => "disk",
+            DataError::Busy => "busy",
+            DataError::Invalid(_) => "invalid",
+        }
+    }
+}
+
 /// A header with its payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame<H> {

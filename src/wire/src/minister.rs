@@ -308,6 +308,8 @@ pub struct KeepAliveRequest {
     pub returned: Vec<InodeId>,
     /// Number of the client's newest [`WriteRightsRequest`] when it gave these rights up.
     pub requested: u64,
+    /// Its open files, if the minister does not know them yet. Only operators use them.
+    pub open: Option<Vec<InodeId>>,
 }
 
 /// A request for the right to change the data of files at storage.
@@ -411,6 +413,8 @@ pub struct LeasesRequest {
 pub struct ObjectLeases {
     /// The object.
     pub inode: InodeId,
+    /// The clients that had it open at their last keep-alive.
+    pub open: Vec<ClientId>,
     /// The leases, those of one client after each other.
     pub leases: Vec<LeaseReport>,
     /// The advisory locks on it, and the requests that wait for one.

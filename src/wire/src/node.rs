@@ -141,6 +141,12 @@ pub struct CatchUpReport {
 }
 
 impl CatchUpReport {
+    /// Returns the estimated bytes that are still to be copied, if a part of the work is done.
+    pub fn bytes_left(&self) -> Option<u64> {
+        let left = 1000u32.saturating_sub(self.permille);
+        self.copied_bytes.saturating_mul(left.into()).checked_div(self.permille.into())
+    }
+
     /// Returns the estimated time until the end, if a part of the work is done.
     pub fn time_left(&self) -> Option<Duration> {
         self.elapsed
@@ -162,6 +168,8 @@ pub struct StorageReport {
     pub disk_slow: Option<Duration>,
     /// Members that the node is bringing up to date.
     pub catching_up: Vec<CatchUpReport>,
+    /// File data that this process has copied to other members.
+    pub copied_bytes: u64,
     /// The newest epoch of a placement group that the node knows.
     pub epoch: Epoch,
 }

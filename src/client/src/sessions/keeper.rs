@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ministry_types::limits::KEEP_ALIVE_INTERVAL;
 use ministry_types::{InodeId, MinistryId};
-use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest};
+use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, ReignId};
 use tokio::time::{Instant, timeout_at};
 
 use super::{CONFIRMATION_DELAY, Session, Sessions};
@@ -35,6 +35,7 @@ impl Keeper {
     pub async fn run(self) {
         let mut due = Instant::now() + KEEP_ALIVE_INTERVAL;
         let mut told = self.ministries.epoch(self.ministry);
+        let mut reported = None;
         let mut cached_since = self.leases.now();
         loop {
             let confirm = tokio::select! {
@@ -56,7 +57,7 @@ impl Keeper {
                 }
             }
             let sent = Instant::now();
-            if !self.renew().await {
+            if !self.renew(&mut reported).await {
                 return;
             }
             let now = self.leases.now();
@@ -72,8 +73,9 @@ impl Keeper {
         }
     }
 
-    /// Sends one keep-alive, with retries. Returns `false` if the session has ended.
-    async fn renew(&self) -> bool {
+    /// Sends one keep-alive, with retries. Returns `false` if the session has ended. `reported`: the open
+    /// files that a reign knows.
+    async fn renew(&self, reported: &mut Option<(ReignId, Vec<InodeId>)>) -> bool {
         let mut backoff = Backoff::new();
         loop {
             let Some(session) = self.session.upgrade() else { return false };
@@ -86,12 +88,18 @@ impl Keeper {
             session.cache.recall(&closed);
             let (returned, requested) = session.write_rights.return_idle(&self.behind.unwritten());
             drop(session);
+            let map = self.ministries.maps.newest();
+            let open =
+                self.open_files.reported(|inode| map.ownership.owner(*inode) == Some(ministry));
+            let known_to =
+                reported.take().filter(|(_, known)| *known == open).map(|(reign, _)| reign);
             let request = KeepAliveRequest {
                 ministry,
                 session: id,
                 closed: closed.clone(),
                 returned: returned.clone(),
                 requested,
+                open: known_to.is_none().then(|| open.clone()),
             };
             let sent = self.leases.now();
             let attempt = self.ministries.attempt(ministry, |client, context| async move {
@@ -99,6 +107,9 @@ impl Keeper {
             });
             match attempt.await {
                 Attempt::Done(reply) => {
+                    *reported = known_to
+                        .is_none_or(|reign| reign == reply.reign)
+                        .then_some((reply.reign, open));
                     self.open_files.confirmed(&closed);
                     if let (Some(sessions), Some(session)) =
                         (self.sessions.upgrade(), self.session.upgrade())

@@ -795,7 +795,7 @@ impl Ministry for Node {
     ) -> Result<Option<ObjectLeases>, Refusal> {
         self.replica(request.ministry)?;
         let (inode, leases, last_recall) = (request.inode, Vec::new(), None);
-        Ok(Some(ObjectLeases { inode, leases, locks: Vec::new(), last_recall }))
+        Ok(Some(ObjectLeases { open: Vec::new(), inode, leases, locks: Vec::new(), last_recall }))
     }
 
     async fn journal(self, _: Context, request: JournalRequest) -> Result<JournalReply, Refusal> {

@@ -1,5 +1,6 @@
 //! `node drain`, `node remove`, `node replace`: take a node out of the cluster.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -52,14 +53,24 @@ async fn until_empty(
 ) -> Result<NodeDrainedOut, Failure> {
     access.wait_long(global);
     let (progress, mut total) = (Progress::begin("draining"), 0);
+    let (mut copied, mut counters) = (0, BTreeMap::new());
     loop {
-        let out = report::drained(&access.status().await?, node);
+        let status = access.status().await?;
+        for report in status.reports.iter().map(|received| &received.report) {
+            let now = report.storage.copied_bytes;
+            copied += now.saturating_sub(counters.insert(report.node, now).unwrap_or(now));
+        }
+        let out = report::drained(&status, node);
         if out.is_empty {
             return Ok(out);
         }
         let parts = (out.placement_groups + out.ministries) as u64;
         total = parts.max(total);
-        progress.set(total - parts, total, left(&out));
+        progress.set(
+            total - parts,
+            total,
+            format!("copied {}; {}", progress.bytes(copied), left(&out)),
+        );
         if Instant::now() >= access.deadline() {
             let text = format!(
                 "{}; it goes on: use a longer --timeout to wait for the end. If nothing moves, \

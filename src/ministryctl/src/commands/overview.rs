@@ -29,11 +29,11 @@ async fn show<T: Serialize>(
     if !args.watch {
         return print(global, &view(&access.status().await?), page);
     }
-    watch::pages(global, async || {
+    let look = async || {
         access.renew(global);
-        Ok(page(&view(&access.status().await?)))
-    })
-    .await
+        Ok(view(&access.status().await?))
+    };
+    watch::run(global, look, page).await
 }
 
 /// `status`.

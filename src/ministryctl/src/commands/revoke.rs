@@ -16,9 +16,8 @@ pub async fn run(global: &Global, args: &RevokeArgs) -> Result<(), Failure> {
     let id = match args.id.parse::<ClientId>() {
         Ok(id) => id,
         Err(_) => {
-            let (_, looks) = top::activity(&mut access).await?;
-            let clients = looks.into_values().flat_map(|(_, clients)| clients);
-            choose(clients.map(|client| client.client).collect(), &args.id)?
+            let (_, clients) = top::activity(&mut access).await?;
+            choose(clients.iter().map(|client| client.client).collect(), &args.id)?
         }
     };
     let change = access.change(Repeat::Harmless, |client, context| async move {

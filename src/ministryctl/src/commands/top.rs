@@ -1,15 +1,12 @@
-//! `top`: the busiest clients, users or ministries, live or once.
+//! `top`: the busiest clients, users, ministries or subtrees, live or once.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
-use std::time::{Duration, Instant};
 
-use futures::future::join_all;
 use ministry_report::schema::TopOut;
-use ministry_report::status::{self as report, ActivityLook};
-use ministry_types::NodeId;
-use ministry_types::government::{ClusterMap, NodeCondition};
-use tokio::time::sleep;
+use ministry_report::top as report;
+use ministry_types::government::ClusterMap;
+use ministry_wire::admin::{ClientActivity, OBJECTS_PER_REQUEST_MAX};
 
 use super::{print, watch};
 use crate::access::Access;
@@ -17,47 +14,34 @@ use crate::cli::{Global, TopArgs, TopBy};
 use crate::failure::Failure;
 use crate::render;
 
-/// Time between the two looks of one answer.
-const SPAN: Duration = Duration::from_secs(1);
-
 /// `top`.
 pub async fn run(global: &Global, args: &TopArgs) -> Result<(), Failure> {
     let mut access = Access::open(global)?;
-    let page = |out: &TopOut| match args.by {
-        TopBy::Client => render::top(out),
-        TopBy::User => render::loads("USER", &out.users),
-        TopBy::Ministry => render::loads("MINISTRY", &out.ministries),
-    };
-    let (_, mut last) = activity(&mut access).await?;
-    if global.json || !std::io::stdout().is_terminal() {
-        sleep(SPAN).await;
-        let (map, now) = activity(&mut access).await?;
-        return print(global, &report::top(&map, &last, &now), page);
-    }
-    watch::pages(global, async || {
+    let page = |out: &TopOut| render::top(out, args.by);
+    let mut look = async || {
         access.renew(global);
-        let (map, now) = activity(&mut access).await?;
-        let out = report::top(&map, &last, &now);
-        last = now;
-        Ok(page(&out))
-    })
-    .await
+        let (map, activities) = activity(&mut access).await?;
+        let mut directories = BTreeMap::new();
+        if global.json || matches!(args.by, TopBy::Subtree) {
+            let objects = report::objects(&activities);
+            let objects = &objects[..objects.len().min(OBJECTS_PER_REQUEST_MAX)];
+            let found = access.ask_all(&map, |client, context| async move {
+                client.directories(context, objects.to_vec()).await
+            });
+            directories.extend(found.await.into_values().flatten().flatten());
+        }
+        Ok::<_, Failure>(report::top(&map, &activities, &directories, args.depth))
+    };
+    match global.json || !std::io::stdout().is_terminal() {
+        true => print(global, &look().await?, page),
+        false => watch::run(global, look, page).await,
+    }
 }
 
-/// Asks all nodes that are alive, at once.
-pub async fn activity(
-    access: &mut Access,
-) -> Result<(ClusterMap, BTreeMap<NodeId, ActivityLook>), Failure> {
-    let status = access.status().await?;
-    let alive = status.map.nodes.iter().filter(|(_, node)| node.condition == NodeCondition::Alive);
-    let access = &*access;
-    let asked = alive.map(|(node, entry)| async move {
-        let asked = access.ask(entry.profile.address, |client, context| async move {
-            client.clients(context).await
-        });
-        let clients = asked.await?;
-        Some((*node, (Instant::now(), clients)))
-    });
-    let looks = join_all(asked).await.into_iter().flatten().collect();
-    Ok((status.map, looks))
+/// Makes all nodes count the requests of their clients for a moment.
+pub async fn activity(access: &mut Access) -> Result<(ClusterMap, Vec<ClientActivity>), Failure> {
+    let map = access.status().await?.map;
+    let counted =
+        access.ask_all(&map, |client, context| async move { client.clients(context).await }).await;
+    Ok((map, counted.into_values().flatten().flatten().collect()))
 }

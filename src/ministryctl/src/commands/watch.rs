@@ -7,15 +7,17 @@ use std::time::Duration;
 use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use crossterm::terminal::{self, ClearType};
 use crossterm::{cursor, execute, queue};
+use ministry_report::schema::{Document, SCHEMA};
+use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::cli::Global;
 use crate::failure::{Failure, Kind};
 use crate::table::terminal_size;
 
-/// Pause between two looks.
+/// Interval between two looks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The terminal while a view is shown. Dropping it restores the terminal.
@@ -84,22 +86,36 @@ fn action(event: &Event) -> Action {
     }
 }
 
-/// Shows the newest page until a key ends it. Errors are shown too, and the view continues.
-pub async fn pages(
+/// Looks once a second. Shows the newest page, or with `--json` prints each answer in one line.
+pub async fn run<T: Serialize>(
     global: &Global,
-    mut look: impl AsyncFnMut() -> Result<String, Failure>,
+    mut look: impl AsyncFnMut() -> Result<T, Failure>,
+    page: impl Fn(&T) -> String,
 ) -> Result<(), Failure> {
-    if global.json || !stdout().is_terminal() {
-        let text = "a live view needs a terminal; in a script, repeat the command with --json";
-        return Err(Failure::text(Kind::Usage, text));
-    }
-    let mut is_first = true;
-    let mut page = async || {
-        if !std::mem::take(&mut is_first) {
-            sleep(INTERVAL).await;
-        }
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut next = async || {
+        ticks.tick().await;
         look().await
     };
+    if !global.json {
+        return pages(async || Ok(page(&next().await?))).await;
+    }
+    loop {
+        let line = serde_json::to_string(&Document { schema: SCHEMA, content: next().await? })?;
+        match writeln!(stdout(), "{line}") {
+            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(()),
+            written => written?,
+        }
+    }
+}
+
+/// Shows the newest page until a key ends it. Errors are shown too, and the view continues.
+async fn pages(mut page: impl AsyncFnMut() -> Result<String, Failure>) -> Result<(), Failure> {
+    if !stdout().is_terminal() {
+        let text = "a live view needs a terminal; in a script, add --json for one line a second";
+        return Err(Failure::text(Kind::Usage, text));
+    }
     let screen = Screen::enter()?;
     let (sender, mut keys) = mpsc::channel(16);
     // Reading a key blocks. The thread ends with the process.

@@ -178,16 +178,7 @@ impl DataRouter {
 
     /// Returns the placement groups of a range of chunks.
     pub fn groups_of(&self, inode: InodeId, chunks: Range<ChunkNumber>) -> BTreeSet<PgId> {
-        let map = Arc::clone(&self.map.borrow());
-        let mut groups = BTreeSet::new();
-        for chunk in chunks {
-            groups.extend(map.pgs.group_of(inode, chunk));
-            // A large file has chunks in all groups, so the loop can end early.
-            if groups.len() == map.pgs.groups.len() {
-                break;
-            }
-        }
-        groups
+        self.map.borrow().pgs.groups_of(inode, chunks)
     }
 
     /// Sends a request, with retries until `deadline`. Verifies the payload of a read.
