@@ -66,12 +66,12 @@ groups:
           summary: 'Node {{ $labels.node }} has found damaged blocks.'
           runbook_url: docs/operations/runbooks/damaged-blocks.md
       - alert: MinistryWritesWait
-        expr: 'ministry_storekeeper_waiting > 0'
+        expr: 'ministry_storekeeper_waiting > 0 or ministry_president_placement_groups{state="waiting"} > 0'
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: 'Writes at node {{ $labels.node }} wait for other nodes.'
+          summary: 'Node {{ $labels.node }} reports that writes wait for other nodes.'
           runbook_url: docs/operations/runbooks/writes-wait.md
       - alert: MinistryWritesLost
         expr: 'increase(ministry_minister_writes_lost_total[1h]) > 0'
@@ -97,12 +97,12 @@ groups:
           summary: 'Node {{ $labels.node }} rejects requests of clients because it has too many.'
           runbook_url: docs/operations/runbooks/busy.md
       - alert: MinistryApplyLag
-        expr: 'ministry_raft_apply_lag > 10000'
+        expr: 'max by (group) (ministry_raft_apply_lag or label_replace(ministry_minister_clerk_lag, "group", "$1", "ministry", "(.*)")) > 10000'
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: 'Node {{ $labels.node }} is {{ $value | printf "%.0f" }} entries behind in group {{ $labels.group }}.'
+          summary: 'A member is {{ $value | printf "%.0f" }} entries behind in group {{ $labels.group }}.'
           runbook_url: docs/operations/runbooks/apply-lag.md
       - alert: MinistryScrubOverdue
         expr: 'ministry_storekeeper_scrub_age_seconds > 30 * 86400'

@@ -171,7 +171,7 @@ tests:
               node: 'aa'
               severity: 'critical'
             exp_annotations:
-              summary: 'Writes at node aa wait for other nodes.'
+              summary: 'Node aa reports that writes wait for other nodes.'
               runbook_url: docs/operations/runbooks/writes-wait.md
   - name: MinistryWritesLost
     interval: 15s
@@ -242,11 +242,10 @@ tests:
         alertname: MinistryApplyLag
         exp_alerts:
           - exp_labels:
-              node: 'aa'
               group: '1'
               severity: 'warning'
             exp_annotations:
-              summary: 'Node aa is 50000 entries behind in group 1.'
+              summary: 'A member is 50000 entries behind in group 1.'
               runbook_url: docs/operations/runbooks/apply-lag.md
   - name: MinistryScrubOverdue
     interval: 15s
