@@ -36,15 +36,23 @@ node_folder() {
     printf '%s/nodes/%s' "$STATE" "$1"
 }
 
-# Prints the process id of node $1 if it is running. Checks that the process in the pid file is
-# ours, because the id may have been reused.
+# Prints the process id of node $1 if it is running.
 node_pid() {
-    local pid file="$STATE/run/node-$1.pid" argument
+    running_pid "$STATE/run/node-$1.pid" "$(node_folder "$1")"
+}
+
+prometheus_pid() {
+    running_pid "$STATE/run/prometheus.pid" "$STATE/prometheus/data"
+}
+
+# Prints the process id in file $1 if that process has the argument $2. The id may have been reused.
+running_pid() {
+    local pid file="$1" argument
     [[ -r "$file" ]] || return 1
     read -r pid <"$file" || return 1
     [[ "$pid" =~ ^[0-9]+$ && -r "/proc/$pid/cmdline" ]] || return 1
     while IFS= read -r -d '' argument; do
-        if [[ "$argument" == "$(node_folder "$1")" ]]; then
+        if [[ "$argument" == "$2" ]]; then
             # A zombie has no command line, so this process is running.
             printf '%s' "$pid"
             return 0

@@ -3,35 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use ministry_telemetry::dashboards::{self, Dashboard, Panel};
 use ministry_telemetry::names::{ALL, Stability};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::root;
 
 /// Size of a panel in Grafana's grid, which is 24 units wide.
 const PANEL: (usize, usize) = (12, 8);
-
-#[derive(Deserialize)]
-struct Description {
-    dashboard: Vec<Dashboard>,
-}
-
-#[derive(Deserialize)]
-struct Dashboard {
-    id: String,
-    title: String,
-    panel: Vec<Panel>,
-}
-
-#[derive(Deserialize)]
-struct Panel {
-    title: String,
-    unit: String,
-    help: String,
-    /// Expressions with their legends.
-    queries: Vec<(String, String)>,
-}
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
@@ -65,6 +44,15 @@ fn panel(number: usize, panel: &Panel) -> Value {
 
 fn dashboard(dashboard: &Dashboard) -> Value {
     let panels = dashboard.panel.iter().enumerate().map(|(number, one)| panel(number, one));
+    let mut variables = vec![
+        json!({ "name": "source", "label": "Prometheus", "type": "datasource", "query": "prometheus" }),
+    ];
+    variables.extend(dashboard.is_of_one_node().then(|| {
+        json!({
+            "name": "node", "label": "Node", "type": "query", "datasource": source(), "refresh": 1,
+            "query": "label_values(up{job=\"ministry\"}, node)",
+        })
+    }));
     json!({
         "uid": format!("ministry-{}", dashboard.id),
         "title": dashboard.title,
@@ -72,9 +60,7 @@ fn dashboard(dashboard: &Dashboard) -> Value {
         "schemaVersion": 38,
         "refresh": "10s",
         "time": { "from": "now-1h", "to": "now" },
-        "templating": { "list": [
-            { "name": "source", "label": "Prometheus", "type": "datasource", "query": "prometheus" },
-        ] },
+        "templating": { "list": variables },
         "links": [
             { "title": "Ministry", "type": "dashboards", "tags": ["ministry"], "keepTime": true },
         ],
@@ -102,9 +88,7 @@ fn metrics_in(text: &str) -> Vec<&str> {
 
 #[test]
 fn the_dashboards_are_made_from_their_description() {
-    let description: Description =
-        toml::from_str(&read("deploy/grafana/dashboards.toml")).expect("a valid description");
-    for one in &description.dashboard {
+    for one in dashboards::all() {
         let path = format!("deploy/grafana/{}.json", one.id);
         let text = serde_json::to_string_pretty(&dashboard(one)).expect("plain data") + "\n";
         if std::env::var_os("MINISTRY_UPDATE_DOCS").is_some() {

@@ -142,10 +142,10 @@ fn each_node_serves_metrics_and_health() {
         assert!(status.contains("200"), "{status}");
         let is_president = node == cluster.president();
         let title = if is_president { "Ministry is well" } else { "This node sees no problem" };
-        for part in [title, "/a-folder-with-quite-a-long-name", "is minister", "/graphs.svg"] {
+        for part in [title, "/a-folder-with-quite-a-long-name", "is minister", "/graphs/0"] {
             assert!(page.contains(part), "node {node}: {part} is missing in {page}");
         }
-        let (_, image) = get(&address, "/graphs.svg");
+        let (_, image) = get(&address, "/graphs/0");
         assert!(image.contains("name operations"), "{image}");
         let (status, _) = get(&address, "/nothing");
         assert!(status.contains("404"), "{status}");

@@ -103,26 +103,38 @@ async fn storm(clients: &[Client], folder: InodeId, busy: &AtomicU64) {
     }
 }
 
+/// Overloads the minister for some seconds.
+pub fn provoke(cluster: &Cluster) {
+    let identity = cluster.new_client("storm");
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let (clients, folder) = prepare(&identity).await;
+        storm(&clients, folder, &AtomicU64::new(0)).await;
+        futures::future::join_all(clients.iter().map(Client::shutdown)).await;
+    });
+}
+
+async fn prepare(identity: &Path) -> (Vec<Client>, InodeId) {
+    let mut clients = Vec::new();
+    for seed in 0..CLIENTS {
+        clients.push(connect(identity, seed as u64).await);
+    }
+    let caller = Caller::root();
+    let new = NewObject::directory(0o755);
+    let folder = clients[0].create(&caller, InodeId::ROOT, b"d", new).await.unwrap().inode;
+    for number in 0..NAMES {
+        let name = format!("name-{number}-{}", "x".repeat(100));
+        let new = NewObject::file(0o644);
+        clients[0].create(&caller, folder, name.as_bytes(), new).await.unwrap();
+    }
+    (clients, folder)
+}
+
 #[test]
 fn ten_times_the_load_is_slow_and_nothing_worse() {
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let identity = cluster.new_client("storm");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let (clients, folder) = runtime.block_on(async {
-        let mut clients = Vec::new();
-        for seed in 0..CLIENTS {
-            clients.push(connect(&identity, seed as u64).await);
-        }
-        let caller = Caller::root();
-        let new = NewObject::directory(0o755);
-        let folder = clients[0].create(&caller, InodeId::ROOT, b"d", new).await.unwrap().inode;
-        for number in 0..NAMES {
-            let name = format!("name-{number}-{}", "x".repeat(100));
-            let new = NewObject::file(0o644);
-            clients[0].create(&caller, folder, name.as_bytes(), new).await.unwrap();
-        }
-        (clients, folder)
-    });
+    let (clients, folder) = runtime.block_on(prepare(&identity));
     let (busy, done, began) = (AtomicU64::new(0), AtomicBool::new(false), Instant::now());
     let most = std::thread::scope(|scope| {
         let watch = scope.spawn(|| watch_memory(&cluster, &done));

@@ -1,6 +1,6 @@
 //! The dashboards and alerts, with a real Prometheus and real faults.
 //!
-//! Prometheus runs with the files of `deploy/prometheus`. Only their times are shorter.
+//! Prometheus runs with the files of `deploy/prometheus`. Only their times are shorter, and three thresholds lower.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -8,33 +8,24 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::process::Command;
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
+use ministry_telemetry::dashboards::{self, Dashboard};
+use ministry_tests::cluster::binaries;
 use ministry_tests::process::{Process, Spawner};
-use ministry_tests::{Cluster, Plan, tree, wait};
+use ministry_tests::{Cluster, Plan, Program, sandbox, tree, wait};
 use serde_json::Value;
 
-use crate::{MINUTE, diverged, text, tool};
+use crate::{MINUTE, diverged, overload, text, tool};
 
 const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yml");
 const RECORDS: &str = include_str!("../../deploy/prometheus/records.yml");
 const DISK_BYTES: u64 = 512 << 20;
 
-/// Alerts whose faults this test does not make. `alerts_test.yml` checks them with made-up values.
-const NOT_PROVOKED: [&str; 9] = [
-    "ApplyLag",
-    "Busy",
-    "ManyAppointments",
-    "MemoryLow",
-    "ScrubOverdue",
-    "SlowLog",
-    "VersionsDiffer",
-    "WritesLost",
-    "WritesWait",
-];
-
-/// Panels that are empty until their fault happens.
-const EMPTY_WHEN_WELL: [&str; 2] = ["Rejected connections", "Repeated attempts"];
+/// Thresholds that would take minutes or weeks to reach. `alerts_test.yml` checks the real ones.
+const THRESHOLDS: [(&str, &str); 3] =
+    [("> 10000'", "> 50'"), ("> 10'", "> 1.5'"), ("> 30 * 86400'", "> 20'")];
 
 struct Prometheus {
     address: String,
@@ -52,11 +43,11 @@ impl Prometheus {
         let mounts = format!("  - job_name: mounts\n    static_configs: [targets: ['{mount}']]\n");
         fs::write(folder.join("prometheus.yml"), settings + &mounts).unwrap();
         let rules = ALERTS.lines().filter(|line| !line.trim().starts_with("for: "));
-        let rules = ["[5m]", "[15m]", "[1h]"]
-            .iter()
-            .fold(rules.collect::<Vec<_>>().join("\n"), |rules, range| {
-                rules.replace(range, "[15s]")
-            });
+        let shorter =
+            ["[5m]", "[15m]", "[1h]"].map(|range| (range, "[15s]")).into_iter().chain(THRESHOLDS);
+        let rules = shorter.fold(rules.collect::<Vec<_>>().join("\n"), |rules, (real, short)| {
+            rules.replace(real, short)
+        });
         fs::write(folder.join("alerts.yml"), rules).unwrap();
         fs::write(folder.join("records.yml"), RECORDS).unwrap();
         cluster.ctl(&["monitoring", "targets", "--output", text(&folder.join("nodes.json"))]).ok();
@@ -107,25 +98,49 @@ impl Prometheus {
         }
     }
 
-    /// Waits until no alert fires, except those about the machine that runs the test.
+    fn ends(&self, name: &str) {
+        self.wait_for(&format!("absent(ALERTS{{alertname='Ministry{name}'}})"));
+    }
+
+    /// Waits until no alert fires, except those that can come without a fault of the test.
     fn is_quiet(&mut self) {
-        self.wait_for("absent(ALERTS{alertname!~'Ministry(MemoryLow|SlowLog)'})");
+        self.wait_for("absent(ALERTS{alertname!~'Ministry(MemoryLow|SlowLog|ScrubOverdue)'})");
         self.quiet_at = Instant::now();
     }
 }
 
-/// Returns the queries of all dashboards, with the titles of their panels.
-fn queries() -> Vec<(String, String)> {
-    let all: Value = toml::from_str(include_str!("../../deploy/grafana/dashboards.toml")).unwrap();
-    let list = |value: &Value| value.as_array().unwrap().clone();
-    let mut found = Vec::new();
-    for panel in list(&all["dashboard"]).iter().flat_map(|dashboard| list(&dashboard["panel"])) {
-        for query in list(&panel["queries"]) {
-            let query = query[0].as_str().unwrap().replace("$__rate_interval", "5m");
-            found.push((panel["title"].as_str().unwrap().to_owned(), query));
-        }
+/// Returns the queries of the panels that need an event, or of the others.
+fn queries(node: &str, need_an_event: bool) -> impl Iterator<Item = String> {
+    let panels = dashboards::all().iter().flat_map(|dashboard| &dashboard.panel);
+    let panels = panels.filter(move |panel| panel.empty_until.is_some() == need_an_event);
+    panels.flat_map(|panel| &panel.queries).map(|(query, _)| dashboards::expression(query, node))
+}
+
+/// Returns the title of each panel in which Chromium shows no line.
+fn empty_panels(cluster: &Cluster, dashboard: &Dashboard) -> Vec<String> {
+    let flags = "--headless --no-sandbox --disable-gpu --no-first-run --no-proxy-server \
+                 --disable-background-networking --disable-component-update --dump-dom";
+    let url = format!("http://{}/dashboards/{}", cluster.ports().metrics(0), dashboard.id);
+    let browser =
+        Program::new("chromium").env("HOME", cluster.scratch()).env("TMPDIR", cluster.scratch());
+    let page = browser.args(flags.split(' ')).arg(url).ok();
+    let sections: Vec<&str> = page.split("<section>").skip(1).collect();
+    assert!(sections.len() == dashboard.panel.len() && !page.contains("{{"), "{page}");
+    let panels = dashboard.panel.iter().zip(sections);
+    panels
+        .filter(|(_, shown)| !shown.contains(r#"class="line" d="M"#))
+        .map(|(panel, _)| panel.title.clone())
+        .collect()
+}
+
+/// Uses files on both mounts.
+fn work(cluster: &Cluster) {
+    for mount in [1, 0, 1] {
+        let mut file = File::create(cluster.mount(mount).join("file")).unwrap();
+        file.write_all(&tree::bytes(1, 100_000)).and_then(|()| file.sync_all()).unwrap();
+        fs::read(cluster.mount(1 - mount).join("file")).unwrap();
+        assert!((0..3).all(|_| cluster.mount(1).exists()));
     }
-    found
 }
 
 #[test]
@@ -135,16 +150,11 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     let address = cluster.ports().spare(1);
     cluster.add_mount_with(&format!("metrics={address},cache=full"));
     let mut prometheus = Prometheus::start(&cluster, &address);
-    for mount in [1, 0, 1] {
-        let mut file = File::create(cluster.mount(mount).join("file")).unwrap();
-        file.write_all(&tree::bytes(1, 100_000)).and_then(|()| file.sync_all()).unwrap();
-        fs::read(cluster.mount(1 - mount).join("file")).unwrap();
-        assert!((0..3).all(|_| cluster.mount(1).exists()));
-    }
+    work(&cluster);
     prometheus.wait_for("sum(up) == 4");
-    let (later, now): (Vec<_>, Vec<_>) =
-        queries().into_iter().partition(|(title, _)| EMPTY_WHEN_WELL.contains(&title.as_str()));
-    now.iter().for_each(|(_, query)| prometheus.wait_for(query));
+    let node = cluster.id(0)[..8].to_owned();
+    queries(&node, false).for_each(|query| prometheus.wait_for(&query));
+    work(&cluster);
     for record in RECORDS.lines().filter_map(|line| line.trim().strip_prefix("- record: ")) {
         prometheus.wait_for(record);
     }
@@ -152,21 +162,40 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
 
     falsify_a_state(&mut cluster, &mut prometheus);
     stop_a_mount(&mut cluster, &mut prometheus);
+    prometheus.fires(&["ScrubOverdue"], || {});
     damage(&cluster, &mut prometheus);
+    prometheus.ends("ScrubOverdue");
+    lack_memory(&cluster, &mut prometheus);
+    overload::provoke(&cluster);
+    prometheus.fires(&["Busy"], || {});
     prometheus.fires(&["ConnectionsRefused"], || {
         let mut stranger = TcpStream::connect(cluster.ports().node(0)).unwrap();
         stranger.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
         let _refusal = stranger.read(&mut [0; 64]);
     });
     fill_a_disk(&cluster, &mut prometheus);
+    slow_a_disk(&mut cluster, &mut prometheus);
+    lose_a_write(&mut cluster, &mut prometheus);
     prometheus.is_quiet();
+    prometheus.ends("SlowLog");
     kill_nodes(&mut cluster, &mut prometheus);
-    prometheus.is_quiet();
+    run_another_version(&mut cluster, &mut prometheus);
 
-    later.iter().for_each(|(_, query)| prometheus.wait_for(query));
+    cluster.start_node_with(
+        0,
+        &binaries().join("ministryd"),
+        &["--prometheus", &prometheus.address],
+    );
+    cluster.wait_until_healthy();
+    for dashboard in dashboards::all() {
+        assert_eq!(empty_panels(&cluster, dashboard), [""; 0], "{}", dashboard.id);
+    }
+    queries(&node, true)
+        .for_each(|query| prometheus.wait_for(&format!("last_over_time(({query})[15m:2s])")));
+    prometheus.is_quiet();
     let all = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ministry"));
     let others: BTreeSet<&str> = all.filter(|name| !prometheus.fired.contains(name)).collect();
-    assert_eq!(others, NOT_PROVOKED.into());
+    assert_eq!(others, BTreeSet::new());
 }
 
 fn falsify_a_state(cluster: &mut Cluster, prometheus: &mut Prometheus) {
@@ -219,6 +248,7 @@ fn kill_nodes(cluster: &mut Cluster, prometheus: &mut Prometheus) {
     let president = cluster.president();
     cluster.kill_node((president + 1) % 3);
     prometheus.fires(&["NodeDown", "ReplicasMissing"], || {});
+    prometheus.fires(&["ApplyLag"], || work(cluster));
     cluster.kill_node((president + 2) % 3);
     prometheus.fires(&["NodesDown", "WithoutPresident", "WithoutMinister"], || {});
     let path = cluster.mount(1).join("waits");
@@ -226,4 +256,83 @@ fn kill_nodes(cluster: &mut Cluster, prometheus: &mut Prometheus) {
     prometheus.wait_for("ministry_client_retries_total");
     cluster.start_all();
     assert_eq!(crate::errno(waits.join().unwrap()), libc::ENOENT);
+}
+
+/// The kernel's figures are replaced in the mount namespace of the test, as LXCFS does for a container.
+fn lack_memory(cluster: &Cluster, prometheus: &mut Prometheus) {
+    let figures = cluster.scratch().join("meminfo");
+    let set = |available| {
+        fs::write(&figures, format!("MemTotal: 1000000 kB\nMemAvailable: {available} kB\n"))
+            .unwrap()
+    };
+    set(10_000);
+    rustix::mount::mount_bind(&figures, "/proc/meminfo").unwrap();
+    prometheus.fires(&["MemoryLow"], || {});
+    set(500_000);
+    prometheus.ends("MemoryLow");
+    sandbox::detach("/proc/meminfo".as_ref());
+}
+
+fn slow_a_disk(cluster: &mut Cluster, prometheus: &mut Prometheus) {
+    let leaders = [cluster.minister(1), cluster.president()];
+    let node = (0..3).find(|node| !leaders.contains(node)).unwrap();
+    let slow = cluster.delay_calls(node, "fdatasync", Duration::from_secs(1));
+    let name = cluster.mount(0).join("slow");
+    prometheus.fires(&["SlowLog"], || File::create(&name).unwrap().sync_all().unwrap());
+    drop(slow);
+    cluster.wait_until_healthy();
+    let hangs = cluster.delay_calls(node, "pwrite64", MINUTE);
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let began = Instant::now();
+        let (is_over, name) = (&is_over, &name);
+        scope.spawn(move || {
+            while !is_over.load(Ordering::Relaxed) && began.elapsed() < MINUTE {
+                fs::write(name, [1; 10_000]).unwrap();
+            }
+        });
+        prometheus.fires(&["WritesWait"], || {});
+        is_over.store(true, Ordering::Relaxed);
+        drop(hangs);
+    });
+}
+
+/// The minister dies with an unlogged write. Its mount stands still until another one has changed the file.
+fn lose_a_write(cluster: &mut Cluster, prometheus: &mut Prometheus) {
+    let has_lost = (0..5).any(|round| {
+        cluster.wait_until_healthy();
+        let minister = cluster.minister(1);
+        let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join(format!("lost-{round}")));
+        let mut file = File::create(here).unwrap();
+        file.write_all(b"unlogged").unwrap();
+        cluster.mount_process(1).process().signal(libc::SIGSTOP);
+        cluster.kill_node(minister);
+        let mut other = File::options().append(true).open(there).unwrap();
+        other.write_all(b"newer").and_then(|()| other.sync_all()).unwrap();
+        cluster.mount_process(1).process().signal(libc::SIGCONT);
+        let is_lost = file.sync_all().is_err();
+        cluster.start_all();
+        is_lost
+    });
+    assert!(has_lost, "the write was always logged in time");
+    prometheus.fires(&["WritesLost"], || {});
+    prometheus.fires(&["ManyAppointments"], || {
+        let minister = cluster.minister(1);
+        cluster.pause_node(minister);
+        std::thread::sleep(Duration::from_millis(1500));
+        cluster.resume_node(minister);
+        cluster.wait_until_healthy();
+    });
+}
+
+/// Runs a copy of the program with another version number as node 0, and leaves that node stopped.
+fn run_another_version(cluster: &mut Cluster, prometheus: &mut Prometheus) {
+    let (ours, copy) = (env!("CARGO_PKG_VERSION"), cluster.scratch().join("ministryd"));
+    let edit = format!("s/{}/9{}/g", ours.replace('.', "[.]"), &ours[1..]);
+    fs::copy(binaries().join("ministryd"), &copy).unwrap();
+    Program::new("sed").env("LC_ALL", "C").args(["-i", &edit, text(&copy)]).ok();
+    cluster.stop_node(0);
+    cluster.start_node_with(0, &copy, &[]);
+    prometheus.fires(&["VersionsDiffer"], || {});
+    cluster.stop_node(0);
 }

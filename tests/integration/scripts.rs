@@ -59,7 +59,9 @@ fn up_brings_a_cluster_down_stops_it_and_up_brings_the_same_one_back() {
             down
             ! mountpoint -q \"$mount\"
             down
-            echo '-- second time'; up
+            echo '-- second time'; up --dashboards
+            page() { exec 3<>/dev/tcp/127.0.0.1/$((port + 101)); printf 'GET %s HTTP/1.0\\r\\n\\r\\n' $1 >&3; cat <&3; }
+            until [[ $(page /dashboards/clients) == *'<svg'* ]]; do sleep 0.5; done
             grep kept \"$mount/file\"; [ \"$sum\" = \"$(sha256sum < \"$mount/data\")\" ]
             echo '-- after a crash'; echo synced > \"$mount/more\"; sync \"$mount/more\"
             kill -9 $(cat \"$state\"/run/node-*.pid) $(pgrep -f \"ministryctl mount $mount\")

@@ -349,8 +349,13 @@ impl Cluster {
 
     /// Starts a node that is not running.
     pub fn start_node(&mut self, node: usize) {
-        let mut command = Command::new(self.binaries.join("ministryd"));
-        command.arg("run").arg("--data").arg(self.data(node));
+        self.start_node_with(node, &self.binaries.join("ministryd"), &[]);
+    }
+
+    /// As [`Cluster::start_node`], with another program or further flags.
+    pub fn start_node_with(&mut self, node: usize, program: &Path, flags: &[&str]) {
+        let mut command = Command::new(program);
+        command.arg("run").arg("--data").arg(self.data(node)).args(flags);
         if let Some(network) = &self.network {
             network.enter(&mut command, node);
         }
@@ -382,6 +387,16 @@ impl Cluster {
     /// Pauses a node with SIGSTOP; its connections stay open.
     pub fn pause_node(&mut self, node: usize) {
         self.running(node).signal(libc::SIGSTOP);
+    }
+
+    /// Delays these system calls of a node, as a slow disk does, until the result is dropped.
+    pub fn delay_calls(&mut self, node: usize, calls: &str, by: Duration) -> Process {
+        let mut strace = Command::new("strace");
+        strace.args(["-fqq", "-o", "/dev/null", "-p", &self.running(node).id().to_string()]);
+        strace
+            .arg(format!("--trace={calls}"))
+            .arg(format!("--inject={calls}:delay_enter={}", by.as_micros()));
+        self.spawner.start(strace, &self.top.join("log/strace.log"))
     }
 
     /// Resumes a paused node.

@@ -116,6 +116,9 @@ pub struct SettingFlags {
     /// Address for /metrics and /health, IP:PORT [default: not served].
     #[arg(long, value_name = "ADDR", value_parser = address)]
     pub metrics: Option<SocketAddr>,
+    /// Prometheus server from which the node's pages draw the dashboards, IP:PORT.
+    #[arg(long, value_name = "ADDR", value_parser = address)]
+    pub prometheus: Option<SocketAddr>,
     /// Failure domain, for example rack1/host3: nodes with the same label can fail together.
     #[arg(long, value_name = "LABEL", value_parser = label)]
     pub failure_domain: Option<String>,
@@ -148,6 +151,7 @@ impl SettingFlags {
         set(&mut settings.log_format, &self.log_format);
         settings.advertise = self.advertise.or(settings.advertise);
         settings.metrics = self.metrics.or(settings.metrics);
+        settings.prometheus = self.prometheus.or(settings.prometheus);
         if self.log_file.is_some() {
             settings.log_file.clone_from(&self.log_file);
         }

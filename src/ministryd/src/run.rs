@@ -66,7 +66,7 @@ pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Re
     let health = Arc::new(Mutex::new(health::starting(folder.node)));
     let mut tasks = JoinSet::new();
     let (stop_pages, pages_stopped) = tokio::sync::oneshot::channel::<()>();
-    let pages = Pages::default();
+    let pages = Pages::new(settings.prometheus);
     serve_pages(&settings, &health, &pages, pages_stopped, &mut tasks).await?;
 
     let fatal = Fatal::new();

@@ -164,6 +164,8 @@ pub struct NodeSettings {
     pub advertise: Option<SocketAddr>,
     /// Address of the pages `/metrics` and `/health`; without it they are not served.
     pub metrics: Option<SocketAddr>,
+    /// Address of a Prometheus server, from which the pages draw the dashboards.
+    pub prometheus: Option<SocketAddr>,
     /// Failure domain: nodes with the same label can fail together. Empty: the host name.
     pub failure_domain: String,
     /// Whether the node accepts metadata roles.
@@ -186,6 +188,7 @@ impl Default for NodeSettings {
             listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), PORT),
             advertise: None,
             metrics: None,
+            prometheus: None,
             failure_domain: String::new(),
             offers_metadata: true,
             storage_weight: 1.0,

@@ -3,21 +3,17 @@
 //! The values come from the same text that Prometheus reads, so that both show the same.
 
 use std::collections::VecDeque;
-use std::fmt::Write;
 use std::time::Duration;
 
+use ministry_telemetry::dashboards::Unit;
 use ministry_telemetry::recorder::PrometheusHandle;
 use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// Interval between two samples.
-const INTERVAL: Duration = Duration::from_secs(10);
-/// Number of samples: 15 minutes.
-const SAMPLES: usize = 90;
-/// Size of a graph in the picture, and the space for its title.
-const WIDTH: f64 = 220.0;
-const HEIGHT: f64 = 60.0;
-const TITLE: f64 = 18.0;
+use super::chart::{self, POINTS, STEP};
+
+/// Width of a graph.
+const WIDTH: f64 = 190.0;
 
 /// How a graph is computed from metrics.
 enum Value {
@@ -32,8 +28,7 @@ enum Value {
 struct Graph {
     title: &'static str,
     value: Value,
-    /// Formats a value.
-    text: fn(f64) -> String,
+    unit: Unit,
 }
 
 const GRAPHS: [Graph; 5] = [
@@ -44,29 +39,34 @@ const GRAPHS: [Graph; 5] = [
             "ministry_minister_journal_steps_total",
             "ministry_minister_query_seconds_count",
         ]),
-        text: |value| format!("{value:.0}/s"),
+        unit: Unit::PerSecond,
     },
     Graph {
         title: "file data",
         value: Value::Rate(&["ministry_storekeeper_bytes_total"]),
-        text: |value| format!("{}/s", ministry_report::text::bytes(value as u64)),
+        unit: Unit::BytesPerSecond,
     },
     Graph {
         title: "log sync",
         value: Value::Mean("ministry_raft_log_sync_seconds"),
-        text: |value| format!("{:.1} ms", value * 1000.0),
+        unit: Unit::Seconds,
     },
     Graph {
-        title: "processor",
+        title: "cores in use",
         value: Value::Gauge("ministry_process_cpu_cores"),
-        text: |value| format!("{value:.2} cores"),
+        unit: Unit::Count,
     },
     Graph {
         title: "memory",
         value: Value::Gauge("ministry_process_resident_bytes"),
-        text: |value| ministry_report::text::bytes(value as u64),
+        unit: Unit::Bytes,
     },
 ];
+
+/// Returns the titles of the graphs, in the order of their numbers.
+pub fn titles() -> impl Iterator<Item = &'static str> {
+    GRAPHS.iter().map(|graph| graph.title)
+}
 
 /// Returns the sum of a metric over all its labels, in the text format of Prometheus.
 fn sum(page: &str, name: &str) -> f64 {
@@ -97,7 +97,7 @@ pub struct History {
 impl History {
     /// Takes samples until the future is dropped, which is safe at any time.
     pub async fn run(&self, metrics: PrometheusHandle) {
-        let mut ticks = interval(INTERVAL);
+        let mut ticks = interval(STEP);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut last, mut then) = (None, Instant::now());
         loop {
@@ -132,45 +132,21 @@ impl History {
         if last.is_some() {
             let mut samples = self.samples.lock();
             samples.push_back(values);
-            if samples.len() > SAMPLES {
+            if samples.len() > POINTS {
                 samples.pop_front();
             }
         }
         totals
     }
 
-    /// Draws the graphs beside each other, as an SVG image.
-    pub fn svg(&self) -> String {
-        let samples = self.samples.lock().clone();
-        let (width, height) = (WIDTH * GRAPHS.len() as f64, TITLE + HEIGHT);
-        let mut image = format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" \
-             font-size=\"11\" fill=\"#888\">"
-        );
-        for (number, graph) in GRAPHS.iter().enumerate() {
-            let values = samples.iter().map(|values| values[number]);
-            let most = values.clone().fold(0.0, f64::max);
-            let left = WIDTH * number as f64;
-            let now = samples.back().map_or("no values yet".to_owned(), |values| {
-                format!("{}, at most {}", (graph.text)(values[number]), (graph.text)(most))
-            });
-            let step = (WIDTH - 10.0) / (SAMPLES - 1) as f64;
-            let missing = SAMPLES - samples.len();
-            let points = values.enumerate().map(|(at, value)| {
-                let x = left + step * (missing + at) as f64;
-                let part = if most > 0.0 { value / most } else { 0.0 };
-                format!("{x:.1},{:.1}", TITLE + (HEIGHT - 2.0) * (1.0 - part) + 1.0)
-            });
-            let points = points.collect::<Vec<_>>().join(" ");
-            // Writing into a string does not fail.
-            let _ = write!(
-                image,
-                "<text x=\"{left}\" y=\"12\">{}: {now}</text><polyline points=\"{points}\" fill=\"none\" \
-                 stroke=\"#38c\" stroke-width=\"1.5\"/>",
-                graph.title
-            );
+    /// Draws one graph as an SVG image, if there is one with this number.
+    pub fn svg(&self, number: usize) -> Option<String> {
+        let (graph, mut line) = (GRAPHS.get(number)?, [f64::NAN; POINTS]);
+        for (point, values) in line.iter_mut().rev().zip(self.samples.lock().iter().rev()) {
+            *point = values[number];
         }
-        image + "</svg>"
+        let caption = format!("{}: {}", graph.title, chart::text(graph.unit, line[POINTS - 1]));
+        Some(chart::svg(WIDTH, graph.unit, &[line], &caption).into_string())
     }
 }
 
@@ -191,24 +167,23 @@ mod tests {
     #[test]
     fn rates_and_means_are_those_of_the_interval() {
         let history = History::default();
-        let first = history.sample(&page(100, 1.0, 10), None, INTERVAL);
+        let first = history.sample(&page(100, 1.0, 10), None, STEP);
         assert!(history.samples.lock().is_empty());
-        history.sample(&page(300, 1.2, 20), Some(first), INTERVAL);
+        history.sample(&page(300, 1.2, 20), Some(first), STEP);
         let values = history.samples.lock()[0];
         assert_eq!((values[0], values[3]), (20.0, 0.5));
         assert!((values[2] - 0.02).abs() < 1e-9, "{values:?}");
-        let image = history.svg();
-        assert!(image.contains("name operations: 20/s, at most 20/s"), "{image}");
-        assert!(image.contains("log sync: 20.0 ms"), "{image}");
+        let image = history.svg(0).unwrap();
+        assert!(image.contains("name operations: 20/s"), "{image}");
     }
 
     #[test]
     fn the_oldest_samples_are_dropped() {
         let history = History::default();
-        let mut last = history.sample("", None, INTERVAL);
-        for _ in 0..SAMPLES + 5 {
-            last = history.sample("", Some(last), INTERVAL);
+        let mut last = history.sample("", None, STEP);
+        for _ in 0..POINTS + 5 {
+            last = history.sample("", Some(last), STEP);
         }
-        assert_eq!(history.samples.lock().len(), SAMPLES);
+        assert_eq!(history.samples.lock().len(), POINTS);
     }
 }

@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{Markup, html};
 use ministry_report::findings::{Finding, Urgency, findings};
 use ministry_report::schema::{MinistryOut, NodeOut, RoleOut};
 use ministry_report::status;
@@ -12,24 +12,11 @@ use ministry_report::text::{bytes, short};
 use ministry_types::government::Event;
 use ministry_wire::admin::Status;
 
-/// Seconds after which the browser loads the page again.
-const REFRESH_SECONDS: u32 = 10;
-
-const STYLE: &str = "
-:root { color-scheme: light dark; font: 16px/1.5 system-ui, sans-serif; }
-body { margin: 1rem auto; max-width: 75rem; padding: 0 1rem; }
-h1 { font-size: 1.4rem; } h2 { font-size: 1.1rem; margin-top: 2rem; }
-.table { overflow-x: auto; }
-table { border-collapse: collapse; width: 100%; }
-th, td { text-align: left; vertical-align: top; padding: .3rem .8rem .3rem 0; border-bottom: 1px solid #8884; }
-th { font-weight: 600; white-space: nowrap; } td.id, code { font-family: ui-monospace, monospace; }
-.finding { border-left: .3rem solid #888; padding: .2rem .8rem; margin: .6rem 0; }
-.act { border-color: #c22; } .heals { border-color: #d90; } .well { border-color: #2a2; }
-img { width: 100%; height: auto; } small { opacity: .75; }
-";
+use super::frame::frame;
+use super::history;
 
 /// Creates the page.
-pub fn page(cluster: &Status, orders: &[Event]) -> String {
+pub fn page(cluster: &Status, orders: &[Event], has_dashboards: bool) -> String {
     let state = status::status(cluster);
     let found = findings(cluster);
     // Only the president knows whether disks and ministers work.
@@ -41,45 +28,32 @@ pub fn page(cluster: &Status, orders: &[Event]) -> String {
         false => "This node sees no problem",
     };
     let me = state.nodes.iter().find(|node| node.node == state.answered_by);
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta http-equiv="refresh" content=(REFRESH_SECONDS);
-                title { (title) }
-                style { (PreEscaped(STYLE)) }
-            }
-            body {
-                h1 { (title) }
-                @if state.healthy && knows_all { p .finding .well { "All nodes, ministries and replicas are there." } }
-                @for finding in &found { (finding_box(finding)) }
-                (president(&state.president, &state.nodes, state.term))
-                @for node in &state.catching_up {
-                    p { "Node " (short(&node.node)) " is brought up to date: " (node.percent) " %, "
-                        (bytes(node.copied_bytes)) " copied." }
-                }
-                @if let Some(usage) = &state.usage {
-                    p { (bytes(usage.available_bytes)) " of " (bytes(usage.total_bytes)) " available, "
-                        (usage.inodes) " objects, "
-                        (state.placement_groups.whole) " of " (state.placement_groups.total)
-                        " placement groups have all replicas." }
-                }
-                (ministries(&state.ministries))
-                (nodes(&state.nodes, &status::roles(cluster)))
-                h2 { "The last 15 minutes" }
-                @for node in state.nodes.iter().filter(|node| node.condition == "alive") {
-                    (graphs(node, me))
-                }
-                h2 { "Newest orders" }
-                (events(orders))
-                p { small { "Answered by node " (short(&state.answered_by)) " of cluster " (short(&state.cluster))
-                    ". For programs: " a href="/metrics" { "/metrics" } ", " a href="/health" { "/health" } "." } }
-            }
+    let content = html! {
+        @if state.healthy && knows_all { p .finding .well { "All nodes, ministries and replicas are there." } }
+        @for finding in &found { (finding_box(finding)) }
+        (president(&state.president, &state.nodes, state.term))
+        @for node in &state.catching_up {
+            p { "Node " (short(&node.node)) " is brought up to date: " (node.percent) " %, "
+                (bytes(node.copied_bytes)) " copied." }
         }
+        @if let Some(usage) = &state.usage {
+            p { (bytes(usage.available_bytes)) " of " (bytes(usage.total_bytes)) " available, "
+                (usage.inodes) " objects, "
+                (state.placement_groups.whole) " of " (state.placement_groups.total)
+                " placement groups have all replicas." }
+        }
+        (ministries(&state.ministries))
+        (nodes(&state.nodes, &status::roles(cluster)))
+        h2 { "The last 15 minutes" }
+        @for node in state.nodes.iter().filter(|node| node.condition == "alive") {
+            (graphs(node, me))
+        }
+        h2 { "Newest orders" }
+        (events(orders))
+        p { small { "Answered by node " (short(&state.answered_by)) " of cluster " (short(&state.cluster))
+            ". For programs: " a href="/metrics" { "/metrics" } ", " a href="/health" { "/health" } "." } }
     };
-    page.into_string()
+    frame(title, has_dashboards, &content)
 }
 
 fn finding_box(finding: &Finding) -> Markup {
@@ -185,29 +159,26 @@ fn nodes(all: &[NodeOut], roles: &[RoleOut]) -> Markup {
 
 fn events(orders: &[Event]) -> Markup {
     html! {
-        div .table { table {
-            tr { th { "Time (UTC)" } th { "What" } th { "Why" } }
-            @for order in orders.iter().rev() {
-                @let time = status::time(order.time);
-                tr {
-                    td { (time.get(..19).unwrap_or(&time).replace('T', " ")) }
-                    td { (order.subject) ": " (order.text) }
-                    td { (order.reason) }
-                }
+        @for order in orders.iter().rev() {
+            @let time = status::time(order.time);
+            div .finding {
+                (time.get(..19).unwrap_or(&time).replace('T', " ")) " UTC, " b { (order.subject) } ": " (order.text)
+                br;
+                small { (order.reason) }
             }
-        } }
+        }
     }
 }
 
 fn graphs(node: &NodeOut, me: Option<&NodeOut>) -> Markup {
     let is_here = me.is_some_and(|me| me.node == node.node);
-    let source = match (is_here, page_of(node)) {
-        (true, _) => Some("/graphs.svg".to_owned()),
-        (false, page) => page.map(|page| page + "graphs.svg"),
-    };
+    let source = if is_here { Some("/".to_owned()) } else { page_of(node) };
     html! {
         @if let Some(source) = source {
-            p { "Node " (link(node)) br; img loading="lazy" src=(source) alt={ "Graphs of node " (short(&node.node)) }; }
+            p { "Node " (link(node)) }
+            div .graphs { @for (number, title) in history::titles().enumerate() {
+                img loading="lazy" src={ (source) "graphs/" (number) } alt=(title);
+            } }
         }
     }
 }
@@ -232,7 +203,7 @@ mod tests {
             text: "01010101 is minister".into(),
             reason: "its minister was silent for 0.3 s".into(),
         };
-        let page = page(&cluster, &[order]);
+        let page = page(&cluster, &[order], false);
         for text in [
             "Ministry needs you",
             "node 03030303 at 10.0.0.3:7400 does not answer",
@@ -241,8 +212,8 @@ mod tests {
             "2027-01-15 08:00:00",
             "its minister was silent for 0.3 s",
             "/&lt;script&gt;",
-            "src=\"/graphs.svg\"",
-            "src=\"http://10.0.0.2:7500/graphs.svg\"",
+            "src=\"/graphs/0\"",
+            "src=\"http://10.0.0.2:7500/graphs/0\"",
         ] {
             assert!(page.contains(text), "{text} is missing in {page}");
         }
