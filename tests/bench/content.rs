@@ -1,5 +1,6 @@
 //! File content: small files, sequential and random access to large files, two writers.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
@@ -174,40 +175,65 @@ fn write_pages(path: &Path, pages: &[u64]) -> Result<Side> {
     Ok(Side { seconds, rate: pages.len() as f64 / seconds, ..calls })
 }
 
-/// Two programs on separate mounts write a file each, then one half each of a common file.
+/// Two programs on separate mounts write a file each, then halves of a common file, then its MiB in turns.
 pub fn two_writers(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let mib = sizes.shared_mib;
-    let mut sides = Vec::new();
-    for tops in places.twice() {
-        let files = [tops[0].join("one"), tops[1].join("two")];
-        let own = once(2 * mib, || write_at_once(&files, [0, 0], mib))?;
-        let shared = tops.each_ref().map(|top| top.join("shared"));
-        File::create_new(&shared[0])?;
-        let one = once(2 * mib, || write_at_once(&shared, [0, mib], mib))?;
-        let length = std::fs::metadata(&shared[0])?.len();
-        ensure!(length == (2 * mib * MIB) as u64, "{length} bytes in the shared file");
-        for path in [&files[0], &files[1], &shared[0]] {
-            std::fs::remove_file(path)?;
-        }
-        sides.push([own, one]);
-    }
-    let titles = ["two mounts, two files, fsync", "two mounts, one file, fsync"];
-    Ok(figures(titles.map(|name| (name, 2 * mib, "MiB")), sides))
+    let titles = [
+        "two mounts, two files, fsync",
+        "two mounts, one file, fsync",
+        "two mounts, interleaved, fsync",
+    ];
+    write_twice(places, sizes.shared_mib, MIB, titles)
 }
 
-fn write_at_once(paths: &[PathBuf; 2], from: [usize; 2], mib: usize) -> Result<()> {
+/// The same in calls of 4 KiB.
+pub fn two_small_writers(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
+    let titles = [
+        "two mounts, 4 KiB, two files",
+        "two mounts, 4 KiB, one file",
+        "two mounts, 4 KiB, interleaved",
+    ];
+    write_twice(places, sizes.shared_mib / 4, PAGE, titles)
+}
+
+fn write_twice(
+    places: &Places,
+    mib: usize,
+    call: usize,
+    titles: [&'static str; 3],
+) -> Result<Vec<Figure>> {
     let content = tree::bytes(8, MIB);
-    let write = |path: &Path, from: usize| -> Result<()> {
-        let options = File::options().write(true).create(true).truncate(false).clone();
-        let file = options.open(path)?;
-        for part in from..from + mib {
-            file.write_all_at(&content, (part * MIB) as u64)?;
+    let write = |path: &Path, (first, step): (usize, usize)| -> Result<()> {
+        let file = File::options().write(true).create(true).truncate(false).open(path)?;
+        for part in (first..).step_by(step).take(mib) {
+            for (at, data) in (part * MIB..).step_by(call).zip(content.chunks(call)) {
+                file.write_all_at(data, at as u64)?;
+            }
         }
         Ok(file.sync_all()?)
     };
-    std::thread::scope(|scope| {
-        let other = scope.spawn(|| write(&paths[1], from[1]));
-        write(&paths[0], from[0])?;
-        other.join().expect("a writer does not panic")
-    })
+    let mut sides = Vec::new();
+    for [here, there] in places.twice() {
+        let both = |names: [&str; 2], parts: [(usize, usize); 2]| -> Result<Side> {
+            let side = once(2 * mib, || {
+                std::thread::scope(|scope| {
+                    let other = scope.spawn(|| write(&there.join(names[1]), parts[1]));
+                    write(&here.join(names[0]), parts[0])?;
+                    other.join().expect("a writer does not panic")
+                })
+            })?;
+            let mut bytes = 0;
+            for name in BTreeSet::from(names) {
+                bytes += std::fs::metadata(here.join(name))?.len();
+                std::fs::remove_file(here.join(name))?;
+            }
+            ensure!(bytes == (2 * mib * MIB) as u64, "{names:?} have {bytes} bytes");
+            Ok(side)
+        };
+        sides.push([
+            both(["one", "two"], [(0, 1); 2])?,
+            both(["halves"; 2], [(0, 1), (mib, 1)])?,
+            both(["turns"; 2], [(0, 2), (1, 2)])?,
+        ]);
+    }
+    Ok(figures(titles.map(|name| (name, 2 * mib, "MiB")), sides))
 }

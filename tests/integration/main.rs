@@ -28,6 +28,7 @@ mod package;
 mod permissions;
 mod programs;
 mod prometheus;
+mod regions;
 mod rescue;
 mod scripts;
 mod scrub;

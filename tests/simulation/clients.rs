@@ -104,7 +104,7 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
 }
 
 /// Runs one of several clients until it is stopped. The first one renames the token, the second
-/// writes the register. Each writes its share of the files. About half of the clients write data later.
+/// writes the register. Each writes its share of the files. Most clients write data later.
 pub async fn work(
     (number, clients): (usize, usize),
     shared: Shared,
@@ -112,7 +112,7 @@ pub async fn work(
     security: Arc<Security>,
     mut rng: SmallRng,
 ) {
-    let cache = if rng.random_bool(0.5) { Caching::Full } else { Caching::Read };
+    let cache = if rng.random_bool(0.8) { Caching::Full } else { Caching::Read };
     shared.with(|history| history.write_later[number] = cache == Caching::Full);
     let client = connect_by(link, security, &mut rng, Arc::new(WorldClock), cache).await;
     let mut tasks = Vec::new();
@@ -131,6 +131,13 @@ pub async fn work(
         1 => tasks.push(tokio::spawn(write_register(shared.clone(), client.clone()))),
         _ => {}
     }
+    let common = files::write_common(
+        (number, clients),
+        shared.clone(),
+        client.clone(),
+        SmallRng::from_rng(&mut rng),
+    );
+    tasks.push(tokio::spawn(common));
     for slot in (number..files::FILES).step_by(clients) {
         let rng = SmallRng::seed_from_u64(rng.next_u64());
         tasks.push(tokio::spawn(files::write(slot, shared.clone(), client.clone(), rng)));

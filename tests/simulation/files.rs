@@ -1,7 +1,8 @@
 //! The workload on large files, whose data is on the storage nodes.
 //!
 //! Each file has one writer. It writes pages, punches holes, truncates, syncs, and sometimes
-//! replaces the file by a new one. All clients read. [`crate::pages`] has the rules.
+//! replaces the file by a new one. One further file is written by all clients, mostly in regions of their own.
+//! All clients read. [`crate::pages`] has the rules.
 //!
 //! # Invariants
 //!
@@ -26,8 +27,10 @@ use crate::pages::{Change, Content, PAGE_BYTES};
 use crate::trace;
 use crate::world::World;
 
-/// Number of files.
+/// Number of files with one writer.
 pub const FILES: usize = 12;
+/// The slot of the file that all clients write.
+pub const COMMON: usize = FILES;
 /// Sizes of the files in pages: 64 to 512 KiB.
 const PAGES: Range<usize> = 16..129;
 /// Maximum number of pages in one write or hole.
@@ -43,7 +46,7 @@ const READER_PAUSE: Range<u64> = 100..300;
 
 /// Creates the files.
 pub async fn prepare(shared: &Shared, client: &Client, rng: &mut SmallRng) {
-    for slot in 0..FILES {
+    for slot in 0..=COMMON {
         let name = format!("file-{slot}");
         match create(shared, client, rng, &name).await {
             Ok((file, _)) => shared.with(|history| history.slots.push(file)),
@@ -185,16 +188,7 @@ impl Step {
 
 /// Changes one file until the clients are stopped.
 pub async fn write(slot: usize, shared: Shared, client: Client, mut rng: SmallRng) {
-    let (mut file, inode) = shared.with(|history| {
-        let file = history.slots[slot];
-        (file, history.files.all[file].inode)
-    });
-    let mut handle = loop {
-        match client.open(&me(), inode, OpenFlags::READ_WRITE).await {
-            Ok(handle) => break handle,
-            Err(error) => trace::note(format_args!("file {slot} does not open: {error}")),
-        }
-    };
+    let (mut file, mut handle) = open_to_write(slot, &shared, &client).await;
     while !shared.is_stopping() {
         let open = Open { shared: &shared, client: &client, file, handle: &handle };
         if rng.random_bool(0.25) {
@@ -207,6 +201,56 @@ pub async fn write(slot: usize, shared: Shared, client: Client, mut rng: SmallRn
             }
         }
         sleep(Duration::from_millis(rng.random_range(WRITER_PAUSE))).await;
+    }
+    client.close(handle).await;
+}
+
+async fn open_to_write(slot: usize, shared: &Shared, client: &Client) -> (usize, FileHandle) {
+    let (file, inode) = shared.with(|history| {
+        let file = history.slots[slot];
+        (file, history.files.all[file].inode)
+    });
+    loop {
+        match client.open(&me(), inode, OpenFlags::READ_WRITE).await {
+            Ok(handle) => return (file, handle),
+            Err(error) => trace::note(format_args!("file {slot} does not open: {error}")),
+        }
+    }
+}
+
+/// Writes one part of the common file until the clients are stopped. Sometimes it uses the page that another client
+/// has just written, which that client may still keep.
+pub async fn write_common(
+    (part, parts): (usize, usize),
+    shared: Shared,
+    client: Client,
+    mut rng: SmallRng,
+) {
+    let (file, handle) = open_to_write(COMMON, &shared, &client).await;
+    let open = Open { shared: &shared, client: &client, file, handle: &handle };
+    let pages = shared.with(|history| history.files.all[file].pages());
+    let mine = part * pages / parts..(part + 1) * pages / parts;
+    let bytes = (mine.start * PAGE_BYTES) as u64..(mine.end * PAGE_BYTES) as u64;
+    let _region = rng.random_bool(0.5).then(|| client.open_region(&handle, bytes));
+    while !shared.is_stopping() {
+        sleep(Duration::from_millis(rng.random_range(0..40))).await;
+        let newest = shared.with(|history| history.files.all[file].newest_page);
+        let own = rng.random_range(mine.clone());
+        let is_free =
+            |pages: Range<usize>| shared.with(|history| history.files.all[file].is_at_rest(pages));
+        match rng.random_range(0..200) {
+            0..6 => open.read(0..pages).await.unwrap_or_else(|error| refused(&shared, file, error)),
+            6..12 if is_free(newest..newest + 1) => {
+                open.write(newest..newest + 1).await;
+                open.read(newest..newest + 1)
+                    .await
+                    .unwrap_or_else(|error| refused(&shared, file, error));
+            }
+            12 if is_free(newest..pages) => _ = open.cut(newest..pages, false).await,
+            13 => _ = open.sync().await,
+            _ if is_free(own..own + 1) => _ = open.write(own..own + 1).await,
+            _ => {}
+        }
     }
     client.close(handle).await;
 }
@@ -299,7 +343,15 @@ pub async fn read(shared: Shared, client: Client, mut rng: SmallRng) {
         let first = rng.random_range(0..pages);
         let end = pages.min(first + rng.random_range(1..=2 * PAGES_AT_ONCE));
         let open = Open { shared: &shared, client: &client, file, handle: &handle };
-        match open.read(first..end).await {
+        let read = async {
+            open.read(first..end).await?;
+            // A client reads ahead for this, also from slaves.
+            for next in (end..pages).step_by(PAGES_AT_ONCE).filter(|_| first % 8 == 0) {
+                open.read(next..pages.min(next + PAGES_AT_ONCE)).await?;
+            }
+            Ok(())
+        };
+        match read.await {
             Ok(()) => handles[slot] = Some((file, handle)),
             Err(error) => refused(&shared, file, error),
         }

@@ -166,7 +166,7 @@ impl History {
     /// data that it has written, until it runs again.
     pub fn stopped(&mut self, client: usize) {
         if self.write_later[client] {
-            let files = self.slots.iter().skip(client).step_by(CLIENTS);
+            let files = self.slots.iter().skip(client).step_by(CLIENTS).chain(self.slots.last());
             files.for_each(|file| self.files.is_stopped(*file));
         }
     }

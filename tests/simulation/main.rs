@@ -79,6 +79,7 @@ const WANTED: &[&str] = &[
     "file syncs",
     "file truncations",
     "leads handed over",
+    "leases on regions",
     "leases taken back",
     "lost quorum",
     "members of ministries replaced",

@@ -1,6 +1,6 @@
 //! The history of file data, which determines what each page of a file may hold.
 //!
-//! A file has one writer, which makes one change of a page at a time. Every change of a file has a
+//! A page has one change at a time, whoever makes it. Every change of a file has a
 //! number, and the numbers grow. A written page contains its file, its own number and the number of
 //! the change in every record of 16 bytes, so that a mixed or misplaced page is detected. Bytes
 //! behind the end of a file count as zeros.
@@ -66,6 +66,8 @@ struct Page {
     known: Known,
     /// The newest change that no crash may undo.
     synced: u64,
+    /// Its newest change is under way, or its outcome is unknown.
+    is_changing: bool,
 }
 
 /// A file of the workload.
@@ -79,6 +81,8 @@ pub struct File {
     pub pg: PgId,
     /// Whether its writer has begun to remove it.
     pub is_removed: bool,
+    /// The first page of the last acknowledged change.
+    pub newest_page: usize,
     pages: Vec<Page>,
     newest: u64,
     under_way: usize,
@@ -87,6 +91,11 @@ pub struct File {
 }
 
 impl File {
+    /// Returns whether all changes of these pages are acknowledged.
+    pub fn is_at_rest(&self, pages: Range<usize>) -> bool {
+        self.pages[pages].iter().all(|page| !page.is_changing)
+    }
+
     /// Returns the maximum number of pages.
     pub fn pages(&self) -> usize {
         self.pages.len()
@@ -165,7 +174,7 @@ impl Files {
     /// Adds a new, empty file. Returns its number.
     pub fn add(&mut self, name: String, (inode, pg): (InodeId, PgId), pages: usize) -> usize {
         let known = Known { since: trace::tick(), ..Known::default() };
-        let page = Page { changes: vec![(0, Content::Cut)], known, synced: 0 };
+        let page = Page { changes: vec![(0, Content::Cut)], known, synced: 0, is_changing: false };
         let pages = vec![page; pages];
         self.all.push(File {
             name,
@@ -173,6 +182,7 @@ impl Files {
             pg,
             is_removed: false,
             pages,
+            newest_page: 0,
             newest: 0,
             under_way: 0,
             stopped: None,
@@ -207,6 +217,7 @@ impl Files {
         of.under_way += 1;
         for page in &mut of.pages[pages.clone()] {
             page.changes.push((of.newest, content));
+            page.is_changing = true;
         }
         Change { file, pages, number: of.newest, content, began: trace::tick() }
     }
@@ -225,7 +236,9 @@ impl Files {
                 return false;
             }
         }
+        self.all[file].newest_page = pages.start;
         for page in pages.clone() {
+            self.all[file].pages[page].is_changing = false;
             self.learn(file, page, Known { number, since: began, is_torn: false });
             if content == Content::Cut {
                 self.all[file].pages[page].synced = number;

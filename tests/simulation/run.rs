@@ -383,6 +383,7 @@ impl Run {
             ("answers from caches", self.counters.sum("ministry_client_cache_total", "hit")),
             ("answers from ministers", self.counters.sum("ministry_client_cache_total", "miss")),
             ("leases taken back", self.counters.sum("ministry_minister_recalls_total", "")),
+            ("leases on regions", self.counters.sum("ministry_minister_region_grants_total", "")),
             ("milliseconds", self.world.tick()),
         ]
         .map(|(name, count)| (name.to_owned(), count))

@@ -40,7 +40,7 @@ impl Replica {
         if let Operation::Settle { inode, .. } = &request.operation {
             let others = reign_state.leases.own_of_others(session, &BTreeSet::from([*inode]));
             if !others.is_empty() {
-                self.share(&reign_state, others).await?;
+                self.share(&reign_state, others, &[session]).await?;
             }
             has_waited = reign_state.leases.was_taken_lately(session, *inode);
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ministry_namespace::Affected;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SESSION_TIMEOUT};
 use ministry_types::locks::{HeldLock, LockKind};
+use ministry_types::operations::Operation;
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{
     ChangeRequest, LeaseKind, LeaseReport, LeasesRequest, LockReport, ObjectLeases, RecallsReply,
@@ -64,16 +65,17 @@ impl Replica {
         self.begin_change(reign_state, inodes.into_iter().collect(), Author::Journal(session)).await
     }
 
-    /// Takes directories back from the clients that have them for themselves, because another client has
-    /// asked for them.
+    /// Takes directories, files and regions back from the clients that have them for themselves, except from
+    /// the spared ones.
     pub(super) async fn share(
         &self,
         reign_state: &ReignState,
-        directories: Vec<InodeId>,
+        inodes: Vec<InodeId>,
+        spared: &[SessionId],
     ) -> Result<(), Refusal> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let lapses = |session| self.lapses(session);
-        for recall in reign_state.leases.share(directories, lapses, deadline).await? {
+        for recall in reign_state.leases.share(inodes, spared, lapses, deadline).await? {
             self.end_silent_owner(reign_state, recall).await?;
         }
         Ok(())
@@ -99,6 +101,10 @@ impl Replica {
         loop {
             let names = Affected::names(&request.operation);
             let mut change = reign_state.leases.begin(names, deadline).await?;
+            change.spares_regions = matches!(
+                request.operation,
+                Operation::ReportWrite { .. } | Operation::Extend { .. }
+            );
             let before = affected()?;
             let objects = before.objects.clone();
             let had_own = self.take_back(reign_state, &mut change, objects, by, deadline).await?;
@@ -119,11 +125,22 @@ impl Replica {
         request: RecallsRequest,
         client: ClientId,
     ) -> Result<RecallsReply, Refusal> {
-        let RecallsRequest { session, reign, done, unwritten, cache, wait, .. } = request;
+        let RecallsRequest {
+            session,
+            reign,
+            done,
+            unwritten,
+            returned,
+            requested,
+            cache,
+            wait,
+            ..
+        } = request;
         let (_, reign_state) = self.serving_for(session, client).await?;
         let table = &reign_state.leases;
         table.begin_cache(session, cache);
         if reign == reign_state.reign {
+            table.forget_files(session, &reign_state.writers.remove(session, requested, &returned));
             table.confirm(session, done, unwritten);
         }
         let deadline = Instant::now() + wait.min(ATTEMPT_TIMEOUT);
@@ -163,7 +180,9 @@ impl Replica {
         found.extend(writers.map(|(session, since)| (session, LeaseKind::Write, since, false)));
         let report = |(session, kind, since, is_recalled): Found| {
             let client = self.sessions.client(session)?;
-            Some(LeaseReport { client, kind, age: since.elapsed(), is_recalled })
+            let regions =
+                reign_state.writers.regions(session, inode).filter(|_| kind != LeaseKind::Cache);
+            Some(LeaseReport { client, kind, regions, age: since.elapsed(), is_recalled })
         };
         let mut leases: Vec<LeaseReport> = found.into_iter().filter_map(report).collect();
         leases.sort_by_key(|lease| (lease.client, lease.kind));

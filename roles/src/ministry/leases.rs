@@ -35,7 +35,7 @@
 //! the lease on that inode again with its second question without a change in between. So an inode that
 //! several clients read and write in turn costs one recall and not one for each turn.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use ministry_namespace::Affected;
@@ -48,6 +48,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+pub(super) use own::OwnKind;
 use own::{Own, Taken};
 pub(super) use recalls::Recall;
 use recalls::Recalls;
@@ -83,8 +84,8 @@ struct Inner {
     /// Names that are being changed.
     names: BTreeSet<(InodeId, Name)>,
     holders: HashMap<InodeId, Vec<Held>>,
-    /// Directories and files that only one client uses.
-    own: HashMap<InodeId, Own>,
+    /// Directories and files that only one client uses, and files of which several have regions.
+    own: BTreeMap<(InodeId, SessionId), Own>,
     /// Inodes that a client had for itself until a moment ago.
     taken: HashMap<InodeId, Taken>,
     /// Number of times that this has ended for an inode.
@@ -274,6 +275,9 @@ pub(super) struct Asker {
 pub(super) struct Change<'a> {
     table: &'a LeaseTable,
     pub affected: Affected,
+    /// It is a step of a write, so it does not take regions back. Their owners make such steps to give them up,
+    /// and would wait for each other.
+    pub spares_regions: bool,
     inodes: Vec<InodeId>,
     /// It is in the hands of the log, and its outcome is not known.
     is_logging: bool,
@@ -318,7 +322,13 @@ impl LeaseTable {
                     inner.names.extend(names.iter().cloned());
                     let affected = Affected { names, objects: Vec::new() };
                     let (table, inodes, is_logging) = (self, Vec::new(), false);
-                    return Ok(Change { table, affected, inodes, is_logging });
+                    return Ok(Change {
+                        table,
+                        affected,
+                        spares_regions: false,
+                        inodes,
+                        is_logging,
+                    });
                 }
             }
             if timeout_at(deadline, progress).await.is_err() {
@@ -354,7 +364,7 @@ impl LeaseTable {
         };
         let mut leased = BTreeSet::new();
         for inode in inodes {
-            let is_others = inner.own.get(&inode).is_some_and(|own| own.session != asker.session);
+            let is_others = inner.owners(inode).any(|own| own.session != asker.session);
             if is_others || !is_present(inner, &inode) || !inner.has_room(inode) {
                 continue;
             }
@@ -415,9 +425,7 @@ impl LeaseTable {
     pub fn forget_objects(&self, session: SessionId, inodes: &[InodeId]) {
         let mut inner = self.inner.lock();
         for inode in inodes {
-            if inner.own.get(inode).is_some_and(|own| own.session == session) {
-                inner.own.remove(inode);
-            }
+            inner.own.remove(&(*inode, session));
             if let Some(holders) = inner.holders.get_mut(inode) {
                 holders.retain(|held| held.session != session);
                 if holders.is_empty() {
@@ -463,11 +471,16 @@ impl Change<'_> {
         let inodes = self.affected.inodes();
         let (mut waits, mut own, mut recalled) = (Vec::new(), Vec::new(), Vec::new());
         let began = Instant::now();
+        let spares_regions = self.spares_regions || matches!(by, Author::Writer(_));
+        let stays = |own: &Own| {
+            (own.is_file() && by.session() == Some(own.session))
+                || (own.kind == OwnKind::Regions && spares_regions)
+        };
         {
             let mut inner = self.table.inner.lock();
             for inode in &inodes {
                 if !matches!(by, Author::Journal(_) | Author::Fence) {
-                    own.extend(inner.recall_own(*inode, by.session()));
+                    own.extend(inner.recall_own(*inode, stays));
                 }
                 *inner.changing.entry(*inode).or_default() += 1;
                 let recalls = inner.recall(*inode, by.session(), |held| by.keeps(held, *inode));

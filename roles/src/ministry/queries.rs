@@ -58,7 +58,7 @@ impl Replica {
             // Another client has changed them without the minister.
             sharing.get_or_insert_with(|| reign_state.leases.begin_sharing());
             if !others.is_empty() {
-                self.share(&reign_state, others).await?;
+                self.share(&reign_state, others, &[request.session]).await?;
             }
         };
         let has_waited = sharing.take().is_some()

@@ -1,13 +1,11 @@
 //! Gives clients the right to change the data of files at storage, see [`super::writers`].
 
-use std::collections::BTreeSet;
-
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{Ownership, Refusal, WriteRightsReply, WriteRightsRequest};
 use tokio::time::Instant;
 
-use super::leases::{Author, busy};
+use super::leases::{Author, Change, OwnKind, busy};
 use super::replica::{ReignState, Replica};
 
 impl Replica {
@@ -22,62 +20,92 @@ impl Replica {
         request: WriteRightsRequest,
         client: ClientId,
     ) -> Result<WriteRightsReply, Refusal> {
-        let WriteRightsRequest { session, number, inodes, alone, .. } = request;
+        let WriteRightsRequest { session, number, inodes, alone, regions, .. } = request;
         let (_, reign_state) = self.serving_for(session, client).await?;
         inodes.iter().try_for_each(|inode| self.check_ownership(*inode))?;
-        let ownership =
-            self.give_write_rights(&reign_state, session, number, inodes, alone).await?;
-        Ok(WriteRightsReply { reign: reign_state.reign, ownership })
-    }
-
-    /// As [`Replica::write_rights`], for a known session. Returns whether the client has the files for itself, if it
-    /// wants that.
-    pub(super) async fn give_write_rights(
-        &self,
-        reign_state: &ReignState,
-        session: SessionId,
-        number: u64,
-        inodes: Vec<InodeId>,
-        alone: bool,
-    ) -> Result<Ownership, Refusal> {
-        if !reign_state.writers.has_room() {
+        let writers = &reign_state.writers;
+        if !writers.has_room() {
             return Err(busy());
         }
+        let record = || {
+            let wanted = regions.filter(|_| inodes.len() == 1);
+            let given =
+                wanted.and_then(|wanted| writers.confine(session, number, inodes[0], wanted));
+            if given.is_none() {
+                writers.add(session, number, &inodes);
+            }
+            given
+        };
+        // Ownership is given before the change ends: no lease is granted in between.
+        let (_change, regions) = self.admit_writer(&reign_state, session, &inodes, record).await?;
+        let namespace = *self.machine.namespace();
+        let is_late = || self.machine.read(|state| namespace.is_late(state, session));
+        // The next minister cannot tell what others have used without a session that was late once.
+        let ownership = if !alone || is_late().map_err(|error| self.unreadable(&error))? {
+            Ownership::Shared
+        } else {
+            let kind = if regions.is_some() { OwnKind::Regions } else { OwnKind::File };
+            give_ownership(&reign_state, session, &inodes, kind)
+        };
+        let has_other_writers =
+            !writers.files_of_others(session, &inodes.into_iter().collect()).is_empty();
+        Ok(WriteRightsReply { reign: reign_state.reign, ownership, regions, has_other_writers })
+    }
+
+    /// Takes back the leases that conflict with the rights that `record` records.
+    pub(super) async fn admit_writer<'a, T>(
+        &self,
+        reign_state: &'a ReignState,
+        session: SessionId,
+        inodes: &[InodeId],
+        record: impl FnOnce() -> T,
+    ) -> Result<(Change<'a>, T), Refusal> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let mut change = reign_state.leases.begin(Vec::new(), deadline).await?;
         let by = Author::Writer(session);
-        self.take_back(reign_state, &mut change, inodes.clone(), by, deadline).await?;
+        self.take_back(reign_state, &mut change, inodes.to_vec(), by, deadline).await?;
         // Recorded before the change ends: no lease is granted in between.
-        reign_state.writers.add(session, number, &inodes);
+        let recorded = record();
         if self.sessions.renewed(session).is_none() {
             // It has ended meanwhile.
             reign_state.writers.forget_session(session);
             return Err(Refusal::UnknownSession);
         }
-        // Given before the change ends, for the same reason.
-        let files: BTreeSet<InodeId> = inodes.into_iter().collect();
-        let namespace = *self.machine.namespace();
-        let is_late = || self.machine.read(|state| namespace.is_late(state, session));
-        // The next minister cannot tell what others have used without a session that was late once.
-        if !alone || is_late().map_err(|error| self.unreadable(&error))? {
-            return Ok(Ownership::Shared);
+        for inode in inodes {
+            // An expired client has no rights any more, so it is not spared: it must be fenced first.
+            let mut spared = reign_state.writers.others(session, *inode).apart;
+            spared.push(session);
+            self.share(reign_state, vec![*inode], &spared).await?;
         }
-        let (leases, turns) = (&reign_state.leases, &reign_state.append_turns);
-        let had: Vec<InodeId> =
-            files.iter().copied().filter(|file| leases.has_file(session, *file)).collect();
-        // In this order: a client that gets the turn to append asks for the file after that.
-        let is_given = reign_state.writers.files_of_others(session, &files).is_empty()
-            && files.iter().all(|file| leases.give_file(session, *file));
-        let taken: Vec<InodeId> =
-            files.iter().copied().filter(|file| turns.is_taken(*file)).collect();
-        // A client that has got the turn before may be writing.
-        let writing: Vec<InodeId> =
-            taken.iter().copied().filter(|file| !had.contains(file)).collect();
-        leases.forget_files(session, &writing);
-        if !is_given || !writing.is_empty() {
-            return Ok(Ownership::Shared);
-        }
-        let is_wanted = !taken.is_empty() || files.iter().any(|file| leases.is_recalled(*file));
-        Ok(if is_wanted { Ownership::Wanted } else { Ownership::Alone })
+        Ok((change, recorded))
     }
+}
+
+/// Gives files, or its regions of them, to a client for itself, if nobody else writes there.
+fn give_ownership(
+    reign_state: &ReignState,
+    session: SessionId,
+    files: &[InodeId],
+    kind: OwnKind,
+) -> Ownership {
+    let ReignState { leases, writers, append_turns: turns, .. } = reign_state;
+    let had: Vec<InodeId> =
+        files.iter().copied().filter(|file| leases.has_file(session, *file)).collect();
+    let is_free = || files.iter().all(|file| !writers.others(session, *file).overlap);
+    // Looked at again afterwards: others record their right or turn first, and then look for owners.
+    let is_given =
+        is_free() && files.iter().all(|file| leases.give_file(session, *file, kind)) && is_free();
+    let taken: Vec<InodeId> = files.iter().copied().filter(|file| turns.is_taken(*file)).collect();
+    // A client that has got the turn before may be writing.
+    let writing: Vec<InodeId> = taken.iter().copied().filter(|file| !had.contains(file)).collect();
+    leases.forget_files(session, &writing);
+    if !is_given || !writing.is_empty() {
+        return Ownership::Shared;
+    }
+    if kind == OwnKind::Regions {
+        metrics::counter!("ministry_minister_region_grants_total").increment(1);
+    }
+    let is_wanted =
+        !taken.is_empty() || files.iter().any(|file| leases.is_recalled(session, *file));
+    if is_wanted { Ownership::Wanted } else { Ownership::Alone }
 }

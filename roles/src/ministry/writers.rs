@@ -10,6 +10,9 @@
 //! A client that caches data of a file has a lease that was granted when no other client had the right to
 //! change it, and each later right has taken that lease back.
 //!
+//! A client can confine its right to regions. The record here has at least the bytes that the client believes to
+//! have: only its newest request makes the record smaller.
+//!
 //! Requests can overtake each other. A client numbers its requests, and a return counts only for rights that
 //! it requested before.
 //!
@@ -18,12 +21,17 @@
 //! Clients report their rights to a new minister ([`super::reclaim`]). A client that reports late has made no
 //! change meanwhile, because its lease on the session had expired.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use ministry_types::limits::LEASED_INODES_MAX;
+use ministry_types::limits::{LEASED_INODES_MAX, REGION_WRITERS_MAX};
+use ministry_types::regions::Regions;
 use ministry_types::{InodeId, SessionId};
+use ministry_wire::minister::RegionsWanted;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+/// With this many written files, no regions are granted. That bounds their memory.
+const FILES_WITH_REGIONS_MAX: usize = 1 << 16;
 
 /// The rights to change file data.
 #[derive(Debug, Default)]
@@ -32,26 +40,111 @@ pub(super) struct Writers {
 }
 
 /// A client that may change the data of a file.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Writer {
     session: SessionId,
     /// Number of the client's newest request.
     requested: u64,
     since: Instant,
+    /// The client changes only these bytes. `None`: any.
+    regions: Option<Regions>,
+}
+
+/// The other writers of a file.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct OtherWriters {
+    /// Those that have no byte in common with this one.
+    pub apart: Vec<SessionId>,
+    /// Whether there are further ones.
+    pub overlap: bool,
 }
 
 impl Writers {
-    /// Records a right. `number`: the newest request of the client.
+    /// Records rights to whole files. `number`: the newest request of the client.
     pub fn add(&self, session: SessionId, number: u64, inodes: &[InodeId]) {
+        self.restore(session, number, inodes, &BTreeMap::new());
+    }
+
+    /// Records the rights that a client had in the last reign, some of them only to regions.
+    pub fn restore(
+        &self,
+        session: SessionId,
+        number: u64,
+        inodes: &[InodeId],
+        regions: &BTreeMap<InodeId, Regions>,
+    ) {
         let mut files = self.files.lock();
         for inode in inodes {
             let writers = files.entry(*inode).or_insert_with(|| Vec::with_capacity(1));
+            let regions = regions.get(inode).cloned();
             match writers.iter_mut().find(|writer| writer.session == session) {
-                Some(writer) => writer.requested = number.max(writer.requested),
-                None => writers.push(Writer { session, requested: number, since: Instant::now() }),
+                Some(writer) => {
+                    writer.requested = number.max(writer.requested);
+                    writer.regions.take_if(|_| regions.is_none());
+                }
+                None => writers.push(Writer {
+                    session,
+                    requested: number,
+                    since: Instant::now(),
+                    regions,
+                }),
             }
         }
         metrics::gauge!("ministry_minister_written_files").set(files.len() as f64);
+    }
+
+    /// Replaces a right by one to regions, and returns these. `None`: nothing has changed, because a newer request
+    /// has overtaken this one, or there are too many writers.
+    pub fn confine(
+        &self,
+        session: SessionId,
+        number: u64,
+        inode: InodeId,
+        wanted: RegionsWanted,
+    ) -> Option<Regions> {
+        let mut files = self.files.lock();
+        let is_full = files.len() >= FILES_WITH_REGIONS_MAX;
+        let writers = files.entry(inode).or_default();
+        let is_newer = |writer: &Writer| writer.session == session && writer.requested > number;
+        if is_full || writers.len() > REGION_WRITERS_MAX || writers.iter().any(is_newer) {
+            return None;
+        }
+        let earlier = writers.extract_if(.., |writer| writer.session == session).next();
+        let of_others = writers.iter().filter_map(|writer| writer.regions.as_ref());
+        let regions =
+            of_others.fold(wanted.desired, |free, taken| free.without(taken)).with(wanted.required);
+        let since = earlier.map_or_else(Instant::now, |earlier| earlier.since);
+        writers.push(Writer { session, requested: number, since, regions: Some(regions.clone()) });
+        Some(regions)
+    }
+
+    /// Compares the right of a session with those of the others.
+    pub fn others(&self, session: SessionId, inode: InodeId) -> OtherWriters {
+        let files = self.files.lock();
+        let writers = files.get(&inode).map_or(&[][..], Vec::as_slice);
+        let mine = writers
+            .iter()
+            .find(|writer| writer.session == session)
+            .and_then(|writer| writer.regions.as_ref());
+        let mut others = OtherWriters::default();
+        for writer in writers.iter().filter(|writer| writer.session != session) {
+            match mine.zip(writer.regions.as_ref()) {
+                Some((mine, theirs)) if !mine.overlaps(theirs) => others.apart.push(writer.session),
+                _ => others.overlap = true,
+            }
+        }
+        others
+    }
+
+    /// Returns the regions to which a right is confined.
+    pub fn regions(&self, session: SessionId, inode: InodeId) -> Option<Regions> {
+        self.files
+            .lock()
+            .get(&inode)?
+            .iter()
+            .find(|writer| writer.session == session)?
+            .regions
+            .clone()
     }
 
     /// Removes the rights that a client had requested up to a number. Returns the files of these rights.
@@ -132,6 +225,28 @@ mod tests {
         assert!(!is_written(&writers, TWO) && is_written(&writers, ONE));
         writers.forget_session(TWO);
         assert!(!is_written(&writers, ONE));
+    }
+
+    #[test]
+    fn regions_grow_only_where_they_are_free_and_old_requests_do_not_narrow_a_right() {
+        let writers = Writers::default();
+        let confine = |session, number, required| {
+            writers.confine(
+                session,
+                number,
+                FILE,
+                RegionsWanted { required, desired: (0..100 * number).into() },
+            )
+        };
+        assert_eq!(confine(ONE, 1, 0..10), Some((0..100).into()));
+        assert_eq!(confine(TWO, 2, 150..160), Some((100..200).into()));
+        assert_eq!(writers.others(ONE, FILE), OtherWriters { apart: vec![TWO], overlap: false });
+        assert_eq!(confine(TWO, 3, 99..100), Some((99..300).into()));
+        assert!(writers.others(ONE, FILE).overlap);
+        writers.add(TWO, 5, &[FILE]);
+        assert_eq!(confine(TWO, 4, 150..160), None);
+        writers.restore(TWO, 6, &[FILE], &[(FILE, (150..160).into())].into());
+        assert!(writers.others(ONE, FILE).overlap);
     }
 
     #[test]

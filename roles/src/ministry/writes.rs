@@ -24,7 +24,7 @@ use ministry_wire::minister::{
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::append_turns::turn_of;
-use super::leases::Author;
+use super::leases::{Author, OwnKind};
 use super::replica::{ReignState, Replica};
 use super::unlogged::{ReplayOutcome, Write, WriteOutcome};
 
@@ -318,19 +318,31 @@ impl Replica {
         request: ReclaimRequest,
         client: ClientId,
     ) -> Result<ReclaimReply, Refusal> {
-        let ReclaimRequest { session, reign, writes, more, own, writing, alone, requested, .. } =
-            request;
+        let ReclaimRequest {
+            session,
+            reign,
+            writes,
+            more,
+            own,
+            writing,
+            regions,
+            alone,
+            requested,
+            ..
+        } = request;
         let (epoch, reign_state) = self.known_session(session, client)?;
         reign_state.reclaim.check(reign)?;
         reign_state.leases.keep_own(session, own);
-        reign_state.writers.add(session, requested, &writing);
+        reign_state.writers.restore(session, requested, &writing, &regions);
         let namespace = *self.machine.namespace();
         let is_late = self.machine.read(|state| namespace.is_late(state, session));
         // Under an earlier minister, or under this one.
         let mut is_late = is_late.map_err(|error| self.unreadable(&error))?;
         if reign_state.reclaim.is_collecting() && !is_late {
             // Later, others may use them already.
-            reign_state.leases.keep_files(session, alone.clone());
+            let kind =
+                |file| if regions.contains_key(file) { OwnKind::Regions } else { OwnKind::File };
+            reign_state.leases.keep_files(session, alone.iter().map(|file| (*file, kind(file))));
         }
         let mut lost = Vec::new();
         let (mut due, mut positions) = (Vec::new(), Vec::new());
@@ -355,7 +367,8 @@ impl Replica {
             self.opened(&reign_state).await?;
             if !writing.is_empty() {
                 // Others may cache the data of these files already.
-                self.give_write_rights(&reign_state, session, requested, writing, false).await?;
+                let record = || reign_state.writers.restore(session, requested, &writing, &regions);
+                self.admit_writer(&reign_state, session, &writing, record).await?;
             }
             let mut files = BTreeSet::new();
             for (position, write) in positions.into_iter().zip(late) {
@@ -527,7 +540,7 @@ impl Replica {
         // Another client may have written behind the end.
         let others = reign_state.leases.own_of_others(session, &BTreeSet::from([inode]));
         if !others.is_empty() {
-            self.share(&reign_state, others).await?;
+            self.share(&reign_state, others, &[session]).await?;
         }
         if given.fence {
             self.fence(epoch, &reign_state, inode).await?;

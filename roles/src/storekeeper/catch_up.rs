@@ -38,6 +38,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use ministry_storage::{FOLDER_INODES, folder_number};
 use ministry_types::limits::DATA_FRAME_BYTES_MAX;
+use ministry_types::regions::join_ranges;
 use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, UncertainRegions};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Returning};
 use ministry_wire::hello::PeerIdentity;
@@ -351,18 +352,6 @@ impl Return<'_> {
 
 async fn total(copied: impl Stream<Item = u64>) -> u64 {
     copied.fold(0, async |copied, more| copied + more).await
-}
-
-/// Sorts ranges, and joins those that overlap or touch.
-fn join_ranges(ranges: &mut Vec<Range<u64>>) {
-    ranges.sort_unstable_by_key(|range| range.start);
-    ranges.dedup_by(|next, last| {
-        let touches = next.start <= last.end;
-        if touches {
-            last.end = last.end.max(next.end);
-        }
-        touches
-    });
 }
 
 impl Shared {

@@ -507,7 +507,7 @@ impl ClientInner {
 
     /// Drops what is cached about a file, because storage has seen a later change.
     pub fn forget_cached(&self, inode: InodeId) {
-        let session = self.ministries.owner(inode).and_then(|owner| self.sessions.find(owner));
+        let session = self.open_session_of(inode);
         if let Some(session) = session {
             session.cache.recall(&[inode]);
         }
@@ -587,6 +587,11 @@ impl ClientInner {
                 None => self.ministries.after_refusal(Refused::NobodyKnown, backoff).await,
             }
         }
+    }
+
+    /// As [`ClientInner::session_of`], but opens none.
+    pub fn open_session_of(&self, inode: InodeId) -> Option<Arc<Session>> {
+        self.sessions.find(self.ministries.owner(inode)?)
     }
 
     /// Fetches the attributes of an inode from its owner.

@@ -42,6 +42,7 @@
 //! | `reports` | batches of write reports to the minister |
 //! | `retry` | outcomes of an attempt, and backoff |
 //! | [`data_path`], [`file_data`] | the chunks of files, on storage nodes |
+//! | [`regions`] | leases on parts of a file that several clients write |
 //! | [`progress`] | longer deadlines for syncs that make progress |
 //!
 //! # Invariants
@@ -62,6 +63,7 @@ pub mod open;
 pub mod open_files;
 pub mod progress;
 pub mod read;
+pub mod regions;
 pub mod session_lease;
 pub mod space;
 pub mod whole_file;
@@ -81,6 +83,7 @@ mod slots;
 mod unlogged;
 mod write_behind;
 mod write_lock;
+mod write_pattern;
 mod write_rights;
 
 pub use client::{Caching, Client, ClientConfig, ConnectError, DataSetup};
@@ -89,4 +92,5 @@ pub use locks::{LockRequest, WaitFor};
 pub use ministry_transport::trace;
 pub use names::{Listing, NewMode, NewObject};
 pub use open_files::{AccessRules, FileHandle, OpenFlags};
+pub use regions::Region;
 pub use session_lease::{BootClock, LeaseClock};

@@ -75,6 +75,11 @@ impl Client {
     /// sends them to the next one.
     pub async fn flush(&self, handle: &FileHandle) -> Result<(), FsError> {
         self.core.behind.settle(handle.inode()).await;
+        if handle.flags.write
+            && let Some(session) = self.core.open_session_of(handle.inode())
+        {
+            session.write_rights.closed(handle.inode());
+        }
         handle.check_losses()
     }
 

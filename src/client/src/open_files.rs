@@ -30,6 +30,7 @@ use crate::read_ahead::ReadAhead;
 use crate::reports::Reports;
 use crate::write_behind::AloneSince;
 use crate::write_lock::WriteLock;
+use crate::write_pattern::WritePattern;
 
 /// Maximum number of inodes that are remembered as reported "not open here". They have no name any
 /// more. At worst, a long-delayed request opens a forgotten one, and its reads return `ESTALE`
@@ -168,6 +169,8 @@ pub(crate) struct OpenFile {
     pub inode: InodeId,
     /// Orders the writes of this client.
     pub write_lock: WriteLock,
+    /// Where this client writes.
+    pub pattern: Mutex<WritePattern>,
     /// Reports of the writes in progress.
     reports: Mutex<Weak<Reports>>,
     newest: Mutex<Option<Attributes>>,
@@ -316,6 +319,7 @@ impl OpenTable {
             file: Arc::new(OpenFile {
                 inode,
                 write_lock: WriteLock::default(),
+                pattern: Mutex::default(),
                 reports: Mutex::default(),
                 newest: Mutex::default(),
                 losses: AtomicU64::new(0),

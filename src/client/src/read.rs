@@ -174,7 +174,7 @@ impl ClientInner {
         deadline: Instant,
     ) -> Option<Bytes> {
         let inode = attributes.inode;
-        let session = self.ministries.owner(inode).and_then(|owner| self.sessions.find(owner))?;
+        let session = self.open_session_of(inode)?;
         let number = session.cache.number();
         // The minister removes a file without a name without taking leases back.
         if attributes.links == 0 || !session.allow_data(inode) {

@@ -45,7 +45,7 @@ use crate::session_lease::SessionLeases;
 use crate::slots::Slots;
 use crate::unlogged::UnloggedWrites;
 use crate::write_behind::WriteBehind;
-use crate::write_rights::WriteRights;
+use crate::write_rights::{RightsRequest, WriteRights};
 
 /// How long a confirmation waits, so that others can join it.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(50);
@@ -107,15 +107,25 @@ impl Session {
         alone: bool,
         backoff: &mut Backoff,
     ) -> Result<Option<Ownership>, Refused> {
+        self.ask_for_rights(ministries, self.write_rights.request(inodes), alone, backoff).await
+    }
+
+    /// As [`Session::request_write_rights`], for a request that has begun.
+    pub async fn ask_for_rights(
+        &self,
+        ministries: &Ministries,
+        asked: RightsRequest<'_>,
+        alone: bool,
+        backoff: &mut Backoff,
+    ) -> Result<Option<Ownership>, Refused> {
         let (ministry, session) = (self.ministry, self.id);
-        let asked = self.write_rights.request(inodes);
-        let (number, inodes) = (asked.number, asked.inodes.clone());
-        let request = WriteRightsRequest { ministry, session, number, inodes, alone };
+        let (number, inodes, regions) = (asked.number, asked.inodes.clone(), asked.regions.clone());
+        let request = WriteRightsRequest { ministry, session, number, inodes, alone, regions };
         let attempt = ministries.attempt(ministry, |client, context| async move {
             client.write_rights(context, request).await
         });
         match attempt.await {
-            Attempt::Done(reply) => Ok(asked.answered(reply).then_some(reply.ownership)),
+            Attempt::Done(reply) => Ok(asked.answered(&reply).then_some(reply.ownership)),
             Attempt::Unknown(doubt) => {
                 ministries.after_doubt(doubt, backoff).await;
                 Ok(None)

@@ -45,6 +45,7 @@ use crate::progress::Progress;
 use crate::reports::Report;
 use crate::retry::Backoff;
 use crate::write_behind::Term;
+use crate::write_rights::needed;
 
 /// Number of attempts without a wait: for moving out, extending, and a conflicting truncation.
 const TRIES_WITHOUT_WAIT: u32 = 4;
@@ -147,6 +148,10 @@ impl Client {
             return Err(FsError::FileTooLarge);
         }
         let core = &self.core;
+        let (bytes, is_placed) = (needed(offset, written), offset.is_some() && !within);
+        if is_placed {
+            handle.file().pattern.lock().note(&bytes);
+        }
         if !within && core.keep(handle, offset, &data).await? {
             metrics::counter!("ministry_client_bytes_total", "direction" => "write")
                 .increment(written);
@@ -159,6 +164,9 @@ impl Client {
         }
         let pause = core.behind.pause(handle.inode()).await;
         let write = async |deadline| {
+            if is_placed {
+                core.request_regions(handle, &bytes).await;
+            }
             let (file, caller) = (handle.file(), &handle.caller);
             let term = None;
             let write = Write { file, caller, offset, data, within, locks, term, deadline };
@@ -171,7 +179,7 @@ impl Client {
         let write = |deadline| core.locks.guard(locks, write(deadline));
         core.operation("write", write).await?;
         drop(pause);
-        core.after_write(handle).await;
+        core.after_write(handle, &bytes).await;
         metrics::counter!("ministry_client_bytes_total", "direction" => "write").increment(written);
         Ok(written)
     }
@@ -202,6 +210,9 @@ impl ClientInner {
             }
             let attributes = match known.take().filter(|_| !write.within) {
                 Some(attributes) => attributes,
+                None if !write.within && self.is_confined(write.file.inode) => {
+                    self.attributes_beside_regions(write.caller, write.file.inode).await?
+                }
                 None => self.attributes(write.caller, write.file.inode).await?,
             };
             // After the answer, so that the attributes are of this term.
@@ -374,7 +385,7 @@ impl ClientInner {
         let place = Place { inode, chunk_bytes, truncates, deadline };
         let mut change = self.begin_data_change(inode, offset..end).await?;
         self.check_term(write)?;
-        file.begins_write(self.alone_since(inode));
+        file.begins_write(self.alone_since(inode, &(offset..end)));
         // From before storage answers, so that it includes every concurrent write.
         let reports = file.reports();
         let attempt = || self.data.write(&place, offset, write.data.clone());

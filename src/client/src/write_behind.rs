@@ -22,6 +22,7 @@
 //! contact and another one has changed the file meanwhile, the data is lost, and reported in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -44,6 +45,7 @@ use crate::locks::LockScope;
 use crate::open_files::FileHandle;
 use crate::retry::Backoff;
 use crate::write::Write;
+use crate::write_rights::needed;
 use extents::Extents;
 
 mod extents;
@@ -439,25 +441,32 @@ pub(crate) async fn write_later(core: Weak<ClientInner>, behind: Arc<WriteBehind
 impl ClientInner {
     /// Returns the present term of this client at the minister of a file, if the client can rely on its session.
     pub fn term(&self, inode: InodeId) -> Option<Term> {
-        let session = self.ministries.owner(inode).and_then(|owner| self.sessions.find(owner))?;
+        let session = self.open_session_of(inode)?;
         let term = (session.id, session.write_rights.lapses());
         self.sessions.is_reliable(&session).then_some(term)
     }
 
     /// As [`ClientInner::term`], also while the lease on the session has expired and may be renewed.
     pub fn newest_term(&self, inode: InodeId) -> Option<Term> {
-        let session = self.ministries.owner(inode).and_then(|owner| self.sessions.find(owner))?;
+        let session = self.open_session_of(inode)?;
         Some((session.id, session.write_rights.lapses()))
     }
 
-    /// Returns since when the client has a file for itself, if it does.
-    pub fn alone_since(&self, inode: InodeId) -> Option<AloneSince> {
+    /// Returns since when the client has these bytes for itself, if it does.
+    pub fn alone_since(&self, inode: InodeId, bytes: &Range<u64>) -> Option<AloneSince> {
         if !self.behind.is_on() {
             return None;
         }
-        let session = self.ministries.owner(inode).and_then(|owner| self.sessions.find(owner))?;
-        let since = session.write_rights.use_alone(inode)?;
+        let session = self.open_session_of(inode)?;
+        let since = session.write_rights.use_alone(inode, bytes)?;
         Some((self.term(inode)?, since))
+    }
+
+    /// Returns whether writes through a handle can be kept at all.
+    pub fn may_keep(self: &Arc<ClientInner>, handle: &FileHandle) -> bool {
+        let must_wait = handle.flags.write_through || handle.may_have_set_ids();
+        // Asked for each write, so that a disk that fills up is reported by the write itself.
+        self.behind.is_on() && !must_wait && self.has_room()
     }
 
     /// Keeps a write, to write it later. `false`: it must be written now.
@@ -468,17 +477,13 @@ impl ClientInner {
         data: &[u8],
     ) -> Result<bool, FsError> {
         let inode = handle.inode();
-        if !self.behind.is_on() || handle.flags.write_through || handle.may_have_set_ids() {
+        if !self.may_keep(handle) {
             return Ok(false);
         }
-        // Asked for each write, so that a disk that fills up is reported by the write itself.
-        if !self.has_room() {
-            return Ok(false);
-        }
-        let began = Instant::now();
+        let (began, bytes) = (Instant::now(), needed(offset, data.len() as u64));
         loop {
             let Some(term) = self.term(inode) else { return Ok(false) };
-            match self.behind.keep(handle, offset, data, || self.alone_since(inode)) {
+            match self.behind.keep(handle, offset, data, || self.alone_since(inode, &bytes)) {
                 Keeping::Done => {}
                 Keeping::Full if began.elapsed() < OPERATION_TIMEOUT => {
                     self.behind.written().await;
@@ -497,7 +502,7 @@ impl ClientInner {
     }
 
     /// Decides after a write whether later ones can be kept.
-    pub async fn after_write(self: &Arc<ClientInner>, handle: &FileHandle) {
+    pub async fn after_write(self: &Arc<ClientInner>, handle: &FileHandle, bytes: &Range<u64>) {
         let inode = handle.inode();
         let known = || {
             let known = handle.file().known();
@@ -509,7 +514,7 @@ impl ClientInner {
         }
         // Without a wait from here on, so that all of this is of one moment.
         let Some(known) = known() else { return };
-        let present = self.alone_since(inode);
+        let present = self.alone_since(inode, bytes);
         if let Some(alone) = present {
             // Since before the write, so that the client knows the size of the file.
             if present == handle.file().began_write() {
@@ -517,9 +522,9 @@ impl ClientInner {
             }
             return;
         }
-        let session = self.ministries.owner(inode).and_then(|owner| self.sessions.find(owner));
+        let session = self.open_session_of(inode);
         let Some(session) = session else { return };
-        if handle.file().writes_often() {
+        if !self.is_confined(inode) && handle.file().writes_often() {
             let mut backoff = Backoff::new();
             let asked =
                 session.request_write_rights(&self.ministries, vec![inode], true, &mut backoff);

@@ -18,7 +18,8 @@
 //! ([`WriteRights::undeclared`]).
 //!
 //! A client can also have a file for itself: the minister asks it before others use the file. Then it may
-//! write data later ([`crate::write_behind`]).
+//! write data later ([`crate::write_behind`]). If several clients write to a file, each can confine its right to
+//! regions, and have these for itself ([`crate::regions`]).
 //!
 //! # Failure modes
 //!
@@ -32,8 +33,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_types::limits::OPERATION_TIMEOUT;
+use ministry_types::regions::Regions;
 use ministry_types::{FsError, InodeId};
-use ministry_wire::minister::{Ownership, ReignId, WriteRightsReply};
+use ministry_wire::minister::{Ownership, RegionsWanted, ReignId, WriteRightsReply};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -46,6 +48,14 @@ use crate::sessions::Session;
 
 /// Rights that were not used for this long are returned.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+
+/// All bytes that a file can have.
+pub(crate) const WHOLE_FILE: Range<u64> = 0..u64::MAX;
+
+/// Returns the bytes that a client needs for itself to keep a write. For an append, it must know the end of the file.
+pub(crate) fn needed(offset: Option<u64>, length: u64) -> Range<u64> {
+    offset.map_or(WHOLE_FILE, |offset| offset..offset + length)
+}
 
 /// The rights of one session.
 #[derive(Debug, Default)]
@@ -78,11 +88,38 @@ pub(crate) struct RightsRequest<'a> {
     pub inodes: Vec<InodeId>,
     /// Number of the request.
     pub number: u64,
+    /// The regions, if it is not for whole files.
+    pub regions: Option<RegionsWanted>,
+}
+
+/// The rights of a session, for a new minister.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct HeldRights {
+    pub writing: Vec<InodeId>,
+    /// Those that are confined.
+    pub regions: BTreeMap<InodeId, Regions>,
+    /// Those that the client has for itself.
+    pub alone: Vec<InodeId>,
+    /// Number of the newest request.
+    pub requested: u64,
+}
+
+/// What a client may do with some bytes of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It has them for itself.
+    Alone,
+    /// It knows of no other writer, and has no regions.
+    Uncontested,
+    /// It may write them, but not later.
+    Contested,
+    /// They are not in its regions.
+    Outside,
 }
 
 impl RightsRequest<'_> {
     /// Records that a minister has given the rights. Returns `false` if it was replaced: then they do not count.
-    pub fn answered(&self, reply: WriteRightsReply) -> bool {
+    pub fn answered(&self, reply: &WriteRightsReply) -> bool {
         let mut inner = self.rights.inner.lock();
         let inner = &mut *inner;
         if inner.reign != Some(reply.reign) {
@@ -92,6 +129,18 @@ impl RightsRequest<'_> {
             inner.returned.remove(inode);
             let right = inner.rights.entry(*inode).or_insert_with(|| Right::new(true));
             right.is_declared = true;
+            if self.number < right.confined_at {
+                // The client has given this right up since.
+                continue;
+            }
+            if right.regions != reply.regions {
+                if right.regions.is_none() {
+                    // The reply to a later request has given the whole file.
+                    continue;
+                }
+                (right.regions, right.alone) = (reply.regions.clone(), None);
+            }
+            right.has_other_writers = reply.has_other_writers;
             let is_shared = inner.shared.get(inode).is_some_and(|newest| self.number <= *newest);
             if reply.ownership == Ownership::Alone && !is_shared {
                 right.alone = right.alone.or(Some(self.number));
@@ -131,31 +180,59 @@ struct Right {
     was_requested: bool,
     /// Number of the request since which no other client uses the file without asking this one.
     alone: Option<u64>,
+    /// The client may change only these bytes. `None`: any.
+    regions: Option<Regions>,
+    /// Number of the last request for regions.
+    confined_at: u64,
+    /// The minister's last reply has said so.
+    has_other_writers: bool,
+    /// A program has closed the file since the last change.
+    is_closed: bool,
 }
 
 impl Right {
     fn new(is_declared: bool) -> Right {
         let used = Instant::now();
-        Right { changes: 0, used, is_declared, was_requested: is_declared, alone: None }
+        Right {
+            changes: 0,
+            used,
+            is_declared,
+            was_requested: is_declared,
+            alone: None,
+            regions: None,
+            confined_at: 0,
+            has_other_writers: false,
+            is_closed: false,
+        }
+    }
+
+    fn covers(&self, bytes: &Range<u64>) -> bool {
+        self.is_declared && self.regions.as_ref().is_none_or(|regions| regions.covers(bytes))
+    }
+
+    /// Returns whether nothing of this client can still reach storage.
+    fn is_at_rest(&self) -> bool {
+        self.changes == 0 && self.used <= Instant::now()
     }
 }
 
 impl WriteRights {
     /// Begins a change of file data, if the client has the right. `is_own`: whether the file is in one of the
     /// client's own directories.
-    fn begin(&self, inode: InodeId, is_own: impl Fn() -> bool) -> bool {
+    fn begin(&self, inode: InodeId, bytes: &Range<u64>, is_own: impl Fn() -> bool) -> bool {
         let mut inner = self.inner.lock();
         if inner.reign.is_none() {
             return false;
         }
         let used = Instant::now();
         // Checked while this is locked, so that `undeclared` finds the change if the directory leaves.
-        if !inner.rights.get(&inode).is_some_and(|right| right.is_declared) && !is_own() {
+        if !inner.rights.get(&inode).is_some_and(|right| right.covers(bytes)) && !is_own() {
             return false;
         }
         let new = Right { used, ..Right::new(false) };
         let right = inner.rights.entry(inode).or_insert(new);
         right.changes += 1;
+        right.is_closed = false;
         right.used = right.used.max(used);
         true
     }
@@ -181,7 +258,25 @@ impl WriteRights {
 
     /// Begins a request for rights.
     pub fn request(&self, inodes: Vec<InodeId>) -> RightsRequest<'_> {
+        self.begin_request(&mut self.inner.lock(), inodes)
+    }
+
+    /// Gives up the right to a file, and begins a request for regions of it. No data of the file may be kept.
+    /// `None`: that is not possible now.
+    pub fn confine(&self, inode: InodeId, wanted: RegionsWanted) -> Option<RightsRequest<'_>> {
         let mut inner = self.inner.lock();
+        let number = inner.reign.map(|_| inner.requested + 1)?;
+        let right = inner.rights.entry(inode).or_insert_with(|| Right::new(true));
+        if !right.is_declared || !right.is_at_rest() {
+            return None;
+        }
+        (right.regions, right.alone, right.confined_at) = (Some(Regions::default()), None, number);
+        let mut request = self.begin_request(&mut inner, vec![inode]);
+        request.regions = Some(wanted);
+        Some(request)
+    }
+
+    fn begin_request(&self, inner: &mut Inner, inodes: Vec<InodeId>) -> RightsRequest<'_> {
         inner.requested += 1;
         for inode in &inodes {
             // A return with this number would take the new right too.
@@ -191,15 +286,51 @@ impl WriteRights {
             }
             *inner.requests.entry(*inode).or_default() += 1;
         }
-        RightsRequest { rights: self, inodes, number: inner.requested }
+        RightsRequest { rights: self, inodes, number: inner.requested, regions: None }
     }
 
-    /// Returns the number of the request that has given a file to this client for itself. Keeps the right for a while.
-    pub fn use_alone(&self, inode: InodeId) -> Option<u64> {
+    /// Returns the number of the request that has given bytes to this client for itself. Keeps the right for a while.
+    pub fn use_alone(&self, inode: InodeId, bytes: &Range<u64>) -> Option<u64> {
         let mut inner = self.inner.lock();
         let right = inner.rights.get_mut(&inode)?;
         right.used = right.used.max(Instant::now());
-        right.alone
+        right.alone.filter(|_| right.covers(bytes))
+    }
+
+    /// Returns what the client may do with these bytes.
+    pub fn standing(&self, inode: InodeId, bytes: &Range<u64>) -> Standing {
+        match self.inner.lock().rights.get(&inode).filter(|right| right.is_declared) {
+            Some(right) if !right.covers(bytes) => Standing::Outside,
+            Some(right) if right.alone.is_some() => Standing::Alone,
+            Some(right) if right.has_other_writers || right.regions.is_some() => {
+                Standing::Contested
+            }
+            _ => Standing::Uncontested,
+        }
+    }
+
+    /// Records that a program has closed a file.
+    pub fn closed(&self, inode: InodeId) {
+        if let Some(right) = self.inner.lock().rights.get_mut(&inode) {
+            right.is_closed = true;
+        }
+    }
+
+    /// Gives up the rights to those of these files that are closed. No data of them may be kept. Returns as
+    /// [`WriteRights::return_idle`].
+    pub fn return_closed(&self, mut inodes: Vec<InodeId>) -> (Vec<InodeId>, u64) {
+        let mut inner = self.inner.lock();
+        let Inner { rights, requests, returned, requested, .. } = &mut *inner;
+        let is_done =
+            |right: &Right| right.is_closed && right.is_at_rest() && right.alone.is_none();
+        inodes.retain(|inode| {
+            rights.get(inode).is_some_and(is_done) && !requests.contains_key(inode)
+        });
+        for inode in &inodes {
+            rights.remove(inode);
+            returned.insert(*inode, *requested);
+        }
+        (inodes, *requested)
     }
 
     /// Other clients want to use these files, so this client does not have them for itself any more.
@@ -266,9 +397,8 @@ impl WriteRights {
         }
     }
 
-    /// Begins no further change until [`WriteRights::begin_reign`]. Returns all rights, those of them that this client
-    /// has for itself, and the number of the newest request.
-    pub fn end_reign(&self) -> (Vec<InodeId>, Vec<InodeId>, u64) {
+    /// Begins no further change until [`WriteRights::begin_reign`]. Returns all rights.
+    pub fn end_reign(&self) -> HeldRights {
         let mut inner = self.inner.lock();
         let inner = &mut *inner;
         inner.reign = None;
@@ -279,7 +409,17 @@ impl WriteRights {
         inner.rights.values_mut().for_each(|right| right.is_declared = true);
         let alone = inner.rights.iter().filter(|(_, right)| right.alone.is_some());
         let alone = alone.map(|(inode, _)| *inode).collect();
-        (inner.rights.keys().copied().collect(), alone, inner.requested)
+        let regions = inner
+            .rights
+            .iter()
+            .filter_map(|(inode, right)| Some((*inode, right.regions.clone()?)))
+            .collect();
+        HeldRights {
+            writing: inner.rights.keys().copied().collect(),
+            regions,
+            alone,
+            requested: inner.requested,
+        }
     }
 
     /// A minister knows the rights.
@@ -343,7 +483,7 @@ impl ClientInner {
         let mut backoff = Backoff::new();
         loop {
             let session = self.session_of(inode, &mut backoff).await?;
-            if session.write_rights.begin(inode, || session.journal.owns(inode)) {
+            if session.write_rights.begin(inode, &bytes, || session.journal.owns(inode)) {
                 // Allowed before the bytes change, so that they can be cached afterwards.
                 session.allow_data(inode);
                 let cached = self.data_cache.begin_change(inode, bytes);
@@ -359,7 +499,7 @@ impl ClientInner {
     pub async fn prepare_data_change(&self, inode: InodeId) {
         let mut backoff = Backoff::new();
         let Ok(session) = self.session_of(inode, &mut backoff).await else { return };
-        if session.write_rights.begin(inode, || session.journal.owns(inode)) {
+        if session.write_rights.begin(inode, &WHOLE_FILE, || session.journal.owns(inode)) {
             session.write_rights.end(inode, true);
             return;
         }

@@ -157,7 +157,8 @@ impl Adapter {
         if keep_pages {
             flags |= FopenFlags::FOPEN_KEEP_CACHE;
         }
-        let number = self.files.insert(OpenFile { file, synchronous })?;
+        let number =
+            self.files.insert(OpenFile { file, synchronous, regions: Default::default() })?;
         Ok(Opened { number, flags })
     }
 

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use fuser::FileHandle as Number;
-use ministry_client::FileHandle;
+use ministry_client::{FileHandle, Region};
 use ministry_types::limits::OPEN_FILES_MAX;
 use ministry_types::{Caller, InodeId};
 use parking_lot::Mutex;
@@ -24,6 +24,8 @@ pub(crate) struct OpenFile {
     pub(crate) file: FileHandle,
     /// Whether its changes must be durable at once (`O_SYNC`, `O_DSYNC`).
     pub(crate) synchronous: bool,
+    /// The regions that were announced through it.
+    pub(crate) regions: Mutex<Vec<Region>>,
 }
 
 /// An open directory.

@@ -37,6 +37,7 @@ mod failure;
 mod filesystem;
 mod fusermount;
 mod handles;
+mod ioctl;
 mod locks;
 mod lookup_timeouts;
 pub mod mount;

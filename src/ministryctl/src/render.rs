@@ -309,11 +309,19 @@ pub fn leases(found: &LeasesOut) -> String {
     let mut page = match found.leases.as_slice() {
         [] => format!("no client caches {}\n", found.path),
         leases => {
-            let mut table = table(&["CLIENT", "LEASE", "FOR", ""]);
+            let mut table = table(&["CLIENT", "LEASE", "BYTES", "FOR", ""]);
             for lease in leases {
                 table.add_row([
                     short(&lease.client).to_owned(),
                     lease.lease.clone(),
+                    match lease.regions.as_deref() {
+                        None => "all".to_owned(),
+                        Some([]) => "none".to_owned(),
+                        Some([[first, end]]) => format!("{first} to {}", end - 1),
+                        Some(all @ [[first, _], .., [_, end]]) => {
+                            format!("{} regions in {first} to {}", all.len(), end - 1)
+                        }
+                    },
                     span(lease.age_seconds),
                     if lease.recalled { "being taken back" } else { "" }.to_owned(),
                 ]);

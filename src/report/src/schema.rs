@@ -370,6 +370,8 @@ pub struct LeaseOut {
     pub client: String,
     /// `cache`, `write`, `write-later` or `own-directory`.
     pub lease: String,
+    /// The first byte and the end (excluded) of each region, if the lease is not on the whole file.
+    pub regions: Option<Vec<[u64; 2]>>,
     /// How long the client has had it.
     pub age_seconds: f64,
     /// Whether it is being taken back.
@@ -620,7 +622,13 @@ mod tests {
             path: String::new(),
             inode: 1,
             open: Vec::new(),
-            leases: vec![LeaseOut { client, lease, age_seconds: 0.1, recalled: false }],
+            leases: vec![LeaseOut {
+                client,
+                lease,
+                regions: None,
+                age_seconds: 0.1,
+                recalled: false,
+            }],
             locks: vec![LockOut {
                 client: String::new(),
                 pid: 1,
@@ -635,7 +643,7 @@ mod tests {
         let wanted = format!(
             "inode {} {} {} open path",
             below("last_recall", "seconds_ago took_seconds"),
-            below("leases", "age_seconds client lease recalled"),
+            below("leases", "age_seconds client lease recalled regions"),
             below("locks", "client first kind last mode pid waiting"),
         );
         assert_eq!(schema(leases), wanted);

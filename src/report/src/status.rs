@@ -268,6 +268,10 @@ pub fn leases(path: &Path, found: &ObjectLeases) -> LeasesOut {
             LeaseKind::OwnDirectory => "own-directory",
         }
         .to_owned(),
+        regions: lease
+            .regions
+            .as_ref()
+            .map(|regions| regions.ranges().iter().map(|range| [range.start, range.end]).collect()),
         age_seconds: lease.age.as_secs_f64(),
         recalled: lease.is_recalled,
     };

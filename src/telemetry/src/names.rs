@@ -174,6 +174,8 @@ metrics_table! {
         "Inodes on which clients have leases.";
     "ministry_minister_grants_total" Counter Count Stable []
         "Leases that were granted or confirmed with an answer.";
+    "ministry_minister_region_grants_total" Counter Count Stable []
+        "Leases on regions of files that were granted.";
     "ministry_minister_recalls_total" Counter Count Stable []
         "Leases that changes had to take back from other clients.";
     "ministry_minister_own_inodes" Gauge Count Stable []

@@ -247,6 +247,14 @@ pub const OPEN_FILES_MAX: usize = 1 << 20;
 ///
 /// When met: `ministryctl who` does not show that the others are open.
 pub const REPORTED_OPEN_FILES_MAX: usize = 1 << 14;
+/// Regions of one file that one client has a lease on.
+///
+/// When met: the client asks again when it has used them.
+pub const REGIONS_MAX: usize = 64;
+/// Clients with leases on regions of one file.
+///
+/// When met: each write to the file waits for storage.
+pub const REGION_WRITERS_MAX: usize = 1024;
 /// Steps from an object to the root when the library builds its path; a longer path is taken for
 /// damage. The tree may be deeper than a path in a system call, which the kernel limits to
 /// `PATH_MAX` (4096 bytes, `ENAMETOOLONG`) and 40 symbolic links (`ELOOP`).

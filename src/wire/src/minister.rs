@@ -4,6 +4,8 @@
 //! the other calls (until clerks serve reads under leases). Other nodes reject them with
 //! [`Refusal::NotMinister`] and the minister that they know.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +13,7 @@ use ministry_types::government::ClusterMap;
 use ministry_types::leases::LeasedRecords;
 use ministry_types::locks::{LockKind, LockMode, LockProgress, LockRange};
 use ministry_types::operations::{Answer, JournalStep, Name, Operation, Outcome, Query};
+use ministry_types::regions::Regions;
 use ministry_types::{
     Attributes, Caller, ChangeStamp, ClientId, Epoch, FsError, InodeId, LogIndex, MapVersion,
     MinistryId, NodeId, SessionId, Timestamp,
@@ -191,6 +194,8 @@ pub struct ReclaimRequest {
     pub own: Vec<InodeId>,
     /// The files whose data the client has the right to change at storage.
     pub writing: Vec<InodeId>,
+    /// Those of them in which it may change only some regions.
+    pub regions: BTreeMap<InodeId, Regions>,
     /// Those of them that no other client may use without the client.
     pub alone: Vec<InodeId>,
     /// Number of the client's newest [`WriteRightsRequest`].
@@ -326,15 +331,30 @@ pub struct WriteRightsRequest {
     /// The client wants them for itself: the minister then asks it before others use them. So it can write
     /// the data later.
     pub alone: bool,
+    /// The client gives up its right to the one file, except for the regions in the reply.
+    pub regions: Option<RegionsWanted>,
+}
+
+/// The regions of a file that a client wants to write.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionsWanted {
+    /// It gets these bytes, even if others write them too.
+    pub required: Range<u64>,
+    /// It gets those of these bytes that are not in the regions of others.
+    pub desired: Regions,
 }
 
 /// The reply to [`WriteRightsRequest`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRightsReply {
     /// The reign in which the rights are valid.
     pub reign: ReignId,
-    /// Whether the client has the files for itself.
+    /// Whether the client has the files, or the regions, for itself.
     pub ownership: Ownership,
+    /// The client may change only these bytes. `None`: all.
+    pub regions: Option<Regions>,
+    /// Other clients write to the files too.
+    pub has_other_writers: bool,
 }
 
 /// Whether a client has files for itself.
@@ -378,6 +398,10 @@ pub struct RecallsRequest {
     /// Those of the recalled files whose data the client is still writing to storage. It had them for itself, and
     /// others must wait.
     pub unwritten: Vec<InodeId>,
+    /// Recalled files that the client has closed, as [`KeepAliveRequest::returned`]. Others can cache them at once.
+    pub returned: Vec<InodeId>,
+    /// As [`KeepAliveRequest::requested`].
+    pub requested: u64,
     /// Number of the client's cache. It has no leases of earlier ones.
     pub cache: u32,
     /// How long the reply may wait for a recall.
@@ -441,7 +465,7 @@ pub struct LockReport {
 }
 
 /// A lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseReport {
     /// The client.
     pub client: ClientId,
@@ -451,6 +475,8 @@ pub struct LeaseReport {
     pub age: Duration,
     /// The minister is taking it back.
     pub is_recalled: bool,
+    /// The bytes that the client may write, if not all.
+    pub regions: Option<Regions>,
 }
 
 /// What a client may do without asking the minister.

@@ -1,6 +1,11 @@
-//! Directories and files that one client has for itself.
+//! Directories, files and regions that one client has for itself.
+//!
+//! # Invariants
+//!
+//! An inode has one owner, or only owners of regions. [`crate::ministry::writers`] has their bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ministry_types::limits::{LEASED_INODES_MAX, SESSION_TIMEOUT};
@@ -18,12 +23,22 @@ const TAKEN_MAX: usize = 1 << 12;
 /// Shortest pause between two searches for such inodes.
 const CLEAN_PAUSE: Duration = Duration::from_secs(1);
 
+/// What a client has for itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::ministry) enum OwnKind {
+    /// A directory, in which it makes changes without the minister.
+    Directory,
+    /// A file whose data it may write later. It makes all other changes by the minister.
+    File,
+    /// The same for some bytes of a file.
+    Regions,
+}
+
 /// The client that has a directory or a file for itself.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Own {
     pub session: SessionId,
-    /// A file whose data the client may write later. Its owner makes all other changes by the minister.
-    pub is_file: bool,
+    pub kind: OwnKind,
     /// Number of the recall that takes it back; 0: there is none.
     pub recall: u64,
     pub since: Instant,
@@ -34,7 +49,8 @@ pub(super) struct Own {
 /// An inode that a client had for itself.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Taken {
-    session: SessionId,
+    /// `None`: several clients.
+    session: Option<SessionId>,
     is_file: bool,
     at: Instant,
     /// Value of [`LeaseTable::takings`] since then.
@@ -42,27 +58,47 @@ pub(super) struct Taken {
 }
 
 impl Own {
-    fn new(session: SessionId, is_file: bool) -> Own {
-        Own { session, is_file, recall: 0, since: Instant::now(), is_fenced: false }
+    fn new(session: SessionId, kind: OwnKind) -> Own {
+        Own { session, kind, recall: 0, since: Instant::now(), is_fenced: false }
+    }
+
+    pub fn is_file(&self) -> bool {
+        self.kind != OwnKind::Directory
     }
 }
 
+fn keys_of(inode: InodeId) -> RangeInclusive<(InodeId, SessionId)> {
+    (inode, SessionId([0; 16]))..=(inode, SessionId([u8::MAX; 16]))
+}
+
 impl Inner {
-    /// Takes a directory or a file back from the client that has it for itself, for a change by the client `by`.
-    /// Returns the recall to wait for.
-    pub(super) fn recall_own(&mut self, inode: InodeId, by: Option<SessionId>) -> Option<Recall> {
-        let own = self.own.get_mut(&inode)?;
-        if own.is_file && by == Some(own.session) {
-            return None;
-        }
-        let Some(recalls) = self.sessions.get_mut(&own.session) else {
-            // The session has expired, and the log may not have its end.
-            return Some(Recall { session: own.session, number: u64::MAX, own: Some(inode) });
-        };
-        if own.recall == 0 {
-            own.recall = recalls.add(inode);
-        }
-        Some(Recall { session: own.session, number: own.recall, own: Some(inode) })
+    pub(super) fn owners(&self, inode: InodeId) -> impl Iterator<Item = &Own> {
+        self.own.range(keys_of(inode)).map(|(_, own)| own)
+    }
+
+    fn conflicts(&self, session: SessionId, file: InodeId, kind: OwnKind) -> bool {
+        self.owners(file)
+            .any(|own| own.session != session && [own.kind, kind] != [OwnKind::Regions; 2])
+    }
+
+    /// Takes an inode back from its owners, except from those that stay. Returns the recalls to wait for.
+    pub(super) fn recall_own(
+        &mut self,
+        inode: InodeId,
+        stays: impl Fn(&Own) -> bool,
+    ) -> Vec<Recall> {
+        let leaving = self.own.range_mut(keys_of(inode)).filter(|(_, own)| !stays(own));
+        let recalls = leaving.map(|(_, own)| {
+            let Some(recalls) = self.sessions.get_mut(&own.session) else {
+                // The session has expired, and the log may not have its end.
+                return Recall { session: own.session, number: u64::MAX, own: Some(inode) };
+            };
+            if own.recall == 0 {
+                own.recall = recalls.add(inode);
+            }
+            Recall { session: own.session, number: own.recall, own: Some(inode) }
+        });
+        recalls.collect()
     }
 
     fn count_own(&self) {
@@ -70,8 +106,8 @@ impl Inner {
     }
 
     /// Ends that a client has a directory or a file for itself.
-    fn end_own(&mut self, inode: InodeId) {
-        if let Some(own) = self.own.remove(&inode) {
+    fn end_own(&mut self, inode: InodeId, session: SessionId) {
+        if let Some(own) = self.own.remove(&(inode, session)) {
             let now = Instant::now();
             let is_due = self.taken_cleaned.is_none_or(|at| now - at >= CLEAN_PAUSE);
             if self.taken.len() >= TAKEN_MAX && is_due {
@@ -79,7 +115,9 @@ impl Inner {
                 self.taken_cleaned = Some(now);
             }
             self.takings += 1;
-            let (session, is_file) = (own.session, own.is_file);
+            let earlier = self.taken.get(&inode).filter(|taken| now - taken.at < TAKEN_FOR);
+            let is_the_only = earlier.is_none_or(|taken| taken.session == Some(session));
+            let (session, is_file) = (is_the_only.then_some(session), own.is_file());
             let taken = Taken { session, is_file, at: now, number: self.takings };
             self.taken.insert(inode, taken);
             self.count_own();
@@ -89,11 +127,11 @@ impl Inner {
     /// Ends that a client has these inodes for itself, if it has confirmed their recall.
     pub(super) fn end_confirmed(&mut self, session: SessionId, inodes: &[InodeId]) {
         for inode in inodes {
-            let own = self.own.get(inode).filter(|own| own.session == session && own.recall > 0);
+            let own = self.own.get(&(*inode, session)).filter(|own| own.recall > 0);
             let Some(own) = own else { continue };
             let recall = Recall { session, number: own.recall, own: Some(*inode) };
             if self.sessions.get(&session).is_some_and(|recalls| recalls.has_confirmed(&recall)) {
-                self.end_own(*inode);
+                self.end_own(*inode, session);
             }
         }
     }
@@ -116,68 +154,72 @@ impl LeaseTable {
         if is_used || is_changing || is_asked || inner.own.len() >= LEASED_INODES_MAX {
             return false;
         }
-        inner.own.insert(directory, Own::new(session, false));
+        inner.own.insert((directory, session), Own::new(session, OwnKind::Directory));
         inner.count_own();
         true
     }
 
-    /// Gives a file to a client for itself, during a change of the file by this client. The caller makes sure
-    /// that no other client can change its data. Returns `false` if others ask for it or change it.
-    pub fn give_file(&self, session: SessionId, file: InodeId) -> bool {
+    /// Gives a file or regions to a client, during a change of the file by this client. The caller makes sure
+    /// that no other client can change that data. Returns `false` if others ask for it or change it.
+    pub fn give_file(&self, session: SessionId, file: InodeId, kind: OwnKind) -> bool {
         let mut inner = self.inner.lock();
-        if let Some(own) = inner.own.get(&file) {
-            return own.is_file && own.session == session;
+        match inner.own.get(&(file, session)).map(|own| own.kind) {
+            Some(OwnKind::Directory) => return false,
+            Some(had) if had == kind || had == OwnKind::File => return true,
+            _ if inner.conflicts(session, file, kind) => return false,
+            _ => {}
         }
         let is_changed_by_others = inner.changing.get(&file) != Some(&1);
         if inner.sharing > 0 || is_changed_by_others || inner.own.len() >= LEASED_INODES_MAX {
             return false;
         }
         inner.sessions.entry(session).or_default();
-        inner.own.insert(file, Own::new(session, true));
+        inner.own.entry((file, session)).or_insert_with(|| Own::new(session, kind)).kind = kind;
         inner.count_own();
         true
     }
 
     /// Returns whether others want to use a file that a client has for itself.
-    pub fn is_recalled(&self, file: InodeId) -> bool {
-        self.inner.lock().own.get(&file).is_some_and(|own| own.recall > 0)
+    pub fn is_recalled(&self, session: SessionId, file: InodeId) -> bool {
+        self.inner.lock().own.get(&(file, session)).is_none_or(|own| own.recall > 0)
     }
 
     /// Records files that a client had for itself in the last reign.
-    pub fn keep_files(&self, session: SessionId, files: Vec<InodeId>) {
+    pub fn keep_files(&self, session: SessionId, files: impl Iterator<Item = (InodeId, OwnKind)>) {
         let mut inner = self.inner.lock();
         inner.sessions.entry(session).or_default();
-        let own = Own::new(session, true);
-        for file in files {
-            inner.own.entry(file).or_insert(own);
+        for (file, kind) in files {
+            if !inner.conflicts(session, file, kind) {
+                inner.own.entry((file, session)).or_insert_with(|| Own::new(session, kind));
+            }
         }
     }
 
     /// Returns whether a client has a file for itself.
     pub fn has_file(&self, session: SessionId, file: InodeId) -> bool {
         let inner = self.inner.lock();
-        inner.own.get(&file).is_some_and(|own| own.is_file && own.session == session)
+        inner.own.get(&(file, session)).is_some_and(Own::is_file)
     }
 
     /// Returns the files that a client has for itself.
     pub fn files_of(&self, session: SessionId) -> Vec<InodeId> {
         let inner = self.inner.lock();
-        let files = inner.own.iter().filter(|(_, own)| own.is_file && own.session == session);
-        files.map(|(file, _)| *file).collect()
+        let files = inner.own.iter().filter(|(_, own)| own.is_file() && own.session == session);
+        files.map(|((file, _), _)| *file).collect()
     }
 
     /// As [`LeaseTable::files_of`], without those of [`LeaseTable::fenced`].
     pub fn unfenced_files_of(&self, session: SessionId) -> Vec<InodeId> {
         let inner = self.inner.lock();
-        let is_wanted = |own: &Own| own.is_file && own.session == session && !own.is_fenced;
+        let is_wanted = |own: &Own| own.is_file() && own.session == session && !own.is_fenced;
         let files = inner.own.iter().filter(|(_, own)| is_wanted(own));
-        files.map(|(file, _)| *file).collect()
+        files.map(|((file, _), _)| *file).collect()
     }
 
     /// Records that storage rejects data that a client has sent, for a file that it has for itself.
     pub fn fenced(&self, session: SessionId, file: InodeId) {
         let mut inner = self.inner.lock();
-        if let Some(own) = inner.own.get_mut(&file).filter(|own| own.session == session) {
+        if let Some(own) = inner.own.get_mut(&(file, session)) {
             own.is_fenced = true;
         }
     }
@@ -186,8 +228,8 @@ impl LeaseTable {
     pub fn forget_files(&self, session: SessionId, files: &[InodeId]) {
         let mut inner = self.inner.lock();
         for file in files {
-            if inner.own.get(file).is_some_and(|own| own.is_file && own.session == session) {
-                inner.end_own(*file);
+            if inner.own.get(&(*file, session)).is_some_and(Own::is_file) {
+                inner.end_own(*file, session);
             }
         }
     }
@@ -198,7 +240,7 @@ impl LeaseTable {
         let inner = self.inner.lock();
         let taken = inner.taken.get(&file);
         taken.is_some_and(|taken| {
-            taken.is_file && taken.session != session && taken.at.elapsed() < TAKEN_FOR
+            taken.is_file && taken.session != Some(session) && taken.at.elapsed() < TAKEN_FOR
         })
     }
 
@@ -213,7 +255,7 @@ impl LeaseTable {
         let inner = self.inner.lock();
         let taken = |inode| inner.taken.get(inode);
         let mut taken = inodes.iter().filter_map(taken);
-        inner.takings > since && taken.any(|of| of.session != session && of.number > since)
+        inner.takings > since && taken.any(|of| of.session != Some(session) && of.number > since)
     }
 
     /// Records directories that a client has for itself: it has created them in its own directories, or
@@ -221,8 +263,8 @@ impl LeaseTable {
     pub fn keep_own(&self, session: SessionId, directories: impl IntoIterator<Item = InodeId>) {
         let mut inner = self.inner.lock();
         inner.sessions.entry(session).or_default();
-        let own = Own::new(session, false);
-        inner.own.extend(directories.into_iter().map(|directory| (directory, own)));
+        let own = Own::new(session, OwnKind::Directory);
+        inner.own.extend(directories.into_iter().map(|directory| ((directory, session), own)));
         inner.count_own();
     }
 
@@ -230,9 +272,9 @@ impl LeaseTable {
     pub fn recall_all_own(&self, session: SessionId) {
         let mut inner = self.inner.lock();
         let own = inner.own.iter().filter(|(_, own)| own.session == session);
-        let inodes: Vec<InodeId> = own.map(|(inode, _)| *inode).collect();
+        let inodes: Vec<InodeId> = own.map(|((inode, _), _)| *inode).collect();
         for inode in inodes {
-            inner.recall_own(inode, None);
+            inner.recall_own(inode, |own| own.session != session);
         }
     }
 
@@ -245,8 +287,7 @@ impl LeaseTable {
     /// Returns those inodes that another client has for itself.
     pub fn own_of_others(&self, session: SessionId, inodes: &BTreeSet<InodeId>) -> Vec<InodeId> {
         let inner = self.inner.lock();
-        let is_others =
-            |inode: &InodeId| inner.own.get(inode).is_some_and(|own| own.session != session);
+        let is_others = |inode: &InodeId| inner.owners(*inode).any(|own| own.session != session);
         inodes.iter().copied().filter(is_others).collect()
     }
 
@@ -261,12 +302,16 @@ impl LeaseTable {
     pub async fn share(
         &self,
         inodes: Vec<InodeId>,
+        spared: &[SessionId],
         lapses: impl Fn(SessionId) -> Option<Instant>,
         deadline: Instant,
     ) -> Result<Vec<Recall>, Refusal> {
         let waits: Vec<_> = {
             let mut inner = self.inner.lock();
-            inodes.into_iter().filter_map(|inode| inner.recall_own(inode, None)).collect()
+            inodes
+                .into_iter()
+                .flat_map(|inode| inner.recall_own(inode, |own| spared.contains(&own.session)))
+                .collect()
         };
         self.shared(waits, &lapses, deadline).await
     }
@@ -305,8 +350,8 @@ impl LeaseTable {
     pub fn forget_own(&self, session: SessionId) {
         let mut inner = self.inner.lock();
         let own = inner.own.iter().filter(|(_, own)| own.session == session);
-        let inodes: Vec<InodeId> = own.map(|(inode, _)| *inode).collect();
-        inodes.into_iter().for_each(|inode| inner.end_own(inode));
+        let inodes: Vec<InodeId> = own.map(|((inode, _), _)| *inode).collect();
+        inodes.into_iter().for_each(|inode| inner.end_own(inode, session));
     }
 }
 

@@ -18,8 +18,8 @@ impl LeaseTable {
         let held = inner.holders.get(&inode).into_iter().flatten();
         let held = held.filter(|held| !Inner::has_ended(&inner.sessions, held));
         let held = held.map(|held| (held.session, LeaseKind::Cache, held.since, held.recall > 0));
-        let own = inner.own.get(&inode).map(|own| {
-            let kind = if own.is_file { LeaseKind::WriteLater } else { LeaseKind::OwnDirectory };
+        let own = inner.owners(inode).map(|own| {
+            let kind = if own.is_file() { LeaseKind::WriteLater } else { LeaseKind::OwnDirectory };
             (own.session, kind, own.since, own.recall > 0)
         });
         let last = inner.recalled.get(&inode).map(|(ended, took)| (ended.elapsed(), *took));

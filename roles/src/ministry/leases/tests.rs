@@ -136,7 +136,7 @@ async fn a_directory_of_one_client_is_taken_back_before_others_use_it() {
     assert!(!table.own_of_others(WRITER, &BTreeSet::from([FILE])).is_empty());
     assert!(table.own_of_others(READER, &BTreeSet::from([FILE])).is_empty());
     let lapse = Instant::now() + Duration::from_secs(3);
-    let shared = table.share(vec![FILE], |_| Some(lapse), lapse + SESSION_TIMEOUT);
+    let shared = table.share(vec![FILE], &[], |_| Some(lapse), lapse + SESSION_TIMEOUT);
     tokio::pin!(shared);
     assert!(shared.as_mut().now_or_never().is_none());
     // Its journal must pass meanwhile.
@@ -213,10 +213,10 @@ async fn only_those_who_want_a_file_wait_until_its_data_is_written() {
     let asker = Asker { session: READER, cache: 1 };
     assert!(!table.grant(asker, table.now(), BTreeSet::from([other]), None).1.is_empty());
     let writing = change(&table).await;
-    assert!(table.give_file(READER, FILE));
+    assert!(table.give_file(READER, FILE, OwnKind::File));
     drop(writing);
     let lapses = |_| Some(Instant::now() + SESSION_TIMEOUT);
-    let share = || table.share(vec![FILE], lapses, Instant::now() + SESSION_TIMEOUT);
+    let share = || table.share(vec![FILE], &[], lapses, Instant::now() + SESSION_TIMEOUT);
     let mut shared = Box::pin(share());
     assert!(shared.as_mut().now_or_never().is_none());
     let mut changing = table.begin(Vec::new(), in_a_second()).await.unwrap();
@@ -239,10 +239,10 @@ async fn only_those_who_want_a_file_wait_until_its_data_is_written() {
 async fn an_answer_from_before_a_file_was_taken_back_is_outdated() {
     let table = LeaseTable::default();
     let writing = change(&table).await;
-    assert!(table.give_file(READER, FILE));
+    assert!(table.give_file(READER, FILE, OwnKind::File));
     drop(writing);
     let (files, before) = (BTreeSet::from([FILE]), table.takings());
-    let shared = table.share(vec![FILE], |_| Some(in_a_second()), in_a_second());
+    let shared = table.share(vec![FILE], &[], |_| Some(in_a_second()), in_a_second());
     tokio::pin!(shared);
     assert!(shared.as_mut().now_or_never().is_none());
     table.confirm(READER, 1, Vec::new());
@@ -256,7 +256,7 @@ async fn an_answer_from_before_a_file_was_taken_back_is_outdated() {
 async fn a_fenced_file_is_of_its_client_until_the_end_of_the_session_is_logged() {
     let table = LeaseTable::default();
     let writing = change(&table).await;
-    assert!(table.give_file(READER, FILE));
+    assert!(table.give_file(READER, FILE, OwnKind::File));
     drop(writing);
     table.forget_session(READER);
     assert_eq!(table.unfenced_files_of(READER), [FILE]);

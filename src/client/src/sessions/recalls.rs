@@ -27,6 +27,7 @@ pub(super) async fn receive_recalls(
     let mut backoff = Backoff::new();
     // Recalled files whose data is being written. Other recalls are confirmed meanwhile.
     let mut unwritten = BTreeSet::new();
+    let mut closed = (Vec::new(), 0);
     let mut sharing = FuturesUnordered::new();
     loop {
         while let Some(Some(inode)) = sharing.next().now_or_never() {
@@ -38,8 +39,19 @@ pub(super) async fn receive_recalls(
         drop(here);
         let wait = RECALLS_WAIT;
         let files = unwritten.iter().copied().collect();
-        let request =
-            RecallsRequest { ministry, session: id, reign, done, unwritten: files, cache, wait };
+        // If this request is lost, the next keep-alive returns them.
+        let (returned, requested) = std::mem::take(&mut closed);
+        let request = RecallsRequest {
+            ministry,
+            session: id,
+            reign,
+            done,
+            unwritten: files,
+            returned,
+            requested,
+            cache,
+            wait,
+        };
         let attempt = ministries.attempt(ministry, |client, context| async move {
             client.recalls(context, request).await
         });
@@ -56,6 +68,8 @@ pub(super) async fn receive_recalls(
                 let Some(here) = session.upgrade() else { return };
                 here.cache.recall(&reply.inodes);
                 here.write_rights.share(&reply.inodes);
+                let written = reply.inodes.iter().copied().filter(|inode| !behind.has(*inode));
+                closed = here.write_rights.return_closed(written.collect());
                 for inode in behind.kept_of(&reply.inodes) {
                     if unwritten.insert(inode) {
                         let behind = Arc::clone(&behind);

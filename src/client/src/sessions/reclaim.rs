@@ -8,6 +8,7 @@ use ministry_wire::minister::{KeepAliveRequest, ReclaimReply, ReclaimRequest, Re
 
 use super::{Session, Sessions};
 use crate::retry::{Attempt, Backoff, Refused};
+use crate::write_rights::HeldRights;
 
 /// Maximum number of writes in one reclaim request: a few MiB if they are large.
 const WRITES_PER_RECLAIM: usize = 512;
@@ -70,7 +71,8 @@ impl Sessions {
         };
         // The new minister grants leases to others when it has heard of this session.
         session.cache.end_reign();
-        let (writing, mut alone, requested) = session.write_rights.end_reign();
+        let HeldRights { writing, regions, mut alone, requested } =
+            session.write_rights.end_reign();
         // Also files that others want to use, until their data is written.
         let unwritten = self.behind.unwritten().into_iter();
         alone.extend(unwritten.filter(|inode| self.ministries.owner(*inode) == Some(ministry)));
@@ -94,6 +96,7 @@ impl Sessions {
             if first == 0 {
                 request.own = session.journal.directories();
                 request.writing = writing.clone();
+                request.regions = regions.clone();
                 request.alone = alone.clone();
             }
             let reply = self.tell_part(request).await?;

@@ -12,14 +12,14 @@ fn not_own() -> bool {
 
 fn reply(reign: ReignId, alone: bool) -> WriteRightsReply {
     let ownership = if alone { Ownership::Alone } else { Ownership::Shared };
-    WriteRightsReply { reign, ownership }
+    WriteRightsReply { reign, ownership, regions: None, has_other_writers: false }
 }
 
 fn with_right() -> WriteRights {
     let rights = WriteRights::default();
     rights.begin_reign(REIGN);
     let request = rights.request(vec![FILE]);
-    assert!(request.answered(reply(REIGN, false)));
+    assert!(request.answered(&reply(REIGN, false)));
     drop(request);
     rights
 }
@@ -27,13 +27,13 @@ fn with_right() -> WriteRights {
 #[tokio::test(start_paused = true)]
 async fn a_right_is_returned_when_it_is_idle_and_requested_again() {
     let rights = with_right();
-    assert!(rights.begin(FILE, not_own));
+    assert!(rights.begin(FILE, &WHOLE_FILE, not_own));
     tokio::time::advance(2 * IDLE_AFTER).await;
     assert_eq!(rights.return_idle(&BTreeSet::new()), (vec![], 1), "a change is under way");
     rights.end(FILE, true);
     tokio::time::advance(IDLE_AFTER).await;
     assert_eq!(rights.return_idle(&BTreeSet::new()), (vec![FILE], 1));
-    assert!(!rights.begin(FILE, not_own));
+    assert!(!rights.begin(FILE, &WHOLE_FILE, not_own));
     assert_eq!(
         rights.return_idle(&BTreeSet::new()),
         (vec![FILE], 1),
@@ -61,7 +61,7 @@ async fn a_right_that_is_being_requested_is_not_returned() {
 #[tokio::test(start_paused = true)]
 async fn a_right_stays_while_storage_may_receive_a_dropped_change() {
     let rights = with_right();
-    assert!(rights.begin(FILE, not_own));
+    assert!(rights.begin(FILE, &WHOLE_FILE, not_own));
     rights.end(FILE, false);
     tokio::time::advance(OPERATION_TIMEOUT).await;
     assert_eq!(rights.return_idle(&BTreeSet::new()), (vec![], 1));
@@ -74,7 +74,7 @@ async fn a_later_change_does_not_end_the_right_of_one_that_storage_may_still_rec
     let rights = WriteRights::default();
     rights.begin_reign(REIGN);
     for is_done in [false, true] {
-        assert!(rights.begin(FILE, || true));
+        assert!(rights.begin(FILE, &WHOLE_FILE, || true));
         rights.end(FILE, is_done);
     }
     assert_eq!(rights.undeclared(), [FILE], "the minister learns of it before others use the file");
@@ -83,24 +83,29 @@ async fn a_later_change_does_not_end_the_right_of_one_that_storage_may_still_rec
 #[tokio::test(start_paused = true)]
 async fn a_new_minister_knows_the_rights_before_a_change_begins() {
     let rights = with_right();
-    assert_eq!(rights.end_reign(), (vec![FILE], vec![], 2));
-    assert!(!rights.begin(FILE, not_own));
-    let late = rights.request(vec![InodeId(8)]).answered(reply(REIGN, false));
+    assert_eq!(
+        rights.end_reign(),
+        HeldRights { writing: vec![FILE], requested: 2, ..HeldRights::default() }
+    );
+    assert!(!rights.begin(FILE, &WHOLE_FILE, not_own));
+    let late = rights.request(vec![InodeId(8)]).answered(&reply(REIGN, false));
     assert!(!late, "the last minister gave it too late");
     rights.begin_reign(NEXT);
-    assert!(rights.begin(FILE, not_own) && !rights.begin(InodeId(8), not_own));
+    assert!(
+        rights.begin(FILE, &WHOLE_FILE, not_own) && !rights.begin(InodeId(8), &WHOLE_FILE, not_own)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn files_in_own_directories_need_a_right_only_when_these_are_given_back() {
     let rights = with_right();
     let own = InodeId(9);
-    assert!(rights.begin(own, || true));
+    assert!(rights.begin(own, &WHOLE_FILE, || true));
     assert_eq!(rights.undeclared(), [own]);
-    assert!(rights.request(vec![own]).answered(reply(REIGN, false)));
+    assert!(rights.request(vec![own]).answered(&reply(REIGN, false)));
     assert!(rights.undeclared().is_empty());
     rights.end(own, true);
-    assert!(rights.begin(own, not_own));
+    assert!(rights.begin(own, &WHOLE_FILE, not_own));
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,10 +116,46 @@ async fn a_file_that_others_want_is_not_kept_by_a_reply_that_was_under_way() {
         if is_shared {
             rights.share(&[FILE]);
         }
-        assert!(request.answered(reply(REIGN, true)));
+        assert!(request.answered(&reply(REIGN, true)));
         drop(request);
-        assert_eq!(rights.use_alone(FILE).is_none(), is_shared);
+        assert_eq!(rights.use_alone(FILE, &WHOLE_FILE).is_none(), is_shared);
     }
     rights.share(&[FILE]);
-    assert_eq!(rights.use_alone(FILE), None);
+    assert_eq!(rights.use_alone(FILE, &WHOLE_FILE), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_confined_right_covers_only_its_regions_whatever_reply_comes_late() {
+    let rights = with_right();
+    let wanted = || RegionsWanted { required: 10..20, desired: Regions::default() };
+    assert!(rights.begin(FILE, &(0..5), not_own));
+    rights.end(FILE, false);
+    assert!(rights.confine(FILE, wanted()).is_none(), "storage may still get that write");
+    tokio::time::advance(OPERATION_TIMEOUT).await;
+    let (earlier, request) = (rights.request(vec![FILE]), rights.confine(FILE, wanted()).unwrap());
+    assert!(!rights.begin(FILE, &(10..20), not_own), "the minister may have narrowed it");
+    assert!(
+        request
+            .answered(&WriteRightsReply { regions: Some((10..30).into()), ..reply(REIGN, true) })
+    );
+    assert!(earlier.answered(&reply(REIGN, true)));
+    assert_eq!(
+        [10..30, 29..31, WHOLE_FILE].map(|bytes| rights.use_alone(FILE, &bytes).is_some()),
+        [true, false, false]
+    );
+    assert!(!rights.begin(FILE, &(9..11), not_own));
+    assert!(rights.request(vec![FILE]).answered(&reply(REIGN, false)));
+    assert_eq!(rights.use_alone(FILE, &(0..5)), None, "others write to the file too");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_right_to_a_closed_file_is_returned_at_once_when_others_want_it() {
+    let rights = with_right();
+    assert_eq!(rights.return_closed(vec![FILE]).0, []);
+    assert!(rights.begin(FILE, &WHOLE_FILE, not_own));
+    rights.closed(FILE);
+    assert_eq!(rights.return_closed(vec![FILE]).0, [], "another handle is writing");
+    rights.end(FILE, true);
+    assert_eq!(rights.return_closed(vec![FILE]), (vec![FILE], 1));
+    assert!(!rights.begin(FILE, &WHOLE_FILE, not_own));
 }

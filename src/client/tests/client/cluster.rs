@@ -777,7 +777,7 @@ impl Ministry for Node {
         let epoch = self.cluster.inner.replicas.lock()[&request.ministry].epoch;
         let reign = ReignId { epoch, incarnation: 0 };
         let ownership = if request.alone { Ownership::Alone } else { Ownership::Shared };
-        let reply = WriteRightsReply { reign, ownership };
+        let reply = WriteRightsReply { reign, ownership, regions: None, has_other_writers: false };
         self.cluster.reply(Call::WriteRights, Ok(reply)).await
     }
 

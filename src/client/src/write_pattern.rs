@@ -1,0 +1,175 @@
+//! Predicts where a client will write in a file, and decides when [`crate::regions`] asks for these bytes.
+//!
+//! It knows streams, stripes at equal distances, and random writes within a part of the file. A wrong prediction
+//! costs time and nothing else.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use ministry_types::limits::REGIONS_MAX;
+use ministry_types::regions::Regions;
+use ministry_wire::minister::RegionsWanted;
+use tokio::time::Instant;
+
+use crate::write_rights::Standing;
+
+/// How far a stream's region reaches ahead, at most.
+const AHEAD_MAX: u64 = 64 << 20;
+/// Number of writes for which a request is worth its message.
+const WRITES_PER_REQUEST: u32 = 4;
+/// Requests in a row that may serve fewer. Then the client asks for none for [`PAUSE_MAX`].
+const POOR_REQUESTS_MAX: u32 = 8;
+/// Pause before the client asks again for bytes that others use. It doubles each time.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The writes of this client to one file.
+#[derive(Debug, Default)]
+pub(crate) struct WritePattern {
+    /// The last three runs of adjacent writes, the newest first.
+    runs: VecDeque<Range<u64>>,
+    /// From the lowest written byte to the highest.
+    span: Option<Range<u64>>,
+    announced: Vec<Range<u64>>,
+    /// Number of writes since the last request.
+    writes: u32,
+    poor_requests: u32,
+    asked: Option<Instant>,
+    pause: Duration,
+}
+
+impl WritePattern {
+    /// Records a write.
+    pub fn note(&mut self, bytes: &Range<u64>) {
+        self.writes = self.writes.saturating_add(1);
+        let span = self.span.get_or_insert_with(|| bytes.clone());
+        *span = span.start.min(bytes.start)..span.end.max(bytes.end);
+        match self.runs.front_mut().filter(|run| run.end == bytes.start) {
+            Some(run) => run.end = bytes.end,
+            None => self.runs.push_front(bytes.clone()),
+        }
+        self.runs.truncate(3);
+    }
+
+    /// Records bytes that a program will write. `false`: there are too many such regions.
+    pub fn announce(&mut self, bytes: &Range<u64>) -> bool {
+        let has_room = self.announced.len() < REGIONS_MAX;
+        self.announced.extend(has_room.then(|| bytes.clone()));
+        has_room
+    }
+
+    /// Undoes one [`WritePattern::announce`].
+    pub fn withdraw(&mut self, bytes: &Range<u64>) {
+        self.announced.extract_if(.., |region| region == bytes).next();
+    }
+
+    /// Returns the regions to request for a write that could not be kept, if any.
+    pub fn wanted(
+        &mut self,
+        bytes: &Range<u64>,
+        standing: Standing,
+        now: Instant,
+    ) -> Option<RegionsWanted> {
+        let mut announced = self.announced.iter();
+        let region =
+            announced.find(|region| region.start <= bytes.start && bytes.end <= region.end);
+        let waited = self.asked.map_or(Duration::MAX, |asked| now - asked);
+        match standing {
+            Standing::Alone => return None,
+            Standing::Uncontested if region.is_none() => return None,
+            Standing::Outside => {
+                let is_poor = self.writes < WRITES_PER_REQUEST;
+                self.poor_requests = if is_poor { self.poor_requests + 1 } else { 0 };
+                if self.poor_requests > POOR_REQUESTS_MAX {
+                    (self.poor_requests, self.pause, self.span) = (0, PAUSE_MAX, None);
+                    return None;
+                }
+            }
+            _ if waited < self.pause || (region.is_none() && self.writes < WRITES_PER_REQUEST) => {
+                return None;
+            }
+            // The last lease has lasted.
+            _ if waited > 2 * self.pause + PAUSE_MIN => self.pause = PAUSE_MIN,
+            _ => self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX),
+        }
+        (self.writes, self.asked) = (0, Some(now));
+        Some(match region {
+            Some(region) => {
+                RegionsWanted { required: region.clone(), desired: self.announced.clone().into() }
+            }
+            None => RegionsWanted { required: bytes.clone(), desired: self.predict(bytes) },
+        })
+    }
+
+    fn predict(&mut self, bytes: &Range<u64>) -> Regions {
+        let length = |run: &Range<u64>| run.end - run.start;
+        match &*self.runs.make_contiguous() {
+            [last, second, first]
+                if first.end < second.start
+                    && last.start + first.start == 2 * second.start
+                    && length(first) == length(second)
+                    && length(last) <= length(first) =>
+            {
+                let starts = (0..REGIONS_MAX as u64)
+                    .map(|step| last.start + step * (second.start - first.start));
+                Vec::from_iter(starts.map(|start| start..start + length(first))).into()
+            }
+            [last, ..] if length(last) > 2 * length(bytes) => {
+                (last.start..last.end + (2 * length(last)).min(AHEAD_MAX)).into()
+            }
+            _ => self.span.clone().unwrap_or_default().into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ministry_types::placement::mix;
+
+    use super::*;
+
+    const WRITES: u64 = 10_000;
+
+    /// Makes writes of ten bytes. Returns the number of requests and the last regions.
+    fn requests(place: fn(u64) -> u64, taken: &Regions) -> (u32, Option<Regions>) {
+        let (mut pattern, mut held, mut count) = (WritePattern::default(), None::<Regions>, 0);
+        let now = Instant::now();
+        for bytes in (0..WRITES).map(place).map(|at| 10 * at..10 * at + 10) {
+            pattern.note(&bytes);
+            let standing = match &held {
+                Some(regions) if regions.covers(&bytes) => continue,
+                Some(_) => Standing::Outside,
+                None => Standing::Contested,
+            };
+            held = pattern
+                .wanted(&bytes, standing, now)
+                .map(|wanted| wanted.desired.without(taken).with(wanted.required));
+            count += u32::from(held.is_some());
+        }
+        (count, held)
+    }
+
+    #[test]
+    fn streams_stripes_and_parts_need_few_requests_and_leave_the_rest_to_others() {
+        let free = Regions::default();
+        let (count, held) = requests(|write| write, &free);
+        assert!(count < 10 && held.is_some(), "{count}");
+        let (count, held) = requests(|write| write / 8 * 16 + write % 8, &free);
+        assert!(
+            count < 30
+                && held.unwrap().ranges().iter().all(|stripe| stripe.end - stripe.start == 80),
+            "{count}"
+        );
+        let (count, held) = requests(|write| 5_000 + mix(write) % 5_000, &free);
+        assert!(count < 30 && !held.unwrap().overlaps(&(0..50_000).into()), "{count}");
+    }
+
+    #[test]
+    fn a_client_stops_asking_for_bytes_that_others_write() {
+        assert_eq!(
+            requests(|write| mix(write) % 5_000, &(0..50_000).into()),
+            (POOR_REQUESTS_MAX + 1, None)
+        );
+    }
+}

@@ -1,0 +1,132 @@
+//! Two mounts write to one file under leases on regions.
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use ministry_tests::{Cluster, Program, wait};
+use serde_json::{Value, json};
+
+use crate::own_directories::cluster;
+use crate::{MINUTE, text};
+
+const RECORD: usize = 1_000;
+const HALF: usize = 100 * RECORD;
+
+/// A file that is open on both mounts, and what it must contain.
+struct SharedFile {
+    files: [File; 2],
+    expected: Vec<u8>,
+    writes: usize,
+}
+
+impl SharedFile {
+    fn create(tops: &[PathBuf; 2]) -> SharedFile {
+        let expected = vec![0; 2 * HALF];
+        fs::write(tops[0].join("shared"), &expected).unwrap();
+        let open = |top: &PathBuf| {
+            File::options().read(true).write(true).open(top.join("shared")).unwrap()
+        };
+        SharedFile { files: tops.each_ref().map(open), expected, writes: 0 }
+    }
+
+    fn write(&mut self, mount: usize, at: usize) {
+        self.writes += 1;
+        self.expected.resize(self.expected.len().max(at + RECORD), 0);
+        let record = &mut self.expected[at..at + RECORD];
+        record.fill((self.writes % 251) as u8);
+        self.files[mount].write_all_at(record, at as u64).unwrap();
+    }
+
+    /// Writes to both halves until both mounts have a lease. Returns their regions.
+    fn settle(&mut self, cluster: &Cluster) -> Vec<Value> {
+        wait::until(MINUTE, "both mounts write later", || {
+            (0..200).for_each(|step| {
+                self.write(step % 2, step % 2 * HALF + step / 2 * (step / 2 + 1) / 2 % 100 * RECORD)
+            });
+            let found = cluster.json(&["leases", "--fs-path", "/shared"]);
+            let later =
+                found["leases"].as_array()?.iter().filter(|lease| lease["lease"] == "write-later");
+            Some(later.map(|lease| lease["regions"].clone()).collect::<Vec<_>>())
+                .filter(|all| all.len() == 2)
+        })
+    }
+
+    fn check(&self, mount: usize) {
+        let mut found = vec![0; 3 * HALF];
+        let length = self.files[mount].read_at(&mut found, 0).unwrap();
+        assert!(
+            found[..length] == self.expected,
+            "after {} writes, mount {mount} reads {length} bytes",
+            self.writes
+        );
+    }
+}
+
+#[test]
+fn disjoint_writers_get_regions_and_every_call_sees_their_writes() {
+    let (mut cluster, tops) = cluster();
+    let mut file = SharedFile::create(&tops);
+    for round in 0..12 {
+        file.settle(&cluster);
+        // The last of these are kept when the next call comes.
+        (0..6).for_each(|step| file.write(step % 2, step % 2 * HALF + 45 * RECORD));
+        match round % 6 {
+            0 => {}
+            1 => file.write(1, 45 * RECORD + 7),
+            2 => {
+                file.files[0].set_len(HALF as u64).unwrap();
+                file.expected.truncate(HALF);
+            }
+            3 => file.write(0, HALF + 45 * RECORD),
+            4 => file.files[1].sync_all().unwrap(),
+            _ => {
+                let minister = cluster.minister(1);
+                cluster.pause_node(minister);
+                file.write(0, 45 * RECORD);
+                file.write(1, 45 * RECORD + 7);
+                cluster.resume_node(minister);
+            }
+        }
+        file.check(round / 6);
+    }
+    file.files.iter().for_each(|file| file.sync_all().unwrap());
+}
+
+fn announce(file: &File, offset: usize, length: usize) -> std::io::Result<()> {
+    let region = [offset as u64, length as u64];
+    // SAFETY: the kernel reads 16 bytes from the pointer.
+    let result = unsafe { libc::ioctl(file.as_raw_fd(), 0x4010_4d01, region.as_ptr()) };
+    if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+}
+
+#[test]
+fn programs_can_announce_their_regions() {
+    let (cluster, tops) = cluster();
+    let mut file = SharedFile::create(&tops);
+    announce(&file.files[0], 0, HALF).and(announce(&file.files[1], HALF, 2 * HALF)).unwrap();
+    let regions = file.settle(&cluster);
+    assert!(
+        [[0, HALF], [HALF, 3 * HALF]].iter().all(|region| regions.contains(&json!([region]))),
+        "{regions:?}"
+    );
+    (0..3).for_each(|step| file.write(1, 2 * HALF + step * RECORD));
+    assert_eq!(file.files[0].metadata().unwrap().len(), file.expected.len() as u64);
+    file.check(0);
+    let [read_only, directory] =
+        [&tops[0].join("shared"), &tops[0]].map(|path| File::open(path).unwrap());
+    let refused =
+        [announce(&file.files[0], 5, 0), announce(&read_only, 0, 1), announce(&directory, 0, 1)];
+    assert_eq!(refused.map(crate::errno), [libc::EINVAL, libc::EBADF, libc::ENOTTY]);
+
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples");
+    let script = "cc -Wall -Werror -o $built region.c; $built $one/parts 0 2>&1 & python3 region.py $two/parts 1; wait $!";
+    let both =
+        Program::script(script).dir(&examples).env("built", cluster.scratch().join("region"));
+    assert_eq!(both.env("one", text(&tops[0])).env("two", text(&tops[1])).ok(), "");
+    assert!(
+        fs::read(tops[0].join("parts")).unwrap()
+            == [vec![b'a'; 1 << 20], vec![b'b'; 1 << 20]].concat()
+    );
+}
