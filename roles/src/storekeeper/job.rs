@@ -28,7 +28,7 @@ use super::senders::Caller;
 use super::syncs::sync;
 use super::unfinished::record_of;
 use super::validation::{Role, check_role, claim};
-use super::{ANSWER_WITHIN, Shared, catch_up, copy, repair, takeover};
+use super::{ANSWER_WITHIN, Shared, catch_up, copy, repair, replica_reads, takeover};
 
 /// A request in progress.
 pub(super) struct Job {
@@ -128,7 +128,9 @@ impl Job {
             let text = "an earlier request for the same bytes is not complete yet";
             return Err(DataError::Waiting(text.to_owned()));
         }
-        if let DataAction::Read { length, .. } = self.request.action {
+        if let DataAction::Read { length, .. } | DataAction::ReadReplica { length, .. } =
+            self.request.action
+        {
             self.answer.reserve(&shared.memory, length, until).await?;
         }
         let me = (shared.me, shared.incarnation);
@@ -247,6 +249,10 @@ async fn carry_out(
         (DataAction::Flush, _) => {
             return shared.local.flush().await.map(|()| no_payload(DataOutcome::Done));
         }
+        (DataAction::ReadReplica { offset, length }, _) => {
+            return replica_reads::read(shared, request, *offset, *length).await;
+        }
+        (DataAction::Vouch { .. }, _) => no_payload(replica_reads::vouch(shared, peer, request)?),
         (DataAction::Read { .. }, role) => read(shared, request, role).await?,
         (DataAction::Seek { .. }, _) => no_payload(shared.local.seek(request, shared.map()).await?),
         (_, Role::Master(since)) => {

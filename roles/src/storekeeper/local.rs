@@ -180,6 +180,8 @@ impl Local {
             | DataAction::Review
             | DataAction::Compare { .. }
             | DataAction::Fetch { .. }
+            | DataAction::ReadReplica { .. }
+            | DataAction::Vouch { .. }
             | DataAction::Flush => {
                 unreachable!("only changes are applied, and a copy is a write by now")
             }
@@ -199,6 +201,28 @@ impl Local {
             move |store: &ChunkStore| store.read(object, offset, length as usize, &truncates);
         let out = self.run(&self.work, Some(request.inode), read).await?;
         assert_eq!(out.data.len(), length as usize, "a read gives as many bytes as were asked for");
+        Ok((DataOutcome::Data { checksums: out.checksums }, out.data))
+    }
+
+    /// Reads without making a truncation. Fails if the object has other truncations than the request.
+    pub(super) async fn read_replica(
+        &self,
+        request: &DataRequest,
+        offset: u64,
+        length: u32,
+    ) -> Result<(DataOutcome, Bytes), DataError> {
+        let (object, wanted) =
+            (request.object(), request.truncates.last().map_or(0, |mark| mark.sequence));
+        let read = move |store: &ChunkStore| {
+            let check = || match store.describe(object)?.map(|found| found.truncate_sequence) {
+                Some(current) if current != wanted => Err(ChunkError::StaleTruncate { current }),
+                _ => Ok(()),
+            };
+            check()?;
+            let out = store.read_as_is(object, offset, length as usize)?;
+            check().map(|()| out)
+        };
+        let out = self.run(&self.work, Some(object.inode), read).await?;
         Ok((DataOutcome::Data { checksums: out.checksums }, out.data))
     }
 

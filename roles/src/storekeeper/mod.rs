@@ -17,6 +17,7 @@
 //!  unfinished, missed: the changes that not all members have
 //!  repair: replaces a damaged block               contacts: notices members that do not answer
 //!  leftovers: removes the objects of groups that this node has left
+//!  replica_reads: slaves answer reads of files that nobody writes
 //!  scrub: verifies all replicas from time to time
 //! ```
 //!
@@ -71,6 +72,7 @@ mod permits;
 mod progress;
 mod range_locks;
 mod repair;
+mod replica_reads;
 mod replication;
 mod scrub;
 mod senders;

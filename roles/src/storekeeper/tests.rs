@@ -1,6 +1,7 @@
 mod catch_up;
 mod cluster;
 mod load;
+mod replica_reads;
 mod replicas;
 mod slow_disk;
 mod space;

@@ -44,6 +44,13 @@ pub(super) fn check_role(
     if !group.accepts(request.epoch) {
         return wrong();
     }
+    if let DataAction::ReadReplica { .. } = request.action {
+        return if group.in_sync.get(&me) == Some(&incarnation) {
+            Ok(Role::Member)
+        } else {
+            wrong()
+        };
+    }
     let expected = match request.forwarded {
         Some(forwarded) => Some(forwarded.to),
         None if request.action == DataAction::Settle => None,
@@ -88,7 +95,9 @@ pub(super) fn validate_request(
             }
             Ok(())
         }
-        DataAction::Read { offset, length } => {
+        DataAction::Read { offset, length }
+        | DataAction::ReadReplica { offset, length }
+        | DataAction::Vouch { offset, length } => {
             let length = u64::from(*length);
             let fits = (1..=DATA_FRAME_BYTES_MAX as u64).contains(&length);
             if !fits || offset.checked_add(length).is_none() {
@@ -231,7 +240,9 @@ pub(super) fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
     let cut = request.truncates.last().map_or(0, |mark| mark.sequence);
     let (bytes, shared) = match &request.action {
         DataAction::Write { offset, .. } => (*offset..offset + payload as u64, false),
-        DataAction::Read { offset, length } => (*offset..offset + u64::from(*length), true),
+        DataAction::Read { offset, length } | DataAction::Vouch { offset, length } => {
+            (*offset..offset + u64::from(*length), true)
+        }
         DataAction::Truncate { .. } | DataAction::Purge => (0..u64::MAX, false),
         DataAction::Space { offset, length, .. } => (*offset..offset + length, false),
         DataAction::Seek { offset, end, .. } => (*offset..*end, true),
@@ -242,6 +253,8 @@ pub(super) fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         // A copy is queued once it has its bytes, as a write. If it held a place while it fetches
         // them, two copies could wait for each other.
         DataAction::Copy { .. } => return None,
+        // It waits for the master, which can wait for a change here.
+        DataAction::ReadReplica { .. } => return None,
         DataAction::Sync { .. }
         | DataAction::Lend
         | DataAction::Settle

@@ -248,6 +248,30 @@ impl DataPath {
         }
     }
 
+    /// As [`DataPath::read`], from any in-sync member. The result counts only if nobody has written meanwhile.
+    pub async fn read_any(
+        &self,
+        inode: InodeId,
+        offset: u64,
+        length: u64,
+        chunk_bytes: u64,
+        truncates: &[TruncateMark],
+        deadline: Instant,
+    ) -> Result<Bytes, DataFailure> {
+        check(offset, length, chunk_bytes)?;
+        let Some(only) = pieces(offset, length, chunk_bytes)
+            .next()
+            .filter(|piece| piece.length as u64 == length)
+        else {
+            return self.read(inode, offset, length, chunk_bytes, truncates, deadline).await;
+        };
+        let pg = self.router.group_of(inode, only.chunk, deadline).await?;
+        let action = DataAction::Read { offset, length: only.length as u32 };
+        self.router
+            .read_any(&DataQuestion { pg, inode, truncates: truncates.to_vec(), action }, deadline)
+            .await
+    }
+
     /// Makes everything that was written to these chunks durable at every in-sync member. Extends
     /// the deadline with `progress` while the members report that their disks are working.
     pub async fn sync(

@@ -51,6 +51,16 @@ pub trait FileData: Send + Sync + 'static {
         length: u64,
     ) -> BoxFuture<'a, Result<Bytes, DataFailure>>;
 
+    /// As `read`, from any replica. The result counts only if nobody has written meanwhile.
+    fn read_any<'a>(
+        &'a self,
+        place: &'a Place,
+        offset: u64,
+        length: u64,
+    ) -> BoxFuture<'a, Result<Bytes, DataFailure>> {
+        self.read(place, offset, length)
+    }
+
     /// Makes everything acknowledged in these chunks durable.
     fn sync<'a>(
         &'a self,
@@ -103,6 +113,16 @@ impl FileData for DataPath {
     ) -> BoxFuture<'a, Result<Bytes, DataFailure>> {
         let Place { inode, chunk_bytes, truncates, deadline } = place;
         DataPath::read(self, *inode, offset, length, *chunk_bytes, truncates, *deadline).boxed()
+    }
+
+    fn read_any<'a>(
+        &'a self,
+        place: &'a Place,
+        offset: u64,
+        length: u64,
+    ) -> BoxFuture<'a, Result<Bytes, DataFailure>> {
+        let Place { inode, chunk_bytes, truncates, deadline } = place;
+        DataPath::read_any(self, *inode, offset, length, *chunk_bytes, truncates, *deadline).boxed()
     }
 
     fn sync<'a>(

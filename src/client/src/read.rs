@@ -222,13 +222,15 @@ impl ClientInner {
         let inode = attributes.inode;
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         let sequence = attributes.layout.truncate_sequence();
+        let Layout::Chunked { chunk_bytes, truncates } = attributes.layout.clone() else { return };
+        let place = Place { inode, chunk_bytes, truncates, deadline };
         let fetch = async |start: u64| {
             let length = (bytes.end - start).min(DATA_FRAME_BYTES_MAX as u64);
-            let part = Part { offset: start, length, layout: attributes.layout.clone() };
             let Some(fill) = self.data_cache.begin_fill(inode, sequence) else {
                 return ahead.end();
             };
-            let data = self.read_part(inode, &part, deadline).await.ok();
+            // The cache takes the data only if the lease has lasted and this client has not written.
+            let data = self.data.read_any(&place, start, length).await.ok();
             match data.and_then(|data| self.data_cache.fill(fill, start, &data)) {
                 Some(true) => ahead.arrived(),
                 _ => ahead.end(),

@@ -234,6 +234,8 @@ metrics_table! {
         "File data in the client's cache.";
     "ministry_client_data_cache_total" Counter Count Stable ["result"]
         "Reads of files in chunks that the client answered from its cache ('hit'), and others ('miss').";
+    "ministry_client_hedged_reads_total" Counter Count Stable []
+        "Reads that were sent to a second replica, because the first one was slow.";
     "ministry_client_unwritten_bytes" Gauge Bytes Stable []
         "Written data that the client has not sent to storage yet, or that storage has not confirmed.";
     "ministry_client_lost_bytes_total" Counter Bytes Stable []

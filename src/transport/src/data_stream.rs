@@ -21,6 +21,7 @@
 mod change_slots;
 mod connection;
 pub mod frames;
+mod read_times;
 pub mod router;
 
 use std::collections::BTreeMap;

@@ -249,6 +249,21 @@ pub enum DataAction {
     },
     /// From a master: makes everything durable that the member has.
     Flush,
+    /// As [`DataAction::Read`], at a slave. The reply has all changes that were complete before, and may have some
+    /// that are not. So it is only for a client whose lease shows that nobody writes.
+    ReadReplica {
+        /// Offset in the file.
+        offset: u64,
+        /// Number of bytes; at most one frame.
+        length: u32,
+    },
+    /// From a slave to the master: asks whether the slave has all changes of these bytes.
+    Vouch {
+        /// Offset in the file.
+        offset: u64,
+        /// Number of bytes; at most one frame.
+        length: u32,
+    },
 }
 
 /// How a master sets the truncate sequence of an object at another member. Nothing is truncated.
@@ -335,6 +350,8 @@ impl DataAction {
             DataAction::Fetch { .. } => "fetch",
             DataAction::Restore { .. } => "restore",
             DataAction::Flush => "flush",
+            DataAction::ReadReplica { .. } => "read_replica",
+            DataAction::Vouch { .. } => "vouch",
         }
     }
 
@@ -356,6 +373,8 @@ impl DataAction {
             | DataAction::List { .. }
             | DataAction::Review
             | DataAction::Fetch { .. }
+            | DataAction::ReadReplica { .. }
+            | DataAction::Vouch { .. }
             | DataAction::Flush => false,
         }
     }

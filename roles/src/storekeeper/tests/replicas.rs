@@ -76,7 +76,17 @@ async fn write_files(
                 file.records.remove(&record);
             }
             2 => client.sync(inode, 0..1, &marks, soon(), &Progress::default()).await.unwrap(),
-            3..10 => {
+            3..6 => {
+                let reads =
+                    [(); 3].map(|()| client.read_any(inode, offset, RECORD, CHUNK, &marks, soon()));
+                for read in futures::future::join_all(reads).await {
+                    assert!(
+                        read.unwrap() == file.expected(record),
+                        "file {inode}, record {record}"
+                    );
+                }
+            }
+            6..10 => {
                 let read = client.read(inode, offset, RECORD, CHUNK, &marks, soon()).await.unwrap();
                 assert!(read == file.expected(record), "file {inode}, record {record}");
             }

@@ -26,9 +26,10 @@ use ministry_types::placement::PlacementGroup;
 use ministry_types::{ChunkNumber, FsError, InodeId, NodeId, ObjectId, PgId, TruncateMark};
 use ministry_wire::data::{ChangeId, DataAction, DataError, DataOutcome, DataRequest, checksums};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::change_slots::ChangeSlot;
+use super::read_times::{ReadTimes, Reading};
 use super::{ANSWER_WITHIN, DataStreamError, DataStreams};
 use crate::trace::{self, Stage};
 
@@ -122,6 +123,7 @@ pub struct DataRouter {
     streams: Arc<DataStreams>,
     map: watch::Receiver<Arc<ClusterMap>>,
     map_wanted: Arc<Notify>,
+    read_times: Arc<ReadTimes>,
 }
 
 /// The error of an attempt that can be retried.
@@ -152,7 +154,7 @@ impl DataRouter {
         map: watch::Receiver<Arc<ClusterMap>>,
         map_wanted: Arc<Notify>,
     ) -> DataRouter {
-        DataRouter { streams, map, map_wanted }
+        DataRouter { streams, map, map_wanted, read_times: Arc::default() }
     }
 
     /// Returns the placement group of a chunk. Waits until there are placement groups.
@@ -239,6 +241,68 @@ impl DataRouter {
                 tokio::time::sleep_until(pause_ends).await;
             }
         }
+    }
+
+    /// Sends a read to the in-sync member that is likely to answer first, and to a second one if that is slow (Dean
+    /// and Barroso, "The Tail at Scale", 2013). After a failure, continues as [`DataRouter::ask`].
+    ///
+    /// The reply counts only if nobody has written to the file meanwhile ([`DataAction::ReadReplica`]). Cancel safe.
+    pub async fn read_any(
+        &self,
+        question: &DataQuestion,
+        deadline: Instant,
+    ) -> Result<Bytes, DataFailure> {
+        match timeout_at(deadline, self.read_hedged(question)).await {
+            Ok(Some(bytes)) => Ok(bytes),
+            _ => Ok(self.ask(question, &Bytes::new(), deadline).await?.1),
+        }
+    }
+
+    async fn read_hedged(&self, question: &DataQuestion) -> Option<Bytes> {
+        let map = Arc::clone(&self.map.borrow());
+        let group = map.pgs.get(question.pg)?;
+        let members = || [group.master].into_iter().chain(group.in_sync.keys().copied());
+        let first = self.read_times.begin(members())?;
+        let (asked, patience) = (first.node, first.patience);
+        let mut first = std::pin::pin!(self.read_member(&map, question, first));
+        if let Ok(answer) = timeout(patience, &mut first).await {
+            return answer;
+        }
+        let second = self.read_times.begin(members().filter(|node| *node != asked))?;
+        metrics::counter!("ministry_client_hedged_reads_total").increment(1);
+        tokio::select! {
+            biased;
+            answer = first => answer,
+            answer = self.read_member(&map, question, second) => answer,
+            () = self.replaced(question.pg, group) => None,
+        }
+    }
+
+    async fn read_member(
+        &self,
+        map: &ClusterMap,
+        question: &DataQuestion,
+        reading: Reading<'_>,
+    ) -> Option<Bytes> {
+        let DataAction::Read { offset, length } = question.action else { return None };
+        let (node, group) = (reading.node, map.pgs.get(question.pg)?);
+        let action = if node == group.master {
+            question.action.clone()
+        } else {
+            DataAction::ReadReplica { offset, length }
+        };
+        let object = ObjectId { inode: question.inode, pg: question.pg };
+        let request = DataRequest {
+            truncates: question.truncates.clone(),
+            ..DataRequest::new(object, group.epoch, action)
+        };
+        let answer =
+            self.streams.request(node, map.address(node)?, request, Bytes::new(), LAST_TRY).await;
+        let bytes = answer.ok().and_then(|(reply, bytes)| {
+            verify(question, &reply.result.ok()?, &bytes).is_ok().then_some(bytes)
+        });
+        reading.end(bytes.is_none());
+        bytes
     }
 
     /// Waits until the group has had another master for [`FORMER_MASTER_TIMEOUT`].

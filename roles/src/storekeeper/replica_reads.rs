@@ -1,0 +1,65 @@
+//! Slaves answer reads, so that a large read uses the disks and links of all members.
+//!
+//! A slave does not know whether it is still in sync. So it asks the master for each read, with a small message,
+//! as in CRAQ (Terrace and Freedman, USENIX ATC 2009). The master treats the question as a read without data: it
+//! waits for earlier changes of the bytes, and needs its loans.
+//!
+//! # Invariants
+//!
+//! The reply has every change that was complete when the request arrived. A slave makes no truncation for a read,
+//! because only the master orders changes.
+//!
+//! # Failure modes
+//!
+//! After any error, the client asks the master. A damaged block of a slave stays until a scrub repairs it.
+
+use bytes::Bytes;
+use ministry_types::Incarnation;
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
+use ministry_wire::hello::PeerIdentity;
+
+use super::{ANSWER_WITHIN, Shared};
+
+/// Answers a read as a slave.
+pub(super) async fn read(
+    shared: &Shared,
+    request: &DataRequest,
+    offset: u64,
+    length: u32,
+) -> Result<(DataOutcome, Bytes), DataError> {
+    let (map, before) = (shared.map(), shared.standing(request.pg));
+    let master =
+        map.pgs.get(request.pg).and_then(|group| Some((group.master, map.address(group.master)?)));
+    let (master, address) = master
+        .filter(|_| before.is_in_sync)
+        .ok_or(DataError::WrongEpoch { current: before.epoch })?;
+    let question = DataRequest {
+        action: DataAction::Vouch { offset, length },
+        change: None,
+        forwarded: None,
+        ..request.clone()
+    };
+    let vouched = shared.streams.request(master, address, question, Bytes::new(), ANSWER_WITHIN);
+    vouched.await.map_err(|error| DataError::Waiting(error.to_string()))?.0.result?;
+    let found = shared.local.read_replica(request, offset, length).await?;
+    // A node that has left the group may have removed the object.
+    let after = shared.standing(request.pg);
+    if after == before { Ok(found) } else { Err(DataError::WrongEpoch { current: after.epoch }) }
+}
+
+/// Answers the question of a slave. The request has its turn, and the caller confirms the loans afterwards.
+pub(super) fn vouch(
+    shared: &Shared,
+    peer: &PeerIdentity,
+    request: &DataRequest,
+) -> Result<DataOutcome, DataError> {
+    let map = shared.map();
+    let process = peer.node().and_then(|node| map.pgs.get(request.pg)?.in_sync.get(&node));
+    if process != Some(&Incarnation(request.source.incarnation)) {
+        return Err(DataError::WrongEpoch { current: shared.standing(request.pg).epoch });
+    }
+    if shared.changes.has_given_up_of(request.object()) {
+        return Err(DataError::Waiting("a change is not complete at all members yet".to_owned()));
+    }
+    Ok(DataOutcome::Done)
+}
