@@ -136,6 +136,7 @@ impl ClientInner {
         let opened = self.open_files.begin(attributes.inode)?;
         let handle = handle(opened, caller, flags);
         handle.file().learn(&attributes);
+        handle.file().is_new.lock().get_or_insert(true);
         Ok((attributes, handle))
     }
 }

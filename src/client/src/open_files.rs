@@ -169,6 +169,8 @@ pub(crate) struct OpenFile {
     pub inode: InodeId,
     /// Orders the writes of this client.
     pub write_lock: WriteLock,
+    /// This client has created the file, and no `fsync` of it has begun here. `None`: neither is known.
+    pub is_new: Mutex<Option<bool>>,
     /// Where this client writes.
     pub pattern: Mutex<WritePattern>,
     /// Reports of the writes in progress.
@@ -319,6 +321,7 @@ impl OpenTable {
             file: Arc::new(OpenFile {
                 inode,
                 write_lock: WriteLock::default(),
+                is_new: Mutex::default(),
                 pattern: Mutex::default(),
                 reports: Mutex::default(),
                 newest: Mutex::default(),

@@ -24,7 +24,7 @@
 //! [`FsError::TimedOut`] may leave a write done in part. An interrupted move leaves the file
 //! inline, and the next move truncates what the first one wrote to the chunks.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -39,6 +39,7 @@ use tokio::time::Instant;
 use crate::Client;
 use crate::calls::{ClientInner, unexpected};
 use crate::file_data::{Place, as_fs_error};
+use crate::journal::Here;
 use crate::locks::LockScope;
 use crate::open_files::{FileHandle, OpenFile};
 use crate::progress::Progress;
@@ -191,6 +192,7 @@ impl Client {
     /// [`FsError::Damaged`] if acknowledged writes of this client were lost.
     pub async fn fsync(&self, handle: &FileHandle, data_only: bool) -> Result<(), FsError> {
         let (core, progress) = (&self.core, Progress::default());
+        *handle.file().is_new.lock() = Some(false);
         core.behind.settle(handle.inode()).await;
         let sync = |deadline| core.sync(handle, data_only, deadline, &progress);
         core.long_operation("fsync", &progress, sync).await?;
@@ -290,8 +292,9 @@ impl ClientInner {
             let Some(content) = inline else { return Ok(found) };
             let truncates = vec![move_out_mark(found.ctime)];
             let place = Place { inode, chunk_bytes: CHUNK_BYTES, truncates, deadline };
-            let allocated_bytes = match self.write_out(&place, content).await {
-                Ok(allocated) => allocated,
+            let operation = match self.write_out(caller, &place, &found, content).await {
+                Ok(ControlFlow::Break(moved)) => return Ok(self.learned(moved)),
+                Ok(ControlFlow::Continue(operation)) => operation,
                 Err(Some(error)) => return Err(error),
                 // Another client is moving the file, with newer content. Or one has moved it, and
                 // that write was lost together with the client and the minister: then storage
@@ -303,13 +306,6 @@ impl ClientInner {
                     self.wait(&mut backoff).await;
                     continue;
                 }
-            };
-            let operation = Operation::MoveOut {
-                inode,
-                mtime: found.mtime,
-                ctime: found.ctime,
-                chunk_bytes: CHUNK_BYTES,
-                allocated_bytes,
             };
             let moving = self.change(caller, operation);
             // The first write to the chunks needs it.
@@ -328,15 +324,47 @@ impl ClientInner {
         }
     }
 
-    /// Writes and syncs the content of a file that is moved out. Returns the allocated bytes.
-    /// `None` in the error: see [`as_fs_error`].
-    async fn write_out(&self, place: &Place, content: Bytes) -> Result<u64, Option<FsError>> {
+    /// Writes and syncs the content of a file that is moved out. Returns the change that completes the move, or the
+    /// attributes if it is complete. `None` in the error: see [`as_fs_error`].
+    async fn write_out(
+        &self,
+        caller: &Caller,
+        place: &Place,
+        found: &Attributes,
+        content: Bytes,
+    ) -> Result<ControlFlow<Attributes, Operation>, Option<FsError>> {
+        let &Attributes { inode, mtime, ctime, .. } = found;
+        let moved = |allocated_bytes| Operation::MoveOut {
+            inode,
+            mtime,
+            ctime,
+            chunk_bytes: CHUNK_BYTES,
+            allocated_bytes,
+        };
         if content.is_empty() {
-            return Ok(0);
+            return Ok(ControlFlow::Continue(moved(0)));
         }
         let allocated = self.data.write(place, 0, content).await.map_err(as_fs_error)?;
+        let operation = moved(allocated.iter().map(|(_, bytes)| bytes).sum());
+        if let Some(attributes) = self.move_out_unsynced(caller, &operation) {
+            return Ok(ControlFlow::Break(attributes));
+        }
         self.data.sync(place, 0..1, &Progress::default()).await.map_err(as_fs_error)?;
-        Ok(allocated.iter().map(|(_, bytes)| bytes).sum())
+        Ok(ControlFlow::Continue(operation))
+    }
+
+    /// Completes a move without a sync, if nobody can have synced the content: the file is new and in a directory that
+    /// this client has for itself.
+    fn move_out_unsynced(&self, caller: &Caller, operation: &Operation) -> Option<Attributes> {
+        let file = self.open_files.find(operation.routing_inode())?;
+        let session = self.open_session_of(file.inode)?;
+        // Locked during the change: an `fsync` that begins later finds the chunk and syncs it.
+        let is_new = file.is_new.lock();
+        let is_allowed = *is_new == Some(true) && self.sessions.is_reliable(&session);
+        match is_allowed.then(|| session.journal.change(caller, operation))? {
+            Here::Done(Ok(Outcome::Attributes(attributes))) => Some(attributes),
+            _ => None,
+        }
     }
 
     /// Appends to a chunked file when it is this client's turn.
