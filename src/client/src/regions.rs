@@ -29,7 +29,8 @@ use crate::Client;
 use crate::calls::{ClientInner, unexpected};
 use crate::open_files::FileHandle;
 use crate::retry::Backoff;
-use crate::write_rights::{Standing, WHOLE_FILE};
+use crate::write_pattern::Standing;
+use crate::write_rights::WHOLE_FILE;
 
 /// Bytes of a file that a program has announced to write. Dropping it withdraws that.
 #[derive(Debug)]

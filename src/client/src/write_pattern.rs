@@ -12,8 +12,6 @@ use ministry_types::regions::Regions;
 use ministry_wire::minister::RegionsWanted;
 use tokio::time::Instant;
 
-use crate::write_rights::Standing;
-
 /// How far a stream's region reaches ahead, at most.
 const AHEAD_MAX: u64 = 64 << 20;
 /// Number of writes for which a request is worth its message.
@@ -23,6 +21,19 @@ const POOR_REQUESTS_MAX: u32 = 8;
 /// Pause before the client asks again for bytes that others use. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// What a client may do with some bytes of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It has them for itself.
+    Alone,
+    /// It knows of no other writer, and has no regions.
+    Uncontested,
+    /// It may write them, but not later.
+    Contested,
+    /// They are not in its regions.
+    Outside,
+}
 
 /// The writes of this client to one file.
 #[derive(Debug, Default)]

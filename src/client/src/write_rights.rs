@@ -45,6 +45,7 @@ use crate::data_path::DataFailure;
 use crate::locks::LockScope;
 use crate::retry::Backoff;
 use crate::sessions::Session;
+use crate::write_pattern::Standing;
 
 /// Rights that were not used for this long are returned.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
@@ -102,19 +103,6 @@ pub(crate) struct HeldRights {
     pub alone: Vec<InodeId>,
     /// Number of the newest request.
     pub requested: u64,
-}
-
-/// What a client may do with some bytes of a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
-    /// It has them for itself.
-    Alone,
-    /// It knows of no other writer, and has no regions.
-    Uncontested,
-    /// It may write them, but not later.
-    Contested,
-    /// They are not in its regions.
-    Outside,
 }
 
 impl RightsRequest<'_> {
