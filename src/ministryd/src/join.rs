@@ -20,9 +20,15 @@ use crate::settings;
 
 /// Returns the profile that the node sends to the president.
 pub fn profile(settings: &NodeSettings, stores: Option<StoresId>) -> Result<NodeProfile, Failure> {
+    let address = settings.address().map_err(Failure::usage)?;
+    let mut metrics_address = settings.metrics;
+    // Prometheus and browsers cannot connect to 0.0.0.0.
+    if let Some(metrics) = metrics_address.as_mut().filter(|at| at.ip().is_unspecified()) {
+        metrics.set_ip(address.ip());
+    }
     Ok(NodeProfile {
-        address: settings.address().map_err(Failure::usage)?,
-        metrics_address: settings.metrics,
+        address,
+        metrics_address,
         failure_domain: settings::failure_domain(settings),
         offers_metadata: settings.offers_metadata,
         storage_weight: settings.storage_weight,
@@ -72,5 +78,17 @@ fn explain(error: EnrollError) -> Failure {
     match error {
         EnrollError::WrongRole { .. } => Failure::usage(error),
         other => other.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metrics_on_all_addresses_are_announced_with_the_address_of_the_node() {
+        let settings = "listen = '10.0.0.1:7400'\nmetrics = '0.0.0.0:7500'";
+        let profile = profile(&toml::from_str(settings).unwrap(), None).ok().unwrap();
+        assert_eq!(profile.metrics_address, Some(([10, 0, 0, 1], 7500).into()));
     }
 }

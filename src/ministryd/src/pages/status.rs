@@ -2,8 +2,6 @@
 //!
 //! It has no scripts and nothing from elsewhere, except for the graphs of the other nodes, which these serve themselves.
 
-use std::net::SocketAddr;
-
 use maud::{Markup, html};
 use ministry_report::findings::{Finding, Urgency, findings};
 use ministry_report::schema::{MinistryOut, NodeOut, RoleOut};
@@ -68,12 +66,7 @@ fn finding_box(finding: &Finding) -> Markup {
 }
 
 fn page_of(node: &NodeOut) -> Option<String> {
-    let mut address: SocketAddr = node.metrics_address.as_ref()?.parse().ok()?;
-    if address.ip().is_unspecified() {
-        let reached: SocketAddr = node.address.parse().ok()?;
-        address.set_ip(reached.ip());
-    }
-    Some(format!("http://{address}/"))
+    node.metrics_address.as_ref().map(|address| format!("http://{address}/"))
 }
 
 fn president(president: &Option<String>, nodes: &[NodeOut], term: u64) -> Markup {
