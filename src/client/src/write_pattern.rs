@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 /// How far a stream's region reaches ahead, at most.
 const AHEAD_MAX: u64 = 64 << 20;
+/// Number of runs of adjacent writes that are remembered.
+const RUNS_MAX: usize = 64;
 /// Number of writes for which a request is worth its message.
 const WRITES_PER_REQUEST: u32 = 4;
 /// Requests in a row that may serve fewer. Then the client asks for none for [`PAUSE_MAX`].
@@ -38,7 +40,7 @@ pub(crate) enum Standing {
 /// The writes of this client to one file.
 #[derive(Debug, Default)]
 pub(crate) struct WritePattern {
-    /// The last three runs of adjacent writes, the newest first.
+    /// The last runs of adjacent writes, the newest first.
     runs: VecDeque<Range<u64>>,
     /// From the lowest written byte to the highest.
     span: Option<Range<u64>>,
@@ -54,13 +56,12 @@ impl WritePattern {
     /// Records a write.
     pub fn note(&mut self, bytes: &Range<u64>) {
         self.writes = self.writes.saturating_add(1);
-        let span = self.span.get_or_insert_with(|| bytes.clone());
-        *span = span.start.min(bytes.start)..span.end.max(bytes.end);
+        self.span = span_of(self.span.iter().chain([bytes]));
         match self.runs.front_mut().filter(|run| run.end == bytes.start) {
             Some(run) => run.end = bytes.end,
             None => self.runs.push_front(bytes.clone()),
         }
-        self.runs.truncate(3);
+        self.runs.truncate(RUNS_MAX);
     }
 
     /// Records bytes that a program will write. `false`: there are too many such regions.
@@ -104,6 +105,10 @@ impl WritePattern {
             _ if waited > 2 * self.pause + PAUSE_MIN => self.pause = PAUSE_MIN,
             _ => self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX),
         }
+        if standing == Standing::Contested {
+            // Otherwise one old write would keep the bytes in between from others for ever.
+            self.span = span_of(self.runs.iter());
+        }
         (self.writes, self.asked) = (0, Some(now));
         Some(match region {
             Some(region) => {
@@ -116,7 +121,7 @@ impl WritePattern {
     fn predict(&mut self, bytes: &Range<u64>) -> Regions {
         let length = |run: &Range<u64>| run.end - run.start;
         match &*self.runs.make_contiguous() {
-            [last, second, first]
+            [last, second, first, ..]
                 if first.end < second.start
                     && last.start + first.start == 2 * second.start
                     && length(first) == length(second)
@@ -132,6 +137,10 @@ impl WritePattern {
             _ => self.span.clone().unwrap_or_default().into(),
         }
     }
+}
+
+fn span_of<'a>(ranges: impl Iterator<Item = &'a Range<u64>>) -> Option<Range<u64>> {
+    ranges.cloned().reduce(|span, next| span.start.min(next.start)..span.end.max(next.end))
 }
 
 #[cfg(test)]
