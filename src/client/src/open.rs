@@ -80,7 +80,7 @@ impl Client {
         {
             session.write_rights.closed(handle.inode());
         }
-        handle.check_losses()
+        handle.check_losses_at_close()
     }
 
     /// Closes the handle. The file is closed with its last handle.

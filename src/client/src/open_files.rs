@@ -154,9 +154,20 @@ impl FileHandle {
     /// Fails once if acknowledged writes of this client to the inode were lost since the file was
     /// opened. Local file systems report a failed write-back in the same way.
     pub(crate) fn check_losses(&self) -> Result<(), FsError> {
+        self.report_losses(&self.opened.losses_reported)
+    }
+
+    /// As [`FileHandle::check_losses`], but the next `fsync` fails too. A child process closes inherited descriptors
+    /// and ignores the result.
+    pub(crate) fn check_losses_at_close(&self) -> Result<(), FsError> {
+        let reported = self.opened.losses_reported.load(Ordering::Acquire);
+        self.opened.losses_at_close.fetch_max(reported, Ordering::AcqRel);
+        self.report_losses(&self.opened.losses_at_close)
+    }
+
+    fn report_losses(&self, reported: &AtomicU64) -> Result<(), FsError> {
         let losses = self.file().losses.load(Ordering::Acquire);
-        let known = self.opened.losses_reported.swap(losses, Ordering::AcqRel);
-        if known == losses {
+        if reported.fetch_max(losses, Ordering::AcqRel) >= losses {
             return Ok(());
         }
         Err(self.file().lost_by.lock().unwrap_or(FsError::Damaged))
@@ -303,6 +314,8 @@ pub(crate) struct Opened {
     file: Arc<OpenFile>,
     /// Number of losses that this open file has reported, or that happened before it was opened.
     losses_reported: AtomicU64,
+    /// The same, with those that only `close` has reported.
+    losses_at_close: AtomicU64,
     pub read_ahead: Arc<ReadAhead>,
     id: u64,
 }
@@ -339,8 +352,15 @@ impl OpenTable {
         let id = inner.last_id;
         metrics::gauge!("ministry_client_open_files").set(inner.open.len() as f64);
         let losses_reported = AtomicU64::new(file.losses.load(Ordering::Acquire));
-        let read_ahead = Arc::default();
-        Ok(Opened { table: Arc::clone(self), file, losses_reported, read_ahead, id })
+        let (losses_at_close, read_ahead) = Default::default();
+        Ok(Opened {
+            table: Arc::clone(self),
+            file,
+            losses_reported,
+            losses_at_close,
+            read_ahead,
+            id,
+        })
     }
 
     /// Returns the open files to report to a ministry.
