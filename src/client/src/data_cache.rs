@@ -9,14 +9,14 @@
 //! ([`crate::write_rights`]). So a cached block has the newest bytes. A file that leaves and returns
 //! gets another id. With it, a read detects that the lease has ended meanwhile.
 //!
-//! This client's own changes remove the blocks that they touch, before they reach storage. A read that
-//! overlaps with such a change adds nothing.
+//! This client's own changes remove the blocks that they touch, before they reach storage. A read of the
+//! same blocks at the same time adds nothing.
 //!
 //! # Failure modes
 //!
 //! When the cache is full, the blocks leave that were not used for the longest time.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -27,6 +27,8 @@ use parking_lot::Mutex;
 
 /// Size of a cached block. Storage is read in whole blocks.
 pub(crate) const CACHE_BLOCK: u64 = 64 << 10;
+/// Number of changes of a file whose places are kept. A read that lasts longer adds nothing.
+const RECENT_CHANGES_MAX: usize = 64;
 
 /// The cached data of one client.
 #[derive(Debug, Default)]
@@ -37,8 +39,8 @@ pub(crate) struct DataCache {
 #[derive(Debug, Default)]
 struct Inner {
     files: HashMap<InodeId, CachedFile>,
-    /// Number of changes of this client that are under way, for each file.
-    changing: HashMap<InodeId, u32>,
+    /// The blocks of each change of this client that is under way.
+    changing: HashMap<InodeId, Vec<Range<u64>>>,
     /// The blocks in the order of their last use.
     order: BTreeMap<u64, (InodeId, u64)>,
     /// Source of ids and of the numbers in `order`.
@@ -53,7 +55,24 @@ struct CachedFile {
     truncate_sequence: u64,
     /// Grows with each change of this client.
     version: u64,
+    /// The blocks of the changes that led to this version, the newest first.
+    recent: VecDeque<Range<u64>>,
     blocks: BTreeMap<u64, Block>,
+}
+
+impl CachedFile {
+    fn note_change(&mut self, blocks: Range<u64>) {
+        self.version += 1;
+        self.recent.truncate(RECENT_CHANGES_MAX - 1);
+        self.recent.push_front(blocks);
+    }
+
+    /// Returns whether certainly no change of these blocks has begun after that version.
+    fn is_unchanged(&self, blocks: &Range<u64>, version: u64) -> bool {
+        let count = (self.version - version) as usize;
+        count <= self.recent.len()
+            && !self.recent.iter().take(count).any(|changed| overlap(changed, blocks))
+    }
 }
 
 #[derive(Debug)]
@@ -67,14 +86,16 @@ struct Block {
 pub(crate) struct Fill {
     inode: InodeId,
     id: u64,
+    truncate_sequence: u64,
     version: u64,
 }
 
-/// A change of file data by this client. When it is dropped, the file can be cached again.
+/// A change of file data by this client. When it is dropped, its blocks can be cached again.
 #[derive(Debug)]
 pub(crate) struct CacheChange {
     cache: Arc<DataCache>,
     inode: InodeId,
+    blocks: Range<u64>,
     /// Id and version of the file, if it was here.
     file: Option<(u64, u64)>,
     /// The blocks that were removed. After the change, they are correct again with the new bytes.
@@ -84,6 +105,10 @@ pub(crate) struct CacheChange {
 /// Returns the numbers of the blocks that a range touches.
 fn blocks(bytes: &Range<u64>) -> Range<u64> {
     bytes.start / CACHE_BLOCK..bytes.end.div_ceil(CACHE_BLOCK)
+}
+
+fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
+    one.start < other.end && other.start < one.end
 }
 
 /// Splits data at the borders of blocks. Copies the parts, so that none of them keeps all the data in memory.
@@ -147,6 +172,7 @@ impl DataCache {
             id,
             truncate_sequence: 0,
             version: 0,
+            recent: VecDeque::new(),
             blocks: BTreeMap::new(),
         });
     }
@@ -203,20 +229,26 @@ impl DataCache {
         Some(whole.freeze())
     }
 
-    /// Begins a read of storage. `None`: the file may not be cached now.
-    pub fn begin_fill(&self, inode: InodeId, truncate_sequence: u64) -> Option<Fill> {
+    /// Begins a read of storage. `None`: these bytes may not be cached now.
+    pub fn begin_fill(
+        &self,
+        inode: InodeId,
+        truncate_sequence: u64,
+        bytes: &Range<u64>,
+    ) -> Option<Fill> {
         let mut inner = self.inner.lock();
-        if inner.changing.contains_key(&inode) {
+        let mut changing = inner.changing.get(&inode).into_iter().flatten();
+        if changing.any(|changed| overlap(changed, &blocks(bytes))) {
             return None;
         }
         let file = inner.files.get_mut(&inode)?;
         let mut outdated = BTreeMap::new();
         if file.truncate_sequence != truncate_sequence {
             file.truncate_sequence = truncate_sequence;
-            file.version += 1;
+            file.note_change(0..u64::MAX);
             outdated = std::mem::take(&mut file.blocks);
         }
-        let fill = Fill { inode, id: file.id, version: file.version };
+        let fill = Fill { inode, id: file.id, truncate_sequence, version: file.version };
         inner.count_removed(outdated.values());
         Some(fill)
     }
@@ -224,11 +256,13 @@ impl DataCache {
     /// Adds what was read from the beginning of a block. Returns `None` if the lease was not held all the time,
     /// and otherwise whether the bytes are cached now.
     pub fn fill(&self, fill: Fill, offset: u64, data: &Bytes) -> Option<bool> {
-        let Fill { inode, id, version } = fill;
+        let Fill { inode, id, truncate_sequence, version } = fill;
         let parts = parts(offset, data);
         let mut inner = self.inner.lock();
         let file = inner.files.get(&inode).filter(|file| file.id == id)?;
-        let is_current = file.version == version && !inner.changing.contains_key(&inode);
+        let read = blocks(&(offset..offset + data.len() as u64));
+        let is_current =
+            file.truncate_sequence == truncate_sequence && file.is_unchanged(&read, version);
         if is_current {
             for (from, part) in parts {
                 inner.put(inode, from / CACHE_BLOCK, part);
@@ -241,10 +275,10 @@ impl DataCache {
     /// Begins a change of these bytes.
     pub fn begin_change(self: &Arc<DataCache>, inode: InodeId, bytes: Range<u64>) -> CacheChange {
         let mut inner = self.inner.lock();
-        *inner.changing.entry(inode).or_default() += 1;
+        inner.changing.entry(inode).or_default().push(blocks(&bytes));
         let (mut here, mut removed) = (None, BTreeMap::new());
         if let Some(file) = inner.files.get_mut(&inode) {
-            file.version += 1;
+            file.note_change(blocks(&bytes));
             here = Some((file.id, file.version));
             let numbers = file.blocks.range(blocks(&bytes)).map(|(number, _)| *number);
             let numbers: Vec<u64> = numbers.collect();
@@ -255,7 +289,7 @@ impl DataCache {
             inner.count_removed(removed.values());
         }
         let removed = removed.into_iter().map(|(number, block)| (number, block.data)).collect();
-        CacheChange { cache: Arc::clone(self), inode, file: here, removed }
+        CacheChange { cache: Arc::clone(self), inode, blocks: blocks(&bytes), file: here, removed }
     }
 }
 
@@ -302,9 +336,10 @@ impl CacheChange {
 impl Drop for CacheChange {
     fn drop(&mut self) {
         let mut inner = self.cache.inner.lock();
-        let count = inner.changing.get_mut(&self.inode).expect("this change is counted");
-        *count -= 1;
-        if *count == 0 {
+        let changing = inner.changing.entry(self.inode).or_default();
+        let place = changing.iter().position(|blocks| *blocks == self.blocks);
+        changing.swap_remove(place.expect("this change is listed"));
+        if changing.is_empty() {
             inner.changing.remove(&self.inode);
         }
     }

@@ -58,9 +58,15 @@ impl Client {
         length: usize,
     ) -> Result<Bytes, FsError> {
         let core = &self.core;
-        core.behind.settle(handle.inode()).await;
+        let wanted = offset..offset.saturating_add(length as u64);
+        let has_changed = core.behind.before_read(handle.inode(), &wanted).await;
+        let access = match core.access_rules.lock().files {
+            _ if handle.flags.no_access_time => AccessTimes::Never,
+            AccessTimes::Relative if has_changed => AccessTimes::Always,
+            rule => rule,
+        };
         let read = |deadline| {
-            let read = core.read(handle, offset, length as u64, deadline);
+            let read = core.read(handle, offset, length as u64, access, deadline);
             core.locks.guard(handle.locks(), read)
         };
         let bytes = core.operation("read", read).await?;
@@ -94,6 +100,7 @@ impl ClientInner {
         handle: &FileHandle,
         offset: u64,
         length: u64,
+        access: AccessTimes,
         deadline: Instant,
     ) -> Result<Bytes, FsError> {
         if !handle.flags.read && !handle.flags.execute {
@@ -106,10 +113,6 @@ impl ClientInner {
         let mut may_be_cached = true;
         loop {
             let mut is_early = false;
-            let access = match handle.flags.no_access_time {
-                true => AccessTimes::Never,
-                false => self.access_rules.lock().files,
-            };
             let mut contents = Box::pin(self.content(caller, inode, access));
             // An answer from the cache needs no message. Then the data may be cached too.
             let cached = if may_be_cached { poll!(&mut contents) } else { Poll::Pending };
@@ -209,7 +212,7 @@ impl ClientInner {
         let start = range.start / CACHE_BLOCK * CACHE_BLOCK;
         let end = range.end.next_multiple_of(CACHE_BLOCK).min(attributes.size);
         let part = Part { offset: start, length: end - start, layout: wanted.layout.clone() };
-        let fill = self.data_cache.begin_fill(inode, sequence)?;
+        let fill = self.data_cache.begin_fill(inode, sequence, &(start..end))?;
         let bytes = self.read_part(inode, &part, deadline).await.ok()?;
         let was_leased = self.data_cache.fill(fill, start, &bytes).is_some();
         let from = (range.start - start) as usize;
@@ -226,10 +229,11 @@ impl ClientInner {
         let place = Place { inode, chunk_bytes, truncates, deadline };
         let fetch = async |start: u64| {
             let length = (bytes.end - start).min(DATA_FRAME_BYTES_MAX as u64);
-            let Some(fill) = self.data_cache.begin_fill(inode, sequence) else {
+            let Some(fill) = self.data_cache.begin_fill(inode, sequence, &(start..start + length))
+            else {
                 return ahead.end();
             };
-            // The cache takes the data only if the lease has lasted and this client has not written.
+            // The cache takes the data only if the lease has lasted and this client has not written there.
             let data = self.data.read_any(&place, start, length).await.ok();
             match data.and_then(|data| self.data_cache.fill(fill, start, &data)) {
                 Some(true) => ahead.arrived(),

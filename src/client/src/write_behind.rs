@@ -9,8 +9,9 @@
 //!
 //! No call on any mount sees the file without the kept data. The minister asks this client before it
 //! answers others about the file, and [`crate::sessions`] then writes the data ([`WriteBehind::kept_of`]).
-//! This client's own calls write it first too ([`WriteBehind::settle`]). Calls that change the file in
-//! another way also keep new data out until they end ([`WriteBehind::pause`]).
+//! This client's own calls write it first too ([`WriteBehind::settle`]), except for reads of other bytes
+//! ([`WriteBehind::before_read`]). Calls that change the file in another way also keep new data out until they
+//! end ([`WriteBehind::pause`]).
 //!
 //! `fsync` and `close` return when the data is at storage.
 //!
@@ -113,6 +114,8 @@ struct Kept {
     alone: AloneSince,
     /// Size of the file with the data.
     size: u64,
+    /// Size of the file without the data.
+    written_size: u64,
     /// The newest ctime that the client knows. Another one means that others have changed the file.
     ctime: Timestamp,
     data: Extents,
@@ -128,10 +131,24 @@ struct Kept {
     written: u64,
     /// Size of the data that is being written.
     sending: usize,
+    /// Its places.
+    sending_places: Vec<Range<u64>>,
+    /// A read has not waited for the data.
+    was_passed: bool,
     /// Somebody waits for the data.
     is_urgent: bool,
     /// Storage has rejected data. Further writes wait for its answer.
     has_failed: bool,
+}
+
+impl Kept {
+    /// Returns whether the data changes the result of a read of these bytes.
+    fn affects(&self, bytes: &Range<u64>) -> bool {
+        let overlaps = |place: &Range<u64>| place.start < bytes.end && bytes.start < place.end;
+        bytes.end > self.written_size
+            || self.data.overlaps(bytes)
+            || self.sending_places.iter().any(overlaps)
+    }
 }
 
 /// What became of a write.
@@ -204,6 +221,7 @@ impl WriteBehind {
         inner.files.entry(attributes.inode).or_insert_with(|| Kept {
             alone,
             size: attributes.size,
+            written_size: attributes.size,
             ctime: attributes.ctime,
             data: Extents::default(),
             handle: None,
@@ -213,6 +231,8 @@ impl WriteBehind {
             newest,
             written: newest,
             sending: 0,
+            sending_places: Vec::new(),
+            was_passed: false,
             is_urgent: false,
             has_failed: false,
         });
@@ -248,7 +268,7 @@ impl WriteBehind {
         }
         let now = Instant::now();
         if file.data.bytes() == 0 {
-            (file.since, file.origin) = (now, trace::current());
+            (file.since, file.origin, file.was_passed) = (now, trace::current(), false);
             self.due.notify_one();
         }
         trace::current().continues_as(file.origin);
@@ -325,6 +345,24 @@ impl WriteBehind {
         }
     }
 
+    /// Writes the data of a file if a read of these bytes depends on it. Returns whether this is the first read that
+    /// passes kept data: the minister does not know that the file has changed since its access time.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn before_read(&self, inode: InodeId, bytes: &Range<u64>) -> bool {
+        match self.inner.lock().files.get_mut(&inode).filter(|file| file.written < file.newest) {
+            None => return false,
+            Some(file) if !file.affects(bytes) => {
+                return !std::mem::replace(&mut file.was_passed, true);
+            }
+            Some(_) => {}
+        }
+        self.settle(inode).await;
+        false
+    }
+
     /// Writes all data.
     pub async fn settle_all(&self) {
         let inodes: Vec<InodeId> = self.inner.lock().files.keys().copied().collect();
@@ -377,15 +415,10 @@ impl WriteBehind {
             }
             (file.sending, file.is_urgent) = (bytes, false);
             let (term, ctime, newest) = (file.alone.0, file.ctime, file.newest);
-            due.push(Sending {
-                handle,
-                origin: file.origin,
-                term,
-                ctime,
-                data: file.data.take(),
-                bytes,
-                newest,
-            });
+            let data = file.data.take();
+            let places = data.iter().map(|(offset, part)| *offset..offset + part.len() as u64);
+            file.sending_places = places.collect();
+            due.push(Sending { handle, origin: file.origin, term, ctime, data, bytes, newest });
             true
         });
         (due, wake)
@@ -397,9 +430,12 @@ impl WriteBehind {
         inner.bytes -= sending.bytes;
         if let Some(file) = inner.files.get_mut(&sending.handle.inode()) {
             file.sending = 0;
+            file.sending_places.clear();
             file.written = sending.newest;
             match result {
-                Ok(attributes) => file.ctime = attributes.ctime,
+                Ok(attributes) => {
+                    (file.ctime, file.written_size) = (attributes.ctime, attributes.size)
+                }
                 Err(_) => file.has_failed = true,
             }
             if file.data.bytes() == 0 {

@@ -10,7 +10,7 @@ fn cache() -> Arc<DataCache> {
 
 /// Reads storage, which has only this byte.
 fn fill(cache: &DataCache, offset: u64, length: usize, byte: u8) {
-    let fill = cache.begin_fill(FILE, 0).unwrap();
+    let fill = cache.begin_fill(FILE, 0, &(offset..offset + length as u64)).unwrap();
     assert_eq!(cache.fill(fill, offset, &Bytes::from(vec![byte; length])), Some(true));
 }
 
@@ -34,15 +34,15 @@ fn bytes_are_returned_if_all_of_them_are_here() {
 fn a_read_adds_nothing_if_the_lease_has_ended_or_this_client_has_written_meanwhile() {
     let cache = cache();
     let data = Bytes::from_static(b"old");
-    let reading = cache.begin_fill(FILE, 0).unwrap();
+    let reading = cache.begin_fill(FILE, 0, &(0..3)).unwrap();
     cache.forbid(&[FILE]);
     cache.allow(FILE);
     assert_eq!(cache.fill(reading, 0, &data), None);
     assert_eq!(read(&cache, 0..3), None);
 
-    let reading = cache.begin_fill(FILE, 0).unwrap();
+    let reading = cache.begin_fill(FILE, 0, &(0..3)).unwrap();
     let change = cache.begin_change(FILE, 0..1);
-    assert!(cache.begin_fill(FILE, 0).is_none());
+    assert!(cache.begin_fill(FILE, 0, &(0..3)).is_none());
     drop(change);
     assert_eq!(cache.fill(reading, 0, &data), Some(false), "the lease was held");
     assert_eq!(read(&cache, 0..3), None);
@@ -92,4 +92,24 @@ fn the_blocks_leave_that_were_not_used_for_the_longest_time() {
     assert!(read(&cache, 0..1).is_some());
     assert!(read(&cache, CACHE_BLOCK..CACHE_BLOCK + 1).is_none());
     assert_eq!(cache.inner.lock().bytes, CACHED_DATA_BYTES_MAX);
+}
+
+#[test]
+fn a_read_adds_its_blocks_while_this_client_changes_others() {
+    let cache = cache();
+    let (data, elsewhere) = (Bytes::from_static(b"old"), CACHE_BLOCK..CACHE_BLOCK + 1);
+    let _before = cache.begin_change(FILE, elsewhere.clone());
+    let reading = cache.begin_fill(FILE, 0, &(0..3)).unwrap();
+    let _meanwhile = cache.begin_change(FILE, elsewhere.clone());
+    assert_eq!(cache.fill(reading, 0, &data), Some(true));
+
+    drop(cache.begin_change(FILE, 0..1));
+    for _ in 0..RECENT_CHANGES_MAX {
+        drop(cache.begin_change(FILE, elsewhere.clone()));
+    }
+    assert_eq!(cache.fill(reading, 0, &data), Some(false), "the change is no longer known");
+
+    let reading = cache.begin_fill(FILE, 0, &(0..3)).unwrap();
+    cache.begin_change(FILE, elsewhere).written(1, CACHE_BLOCK, &Bytes::from_static(b"x"));
+    assert_eq!(cache.fill(reading, 0, &data), Some(false), "the file was truncated");
 }

@@ -1,7 +1,7 @@
 //! Written bytes that do not overlap, by their offsets.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use bytes::{Bytes, BytesMut};
 
@@ -25,6 +25,12 @@ impl Extents {
     /// Returns the number of extents.
     pub fn parts(&self) -> usize {
         self.parts.len()
+    }
+
+    /// Returns whether an extent has any of these bytes.
+    pub fn overlaps(&self, bytes: &Range<u64>) -> bool {
+        let last = self.parts.range(..bytes.end).next_back();
+        last.is_some_and(|(start, part)| end(*start, part) > bytes.start)
     }
 
     /// Adds written bytes. Returns by how much the size grows.

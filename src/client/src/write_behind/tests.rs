@@ -102,3 +102,21 @@ async fn the_data_of_a_file_is_bounded_and_an_idle_file_is_forgotten() {
     tokio::time::advance(IDLE_AFTER).await;
     assert!(due(&behind).is_empty() && behind.inner.lock().files.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_read_waits_only_for_data_that_changes_its_result() {
+    let (behind, handle) = (WriteBehind::new(true), handle());
+    let read = |bytes| behind.before_read(FILE, &bytes).now_or_never();
+    behind.begin(&attributes(100), ALONE);
+    for offset in [10, 200] {
+        assert_eq!(behind.keep(&handle, Some(offset), &[1; 10], || Some(ALONE)), Keeping::Done);
+    }
+    assert_eq!((read(0..10), read(20..100)), (Some(true), Some(false)));
+    assert!(due(&behind).is_empty());
+    assert_eq!(read(19..20), None, "it is kept");
+    assert_eq!(read(100..101), None, "the file has grown");
+    let sending = due(&behind).pop().unwrap();
+    assert_eq!((read(0..10), read(0..11)), (Some(false), None), "it is being written");
+    behind.sent(&sending, &Ok(attributes(210)));
+    assert_eq!(read(0..300), Some(false));
+}
