@@ -63,7 +63,9 @@ const FIRST_SEED: &str = "MINISTRY_FIRST_SEED";
 /// Environment variable: number of parallel processes.
 const JOBS: &str = "MINISTRY_JOBS";
 /// Default number of seeds, for a few minutes on two busy cores.
-const SEEDS_DEFAULT: u64 = 45;
+const SEEDS_SHORT: u64 = 45;
+/// The same for `tests/run --long`.
+const SEEDS_LONG: u64 = 200;
 /// Number of seeds that run twice.
 const PAIRS: u64 = 3;
 /// Events that must occur in at least one of the runs.
@@ -302,7 +304,7 @@ fn every_seed_keeps_every_promise() {
     let _turn = TURN.lock();
     let folder = tempfile::tempdir().expect("a folder for traces");
     let first = number(FIRST_SEED).unwrap_or(1);
-    let count = number(SEEDS).unwrap_or(SEEDS_DEFAULT);
+    let count = ministry_tests::sizes::size(SEEDS, SEEDS_SHORT, SEEDS_LONG);
     let mut seeds: Vec<u64> = FOUND_SOMETHING.to_vec();
     seeds.extend(first..first + count);
     let said = run_all(&seeds, folder.path(), &[]);
@@ -316,7 +318,7 @@ fn every_seed_keeps_every_promise() {
         println!("  {count:>9} {name}");
     }
     assert!(failed.is_empty(), "{}", complain(&failed));
-    if count >= SEEDS_DEFAULT {
+    if count >= SEEDS_SHORT {
         for wanted in WANTED {
             let bit = sum.get(wanted).is_some_and(|count| *count > 0);
             assert!(bit, "no run had this fault: {wanted}");
