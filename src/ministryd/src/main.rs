@@ -58,6 +58,7 @@ fn act(command: Command) -> Result<(), Failure> {
 }
 
 fn run(args: RunArgs) -> Result<(), Failure> {
+    ministry_telemetry::allocator::limit_unused_memory()?;
     let runtime = process::runtime().thread_name("ministryd").build()?;
     let result = runtime.block_on(run::run(&args.data, args.config.as_deref(), &args.settings));
     // A blocking call that hangs on a failed disk must not keep the process alive.

@@ -10,6 +10,7 @@
 //! mounts, because a mount that does not answer would block the node. If the pages cannot be
 //! served, the node reports it at start and stops; a later failure does not affect the node.
 
+pub mod allocator;
 pub mod dashboards;
 pub mod http;
 pub mod logging;

@@ -53,6 +53,7 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
         Ok(()) | Err(LoggingError::Twice) => {}
         Err(error) => return Err(Failure::new(Kind::Usage, error)),
     }
+    ministry_telemetry::allocator::limit_unused_memory()?;
     let runtime = process::runtime().thread_name("requests").build()?;
     let options = plan.mount_options(place);
     let serve = async {
