@@ -26,6 +26,7 @@ mod overload;
 mod own_directories;
 mod package;
 mod permissions;
+mod pools;
 mod programs;
 mod prometheus;
 mod regions;

@@ -173,7 +173,7 @@ async fn create_ministries(shared: Shared, link: Link, security: Arc<Security>, 
             Service::Admin,
             ATTEMPT_TIMEOUT,
             |client: AdminClient, context| async move {
-                client.create_ministry(context, attributes.inode, path).await
+                client.create_ministry(context, attributes.inode, path, None).await
             },
         );
         match created.await {

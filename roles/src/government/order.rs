@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ministry_types::format::GOVERNMENT_FORMAT;
 use ministry_types::government::{Divergence, MinistryCondition, NodeCondition, NodeProfile};
 use ministry_types::placement::GroupChange;
+use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{ClusterId, Epoch, Incarnation, InodeId, MinistryId, NodeId, Timestamp};
 use ministry_wire::hello::{Role, Subject};
 use serde::{Deserialize, Serialize};
@@ -157,6 +158,37 @@ pub enum Order {
         /// From 1 to 100.
         percent: u8,
     },
+    /// As [`Order::CreateMinistry`], for a ministry that does not share the pool of its parent.
+    CreateMinistryWithPool {
+        /// Its number.
+        ministry: MinistryId,
+        /// Its members.
+        members: Vec<NodeId>,
+        /// The directory that it will own.
+        root: InodeId,
+        /// The path of that directory.
+        path: String,
+        /// Its pool.
+        pool: NewPool,
+    },
+    /// Sets the number of replicas of a pool.
+    SetReplication {
+        /// The pool.
+        pool: PoolId,
+        /// Its replicas.
+        replication: Replication,
+    },
+}
+
+/// A pool that no ministry uses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewPool {
+    /// Its number.
+    pub id: PoolId,
+    /// Its replicas.
+    pub replication: Replication,
+    /// Members of each group, master first. Not used if a dissolved ministry has left the pool behind.
+    pub groups: Vec<Vec<(NodeId, Incarnation)>>,
 }
 
 /// The replacement of a member of a ministry.
@@ -178,7 +210,9 @@ impl Order {
             Order::Register { .. } => "register",
             Order::SetNodeCondition { .. } => "node-condition",
             Order::SetElectors { .. } => "electors",
-            Order::CreateMinistry { .. } => "create-ministry",
+            Order::CreateMinistry { .. } | Order::CreateMinistryWithPool { .. } => {
+                "create-ministry"
+            }
             Order::Appoint { .. } => "appoint",
             Order::SetMinistryCondition { .. } => "ministry-condition",
             Order::GrantRange { .. } => "grant-range",
@@ -193,6 +227,7 @@ impl Order {
             Order::SetMembers { .. } => "members",
             Order::SetDiverged { .. } => "diverged",
             Order::SetShare { .. } => "share",
+            Order::SetReplication { .. } => "pool",
         }
     }
 }
@@ -251,8 +286,8 @@ pub(super) fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Deco
         Some((&GOVERNMENT_FORMAT, rest)) => {
             postcard::from_bytes(rest).map_err(|error| DecodeError(error.to_string()))
         }
-        // Format 4 added two maps at the end of the state. Other records ignore the two lengths.
-        Some((3, rest)) => decode(&[&[GOVERNMENT_FORMAT], rest, &[0, 0]].concat()),
+        // Later formats added collections at the end of the state. Other records ignore their lengths.
+        Some((3 | 4, rest)) => decode(&[&[GOVERNMENT_FORMAT], rest, &[0; 4]].concat()),
         Some((format, _)) => Err(DecodeError(format!(
             "format {format} is unknown; it was written by a newer version of ministryd"
         ))),

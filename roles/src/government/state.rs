@@ -1,6 +1,7 @@
 //! State of the government, and how orders change it.
 
 mod history;
+mod pools;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +9,10 @@ use ministry_types::government::{
     ClusterMap, Divergence, Event, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry,
     NodeProfile,
 };
-use ministry_types::limits::{INODE_RANGE, JOIN_TOKENS_MAX};
+use ministry_types::limits::JOIN_TOKENS_MAX;
 use ministry_types::ownership::OwnershipMap;
 use ministry_types::placement::{GroupChange, PgMap, PlacementGroup};
+use ministry_types::pools::{PoolId, Pools};
 use ministry_types::{
     ClusterId, Epoch, Era, InodeId, LogIndex, MapVersion, MinistryId, NodeId, Timestamp,
 };
@@ -62,6 +64,11 @@ pub struct Ministry {
 }
 
 impl Ministry {
+    /// Returns the pool that stores the data of its files.
+    pub fn pool(&self) -> PoolId {
+        self.ranges.first().map_or(PoolId::ROOT, |(first, _)| PoolId::of_inode(*first))
+    }
+
     /// Returns the members after the replacement that is under way.
     pub fn wanted_members(&self) -> BTreeSet<NodeId> {
         let mut members: BTreeSet<NodeId> = self.members.iter().copied().collect();
@@ -116,6 +123,7 @@ pub struct Government {
     diverged: BTreeMap<MinistryId, Divergence>,
     /// The share of nodes in percent, and when it was set.
     shares: BTreeMap<NodeId, (u8, Timestamp)>,
+    pools: Pools,
 }
 
 impl Government {
@@ -222,6 +230,7 @@ impl Government {
                 condition: ministry.condition.clone(),
                 root: ministry.root,
                 path: ministry.path.clone(),
+                pool: ministry.pool(),
             };
             (*id, entry)
         });
@@ -233,6 +242,7 @@ impl Government {
             ministries: ministries.collect(),
             ownership: self.ownership.clone(),
             pgs: self.pgs.clone(),
+            pools: self.pools.clone(),
             initial_nodes: self.initial_nodes,
         }
     }
@@ -373,7 +383,11 @@ impl Government {
                 }
                 OrderReply::Done
             }
+            Order::SetReplication { pool, replication } => {
+                self.set_replication(*pool, *replication)
+            }
             Order::CreateMinistry { .. }
+            | Order::CreateMinistryWithPool { .. }
             | Order::Appoint { .. }
             | Order::SetMinistryCondition { .. }
             | Order::GrantRange { .. }
@@ -385,8 +399,12 @@ impl Government {
     fn carry_out_for_ministry(&mut self, order: &Order) -> OrderReply {
         match order {
             Order::CreateMinistry { ministry, members, root, path } => {
-                self.create_ministry(*ministry, members, *root, path)
+                self.create_ministry(*ministry, members, *root, path, PoolId::of_inode(*root))
             }
+            Order::CreateMinistryWithPool { ministry, members, root, path, pool } => self
+                .with_new_pool(pool, |state| {
+                    state.create_ministry(*ministry, members, *root, path, pool.id)
+                }),
             Order::Appoint { ministry, minister, succeeds } => {
                 self.appoint(*ministry, *minister, *succeeds)
             }
@@ -401,10 +419,10 @@ impl Government {
                 }
             }
             Order::GrantRange { ministry } => {
-                if !self.ministries.contains_key(ministry) {
+                let Some(known) = self.ministries.get(ministry) else {
                     return refused("there is no such ministry");
-                }
-                self.grant_range(*ministry);
+                };
+                self.grant_range(*ministry, known.pool());
                 OrderReply::Done
             }
             Order::CompleteHandover { ministry } => self.complete_handover(*ministry),
@@ -509,6 +527,7 @@ impl Government {
         members: &[NodeId],
         root: InodeId,
         path: &str,
+        pool: PoolId,
     ) -> OrderReply {
         if ministry != self.next_ministry() {
             return refused("another ministry was created at the same time; try again");
@@ -542,7 +561,7 @@ impl Government {
         };
         self.ministries.insert(ministry, entry);
         for _ in 0..ministry_types::limits::INODE_RANGES_AHEAD {
-            self.grant_range(ministry);
+            self.grant_range(ministry, pool);
         }
         OrderReply::Done
     }
@@ -581,10 +600,8 @@ impl Government {
         OrderReply::Done
     }
 
-    fn grant_range(&mut self, ministry: MinistryId) {
-        // Inode 0 is not assigned, so the first range begins at 1.
-        let first = InodeId((self.next_range * INODE_RANGE).max(1));
-        let end = InodeId((self.next_range + 1) * INODE_RANGE);
+    fn grant_range(&mut self, ministry: MinistryId, pool: PoolId) {
+        let std::ops::Range { start: first, end } = pool.inode_range(self.next_range);
         self.next_range += 1;
         let _generation = self.ownership.assign(first, end, ministry);
         if let Some(known) = self.ministries.get_mut(&ministry) {

@@ -12,6 +12,7 @@ use ministry_namespace::{PendingPurge, PendingTruncate};
 use ministry_transport::data_stream::DataStreams;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::pools::PoolId;
 use ministry_types::{ChunkNumber, InodeId, ObjectId, PgId, TruncateMark};
 use ministry_wire::data::{DataAction, DataError, DataRequest};
 
@@ -27,7 +28,7 @@ fn groups(
     for chunk in 0..chunks {
         groups.entry(map.pgs.group_of(inode, chunk)?).or_insert(chunk);
         // All groups are included already.
-        if groups.len() == map.pgs.groups.len() {
+        if groups.len() == map.pgs.of_pool(PoolId::of_inode(inode)).len() {
             break;
         }
     }

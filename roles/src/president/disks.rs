@@ -17,9 +17,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ministry_types::limits::REPLICAS;
 use ministry_types::placement::{Candidate, members};
-use ministry_types::{NodeId, PgId, Timestamp};
+use ministry_types::{NodeId, Timestamp};
 
 use super::group_members::{candidates, has_room};
 use super::view::{Decision, View};
@@ -62,11 +61,13 @@ fn drain_slow(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
             .map(|report| report.disk.available_bytes.saturating_sub(report.disk.total_bytes / 10))
     };
     let disk = &view.report(node)?.disk;
+    let pools = view.government.pgs().pools();
+    let replicas = pools.map(|pool| view.government.pools().get(pool).max).max()?;
     let is_due = time >= view.recovery.drain_slow_disk_after.get()
-        && takers().count() >= REPLICAS
+        && takers().count() >= replicas
         && takers().filter_map(spare).sum::<u64>()
             >= disk.total_bytes.saturating_sub(disk.free_bytes)
-        && domains(takers()) == domains(storing.iter())
+        && domains(takers()) >= domains(storing.iter()).min(replicas)
         && !view.government.nodes().any(|(other, ..)| view.government.is_draining(other));
     is_due.then(|| Decision {
         order: Order::SetNodeDraining { node, draining: true },
@@ -74,17 +75,18 @@ fn drain_slow(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
     })
 }
 
-/// Returns over how many failure domains these nodes can spread a group.
+/// Returns the number of failure domains of these nodes.
 fn domains<'a>(nodes: impl Iterator<Item = &'a Candidate>) -> usize {
-    nodes.map(|node| &node.failure_domain).collect::<BTreeSet<_>>().len().min(REPLICAS)
+    nodes.map(|node| &node.failure_domain).collect::<BTreeSet<_>>().len()
 }
 
 fn change_share(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
     // In both directions, because the clock of an earlier president may have been ahead.
     let is_recent =
         |time: Timestamp| Duration::from_nanos(view.now.0.abs_diff(time.0)) < SHARES_APART;
-    let mut groups = view.government.pgs().groups.iter();
-    let is_settled = groups.all(|group| group.is_whole() && group.members.len() <= REPLICAS);
+    let (mut groups, pools) = (view.government.pgs().iter(), view.government.pools());
+    let is_settled =
+        groups.all(|(pg, group)| group.is_whole() && group.members.len() <= pools.of_group(pg).max);
     if !is_settled || view.government.shares_set().any(is_recent) {
         return None;
     }
@@ -108,7 +110,7 @@ fn change_share(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
 fn smaller_share(view: &View<'_>, storing: &[Candidate], node: NodeId) -> Option<u8> {
     let share = view.government.share(node);
     let passes_on = |percent: &u8| {
-        let groups = (0..).map(PgId).zip(&view.government.pgs().groups);
+        let groups = view.government.pgs().iter();
         groups.filter(|(_, group)| group.members.contains(&node)).any(|(pg, group)| {
             let can_have =
                 |of: &&Candidate| group.members.contains(&of.node) || has_room(view, of.node);
@@ -119,7 +121,7 @@ fn smaller_share(view: &View<'_>, storing: &[Candidate], node: NodeId) -> Option
             let fits = |new: &NodeId| {
                 *new != node && (group.members.contains(new) || can_take(view, *new))
             };
-            members(pg, &nodes, REPLICAS).iter().all(fits)
+            members(pg, &nodes, view.government.pools().of_group(pg).max).iter().all(fits)
         })
     };
     // The smallest share first: in a cluster that is full everywhere, this runs in every round.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use ministry_types::limits::{BLOCK_BYTES, REPLICAS};
 use ministry_types::placement::PgMap;
+use ministry_types::pools::PoolId;
 use ministry_wire::minister::FsUsage;
 use ministry_wire::node::DiskReport;
 
@@ -16,7 +17,7 @@ const OFFER_SLACK_BYTES: u64 = 4 << 20;
 /// Bytes of checksum stored for each block.
 const CHECKSUM_BYTES: u64 = 4;
 
-/// Returns the space in the whole file system, divided by the number of replicas. A disk shared by
+/// Returns the space in the whole file system, divided by the replicas of pool 0. A disk shared by
 /// several nodes counts once. `None` until a node has reported.
 pub fn usage(last_reports: &LastReports, placement: &PgMap) -> Option<FsUsage> {
     let reports = last_reports.values().filter_map(|last| last.report.as_ref());
@@ -26,7 +27,8 @@ pub fn usage(last_reports: &LastReports, placement: &PgMap) -> Option<FsUsage> {
         return None;
     }
     let sum = |of: fn(&DiskReport) -> u64| disks.values().map(|d| of(d)).sum::<u64>();
-    let replicas = REPLICAS as u64;
+    let members = placement.of_pool(PoolId::ROOT).iter().map(|group| group.members.len());
+    let replicas = members.min().unwrap_or(REPLICAS) as u64;
     Some(FsUsage {
         total_bytes: sum(|disk| disk.total_bytes) / replicas,
         free_bytes: sum(|disk| disk.free_bytes) / replicas,
@@ -40,14 +42,14 @@ pub fn usage(last_reports: &LastReports, placement: &PgMap) -> Option<FsUsage> {
 /// disk with the least space per replica is the limit. `None` without placement groups.
 fn room_for_a_file(last_reports: &LastReports, placement: &PgMap) -> Option<u64> {
     let mut replicas: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-    for node in placement.groups.iter().flat_map(|group| &group.members) {
+    for node in placement.of_pool(PoolId::ROOT).iter().flat_map(|group| &group.members) {
         let Some(report) = last_reports.get(node).and_then(|last| last.report.as_ref()) else {
             continue;
         };
         let disk = &report.disk;
         replicas.entry(&disk.device).or_insert((disk.available_bytes, 0)).1 += 1;
     }
-    let groups = placement.groups.len() as u64;
+    let groups = placement.of_pool(PoolId::ROOT).len() as u64;
     let rooms = replicas.values().map(|(available, held)| available / held * groups);
     let block = BLOCK_BYTES as u64;
     let data = rooms.min()? / (block + CHECKSUM_BYTES) * block;

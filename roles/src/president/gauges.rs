@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use metrics::{Gauge, gauge};
-use ministry_types::limits::REPLICAS;
-use ministry_types::placement::COPIES_MIN;
 
 use super::view::View;
 
@@ -32,10 +30,11 @@ impl Gauges {
 
     pub fn update(&self, view: &View<'_>) {
         let (mut whole, mut degraded, mut waiting) = (0, 0, 0);
-        for group in &view.government.pgs().groups {
+        for (pg, group) in view.government.pgs().iter() {
+            let replication = view.government.pools().of_group(pg);
             match group.in_sync.keys().filter(|node| view.answers(**node)).count() {
-                copies if copies >= REPLICAS.min(group.members.len()) => whole += 1,
-                COPIES_MIN.. => degraded += 1,
+                copies if copies >= replication.max.min(group.members.len()) => whole += 1,
+                copies if copies >= replication.min => degraded += 1,
                 _ => waiting += 1,
             }
         }

@@ -3,8 +3,8 @@
 //!
 //! Weighted rendezvous hashing ([`ministry_types::placement`]) says which nodes should have a group.
 //! Where another one should, it becomes an additional member. Its master brings it up to date, like a
-//! member that was away. When it is in sync, a superfluous member leaves. So a group never has fewer
-//! replicas than before.
+//! member that was away. When it is in sync, a superfluous member leaves. So a move does not
+//! reduce the number of replicas.
 //!
 //! # Invariants
 //!
@@ -14,13 +14,12 @@
 //!
 //! # Failure modes
 //!
-//! If there are too few other nodes, a group stays where it is.
+//! If there are too few other nodes, a group shrinks to the minimum of its pool, and then stays where it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::government::NodeCondition;
-use ministry_types::limits::REPLICAS;
 use ministry_types::placement::{Candidate, GroupChange, PlacementGroup, members};
 use ministry_types::{Incarnation, NodeId, PgId};
 
@@ -100,18 +99,19 @@ impl Mover<'_> {
             return None;
         }
         let (mut members, mut in_sync) = (group.members.clone(), group.in_sync.clone());
+        let replication = self.view.government.pools().of_group(pg);
         let is_useless = |node: &NodeId| {
             !in_sync.contains_key(node) && self.view.useless_for(*node) >= USELESS_AFTER
         };
         if let Some(place) =
-            members.iter().position(is_useless).filter(|_| members.len() > REPLICAS)
+            members.iter().position(is_useless).filter(|_| members.len() > replication.max)
         {
             let node = members.remove(place).short();
             self.reasons.insert(format!("node {node} does not answer and has no complete data"));
             return Some((members, in_sync));
         }
         let wanted = self.wanted(pg, group);
-        if wanted.len() < REPLICAS.min(group.members.len()) {
+        if wanted.len() < replication.nodes_min().min(group.members.len()) {
             return None;
         }
         let is_superfluous = |node: &&NodeId| !wanted.contains(node) && **node != group.master;
@@ -127,10 +127,13 @@ impl Mover<'_> {
                 superfluous.find(lacks_data)
             } else {
                 None
-            }?;
-            members.retain(|node| *node != leaving);
-            in_sync.remove(&leaving);
-            self.reasons.insert(format!("node {} is not needed any more", leaving.short()));
+            };
+            // A superfluous master is sorted to the end below, and leaves when it is a slave.
+            if let Some(leaving) = leaving {
+                members.retain(|node| *node != leaving);
+                in_sync.remove(&leaving);
+                self.reasons.insert(format!("node {} is not needed any more", leaving.short()));
+            }
         } else if let Some(new) = wanted.iter().find(|node| !members.contains(node)) {
             let received = self.received.entry(*new).or_default();
             if *received >= RECEIVED_AT_ONCE || !self.view.answers(*new) {
@@ -152,7 +155,7 @@ impl Mover<'_> {
             group.members.contains(&candidate.node) || has_room(self.view, candidate.node)
         };
         let candidates: Vec<Candidate> = self.candidates.iter().filter(can_have).cloned().collect();
-        members(pg, &candidates, REPLICAS)
+        members(pg, &candidates, self.view.government.pools().of_group(pg).max)
     }
 
     /// Returns why a node becomes a member.

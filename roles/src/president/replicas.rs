@@ -22,7 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::limits::SUSPECT_AFTER;
-use ministry_types::placement::{COPIES_MIN, GroupChange, PlacementGroup};
+use ministry_types::placement::{GroupChange, PlacementGroup};
+use ministry_types::pools::COPIES_MIN;
 use ministry_types::{Incarnation, NodeId, PgId};
 use ministry_wire::node::Offer;
 

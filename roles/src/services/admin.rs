@@ -9,6 +9,7 @@ use ministry_transport::token::JoinToken;
 use ministry_transport::{Authority, Role};
 use ministry_types::government::Event;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX, JOIN_TOKENS_MAX};
+use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, Timestamp};
 use ministry_wire::admin::{
     Admin, AdminError, ClientActivity, Invitation, OBJECTS_PER_REQUEST_MAX, ScrubPart, ScrubReport,
@@ -62,6 +63,23 @@ impl AdminService {
                 Err(AdminError::NotPresident { president, address: self.log.president_address() })
             }
         }
+    }
+
+    /// Makes a decision with what the president knows.
+    async fn decide<T>(
+        &self,
+        decide: impl FnOnce(&View<'_>) -> Result<T, String>,
+    ) -> Result<T, AdminError> {
+        self.check_president().await?;
+        decide(&View {
+            me: self.log.me,
+            government: &self.log.government(),
+            last_reports: &self.status.failure_detector.snapshot(Instant::now()),
+            vacancies: &Default::default(),
+            recovery: Default::default(),
+            now: self.log.clock.now(),
+        })
+        .map_err(refused)
     }
 
     async fn order(&self, order: Order, reason: &str) -> Result<OrderReply, AdminError> {
@@ -140,25 +158,34 @@ impl Admin for AdminService {
         _: Context,
         root: InodeId,
         path: String,
+        replication: Option<Replication>,
     ) -> Result<MinistryId, AdminError> {
-        self.check_president().await?;
-        let government = self.log.government();
-        let last_reports = self.status.failure_detector.snapshot(Instant::now());
-        let view = View {
-            me: self.log.me,
-            government: &government,
-            last_reports: &last_reports,
-            vacancies: &Default::default(),
-            recovery: Default::default(),
-            now: self.log.clock.now(),
+        let decided = self.decide(|view| {
+            let members = placement::choose_members(view).ok_or(
+                "a ministry needs three nodes that answer and offer metadata; start more nodes",
+            )?;
+            let pool = replication.map(|wanted| placement::new_pool(view, wanted)).transpose()?;
+            Ok((view.government.next_ministry(), members, pool))
+        });
+        let (ministry, members, pool) = decided.await?;
+        let order = match pool {
+            Some(pool) => Order::CreateMinistryWithPool { ministry, members, root, path, pool },
+            None => Order::CreateMinistry { ministry, members, root, path },
         };
-        let members = placement::choose_members(&view).ok_or_else(|| {
-            refused("a ministry needs three nodes that answer and offer metadata; start more nodes")
-        })?;
-        let ministry = government.next_ministry();
-        let order = Order::CreateMinistry { ministry, members, root, path };
         self.order(order, "an operator gave it a subtree of its own").await?;
         Ok(ministry)
+    }
+
+    async fn set_replication(
+        self,
+        _: Context,
+        pool: PoolId,
+        replication: Replication,
+    ) -> Result<(), AdminError> {
+        self.decide(|view| placement::storage_nodes(view, replication)).await?;
+        self.order(Order::SetReplication { pool, replication }, "an operator asked for it")
+            .await
+            .map(drop)
     }
 
     async fn drain(self, _: Context, node: NodeId, draining: bool) -> Result<(), AdminError> {

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ministry_types::government::{ClusterMap, NodeCondition};
-use ministry_types::placement::{COPIES_MIN, PlacementGroup};
+use ministry_types::placement::PlacementGroup;
 use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId};
 use ministry_wire::data::DataError;
 use ministry_wire::node::{CatchUpReport, Offer};
@@ -429,15 +429,15 @@ impl Shared {
     pub(super) fn enough_copies(&self, pg: PgId, others: usize) -> Result<(), DataError> {
         let map = self.map();
         let Some(group) = map.pgs.get(pg) else { return Ok(()) };
-        if others + 1 >= COPIES_MIN.min(group.members.len()) {
+        let (copies, min) = (others + 1, map.pools.of_group(pg).min.min(group.members.len()));
+        if copies >= min {
             return Ok(());
         }
-        let away: Vec<String> = group.slaves().map(|node| node.short()).collect();
+        let away = group.slaves().filter(|node| !group.in_sync.contains_key(node));
         let text = format!(
-            "only node {} has the data of placement group {pg}, and changes need {COPIES_MIN} \
-             copies: start one of the nodes {}",
-            self.me.short(),
-            away.join(", ")
+            "placement group {pg} has {copies} of its replicas, and changes need {min} copies: start \
+             one of the nodes {}",
+            away.map(|node| node.short()).collect::<Vec<_>>().join(", ")
         );
         Err(DataError::Waiting(text))
     }

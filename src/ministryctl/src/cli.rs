@@ -93,6 +93,11 @@ pub enum Command {
     /// Create a ministry.
     #[command(subcommand)]
     Ministry(MinistryCommand),
+    /// List the pools of file data, with their replicas and directories.
+    Pools,
+    /// Change a pool of file data.
+    #[command(subcommand)]
+    Pool(PoolCommand),
     /// Show the placement groups: master, slaves, in-sync members.
     Pgs(WatchArgs),
     /// Show the ministry of a path and the storage nodes of its data.
@@ -346,9 +351,38 @@ pub struct MinistryCreateArgs {
     /// Path of the empty directory, from the root of the file system.
     #[arg(long, value_name = "PATH", value_parser = fs_path)]
     pub subtree: String,
+    /// Store its files in a new pool with this many replicas, 3 to 7 [default: the pool of its parent].
+    #[arg(long, value_name = "N")]
+    pub replicas: Option<usize>,
+    /// Writes wait while fewer replicas are available [default: 2].
+    #[arg(long, value_name = "N", requires = "replicas")]
+    pub min_replicas: Option<usize>,
     /// Wait until the new ministry serves, at most --timeout.
     #[arg(long)]
     pub wait: bool,
+}
+
+/// `ministryctl pool`.
+#[derive(Debug, Subcommand)]
+pub enum PoolCommand {
+    /// Change the number of replicas of a pool, also for its existing files.
+    Set(PoolSetArgs),
+}
+
+/// `ministryctl pool set`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  ministryctl pool set 0 --replicas 5 --min-replicas 3")]
+pub struct PoolSetArgs {
+    /// Number of the pool, as 'ministryctl pools' shows it.
+    pub pool: u8,
+    /// Number of replicas if there are enough nodes, 3 to 7.
+    #[arg(long, value_name = "N", required_unless_present = "min_replicas")]
+    pub replicas: Option<usize>,
+    /// Writes wait while fewer replicas are available.
+    #[arg(long, value_name = "N")]
+    pub min_replicas: Option<usize>,
 }
 
 /// `ministryctl where`.

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use ministry_report::schema::{
     CatchingUpOut, ClientLoadOut, DoctorOut, EventOut, LeasesOut, LoadOut, MinistryOut, NodeOut,
-    PgOut, RoleOut, ScrubbedOut, StatusOut, SubtreeLoadOut, TopOut, WhereOut,
+    PgOut, PoolsOut, RoleOut, ScrubbedOut, StatusOut, SubtreeLoadOut, TopOut, WhereOut,
 };
 use ministry_report::text::{bytes, short};
 
@@ -129,6 +129,25 @@ pub fn ministries(all: &[MinistryOut]) -> String {
             ministry.epoch.to_string(),
             short_or_dash(&ministry.minister),
             shorts(&ministry.clerks),
+        ]);
+    }
+    text(&table)
+}
+
+/// `pools`.
+pub fn pools(all: &PoolsOut) -> String {
+    let mut table = table(&["POOL", "REPLICAS", "MINIMUM", "IN SYNC", "DIRECTORIES"]);
+    for pool in &all.pools {
+        let in_sync = match (pool.in_sync_min, pool.in_sync_max) {
+            (min, max) if min == max => min.to_string(),
+            (min, max) => format!("{min} to {max}"),
+        };
+        table.add_row([
+            pool.pool.to_string(),
+            pool.replicas.to_string(),
+            pool.min_replicas.to_string(),
+            in_sync,
+            list(&pool.directories),
         ]);
     }
     text(&table)

@@ -87,6 +87,7 @@ fn received(number: u8) -> ReceivedReport {
 /// A cluster of `nodes` nodes; the last one is down.
 pub fn sample(nodes: u8) -> Status {
     let ministry = |number: u8| MinistryEntry {
+        pool: Default::default(),
         epoch: Epoch(3 + u64::from(number)),
         minister: Some(id(number)),
         members: (1..=nodes.min(3)).map(id).collect(),

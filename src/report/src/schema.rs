@@ -114,6 +114,30 @@ pub struct MinistryOut {
     pub serving: Option<bool>,
 }
 
+/// `pools`.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct PoolsOut {
+    /// All pools.
+    pub pools: Vec<PoolOut>,
+}
+
+/// A pool of file data.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct PoolOut {
+    /// Number of the pool.
+    pub pool: u8,
+    /// Number of replicas, if there are enough nodes.
+    pub replicas: usize,
+    /// Writes wait while fewer replicas are available.
+    pub min_replicas: usize,
+    /// The least number of in-sync members among its placement groups.
+    pub in_sync_min: usize,
+    /// The largest such number.
+    pub in_sync_max: usize,
+    /// The directories of the ministries that use it.
+    pub directories: Vec<String>,
+}
+
 /// A node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct NodeOut {

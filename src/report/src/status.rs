@@ -17,7 +17,8 @@ use ministry_wire::node::CatchUpReport;
 use crate::findings::{Finding, Urgency, findings};
 use crate::schema::{
     CatchingUpOut, DoctorOut, EventOut, FindingOut, LeaseOut, LeasesOut, LockOut, MinistryOut,
-    NodeDrainedOut, NodeOut, PgOut, PgSummaryOut, RecallOut, RoleOut, StatusOut, UsageOut,
+    NodeDrainedOut, NodeOut, PgOut, PgSummaryOut, PoolOut, PoolsOut, RecallOut, RoleOut, StatusOut,
+    UsageOut,
 };
 
 /// `status`.
@@ -117,6 +118,23 @@ pub(crate) fn is_alive(map: &ClusterMap, node: NodeId) -> bool {
 pub fn ministries(status: &Status) -> Vec<MinistryOut> {
     let all = status.map.ministries.iter();
     all.map(|(number, entry)| ministry(*number, entry, &status.reports)).collect()
+}
+
+/// All pools.
+pub fn pools(map: &ClusterMap) -> PoolsOut {
+    let pools = map.pgs.pools().map(|pool| {
+        let in_sync = map.pgs.of_pool(pool).iter().map(|group| group.in_sync.len());
+        let users = map.ministries.values().filter(|ministry| ministry.pool == pool);
+        PoolOut {
+            pool: pool.0,
+            replicas: map.pools.get(pool).max,
+            min_replicas: map.pools.get(pool).min,
+            in_sync_min: in_sync.clone().min().unwrap_or_default(),
+            in_sync_max: in_sync.max().unwrap_or_default(),
+            directories: users.map(|ministry| ministry.path.clone()).collect(),
+        }
+    });
+    PoolsOut { pools: pools.collect() }
 }
 
 /// One ministry.

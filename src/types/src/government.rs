@@ -13,6 +13,7 @@ use crate::ids::{ClusterId, InodeId, MinistryId, NodeId, StoresId};
 use crate::inode::Timestamp;
 use crate::ownership::OwnershipMap;
 use crate::placement::PgMap;
+use crate::pools::{PoolId, Pools};
 
 /// What a node reports about itself when it registers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -100,6 +101,8 @@ pub struct MinistryEntry {
     pub root: InodeId,
     /// The path of that directory at that time.
     pub path: String,
+    /// The pool that stores the data of its files.
+    pub pool: PoolId,
 }
 
 /// What clients and servers need to route requests. The version only grows.
@@ -119,6 +122,8 @@ pub struct ClusterMap {
     pub ownership: OwnershipMap,
     /// The nodes of each placement group.
     pub pgs: PgMap,
+    /// The replication of each pool.
+    pub pools: Pools,
     /// Number of nodes needed before the first ministry is formed.
     pub initial_nodes: u32,
 }

@@ -25,6 +25,7 @@ pub mod locks;
 pub mod operations;
 pub mod ownership;
 pub mod placement;
+pub mod pools;
 pub mod regions;
 pub mod settings;
 

@@ -273,9 +273,17 @@ pub const INODE_RANGES_AHEAD: usize = 2;
 pub const MINISTRY_MEMBERS: usize = 3;
 /// Electors of the cluster log; the other nodes are learners.
 pub const ELECTORS_MAX: usize = 5;
-/// Replicas of each placement group.
+/// Replicas of a pool by default, and the least that can be set. A majority of them must answer.
 pub const REPLICAS: usize = 3;
-/// Placement groups of a new cluster; a power of two, doubled by splitting.
+/// Replicas of a pool.
+///
+/// When met: `ministryctl` refuses more.
+pub const REPLICAS_MAX: usize = 7;
+/// Pools of a cluster.
+///
+/// When met: `ministryctl ministry create --replicas` is refused.
+pub const POOLS_MAX: u8 = 16;
+/// Placement groups of each pool; a power of two.
 pub const PLACEMENT_GROUPS: u32 = 64;
 /// Orders in the history.
 ///

@@ -1,6 +1,6 @@
 //! Placement of chunks on storage nodes: computed, with no table of files.
 //!
-//! A hash of (inode, chunk number) selects the placement group of a chunk. Weighted rendezvous
+//! A hash of (inode, chunk number) selects the group of a chunk within its pool. Weighted rendezvous
 //! hashing over the failure domains selects the members of a group (Thaler and Ravishankar, 1998;
 //! the weighted form of Schindelhauer and Schomaker, 2005). Each node gets a score from (group,
 //! node) and its weight. The best node of each of the best domains becomes a member. When a node
@@ -13,9 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::fencing::Epoch;
 use crate::ids::{Incarnation, InodeId, NodeId, PgId};
 use crate::layout::ChunkNumber;
-
-/// Copies that an acknowledged change has at least, if the group has so many members.
-pub const COPIES_MIN: usize = 2;
+use crate::limits::PLACEMENT_GROUPS;
+use crate::pools::PoolId;
 
 /// A placement group (PG): nodes that store the same part of the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,16 +145,32 @@ impl PlacementGroup {
 /// All placement groups of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct PgMap {
-    /// Indexed by [`PgId`]; the length is a power of two, or 0 before there are enough nodes.
+    /// Indexed by [`PgId`]; pool after pool. Empty before there are enough nodes.
     pub groups: Vec<PlacementGroup>,
 }
 
 impl PgMap {
-    /// Returns the group of a chunk; `None` if there are no groups.
+    /// Returns all pools.
+    pub fn pools(&self) -> impl Iterator<Item = PoolId> {
+        (0..self.groups.len().div_ceil(PLACEMENT_GROUPS as usize) as u8).map(PoolId)
+    }
+
+    /// Returns the groups of a pool; none if it does not exist.
+    pub fn of_pool(&self, pool: PoolId) -> &[PlacementGroup] {
+        self.groups.chunks(PLACEMENT_GROUPS as usize).nth(pool.0.into()).unwrap_or_default()
+    }
+
+    /// Returns all groups with their numbers.
+    pub fn iter(&self) -> impl Iterator<Item = (PgId, &PlacementGroup)> {
+        (0..).map(PgId).zip(&self.groups)
+    }
+
+    /// Returns the group of a chunk; `None` if its pool has no groups.
     pub fn group_of(&self, inode: InodeId, chunk: ChunkNumber) -> Option<PgId> {
-        let count = self.groups.len() as u64;
+        let pool = PoolId::of_inode(inode);
         // A mask, so that doubling the number of groups splits each group in two.
-        (count > 0).then(|| PgId((mix(mix(inode.0) ^ chunk) & (count - 1)) as u32))
+        let mask = (self.of_pool(pool).len() as u64).checked_sub(1)?;
+        Some(PgId(pool.first_group().0 + (mix(mix(inode.0) ^ chunk) & mask) as u32))
     }
 
     /// Returns the placement groups of a range of chunks.
@@ -168,7 +183,7 @@ impl PgMap {
         for chunk in chunks {
             groups.extend(self.group_of(inode, chunk));
             // A large file has chunks in all groups, so the loop can end early.
-            if groups.len() == self.groups.len() {
+            if groups.len() == self.of_pool(PoolId::of_inode(inode)).len() {
                 break;
             }
         }

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ministry_types::government::{ClusterMap, Event};
+use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, ObjectId, Term, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -156,7 +157,14 @@ pub trait Admin {
     ) -> Result<Vec<Invitation>, AdminError>;
     /// Creates a ministry for an empty directory. Returns when the order is logged;
     /// [`Admin::status`] shows the progress.
-    async fn create_ministry(root: InodeId, path: String) -> Result<MinistryId, AdminError>;
+    /// With a `replication`, the ministry gets a pool of its own.
+    async fn create_ministry(
+        root: InodeId,
+        path: String,
+        replication: Option<Replication>,
+    ) -> Result<MinistryId, AdminError>;
+    /// Sets the number of replicas of a pool. The data follows in the background.
+    async fn set_replication(pool: PoolId, replication: Replication) -> Result<(), AdminError>;
     /// Moves the data and roles of a node to other nodes, or ends that. [`Admin::status`] shows the
     /// progress.
     async fn drain(node: NodeId, draining: bool) -> Result<(), AdminError>;

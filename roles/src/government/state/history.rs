@@ -34,6 +34,18 @@ impl Government {
                 format!("ministry {ministry}"),
                 format!("it is made for {path} with members {}", names(members.iter())),
             ),
+            Order::CreateMinistryWithPool { ministry, members, path, pool, .. } => (
+                format!("ministry {ministry}"),
+                format!(
+                    "it is made for {path} with members {} and pool {} ({})",
+                    names(members.iter()),
+                    pool.id,
+                    pool.replication
+                ),
+            ),
+            Order::SetReplication { pool, replication } => {
+                (format!("pool {pool}"), format!("it has {replication}"))
+            }
             Order::Appoint { ministry, minister, .. } => (
                 format!("ministry {ministry}"),
                 format!("{} is minister, epoch {}", minister.short(), self.last_epoch),

@@ -211,6 +211,7 @@ impl Cluster {
         self.change_map(|map| {
             map.ownership.assign(first, end, ministry);
             let entry = MinistryEntry {
+                pool: Default::default(),
                 epoch: Epoch(0),
                 minister: None,
                 members: (1..=3).map(node).collect(),

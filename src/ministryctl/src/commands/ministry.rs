@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_report::schema::MinistryCreatedOut;
 use ministry_report::status as report;
+use ministry_types::pools::{COPIES_MIN, Replication};
 use ministry_types::{FileKind, LogIndex, MinistryId};
 use tokio::time::{Instant, sleep};
 
@@ -21,6 +22,11 @@ const EVENTS_READ: u32 = 256;
 
 /// `ministry create`.
 pub async fn create(global: &Global, args: &MinistryCreateArgs) -> Result<(), Failure> {
+    let min = args.min_replicas.unwrap_or(COPIES_MIN);
+    let replication = args.replicas.map(|max| Replication { min, max });
+    replication
+        .map_or(Ok(()), Replication::check)
+        .map_err(|why| Failure::text(Kind::Usage, why))?;
     let mut access = Access::open(global)?;
     let path = args.subtree.clone();
     let (attributes, _) = resolve(&access, path.as_bytes()).await?;
@@ -33,7 +39,7 @@ pub async fn create(global: &Global, args: &MinistryCreateArgs) -> Result<(), Fa
     let ministry = access
         .change(Repeat::Never, |client, context| {
             let path = args.subtree.clone();
-            async move { client.create_ministry(context, inode, path).await }
+            async move { client.create_ministry(context, inode, path, replication).await }
         })
         .await?;
     if args.wait {

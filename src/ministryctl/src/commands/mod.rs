@@ -11,6 +11,7 @@ mod network;
 mod node;
 mod overview;
 mod place;
+mod pool;
 mod profile;
 mod rescue;
 mod revoke;
@@ -25,7 +26,7 @@ use ministry_report::schema;
 
 use crate::cli::{
     Cli, ClientCommand, Command, Global, MinistryCommand, MonitoringCommand, NetworkCommand,
-    NodeCommand, OperatorCommand,
+    NodeCommand, OperatorCommand, PoolCommand,
 };
 use crate::failure::{Failure, Kind};
 
@@ -47,6 +48,8 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Events(args) => events::run(&global, &args).await,
         Command::Ministries(args) => overview::ministries(&global, &args).await,
         Command::Ministry(MinistryCommand::Create(args)) => ministry::create(&global, &args).await,
+        Command::Pools => pool::list(&global).await,
+        Command::Pool(PoolCommand::Set(args)) => pool::set(&global, &args).await,
         Command::Pgs(args) => overview::pgs(&global, &args).await,
         Command::Where(args) => place::run(&global, &args).await,
         Command::Leases(args) => leases::run(&global, &args).await,

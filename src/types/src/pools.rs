@@ -1,0 +1,151 @@
+//! Pools: sets of placement groups with their own number of replicas, as in Ceph.
+//!
+//! The number of an inode contains its pool. The president gives a ministry only numbers of the ministry's pool.
+//! So every node and client computes the placement of a file without a table.
+//!
+//! # Invariants
+//!
+//! The pool of a file never changes. Pool `n` has the [`PLACEMENT_GROUPS`] groups from `n × PLACEMENT_GROUPS` on.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{InodeId, PgId};
+use crate::limits::{INODE_RANGE, PLACEMENT_GROUPS, POOLS_MAX, REPLICAS, REPLICAS_MAX};
+
+/// The least number of copies of an acknowledged change.
+pub const COPIES_MIN: usize = 2;
+
+/// Consecutive inode numbers of one pool. The first span of each pool ends below 2^53, so that programs which keep
+/// inode numbers as floating point numbers can tell files apart.
+const SPAN: u64 = (1 << 53) / POOLS_MAX as u64;
+
+/// Number of a pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub struct PoolId(pub u8);
+
+impl fmt::Display for PoolId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl PoolId {
+    /// The pool of the root directory.
+    pub const ROOT: PoolId = PoolId(0);
+
+    /// Returns the pool that stores the data of a file.
+    pub fn of_inode(inode: InodeId) -> PoolId {
+        PoolId((inode.0 / SPAN % u64::from(POOLS_MAX)) as u8)
+    }
+
+    /// Returns the pool of a placement group.
+    pub fn of_group(pg: PgId) -> PoolId {
+        PoolId((pg.0 / PLACEMENT_GROUPS) as u8)
+    }
+
+    /// Returns its first placement group.
+    pub fn first_group(self) -> PgId {
+        PgId(u32::from(self.0) * PLACEMENT_GROUPS)
+    }
+
+    /// Returns a range of inode numbers in this pool. Ranges with different numbers do not overlap.
+    pub fn inode_range(self, number: u64) -> Range<InodeId> {
+        let offset = number * INODE_RANGE;
+        let span = offset / SPAN * u64::from(POOLS_MAX) + u64::from(self.0);
+        let first = span * SPAN + offset % SPAN;
+        // Inode 0 is not assigned.
+        InodeId(first.max(1))..InodeId(first + INODE_RANGE)
+    }
+}
+
+/// The replicas of a pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    /// Changes wait while fewer replicas would have them.
+    pub min: usize,
+    /// Number of replicas, if there are enough nodes.
+    pub max: usize,
+}
+
+impl Default for Replication {
+    fn default() -> Replication {
+        Replication { min: COPIES_MIN, max: REPLICAS }
+    }
+}
+
+impl Replication {
+    /// Checks the numbers. The error says which ones are possible.
+    pub fn check(self) -> Result<(), String> {
+        let Replication { min, max } = self;
+        if !(REPLICAS..=REPLICAS_MAX).contains(&max) {
+            return Err(format!(
+                "a pool cannot have {max} replicas: give {REPLICAS} to {REPLICAS_MAX}"
+            ));
+        }
+        if !(COPIES_MIN..=max).contains(&min) {
+            return Err(format!(
+                "the minimum of {max} replicas cannot be {min}: give {COPIES_MIN} to {max}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns how many storage nodes the pool needs. Its groups never shrink below that.
+    pub fn nodes_min(self) -> usize {
+        self.min.max(REPLICAS)
+    }
+}
+
+impl fmt::Display for Replication {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} replicas, at least {}", self.max, self.min)
+    }
+}
+
+/// The replication of all pools.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Pools(BTreeMap<PoolId, Replication>);
+
+impl Pools {
+    /// Returns the replication of a pool: the default, until another one is set.
+    pub fn get(&self, pool: PoolId) -> Replication {
+        self.0.get(&pool).copied().unwrap_or_default()
+    }
+
+    /// Returns the replication of a placement group.
+    pub fn of_group(&self, pg: PgId) -> Replication {
+        self.get(PoolId::of_group(pg))
+    }
+
+    /// Sets the replication of a pool.
+    pub fn set(&mut self, pool: PoolId, replication: Replication) {
+        self.0.insert(pool, replication);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ranges_of_a_pool_ascend_and_have_only_inodes_of_that_pool() {
+        for pool in (0..POOLS_MAX).map(PoolId) {
+            for number in [0, 1, 511, 512, 100_000] {
+                let Range { start, end } = pool.inode_range(number);
+                assert_eq!([start, InodeId(end.0 - 1)].map(PoolId::of_inode), [pool; 2]);
+                assert!(end <= pool.inode_range(number + 1).start);
+            }
+            assert!(pool.inode_range(511).end.0 <= 1 << 53);
+        }
+        assert_eq!(PoolId::ROOT.inode_range(0).start, InodeId::ROOT);
+        assert_eq!(
+            PoolId::ROOT.inode_range(511).start.0,
+            511 * INODE_RANGE,
+            "as before pools existed"
+        );
+    }
+}
