@@ -24,7 +24,7 @@ use ministry_wire::raft as mirror;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, IteratorMode, Options, ReadOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, IteratorMode, Options, ReadOptions,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -91,6 +91,12 @@ fn options() -> Options {
     options
 }
 
+fn reading_options() -> Options {
+    let mut options = options();
+    options.create_if_missing(false);
+    options
+}
+
 impl RocksLog {
     /// Opens or creates the log in the folder. Blocks.
     pub fn open(folder: &Path, fatal: Fatal) -> Result<RocksLog, LogError> {
@@ -119,6 +125,30 @@ impl RocksLog {
             return Err(LogError::Shorter { found: db.latest_sequence_number(), acknowledged });
         }
         RocksLog::start(Arc::new(db), watermark, fatal).map_err(io_error)
+    }
+
+    /// Reads a whole log that is not open, and returns what is damaged. Errors of the operating system are no
+    /// damage. Changes nothing. Blocks.
+    pub fn find_damage(folder: &Path) -> Option<String> {
+        let watermark = Watermark::open(&folder.join("watermark")).ok()?;
+        let Some(acknowledged) = watermark.map_or(Ok(None), |file| file.read()).ok()? else {
+            return Some("the file 'watermark' is missing or damaged".to_owned());
+        };
+        let read =
+            DB::open_for_read_only(&reading_options(), folder.join("db"), false).and_then(|db| {
+                db.iterator(IteratorMode::Start).try_for_each(|record| record.map(drop))?;
+                Ok(db.latest_sequence_number())
+            });
+        match read {
+            Ok(found) => {
+                (found < acknowledged).then(|| "it ends before what was acknowledged".to_owned())
+            }
+            Err(error) => {
+                let is_damage = error.kind() == ErrorKind::Corruption
+                    || error.as_ref().contains("No such file");
+                is_damage.then(|| error.into_string())
+            }
+        }
     }
 
     fn start(db: Arc<DB>, watermark: Watermark, fatal: Fatal) -> io::Result<RocksLog> {
@@ -194,9 +224,7 @@ impl RocksLog {
 
 /// Returns the sequence number of the last write in a database, without changing the database.
 fn last_number(database: &Path) -> Result<u64, String> {
-    let mut options = options();
-    options.create_if_missing(false);
-    let db = DB::open_for_read_only(&options, database, false);
+    let db = DB::open_for_read_only(&reading_options(), database, false);
     Ok(db.map_err(|error| error.to_string())?.latest_sequence_number())
 }
 

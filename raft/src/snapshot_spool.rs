@@ -88,6 +88,19 @@ impl FileSpool {
         Ok(FileSpool { folder: folder.to_owned(), begun: AtomicU64::new(0) })
     }
 
+    /// Reads the snapshots whose install was interrupted, and returns what is damaged. Changes nothing. Blocks.
+    pub fn find_damage(folder: &Path) -> Option<String> {
+        let spool = FileSpool { folder: folder.to_owned(), begun: AtomicU64::new(0) };
+        std::fs::read_dir(folder).ok()?.flatten().find_map(|file| {
+            let name = file.file_name().into_string().ok()?;
+            let group = name.strip_prefix("group-")?.strip_suffix(".installing")?.parse().ok()?;
+            match spool.marked(GroupId(group)) {
+                Ok(snapshot) => snapshot?.blocks.find_map(Result::err).map(|error| error.0),
+                Err(error) => error.raw_os_error().is_none().then(|| error.to_string()),
+            }
+        })
+    }
+
     fn installing(&self, group: GroupId) -> PathBuf {
         self.folder.join(format!("group-{group}.installing"))
     }

@@ -5,6 +5,7 @@
 
 mod acls;
 mod authentication;
+mod bit_flips;
 mod budgets;
 mod coherence;
 mod containers;

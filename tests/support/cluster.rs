@@ -347,6 +347,16 @@ impl Cluster {
             .collect()
     }
 
+    /// Changes a setting of a node, for its next start.
+    pub fn set(&self, node: usize, name: &str, value: &str) {
+        let path = self.data(node).join("ministryd.toml");
+        let text = std::fs::read_to_string(&path).expect("the node has settings");
+        let line = text.lines().find(|line| line.starts_with(&format!("{name} = ")));
+        let text =
+            text.replace(line.expect("all settings are written"), &format!("{name} = {value}"));
+        std::fs::write(path, text).expect("our folder");
+    }
+
     /// Starts a node that is not running.
     pub fn start_node(&mut self, node: usize) {
         self.start_node_with(node, &self.binaries.join("ministryd"), &[]);

@@ -178,6 +178,11 @@ pub enum Order {
         /// Its replicas.
         replication: Replication,
     },
+    /// Drains a node that will not come back. The president removes it when it is empty.
+    Retire {
+        /// The node.
+        node: NodeId,
+    },
 }
 
 /// A pool that no ministry uses.
@@ -228,6 +233,7 @@ impl Order {
             Order::SetDiverged { .. } => "diverged",
             Order::SetShare { .. } => "share",
             Order::SetReplication { .. } => "pool",
+            Order::Retire { .. } => "retire",
         }
     }
 }

@@ -124,6 +124,7 @@ pub struct Government {
     /// The share of nodes in percent, and when it was set.
     shares: BTreeMap<NodeId, (u8, Timestamp)>,
     pools: Pools,
+    retired: BTreeSet<NodeId>,
 }
 
 impl Government {
@@ -155,6 +156,11 @@ impl Government {
     /// Returns whether the data and roles of a node are being moved to others.
     pub fn is_draining(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|known| known.draining)
+    }
+
+    /// Returns the nodes that are removed when they are empty.
+    pub fn retired(&self) -> &BTreeSet<NodeId> {
+        &self.retired
     }
 
     /// Returns the percent of a node's storage weight that is in effect.
@@ -345,6 +351,7 @@ impl Government {
             Order::SetNodeDraining { node, draining } => match self.nodes.get_mut(node) {
                 Some(known) if known.draining != *draining => {
                     known.draining = *draining;
+                    self.retired.remove(node);
                     OrderReply::Done
                 }
                 Some(_) if *draining => refused("the node is being drained already"),
@@ -357,6 +364,14 @@ impl Government {
                     return refused("there is no such node");
                 }
                 self.shares.insert(*node, (*percent, time));
+                OrderReply::Done
+            }
+            Order::Retire { node } => {
+                let Some(known) = self.nodes.get_mut(node) else {
+                    return refused("there is no such node");
+                };
+                known.draining = true;
+                self.retired.insert(*node);
                 OrderReply::Done
             }
             Order::RemoveNode { node } => self.remove_node(*node),
@@ -454,22 +469,30 @@ impl Government {
         OrderReply::Epoch(epoch)
     }
 
+    /// Returns why a node cannot be removed yet.
+    pub fn why_needed(&self, node: NodeId) -> Option<&'static str> {
+        let has_role = |ministry: &Ministry| {
+            ministry.members.contains(&node) || ministry.wanted_members().contains(&node)
+        };
+        if self.electors.contains(&node) {
+            Some("the node is still an elector")
+        } else if self.ministries.values().any(has_role) {
+            Some("the node is still a member of a ministry")
+        } else if self.pgs.groups.iter().any(|group| group.members.contains(&node)) {
+            Some("the node still stores file data")
+        } else {
+            None
+        }
+    }
+
     fn remove_node(&mut self, node: NodeId) -> OrderReply {
         if !self.nodes.contains_key(&node) {
             return refused("there is no such node");
         }
-        if self.electors.contains(&node) {
-            return refused("the node is still an elector");
+        if let Some(why) = self.why_needed(node) {
+            return refused(why);
         }
-        let has_role = |ministry: &Ministry| {
-            ministry.members.contains(&node) || ministry.wanted_members().contains(&node)
-        };
-        if self.ministries.values().any(has_role) {
-            return refused("the node is still a member of a ministry");
-        }
-        if self.pgs.groups.iter().any(|group| group.members.contains(&node)) {
-            return refused("the node still stores file data");
-        }
+        self.retired.remove(&node);
         self.nodes.remove(&node);
         self.shares.remove(&node);
         self.revoked.insert(node.to_string());

@@ -31,6 +31,7 @@ mod plan;
 mod polling;
 mod reconciler;
 pub mod replicas;
+pub mod retirement;
 mod succession;
 #[cfg(test)]
 mod tests;

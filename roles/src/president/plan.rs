@@ -3,7 +3,7 @@
 use super::view::{Decision, View};
 use super::{
     appointments, disks, divergence, electors, group_members, ministry_members, node_conditions,
-    placement, replicas,
+    placement, replicas, retirement,
 };
 
 /// Returns all decisions that are due, in the order in which they should be proposed.
@@ -16,5 +16,6 @@ pub fn plan(view: &View<'_>) -> Vec<Decision> {
     decisions.extend(divergence::plan(view));
     decisions.extend(ministry_members::plan(view));
     decisions.extend(appointments::plan(view));
+    decisions.extend(retirement::plan(view));
     decisions
 }

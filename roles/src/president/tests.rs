@@ -99,15 +99,19 @@ impl World {
         (world, minister, clerks.try_into().expect("two clerks"), root.epoch)
     }
 
-    fn plan(&self) -> Vec<Decision> {
-        plan(&View {
+    fn view(&self) -> View<'_> {
+        View {
             me: node(0),
             government: &self.government,
             last_reports: &self.last_reports,
             vacancies: &self.vacancies,
             recovery: Default::default(),
             now: self.now,
-        })
+        }
+    }
+
+    fn plan(&self) -> Vec<Decision> {
+        plan(&self.view())
     }
 
     /// Applies orders until no decision is due, as the control loop does.

@@ -21,13 +21,15 @@ use tokio::time::{Instant, timeout};
 use crate::activity::Activities;
 use crate::cluster_log::{ClusterLog, OrderError};
 use crate::government::{Order, OrderReply};
-use crate::president::{View, placement};
+use crate::president::{View, placement, retirement};
 use crate::replicas::Replicas;
 use crate::status::StatusSource;
 use crate::storekeeper::Storekeeper;
 
 /// Longest lifetime of a join token.
 const TOKEN_LIFE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Lifetime of the token for the new identity of a retired node.
+const REJOIN_TOKEN_LIFE: Duration = Duration::from_secs(600);
 /// Addresses in one token.
 const TOKEN_ADDRESSES_MAX: usize = 3;
 
@@ -94,6 +96,22 @@ impl AdminService {
         }
     }
 
+    /// Creates a join token.
+    async fn invitation(
+        &self,
+        role: Role,
+        life: Duration,
+        reason: &str,
+    ) -> Result<Invitation, AdminError> {
+        let authority = Authority::from_pem(self.log.government().authority()).map_err(refused)?;
+        let nanoseconds = i64::try_from(life.as_nanos()).unwrap_or(i64::MAX);
+        let expires = Timestamp(self.log.clock.now().0.saturating_add(nanoseconds));
+        let token = JoinToken::create(authority.hash(), role, self.addresses()).map_err(refused)?;
+        let (id, secret_hash) = (token.id.to_string(), token.secret_hash().to_vec());
+        self.order(Order::Invite { id, secret_hash, role, expires }, reason).await?;
+        Ok(Invitation { token: token.to_string(), expires })
+    }
+
     /// Returns the addresses for a join token, the president's first.
     fn addresses(&self) -> Vec<SocketAddr> {
         let government = self.log.government();
@@ -133,22 +151,9 @@ impl Admin for AdminService {
         if count == 0 || count as usize > JOIN_TOKENS_MAX {
             return Err(refused(format!("the number of tokens must be 1 to {JOIN_TOKENS_MAX}")));
         }
-        let government = self.log.government();
-        let authority = Authority::from_pem(government.authority()).map_err(refused)?;
-        let nanoseconds = i64::try_from(life.as_nanos()).unwrap_or(i64::MAX);
-        let expires = Timestamp(self.log.clock.now().0.saturating_add(nanoseconds));
         let mut invitations = Vec::with_capacity(count as usize);
         for _ in 0..count {
-            let token =
-                JoinToken::create(authority.hash(), role, self.addresses()).map_err(refused)?;
-            let order = Order::Invite {
-                id: token.id.to_string(),
-                secret_hash: token.secret_hash().to_vec(),
-                role,
-                expires,
-            };
-            self.order(order, "an operator asked for it").await?;
-            invitations.push(Invitation { token: token.to_string(), expires });
+            invitations.push(self.invitation(role, life, "an operator asked for it").await?);
         }
         Ok(invitations)
     }
@@ -198,6 +203,19 @@ impl Admin for AdminService {
         self.order(Order::SetNodeDraining { node, draining }, "an operator asked for it")
             .await
             .map(drop)
+    }
+
+    async fn retire(
+        self,
+        _: Context,
+        node: NodeId,
+        damage: String,
+    ) -> Result<Invitation, AdminError> {
+        self.decide(|view| retirement::check(view, node)).await?;
+        let reason = format!("node {} needs a new identity", node.short());
+        let invitation = self.invitation(Role::Node, REJOIN_TOKEN_LIFE, &reason).await?;
+        self.order(Order::Retire { node }, &damage).await?;
+        Ok(invitation)
     }
 
     async fn remove_node(self, _: Context, node: NodeId) -> Result<(), AdminError> {

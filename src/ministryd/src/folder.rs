@@ -5,6 +5,8 @@
 //! ministryd.toml   settings                                        addresses   other nodes
 //! founding.toml    first node, until its first start: authority    lock        held by the process
 //! log/ state/ chunks/ snapshots/   the stores; stores-made: the stores must exist from now on
+//! failed           the last process ended with a storage failure   successor/  the next identity
+//! damaged/         identity and stores from before the node joined again
 //! ```
 //!
 //! # Invariants
@@ -21,6 +23,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use ministry_roles::Founding;
+use ministry_storage::marker::MARKER_FILE;
 use ministry_storage::{FolderError, FolderLock, Marker};
 use ministry_transport::{Identity, Role};
 use ministry_types::settings::{
@@ -33,6 +36,13 @@ use crate::settings;
 
 const IDENTITY_FOLDER: &str = "identity";
 const STORES_MADE_FILE: &str = "stores-made";
+const FAILED_FILE: &str = "failed";
+const SUCCESSOR_FOLDER: &str = "successor";
+/// The folder for the stores and the identity of a node that has joined again.
+pub const DAMAGED_FOLDER: &str = "damaged";
+/// What is moved there. The identity comes first, so that it cannot run without its stores.
+const SET_ASIDE: [&str; 7] =
+    [IDENTITY_FOLDER, MARKER_FILE, FOUNDING_FILE, STORES_MADE_FILE, "log", "state", "snapshots"];
 /// The stores, each with something that it always has.
 const STORES: [(&str, &str); 3] = [("log", "db"), ("state", "CURRENT"), ("chunks", "objects")];
 
@@ -91,6 +101,11 @@ pub struct DataFolder {
 impl DataFolder {
     /// Opens and locks the data folder of a node that has joined or creates a cluster.
     pub fn open(path: &Path) -> Result<DataFolder, Failure> {
+        if path.join(SUCCESSOR_FOLDER).join(MARKER_FILE).exists() {
+            let _lock = FolderLock::take(path).map_err(Failure::folder)?;
+            install_successor(path)
+                .with_context(|| format!("cannot give {} its new identity", path.display()))?;
+        }
         let Inspected { identity, node, is_new } = inspect(path)?;
         let lock = FolderLock::take(path).map_err(Failure::folder)?;
         if is_new {
@@ -109,6 +124,30 @@ impl DataFolder {
         let path = self.store(name);
         fs::create_dir_all(&path).with_context(|| format!("cannot make {}", path.display()))?;
         Ok(path)
+    }
+
+    /// Returns whether the stores were created completely.
+    pub fn has_stores(&self) -> bool {
+        self.path.join(STORES_MADE_FILE).exists()
+    }
+
+    /// Returns whether the last process ended with a storage failure.
+    pub fn has_failed(&self) -> bool {
+        self.path.join(FAILED_FILE).exists()
+    }
+
+    /// Records whether the next start must examine the stores. Best effort: damage that stays leads to another failure.
+    pub fn set_failed(&self, has_failed: bool) {
+        let path = self.path.join(FAILED_FILE);
+        let _ = if has_failed { fs::write(path, "") } else { fs::remove_file(path) };
+    }
+
+    /// Saves the identity that the folder gets when it is opened the next time. The marker comes last and commits that.
+    pub fn save_successor(&self, identity: &Identity) -> anyhow::Result<()> {
+        let successor = self.make_store(SUCCESSOR_FOLDER)?;
+        let node = identity.node().context("not a node certificate")?;
+        identity.save(&successor.join(IDENTITY_FOLDER))?;
+        Ok(Marker::new(identity.peer().cluster, node).create(&successor)?)
     }
 
     /// Records that the stores exist, and returns their id. From now on, the node does not start
@@ -168,6 +207,28 @@ impl DataFolder {
         let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
         lines.filter_map(|line| line.parse().ok()).collect()
     }
+}
+
+/// Returns the renames that replace the identity and set its stores aside, in order.
+fn succession(path: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
+    let old = SET_ASIDE.map(|name| (path.join(name), path.join(DAMAGED_FOLDER).join(name)));
+    let new = [IDENTITY_FOLDER, MARKER_FILE]
+        .map(|name| (path.join(SUCCESSOR_FOLDER).join(name), path.join(name)));
+    old.into_iter().chain(new)
+}
+
+/// Makes these renames. Continues after a crash between any two.
+fn install_successor(path: &Path) -> io::Result<()> {
+    fs::create_dir_all(path.join(DAMAGED_FOLDER))?;
+    for (from, to) in succession(path) {
+        if from.try_exists()? && !to.try_exists()? {
+            fs::rename(&from, &to)?;
+            for folder in [to.parent(), from.parent()].into_iter().flatten() {
+                fs::File::open(folder)?.sync_all()?;
+            }
+        }
+    }
+    fs::remove_dir_all(path.join(SUCCESSOR_FOLDER))
 }
 
 fn check_stores(path: &Path) -> Result<(), Failure> {
@@ -288,6 +349,25 @@ mod tests {
     use ministry_transport::{Authority, PrivateKey};
 
     use super::*;
+
+    #[test]
+    fn a_new_identity_is_installed_after_a_crash_at_any_step() {
+        for done in 0..SET_ASIDE.len() + 2 {
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path();
+            for name in [DAMAGED_FOLDER, SUCCESSOR_FOLDER] {
+                fs::create_dir(path.join(name)).unwrap();
+            }
+            for (step, (from, _)) in succession(path).enumerate() {
+                fs::write(from, [step as u8]).unwrap();
+            }
+            succession(path).take(done).for_each(|(from, to)| fs::rename(from, to).unwrap());
+            install_successor(path).unwrap();
+            for (step, (_, to)) in succession(path).enumerate() {
+                assert_eq!(fs::read(to).unwrap(), [step as u8], "after {done} steps");
+            }
+        }
+    }
     use crate::failure::Kind;
 
     fn identity(folder: &NewFolder, authority: &Authority) -> Identity {

@@ -16,6 +16,7 @@ mod generate;
 mod health;
 mod join;
 mod pages;
+mod rejoin;
 mod rescue;
 mod run;
 mod service_manager;

@@ -36,12 +36,14 @@ use crate::failure::Failure;
 use crate::folder::{DataFolder, write_addresses};
 use crate::pages::Pages;
 use crate::service_manager::ServiceManager;
-use crate::{health, join, settings};
+use crate::{health, join, rejoin, settings};
 
 /// Interval between updates of the health page.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout of an orderly shutdown, shorter than the time after which service managers kill.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time for which a failed disk may delay the exit.
+const FAILURE_NOTE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The wall clock of the machine.
 struct WallClock;
@@ -69,8 +71,7 @@ pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Re
     let pages = Pages::new(settings.prometheus);
     serve_pages(&settings, &health, &pages, pages_stopped, &mut tasks).await?;
 
-    let fatal = Fatal::new();
-    let node = start(&folder, &settings, &fatal).await?;
+    let (folder, node) = start_or_rejoin(folder, &settings).await?;
     // The node starts once.
     let _ = pages.node.set(node.view());
     tracing::info!(node = %folder.node, address = %settings.address().map_err(Failure::usage)?,
@@ -80,6 +81,8 @@ pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Re
         // Flush nothing: after a disk error, the state in memory cannot be trusted.
         tracing::error!(reason, "the disk failed: exiting without flushing");
         eprintln!("ministryd: the disk of {} failed: {reason}", data.display());
+        let _ =
+            timeout(FAILURE_NOTE_TIMEOUT, spawn_blocking(move || folder.set_failed(true))).await;
         std::process::exit(1);
     }
     *health.lock() = health::stopping(folder.node);
@@ -130,12 +133,34 @@ async fn serve_pages(
     Ok(())
 }
 
-/// Opens the stores and starts the node.
-async fn start(
-    folder: &Arc<DataFolder>,
+/// Starts the node, under a new identity if its stores are damaged.
+async fn start_or_rejoin(
+    folder: Arc<DataFolder>,
     settings: &NodeSettings,
-    fatal: &Fatal,
-) -> Result<Node, Failure> {
+) -> Result<(Arc<DataFolder>, Node), Failure> {
+    let rejoins = async || {
+        anyhow::Ok(settings.recovery.rejoin_when_damaged && rejoin::if_damaged(&folder).await?)
+    };
+    // A start reads only a part of the stores, so it may succeed in spite of the damage.
+    let has_rejoined = folder.has_failed() && rejoins().await?;
+    folder.set_failed(false);
+    if !has_rejoined {
+        match start(&folder, settings).await {
+            Ok(node) => return Ok((folder, node)),
+            Err(failure) if !rejoins().await? => return Err(failure),
+            Err(_) => {}
+        }
+    }
+    let path = folder.path.clone();
+    drop(folder);
+    let folder = Arc::new(DataFolder::open(&path)?);
+    let node = start(&folder, settings).await?;
+    Ok((folder, node))
+}
+
+/// Opens the stores and starts the node.
+async fn start(folder: &Arc<DataFolder>, settings: &NodeSettings) -> Result<Node, Failure> {
+    let fatal = Fatal::new();
     let listener = TcpAccept::bind(settings.listen).await.map_err(|error| {
         anyhow!(
             "cannot listen on {}: {error}; stop the program that uses this address, or choose \
@@ -168,7 +193,7 @@ async fn start(
         founding: folder.founding()?,
         seeds: folder.addresses(),
         device: stores.device,
-        fatal: fatal.clone(),
+        fatal,
     };
     Ok(Node::start(parts).await?)
 }

@@ -149,6 +149,20 @@ impl RocksKv {
         Ok(RocksKv { store: Arc::new(Store { db, folder: folder.to_owned() }) })
     }
 
+    /// Reads a whole state that is not open, and returns what is damaged. Errors of the operating system are no
+    /// damage. Changes nothing. Blocks.
+    pub fn find_damage(folder: &Path) -> Option<String> {
+        let mut options = options();
+        options.create_if_missing(false);
+        let read = DB::open_for_read_only(&options, folder, false).and_then(|db| {
+            db.iterator(rocksdb::IteratorMode::Start).try_for_each(|record| record.map(drop))
+        });
+        let error = read.err()?;
+        let is_damage =
+            error.kind() == ErrorKind::Corruption || error.as_ref().contains("No such file");
+        is_damage.then(|| error.into_string())
+    }
+
     /// Returns the folder of the database.
     pub fn folder(&self) -> &Path {
         &self.store.folder

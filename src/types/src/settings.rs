@@ -116,6 +116,8 @@ pub struct RecoverySettings {
     pub drain_slow_disk_after: Seconds,
     /// Interval at which the members of a ministry compare their states.
     pub compare_states_every: Seconds,
+    /// A node whose log or state is damaged joins again as a new node. Otherwise it ends.
+    pub rejoin_when_damaged: bool,
 }
 
 impl Default for RecoverySettings {
@@ -127,6 +129,7 @@ impl Default for RecoverySettings {
             disk_hangs_after: Seconds(20),
             drain_slow_disk_after: Seconds(600),
             compare_states_every: Seconds(60),
+            rejoin_when_damaged: true,
         }
     }
 }

@@ -168,6 +168,9 @@ pub trait Admin {
     /// Moves the data and roles of a node to other nodes, or ends that. [`Admin::status`] shows the
     /// progress.
     async fn drain(node: NodeId, draining: bool) -> Result<(), AdminError>;
+    /// From a node whose stores have this damage: drains it, and removes it when it is empty. Returns a token for its
+    /// new identity. Refused while the cluster may need those stores. Can be repeated.
+    async fn retire(node: NodeId, damage: String) -> Result<Invitation, AdminError>;
     /// Removes a node that has no data and no roles, and revokes its certificate.
     async fn remove_node(node: NodeId) -> Result<(), AdminError>;
     /// To each node: returns the state of its scrub. `start`: begins one, unless it is running.

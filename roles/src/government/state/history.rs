@@ -80,6 +80,10 @@ impl Government {
             Order::SetNodeDraining { node, draining: false } => {
                 (format!("node {}", node.short()), "it can have data and roles again".to_owned())
             }
+            Order::Retire { node } => (
+                format!("node {}", node.short()),
+                "its machine joins again as a new node".to_owned(),
+            ),
             Order::RemoveNode { node } => {
                 (format!("node {}", node.short()), "the node is removed".to_owned())
             }

@@ -51,3 +51,16 @@ fn a_minister_that_differs_fills_no_new_member() {
     let orders: Vec<&str> = world.plan().iter().map(|decision| decision.order.word()).collect();
     assert!(orders.contains(&"appoint") && !orders.contains(&"replace-member"), "{orders:?}");
 }
+
+#[test]
+fn a_node_is_retired_only_while_everything_is_served_without_it() {
+    let (mut world, minister, [clerk, _], _) = World::governed();
+    let check = |world: &World| crate::president::retirement::check(&world.view(), node(clerk));
+    assert!(check(&world).unwrap_err().contains("still answers"));
+    world.silence(clerk, SUSPECT_AFTER);
+    assert!(check(&world).unwrap_err().contains("placement group"));
+    world.settle();
+    assert_eq!(check(&world), Ok(()));
+    world.silence(minister, SUSPECT_AFTER);
+    assert!(check(&world).unwrap_err().contains("ministry 1"));
+}

@@ -1,0 +1,102 @@
+//! Lets a node whose log, state or snapshot is damaged join again under a new identity.
+//!
+//! [`crate::run`] calls this after a failed start, and before the start that follows a storage failure. The president
+//! retires the old id and refills the new one. The file data stays in place and is compared with the other replicas.
+//!
+//! # Invariants
+//!
+//! The old id never runs with empty stores. Nothing is deleted, and nothing is moved before the president has
+//! confirmed that the cluster works without this node.
+//!
+//! # Failure modes
+//!
+//! If the president refuses or does not answer, the node ends, and its next start tries again. A node rejoins only once
+//! until an operator removes the folder `damaged`, so a bad disk is not refilled again and again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use ministry_raft::{FileSpool, RocksLog};
+use ministry_storage::RocksKv;
+use ministry_transport::join::enroll;
+use ministry_transport::{
+    Dialer, JoinToken, Peers, PrivateKey, Revocations, Role, Security, Service, Target,
+    TcpConnector,
+};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_wire::admin::{AdminClient, AdminError};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::folder::{DAMAGED_FOLDER, DataFolder};
+
+/// How long the node waits for the president in each of the two steps.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Pause between two rounds of requests.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Reads all stores except the file data. If one is damaged, gets a new identity and returns `true`. The folder must
+/// then be opened again.
+pub async fn if_damaged(folder: &Arc<DataFolder>) -> anyhow::Result<bool> {
+    let examined = Arc::clone(folder);
+    let Some(damage) = spawn_blocking(move || find_damage(&examined)).await? else {
+        return Ok(false);
+    };
+    rejoin(folder, &damage)
+        .await
+        .with_context(|| format!("{damage}, and the node cannot be refilled"))?;
+    tracing::error!(
+        damage,
+        "this node joins again as a new one: check its disk, then remove the folder 'damaged'"
+    );
+    Ok(true)
+}
+
+fn find_damage(folder: &DataFolder) -> Option<String> {
+    let examine = |store, find: fn(&std::path::Path) -> Option<String>| {
+        let why = folder.has_stores().then(|| find(&folder.store(store)))??;
+        Some(format!("the store '{store}' is damaged ({why})"))
+    };
+    examine("log", RocksLog::find_damage)
+        .or_else(|| examine("state", RocksKv::find_damage))
+        .or_else(|| examine("snapshots", FileSpool::find_damage))
+}
+
+async fn rejoin(folder: &Arc<DataFolder>, damage: &str) -> anyhow::Result<()> {
+    let earlier = folder.store(DAMAGED_FOLDER);
+    if earlier.exists() {
+        bail!("it was damaged before; check its disk, then remove {}", earlier.display());
+    }
+    let token = retire(folder, damage).await?;
+    let joining = enroll(&TcpConnector, &token, PrivateKey::generate()?, Role::Node, None);
+    let joined = timeout(PATIENCE, joining).await.context("the president does not answer")??;
+    let folder = Arc::clone(folder);
+    spawn_blocking(move || folder.save_successor(&joined.identity)).await?
+}
+
+/// Asks the president to retire this node. Returns the token for the new identity.
+async fn retire(folder: &DataFolder, damage: &str) -> anyhow::Result<JoinToken> {
+    let security = Security::tls(folder.identity.clone())?.with_stores(folder.stores_are_made()?);
+    let dialer = Dialer::new(Arc::new(TcpConnector), Arc::new(security), Revocations::default());
+    let peers = Peers::new(Arc::new(dialer));
+    let (began, mut addresses, mut reason) = (Instant::now(), folder.addresses(), None);
+    while began.elapsed() < PATIENCE {
+        for address in addresses.clone() {
+            let request = async |client: AdminClient, context| {
+                client.retire(context, folder.node, damage.to_owned()).await
+            };
+            match peers.call(Target::any(address), Service::Admin, ATTEMPT_TIMEOUT, request).await {
+                Ok(Ok(invitation)) => return Ok(invitation.token.parse()?),
+                Ok(Err(AdminError::NotPresident { address, .. })) => {
+                    addresses.extend(address.filter(|new| !addresses.contains(new)));
+                }
+                Ok(Err(error)) => reason = Some(error.to_string()),
+                Err(error) => reason = reason.or(Some(error.to_string())),
+            }
+        }
+        sleep(PAUSE).await;
+    }
+    let reason = reason.as_deref().unwrap_or("no president answers");
+    Err(anyhow!("{reason}; start it again when the other nodes work; nothing was changed"))
+}
