@@ -27,7 +27,8 @@ use ministry_transport::{Connector, Dialer, Listener, Peers, Revocations, Securi
 use ministry_types::government::NodeProfile;
 use ministry_types::kv::Kv;
 use ministry_types::settings::RecoverySettings;
-use ministry_types::{GroupId, MinistryId, NodeId};
+use ministry_types::{GroupId, InodeId, MinistryId, NodeId};
+use ministry_wire::node::DirectoryPage;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -105,6 +106,7 @@ pub struct NodeStatus {
 pub struct Node {
     log: ClusterLog,
     groups: Groups,
+    calls: Arc<NodeCalls>,
     replicas: Arc<Replicas>,
     storekeeper: Arc<Storekeeper>,
     registration: Arc<Registration>,
@@ -190,7 +192,7 @@ impl Node {
             Arc::new(Registration::new(log.clone(), peers, parts.profile, parts.seeds));
         let services = Arc::new(ServiceRouter::new(
             groups.clone(),
-            calls,
+            Arc::clone(&calls),
             Arc::clone(&status),
             Arc::clone(&storekeeper),
         ));
@@ -207,6 +209,7 @@ impl Node {
         Ok(Node {
             log,
             groups,
+            calls,
             replicas,
             storekeeper,
             registration,
@@ -234,6 +237,12 @@ impl Node {
     /// Returns what the node knows about the cluster, for its status page.
     pub fn view(&self) -> NodeView {
         self.status.view()
+    }
+
+    /// Returns the entries of a directory after a cookie. The newest changes may be missing. `None`: the directory does
+    /// not exist, or its ministry does not answer. Cancel safe.
+    pub fn list(&self, directory: InodeId, after: u64) -> BoxFuture<'_, Option<DirectoryPage>> {
+        self.calls.list(directory, after).boxed()
     }
 
     /// Returns whether the cluster is founded, so that the authority's key needs no other copy.

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ministry_transport::{CallError, Peers, Service, Target};
-use ministry_types::NodeId;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
+use ministry_types::{InodeId, NodeId};
 use ministry_wire::node::{
-    Appointment, Handover, MemberChange, NodeClient, NodeRefusal, NodeReport, Ping,
+    Appointment, DirectoryPage, Handover, MemberChange, NodeClient, NodeRefusal, NodeReport, Ping,
 };
 use tarpc::client::RpcError;
 use tarpc::context::Context;
@@ -85,6 +85,21 @@ impl NodeCalls {
             client.hand_over(context, step).await
         })
         .await
+    }
+
+    /// Lists a directory from this node's replica, or else at its minister.
+    pub async fn list(&self, directory: InodeId, after: u64) -> Option<DirectoryPage> {
+        if let Some(page) = self.replicas.list(directory, after).await {
+            return Some(page);
+        }
+        let map = Arc::clone(&self.map.borrow());
+        let minister = map.ministries.get(&map.ownership.owner(directory)?)?.minister;
+        let asked = self.call(
+            minister.filter(|to| *to != self.me)?,
+            ATTEMPT_TIMEOUT,
+            |client, context| async move { client.list(context, directory, after).await },
+        );
+        asked.await.ok()?
     }
 
     /// Returns those of the nodes that answer this one, itself included.

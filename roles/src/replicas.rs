@@ -10,8 +10,10 @@ use std::time::Duration;
 use ministry_raft::{GroupKind, Groups, RaftError, StateError};
 use ministry_types::government::{ClusterMap, MinistryEntry, NodeCondition};
 use ministry_types::kv::Kv;
-use ministry_types::{LogIndex, MinistryId, NodeId};
-use ministry_wire::node::{Appointment, GroupReport, Handover, MemberChange, NodeRefusal};
+use ministry_types::{InodeId, LogIndex, MinistryId, NodeId};
+use ministry_wire::node::{
+    Appointment, DirectoryPage, GroupReport, Handover, MemberChange, NodeRefusal,
+};
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -74,6 +76,12 @@ impl Replicas {
     /// Returns all replicas.
     pub fn all(&self) -> Vec<Arc<Replica>> {
         self.replicas.lock().values().map(|open| Arc::clone(&open.replica)).collect()
+    }
+
+    /// Lists a directory, if this node has a replica of it.
+    pub async fn list(&self, directory: InodeId, after: u64) -> Option<DirectoryPage> {
+        let owner = self.context.map.borrow().ownership.owner(directory)?;
+        self.get(owner)?.list(directory, after).await
     }
 
     /// Returns the state of each replica, for the president.

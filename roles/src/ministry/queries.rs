@@ -8,9 +8,11 @@ use bytes::Bytes;
 use ministry_namespace::{Covered, QueryRefusal, Recorder, Unlogged, UnloggedView};
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::leases::LeasedRecords;
-use ministry_types::operations::Answer;
-use ministry_types::{ClientId, Epoch, InodeId, LogIndex, SessionId};
+use ministry_types::limits::LISTING_ENTRIES_MAX;
+use ministry_types::operations::{AccessTimes, Answer, Query};
+use ministry_types::{Caller, ClientId, Epoch, InodeId, LogIndex, SessionId};
 use ministry_wire::minister::{Leases, QueryReply, QueryRequest, Refusal};
+use ministry_wire::node::DirectoryPage;
 use tokio::time::Instant;
 
 use super::leases::{Asker, Change};
@@ -93,6 +95,19 @@ impl Replica {
         };
         let found = self.context.threads.call(|| inodes.into_iter().filter_map(find).collect());
         found.await.unwrap_or_default()
+    }
+
+    /// Lists a directory as far as this member has applied the log. The read is not linearizable.
+    pub async fn list(&self, inode: InodeId, after: u64) -> Option<DirectoryPage> {
+        let (entries_max, access) = (LISTING_ENTRIES_MAX as u32, AccessTimes::Never);
+        let query = Query::List { inode, after, entries_max, attributes: true, access };
+        let machine = Arc::clone(&self.machine);
+        let list =
+            move || machine.read(|view| machine.namespace().query(view, &Caller::root(), &query));
+        match self.context.threads.call(list).await? {
+            Ok(Ok(Answer::Listing { entries, end, .. })) => Some(DirectoryPage { entries, end }),
+            _ => None,
+        }
     }
 
     /// Answers a query from the present state. Returns the moment for [`LeaseTable::grant`], an index

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ministry_types::NodeId;
 use ministry_types::government::NodeProfile;
+use ministry_types::{InodeId, NodeId};
 use ministry_wire::node::{
-    Appointment, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
+    Appointment, DirectoryPage, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
 };
 use tarpc::context::Context;
 use tokio::time::Instant;
@@ -64,6 +64,10 @@ impl Node for NodeService {
             return BTreeSet::new();
         }
         self.calls.reached(nodes).await
+    }
+
+    async fn list(self, _: Context, directory: InodeId, after: u64) -> Option<DirectoryPage> {
+        self.replicas.list(directory, after).await
     }
 
     async fn register(

@@ -5,6 +5,7 @@
 //! ministryd.toml   settings                                        addresses   other nodes
 //! founding.toml    first node, until its first start: authority    lock        held by the process
 //! log/ state/ chunks/ snapshots/   the stores; stores-made: the stores must exist from now on
+//! files/           hard links to the file data, by name
 //! failed           the last process ended with a storage failure   successor/  the next identity
 //! damaged/         identity and stores from before the node joined again
 //! ```

@@ -11,6 +11,7 @@
 mod check;
 mod cli;
 mod failure;
+mod file_tree;
 mod folder;
 mod generate;
 mod health;

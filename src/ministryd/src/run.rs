@@ -36,7 +36,7 @@ use crate::failure::Failure;
 use crate::folder::{DataFolder, write_addresses};
 use crate::pages::Pages;
 use crate::service_manager::ServiceManager;
-use crate::{health, join, rejoin, settings};
+use crate::{file_tree, health, join, rejoin, settings};
 
 /// Interval between updates of the health page.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -76,7 +76,10 @@ pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Re
     let _ = pages.node.set(node.view());
     tracing::info!(node = %folder.node, address = %settings.address().map_err(Failure::usage)?,
         version = env!("CARGO_PKG_VERSION"), "node started");
-    let ended = watch(&node, &folder, &health, &mut signals).await;
+    let ended = tokio::select! {
+        ended = watch(&node, &folder, &health, &mut signals) => ended,
+        never = file_tree::run(&node, &folder, &settings) => match never {},
+    };
     if let Ended::Failed(reason) = &ended {
         // Flush nothing: after a disk error, the state in memory cannot be trusted.
         tracing::error!(reason, "the disk failed: exiting without flushing");

@@ -74,7 +74,7 @@ pub use intents::REGION_BYTES;
 use intents::Regions;
 use intents::{IntentGuard, Intents};
 pub use levelling::{Described, Digest, HOLE_DIGEST, Listed, folder_number};
-pub use object::FOLDER_INODES;
+pub use object::{FOLDER_INODES, data_path};
 use object::{Object, ObjectState, Objects, Scope, folder_path, object_of_file, object_path};
 pub use salvage::{BlockTrust, SalvagedObject};
 pub use space::Searched;

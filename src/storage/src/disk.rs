@@ -63,7 +63,7 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Creates a folder, if it does not exist.
     fn create_dir(&self, path: &str) -> io::Result<()>;
 
-    /// Removes a file. Returns `false` if it did not exist.
+    /// Removes a file and frees its space, even if it has other hard links. Returns `false` if it did not exist.
     fn remove(&self, path: &str) -> io::Result<bool>;
 
     /// Renames a file within its folder, and replaces the target.
@@ -267,8 +267,13 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &str) -> io::Result<bool> {
-        match std::fs::remove_file(self.full(path)) {
-            Ok(()) => Ok(true),
+        use std::os::unix::fs::MetadataExt;
+        let path = self.full(path);
+        let is_linked = path.metadata().is_ok_and(|file| file.nlink() > 1);
+        let linked =
+            is_linked.then(|| std::fs::File::options().write(true).open(&path)).transpose()?;
+        match std::fs::remove_file(path) {
+            Ok(()) => linked.map_or(Ok(()), |file| file.set_len(0)).map(|()| true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
         }

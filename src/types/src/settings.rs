@@ -175,6 +175,8 @@ pub struct NodeSettings {
     pub offers_metadata: bool,
     /// Relative share of the data; 0: the node stores none.
     pub storage_weight: f64,
+    /// Pause between two updates of the folder `files`; 0: there is no such folder.
+    pub link_files_every: Seconds,
     /// Log filter, unless `MINISTRY_LOG` is set.
     pub log: String,
     /// Log file; default: standard error.
@@ -195,6 +197,7 @@ impl Default for NodeSettings {
             failure_domain: String::new(),
             offers_metadata: true,
             storage_weight: 1.0,
+            link_files_every: Seconds(600),
             log: "info".to_owned(),
             log_file: None,
             log_format: LogFormat::Text,

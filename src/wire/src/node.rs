@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ministry_types::government::NodeProfile;
 use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
+use ministry_types::operations::Entry;
 use ministry_types::{
     Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId, NodeId, PgId, Term,
 };
@@ -274,6 +275,15 @@ pub enum Handover {
     },
 }
 
+/// A part of a directory, with the attributes of its entries.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryPage {
+    /// The entries.
+    pub entries: Vec<Entry>,
+    /// There are no further entries.
+    pub end: bool,
+}
+
 /// Requests between nodes.
 #[tarpc::service]
 pub trait Node {
@@ -288,6 +298,9 @@ pub trait Node {
     async fn change_members(change: MemberChange) -> Result<(), NodeRefusal>;
     /// From the president: asks which of these nodes answer this one.
     async fn reach(nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId>;
+    /// To a member of a ministry: returns the entries of a directory after this cookie. Takes no lease back, so the
+    /// newest changes may be missing. `None`: the member does not have the directory.
+    async fn list(directory: InodeId, after: u64) -> Option<DirectoryPage>;
     /// To the president: registers a node with its profile.
     async fn register(node: NodeId, profile: NodeProfile) -> Result<(), NodeRefusal>;
 }

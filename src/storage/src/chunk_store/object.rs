@@ -50,6 +50,11 @@ pub(super) fn object_path(object: ObjectId) -> String {
     format!("{}/{:016x}.{:04x}", folder_path(inode), inode.0, pg.0)
 }
 
+/// Returns the path of the file with an object's bytes, below the folder of the store.
+pub fn data_path(object: ObjectId) -> String {
+    format!("{}.data", object_path(object))
+}
+
 /// Makes the names in a folder durable.
 pub(super) fn sync_folder(disk: &dyn Disk, path: &str) -> Result<(), ChunkError> {
     disk.sync_dir(path).map_err(|error| ChunkError::sync(path, &error))
