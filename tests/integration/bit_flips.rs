@@ -1,6 +1,7 @@
 //! Bits flip on the disks of single nodes. No wrong byte is served, and everything is repaired.
 
 use std::fs::{self, File};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -11,10 +12,10 @@ use rand::{Rng, SeedableRng};
 
 use crate::MINUTE;
 
-/// Flips a random bit in the first part of a file.
-fn flip(path: &Path, percent: u64, random: &mut SmallRng) {
+/// Flips a random bit in a part of a file.
+fn flip(path: &Path, bytes: Range<u64>, random: &mut SmallRng) {
     let file = File::options().read(true).write(true).open(path).unwrap();
-    let at = random.random_range(0..file.metadata().unwrap().len() * percent / 100);
+    let at = random.random_range(bytes);
     let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 1 << random.random_range(0..8)], at).unwrap();
@@ -50,7 +51,8 @@ fn nodes_with_a_damaged_log_or_state_are_refilled_one_after_the_other() {
         cluster.stop_node(node);
         cluster.set(node, "compare_states_every", "2");
         // The end of a table has filters and padding, whose damage does no harm.
-        flip(&largest(&cluster.data(node).join(store), part), 50, &mut random);
+        let file = largest(&cluster.data(node).join(store), part);
+        flip(&file, 0..file.metadata().unwrap().len() / 2, &mut random);
         let mut files = 0;
         wait::until_true(
             3 * MINUTE,
@@ -99,11 +101,14 @@ fn a_damaged_node_keeps_its_stores_if_they_are_needed_or_it_was_damaged_before()
 
 #[test]
 fn flipped_bits_in_data_and_checksums_are_never_served_and_one_scrub_repairs_all() {
+    /// The 50 blocks of a file, their checksums, and the header.
+    static PLACES: [(&str, Range<u64>); 3] =
+        [("data", 0..204_800), ("sum", 4096..4296), ("sum", 0..48)];
     let mut random = SmallRng::seed_from_u64(2);
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let files = size("MINISTRY_FLIPS", 60, 300);
     for number in 0..files {
-        fs::write(cluster.mount(0).join(number.to_string()), tree::bytes(number, 200_000)).unwrap();
+        fs::write(cluster.mount(0).join(number.to_string()), tree::bytes(number, 204_800)).unwrap();
     }
     cluster.ctl(&["scrub", "--wait"]).within(2 * MINUTE).ok();
     // Without open files, so that the node reads all of each file again.
@@ -112,19 +117,20 @@ fn flipped_bits_in_data_and_checksums_are_never_served_and_one_scrub_repairs_all
     replicas.retain(|path| path.starts_with(cluster.data(1)));
     replicas.sort();
     assert_eq!(replicas.len() as u64, files);
-    let damaged = replicas.iter().zip(["data", "sum"].iter().cycle());
-    let damaged: Vec<PathBuf> = damaged.map(|(path, ending)| path.with_extension(ending)).collect();
-    let good: Vec<Vec<u8>> = damaged.iter().map(|path| fs::read(path).unwrap()).collect();
-    damaged.iter().for_each(|path| flip(path, 100, &mut random));
+    let damaged = replicas.iter().zip(PLACES.iter().cycle());
+    let damaged: Vec<_> =
+        damaged.map(|(path, (ending, bytes))| (path.with_extension(ending), bytes)).collect();
+    let good: Vec<Vec<u8>> = damaged.iter().map(|(path, _)| fs::read(path).unwrap()).collect();
+    damaged.iter().for_each(|(path, bytes)| flip(path, (*bytes).clone(), &mut random));
     cluster.start_node(1);
     cluster.wait_until_healthy();
     let fresh = cluster.add_mount();
     for number in 0..files / 2 {
         let read = fs::read(cluster.mount(fresh).join(number.to_string())).unwrap();
-        assert!(read == tree::bytes(number, 200_000), "file {number}");
+        assert!(read == tree::bytes(number, 204_800), "file {number}");
     }
     cluster.ctl(&["scrub", "--wait"]).within(2 * MINUTE).ok();
-    for (path, good) in damaged.iter().zip(good) {
+    for ((path, _), good) in damaged.iter().zip(good) {
         assert!(fs::read(path).unwrap() == good, "{path:?} is not repaired");
     }
     cluster.assert_all_run();

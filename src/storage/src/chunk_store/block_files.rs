@@ -122,7 +122,8 @@ impl BlockFiles {
         let path = path.to_owned();
         let counts = Mutex::default();
         let files = BlockFiles { path, data, sums, data_bytes, header, counts, stream: 0..0 };
-        if bytes.is_empty() {
+        // Also repairs a damaged copy.
+        if !bytes.starts_with(&header.encode()) && (bytes.is_empty() || !is_zero(&bytes)) {
             files.write_header(header)?;
         }
         Ok(Some((files, made)))

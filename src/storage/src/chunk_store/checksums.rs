@@ -19,7 +19,9 @@ pub(super) const HOLE: u32 = 0;
 
 const MAGIC: &[u8; 8] = b"MINSUMS\0";
 /// Magic, format, truncate sequence, and their checksum.
-pub(super) const HEADER_USED: usize = 24;
+const COPY_BYTES: usize = 24;
+/// The header is stored twice. Other replicas cannot repair it, because they may have made other truncations.
+pub(super) const HEADER_USED: usize = 2 * COPY_BYTES;
 /// Stored for a block whose CRC-32C is 0, because 0 means a hole.
 const ZERO_CRC: u32 = 0xffff_ffff;
 
@@ -112,11 +114,12 @@ impl Header {
     /// Encodes the header. It fits into one sector, so that a write replaces all or nothing.
     pub(super) fn encode(&self) -> [u8; HEADER_USED] {
         let mut bytes = [0; HEADER_USED];
-        let (body, check) = bytes.split_at_mut(HEADER_USED - 4);
+        let (body, check) = bytes[..COPY_BYTES].split_at_mut(COPY_BYTES - 4);
         body[..8].copy_from_slice(MAGIC);
         body[8..12].copy_from_slice(&CHECKSUM_FORMAT.to_le_bytes());
         body[12..20].copy_from_slice(&self.truncate_sequence.to_le_bytes());
         check.copy_from_slice(&crc32c::crc32c(body).to_le_bytes());
+        bytes.copy_within(..COPY_BYTES, COPY_BYTES);
         bytes
     }
 
@@ -125,8 +128,15 @@ impl Header {
         if is_zero(bytes) {
             return Ok(Header::default());
         }
-        let bytes: &[u8; HEADER_USED] = bytes.first_chunk().ok_or(HeaderError::Damaged)?;
-        let (body, check) = bytes.split_at(HEADER_USED - 4);
+        match Header::decode_copy(bytes) {
+            Err(HeaderError::Damaged) => Header::decode_copy(bytes.get(COPY_BYTES..).unwrap_or_default()),
+            first => first,
+        }
+    }
+
+    fn decode_copy(bytes: &[u8]) -> Result<Header, HeaderError> {
+        let bytes: &[u8; COPY_BYTES] = bytes.first_chunk().ok_or(HeaderError::Damaged)?;
+        let (body, check) = bytes.split_at(COPY_BYTES - 4);
         if body.get(..8) != Some(MAGIC) || check != crc32c::crc32c(body).to_le_bytes() {
             return Err(HeaderError::Damaged);
         }
@@ -149,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_reads_back_and_a_flipped_bit_is_noticed() {
+    fn a_header_reads_back_until_both_copies_are_damaged() {
         let header = Header { truncate_sequence: 77 };
         let bytes = header.encode();
         assert_eq!(Header::decode(&bytes), Ok(header));
@@ -157,6 +167,8 @@ mod tests {
         for bit in 0..HEADER_USED * 8 {
             let mut damaged = bytes;
             damaged[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(Header::decode(&damaged), Ok(header));
+            damaged[(bit / 8 + COPY_BYTES) % HEADER_USED] ^= 1 << (bit % 8);
             assert_eq!(Header::decode(&damaged), Err(HeaderError::Damaged));
         }
     }
