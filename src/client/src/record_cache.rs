@@ -42,6 +42,10 @@ use crate::data_cache::DataCache;
 
 /// How long the client believes that other clients change the data of a file. Then it asks again.
 const WRITTEN_FOR: Duration = Duration::from_secs(1);
+/// Memory of a record beside its key and value: its place in a half-full B-tree, and two allocations.
+const RECORD_OVERHEAD_BYTES: usize = 192;
+/// Maximum size of the records about one inode, so that listing a huge directory does not empty the cache.
+const INODE_BYTES_MAX: usize = CACHED_BYTES_MAX / 2;
 
 /// The cache of one session.
 #[derive(Debug)]
@@ -87,13 +91,19 @@ struct Cached {
     written: Option<Instant>,
 }
 
-/// Returns the size of a record.
+/// Returns the memory of a record.
 fn size_of(key: &Bytes, value: Option<&Bytes>) -> usize {
-    key.len() + value.map_or(0, Bytes::len)
+    RECORD_OVERHEAD_BYTES + key.len() + value.map_or(0, Bytes::len)
 }
 
 impl Cached {
     fn put(&mut self, covered: Covered, key: Bytes, value: Option<Bytes>) {
+        if self.bytes > INODE_BYTES_MAX {
+            self.ranges.clear();
+            for (key, value) in std::mem::take(&mut self.parts) {
+                self.bytes -= size_of(&key, value.as_ref());
+            }
+        }
         self.bytes += size_of(&key, value.as_ref());
         let before = match covered {
             Covered::Inode(_) => std::mem::replace(&mut self.inode, value).map(Some),

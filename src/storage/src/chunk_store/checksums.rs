@@ -129,7 +129,9 @@ impl Header {
             return Ok(Header::default());
         }
         match Header::decode_copy(bytes) {
-            Err(HeaderError::Damaged) => Header::decode_copy(bytes.get(COPY_BYTES..).unwrap_or_default()),
+            Err(HeaderError::Damaged) => {
+                Header::decode_copy(bytes.get(COPY_BYTES..).unwrap_or_default())
+            }
             first => first,
         }
     }
