@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::time::Duration;
 
 use ministry_tests::load::{Kind, Load};
-use ministry_tests::{Cluster, Plan};
+use ministry_tests::{Cluster, Plan, sizes};
 use serde_json::Value;
 
 /// Time limit for moving the data of a node.
@@ -76,4 +76,26 @@ fn a_scrub_repairs_a_damaged_replica() {
     scrub(2 * 4096);
     scrub(0);
     assert!(fs::read(&path).unwrap() == content);
+}
+
+#[test]
+fn a_cluster_moves_to_other_nodes_under_load() {
+    let nodes = sizes::size("MINISTRY_NODES", 3, 5) as usize;
+    let mut cluster = Cluster::with(Plan { nodes, ..Plan::default() });
+    let mut load = Load::new(1, &[(Kind::Overwrite, "overwrite"), (Kind::Rename, "rename")]);
+    load.prepare(cluster.mount(0));
+    let running = load.start(cluster.mount(0));
+    for old in 0..nodes {
+        let new = cluster.add_node();
+        cluster
+            .ctl(&["node", "replace", cluster.id(old), "--by", cluster.id(new)])
+            .within(2 * MOVES)
+            .ok();
+        cluster.kill_node(old);
+    }
+    cluster.wait_until_healthy();
+    let mut load = running.stop();
+    load.verify(cluster.mount(0));
+    let known = fs::read_to_string(cluster.top().join("clients/client-0/addresses")).unwrap();
+    assert!(known.contains(&cluster.ports().node(nodes)), "the next mount needs it: {known}");
 }

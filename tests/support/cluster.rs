@@ -347,6 +347,18 @@ impl Cluster {
             .collect()
     }
 
+    /// Lets another node join, and returns its number when the cluster knows it.
+    pub fn add_node(&mut self) -> usize {
+        let node = self.nodes.len();
+        let token = self.ctl(&["invite", "--node"]).ok();
+        self.ministryd(&["join", token.trim()]).args(self.node_flags(node)).ok();
+        self.start_node(node);
+        wait::until_true(SERVING, "the new node is registered", || {
+            self.ctl(&["status", "--json"]).run().out.contains(self.id(node))
+        });
+        node
+    }
+
     /// Changes a setting of a node, for its next start.
     pub fn set(&self, node: usize, name: &str, value: &str) {
         let path = self.data(node).join("ministryd.toml");

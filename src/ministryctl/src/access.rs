@@ -95,9 +95,7 @@ impl Access {
                 Err(error) => tracing::debug!(%address, %error, "the president does not answer"),
             }
         }
-        let mut addresses: Vec<SocketAddr> =
-            best.map.nodes.values().map(|entry| entry.profile.address).collect();
-        addresses.sort();
+        let addresses = best.map.addresses();
         refresh_addresses(&self.credentials.folder, &addresses);
         for address in addresses {
             if !self.addresses.contains(&address) {

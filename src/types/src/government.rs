@@ -129,6 +129,14 @@ pub struct ClusterMap {
 }
 
 impl ClusterMap {
+    /// Returns the addresses of all nodes, sorted.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        let mut addresses: Vec<_> =
+            self.nodes.values().map(|entry| entry.profile.address).collect();
+        addresses.sort();
+        addresses
+    }
+
     /// Returns the address of a node.
     pub fn address(&self, node: NodeId) -> Option<SocketAddr> {
         self.nodes.get(&node).map(|entry| entry.profile.address)

@@ -14,16 +14,18 @@ use ministry_telemetry::http::{Health, PageServer};
 use ministry_telemetry::logging::{self, LogTarget, LoggingError};
 use ministry_telemetry::{process, recorder};
 use ministry_transport::{Role, Security, TcpConnector};
+use ministry_types::government::ClusterMap;
 use ministry_types::settings::LogFormat;
 use ministry_types::{Caller, FileKind, FsError, InodeId, limits};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::JoinSet;
+use tokio::sync::watch;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, refresh_addresses};
 use crate::failure::{Failure, Kind};
 use crate::mount::plan::Plan;
 use crate::mount::presence::Presence;
@@ -41,6 +43,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
     let place = place::check(&plan.directory, plan.options.non_empty)?;
     let credentials = Credentials::load(&plan.credentials, Role::Client, &plan.addresses)?;
+    let folder = std::path::absolute(&credentials.folder)?;
     if reporting {
         background::detach();
     }
@@ -63,6 +66,7 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
         }
         let (path, cache) = (&plan.source.path, plan.options.caching());
         let (client, root) = connect(credentials, path, cache, plan.timeout).await?;
+        tasks.spawn(keep_addresses(client.map(), folder));
         let options = MountOptions { root, ..options };
         let result = mount_and_wait(client.clone(), options, reporting).await;
         shut_down(&client).await;
@@ -71,6 +75,16 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
     let result = runtime.block_on(serve);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
+}
+
+/// Saves the addresses of the nodes, so that the next mount finds the cluster after all its nodes were replaced.
+async fn keep_addresses(mut map: watch::Receiver<Arc<ClusterMap>>, folder: std::path::PathBuf) {
+    map.mark_changed();
+    while map.changed().await.is_ok() {
+        let (map, folder) = (map.borrow_and_update().clone(), folder.clone());
+        let _best_effort =
+            spawn_blocking(move || refresh_addresses(&folder, &map.addresses())).await;
+    }
 }
 
 /// Connects to the cluster and looks up the directory that becomes the root of the mount. Without
