@@ -38,8 +38,10 @@ mod space;
 mod tracing;
 mod write_behind;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
+
+use ministry_tests::cluster::tool;
 
 /// Maximum resident memory of five nodes and their mount, as promised in the README.
 const MEMORY_MAX: u64 = 600 << 20;
@@ -53,14 +55,6 @@ fn healthy(cluster: &mut ministry_tests::Cluster) {
     let memory = cluster.memory();
     println!("resident: {} MiB", memory >> 20);
     assert!(memory < MEMORY_MAX, "{} MiB of memory", memory >> 20);
-}
-
-/// Returns a program that tests/run has installed, or else its name for the search path.
-fn tool(name: &str) -> PathBuf {
-    let variable = |name| std::env::var_os(name).map(PathBuf::from);
-    let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-    let installed = cache.map(|cache| cache.join("ministry/tools/bin").join(name));
-    installed.filter(|path| path.exists()).unwrap_or_else(|| name.into())
 }
 
 /// Returns a path as text.

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::time::Duration;
 
 use ministry_tests::load::{Kind, Load};
-use ministry_tests::{Cluster, Plan, sizes};
+use ministry_tests::{Cluster, Plan, sizes, tree};
 use serde_json::Value;
 
 /// Time limit for moving the data of a node.
@@ -98,4 +98,30 @@ fn a_cluster_moves_to_other_nodes_under_load() {
     load.verify(cluster.mount(0));
     let known = fs::read_to_string(cluster.top().join("clients/client-0/addresses")).unwrap();
     assert!(known.contains(&cluster.ports().node(nodes)), "the next mount needs it: {known}");
+}
+
+#[test]
+fn a_returning_node_gets_only_what_has_changed() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let bytes = sizes::size("MINISTRY_RESYNC_MIB", 32, 2048) << 20;
+    let file = fs::File::create(cluster.mount(0).join("file")).unwrap();
+    let (old, new) = (tree::bytes(1, 1 << 20), tree::bytes(2, 4096));
+    (0..bytes).step_by(old.len()).for_each(|at| file.write_all_at(&old, at).unwrap());
+    file.sync_all().unwrap();
+    cluster.wait_until_healthy();
+    let copied = |cluster: &Cluster| -> f64 {
+        (0..2).map(|node| cluster.metric(node, "ministry_storekeeper_copied_bytes_total")).sum()
+    };
+    let before = copied(&cluster);
+    cluster.kill_node(2);
+    (0..bytes).step_by(100 * new.len()).for_each(|at| file.write_all_at(&new, at).unwrap());
+    file.sync_all().unwrap();
+    std::thread::sleep(Duration::from_secs(sizes::size("MINISTRY_AWAY_SECONDS", 0, 60)));
+    cluster.start_node(2);
+    ministry_tests::wait::until_true(5 * MOVES, "the node is in sync", || {
+        cluster.json(&["status"])["healthy"] == true
+    });
+    let percent = 100.0 * (copied(&cluster) - before) / bytes as f64;
+    println!("1 % was changed, {percent:.2} % copied");
+    assert!((1.0..5.0).contains(&percent), "{percent} % were copied");
 }

@@ -1,7 +1,6 @@
 //! Ten times the requests that a node accepts: all return, no process exits, memory is bounded.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -60,18 +59,6 @@ fn watch_memory(cluster: &Cluster, done: &AtomicBool) -> u64 {
         std::thread::sleep(Duration::from_millis(50));
     }
     most
-}
-
-/// Returns a counter of a node, or 0 if it does not exist yet.
-fn metric(cluster: &Cluster, node: usize, name: &str) -> f64 {
-    let mut stream =
-        TcpStream::connect(cluster.ports().metrics(node)).expect("the page of metrics");
-    let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    stream.write_all(request).expect("a request");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("an answer");
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
-    value.unwrap_or(0.0)
 }
 
 async fn storm(clients: &[Client], folder: InodeId, busy: &AtomicU64) {
@@ -142,9 +129,8 @@ fn ten_times_the_load_is_slow_and_nothing_worse() {
         done.store(true, Ordering::Relaxed);
         watch.join().expect("the watch does not panic")
     });
-    let refused: f64 = (0..cluster.nodes())
-        .map(|node| metric(&cluster, node, "ministry_minister_busy_total"))
-        .sum();
+    let refused: f64 =
+        (0..cluster.nodes()).map(|node| cluster.metric(node, "ministry_minister_busy_total")).sum();
     println!(
         "{REQUESTS} requests at once: {:?}, {refused} refused, {} given up, at most {} MiB",
         began.elapsed(),

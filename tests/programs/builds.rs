@@ -18,7 +18,7 @@ fn git(folder: &Path, words: &[&str]) -> String {
 }
 
 /// Creates two merged branches with many commits and tags on the local disk, by `git fast-import`.
-fn history(folder: &Path, commits: usize) {
+pub fn history(folder: &Path, commits: usize) {
     git(folder, &["init", "-q"]);
     let mut stream = String::new();
     for number in 1..=commits {

@@ -9,6 +9,7 @@
 //! hangs is killed at its deadline, and the test shows where it waited.
 
 mod builds;
+mod failovers;
 mod fio;
 mod holes;
 mod postgres;

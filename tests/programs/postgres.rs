@@ -98,14 +98,14 @@ fn founded(cluster: &Cluster) -> (Server, PathBuf) {
     (server, record)
 }
 
-fn pgbench(server: &Server, seconds: u64) -> Program {
+pub fn pgbench(server: &Server, seconds: u64) -> Program {
     let words = ["-n", "-c", "4", "-j", "2", "-T"];
     let deadline = Duration::from_secs(seconds) + 5 * MINUTE;
     server.program("pgbench").args(words).arg(seconds.to_string()).within(deadline)
 }
 
 /// Checks that the sums in all four tables agree. Returns the number of transfers.
-fn balance(server: &Server) -> u64 {
+pub fn balance(server: &Server) -> u64 {
     let mut connection = server.connect().unwrap();
     let mut one = |query: &str| connection.run(query).unwrap().remove(0);
     let history = one("SELECT coalesce(sum(delta), 0) FROM pgbench_history");

@@ -4,6 +4,8 @@
 //! also when the test panics; then the last lines of all logs are printed. With `MINISTRY_KEEP=1`
 //! the folder is kept.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -80,6 +82,14 @@ pub fn binaries() -> PathBuf {
         );
     }
     folder
+}
+
+/// Returns a program that tests/run has installed, or else its name for the search path.
+pub fn tool(name: &str) -> PathBuf {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from);
+    let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
+    let installed = cache.map(|cache| cache.join("ministry/tools/bin").join(name));
+    installed.filter(|path| path.exists()).unwrap_or_else(|| name.into())
 }
 
 impl Cluster {
@@ -357,6 +367,17 @@ impl Cluster {
             self.ctl(&["status", "--json"]).run().out.contains(self.id(node))
         });
         node
+    }
+
+    /// Returns a counter of a node, or 0 if it does not exist yet.
+    pub fn metric(&self, node: usize, name: &str) -> f64 {
+        let mut stream = TcpStream::connect(self.ports.metrics(node)).expect("the page of metrics");
+        let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+        stream.write_all(request).expect("a request");
+        let mut text = String::new();
+        stream.read_to_string(&mut text).expect("an answer");
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+        value.unwrap_or(0.0)
     }
 
     /// Changes a setting of a node, for its next start.
