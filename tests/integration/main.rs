@@ -30,6 +30,7 @@ mod permissions;
 mod pools;
 mod programs;
 mod prometheus;
+mod recalls;
 mod regions;
 mod rescue;
 mod scripts;

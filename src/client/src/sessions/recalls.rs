@@ -1,4 +1,12 @@
 //! The task of a session that gives leases back when the minister asks.
+//!
+//! # Invariants
+//!
+//! A recall never waits for the kernel. The kernel caches no names or attributes, and the mount sends it no
+//! invalidations. So a call that holds a lock on a directory, an inode or a page cannot delay a recall.
+//!
+//! A recall waits only until this client's journal and kept data are written. Both concern only objects that the
+//! client has for itself, so they need no recall at another client. `tests/integration/recalls.rs` tries all pairs of calls.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
