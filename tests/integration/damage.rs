@@ -263,7 +263,7 @@ fn corrupt_settings_are_refused_with_the_line() {
 #[test]
 fn a_log_that_lost_its_end_is_refused_and_loses_nothing() {
     let (mut cluster, node) = with_a_stopped_node();
-    cluster.set(node, "rejoin_when_damaged", "false");
+    cluster.set(node, "recovery.rejoin_when_damaged", "false");
     let patient = Patient::new(&cluster, node);
     let log = |data: &Path| largest(&data.join("log/db"), ".log");
     for off in [1, 100, 3_000, u64::MAX] {

@@ -384,9 +384,8 @@ impl Cluster {
     pub fn set(&self, node: usize, name: &str, value: &str) {
         let path = self.data(node).join("ministryd.toml");
         let text = std::fs::read_to_string(&path).expect("the node has settings");
-        let line = text.lines().find(|line| line.starts_with(&format!("{name} = ")));
-        let text =
-            text.replace(line.expect("all settings are written"), &format!("{name} = {value}"));
+        let others = text.lines().filter(|line| !line.starts_with(&format!("{name} = ")));
+        let text = format!("{name} = {value}\n{}\n", others.collect::<Vec<_>>().join("\n"));
         std::fs::write(path, text).expect("our folder");
     }
 

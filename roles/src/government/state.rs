@@ -761,7 +761,7 @@ mod tests {
         let state = Government { revoked: ["ab".to_owned()].into(), ..Government::default() };
         let mut bytes = encode(&state);
         bytes[0] = 3;
-        bytes.truncate(bytes.len() - 2);
+        bytes.truncate(bytes.len() - 4);
         assert!(bytes.ends_with(b"ab"), "the revoked certificates were its last field");
         assert_eq!(decode::<Government>(&bytes).unwrap(), state);
     }
