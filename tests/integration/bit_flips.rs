@@ -49,7 +49,7 @@ fn nodes_with_a_damaged_log_or_state_are_refilled_one_after_the_other() {
         let (node, (store, part)) = (round % 3, PLACES[round % PLACES.len()]);
         let (before, damaged) = (marker(&cluster, node), cluster.data(node).join("damaged"));
         cluster.stop_node(node);
-        cluster.set(node, "compare_states_every", "2");
+        cluster.set(node, "recovery.compare_states_every", "2");
         // The end of a table has filters and padding, whose damage does no harm.
         let file = largest(&cluster.data(node).join(store), part);
         flip(&file, 0..file.metadata().unwrap().len() / 2, &mut random);
@@ -110,7 +110,11 @@ fn flipped_bits_in_data_and_checksums_are_never_served_and_one_scrub_repairs_all
     for number in 0..files {
         fs::write(cluster.mount(0).join(number.to_string()), tree::bytes(number, 204_800)).unwrap();
     }
-    cluster.ctl(&["scrub", "--wait"]).within(2 * MINUTE).ok();
+    let masters = |cluster: &Cluster| -> Vec<String> {
+        let pgs = cluster.json(&["pgs"]);
+        pgs["placement_groups"].as_array().unwrap().iter().map(|pg| pg["master"].to_string()).collect()
+    };
+    let preferred = masters(&cluster);
     // Without open files, so that the node reads all of each file again.
     cluster.stop_node(1);
     let mut replicas = cluster.objects();
@@ -122,14 +126,18 @@ fn flipped_bits_in_data_and_checksums_are_never_served_and_one_scrub_repairs_all
         damaged.map(|(path, (ending, bytes))| (path.with_extension(ending), bytes)).collect();
     let good: Vec<Vec<u8>> = damaged.iter().map(|(path, _)| fs::read(path).unwrap()).collect();
     damaged.iter().for_each(|(path, bytes)| flip(path, (*bytes).clone(), &mut random));
+    let scrub = |cluster: &Cluster| cluster.ctl(&["scrub", "--wait"]).within(2 * MINUTE).ok();
+    wait::until_true(MINUTE, "other nodes are the masters", || masters(&cluster) != preferred);
+    assert!(scrub(&cluster).contains("64 placement groups"), "it has not verified the absent node");
     cluster.start_node(1);
+    wait::until_true(MINUTE, "the node is master again", || masters(&cluster) == preferred);
     cluster.wait_until_healthy();
     let fresh = cluster.add_mount();
     for number in 0..files / 2 {
         let read = fs::read(cluster.mount(fresh).join(number.to_string())).unwrap();
         assert!(read == tree::bytes(number, 204_800), "file {number}");
     }
-    cluster.ctl(&["scrub", "--wait"]).within(2 * MINUTE).ok();
+    scrub(&cluster);
     for ((path, _), good) in damaged.iter().zip(good) {
         assert!(fs::read(path).unwrap() == good, "{path:?} is not repaired");
     }

@@ -518,6 +518,8 @@ pub struct NodeDrainedOut {
 pub struct ScrubOut {
     /// The nodes that are alive.
     pub nodes: Vec<ScrubbedOut>,
+    /// Placement groups that lacked a replica or changed while the command ran. Some of their data may not be verified.
+    pub disturbed_groups: usize,
 }
 
 /// The scrub of one node.

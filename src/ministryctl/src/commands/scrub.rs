@@ -31,7 +31,7 @@ pub async fn run(global: &Global, args: &ScrubArgs) -> Result<(), Failure> {
     let mut access = Access::open(global)?;
     let map = access.status().await?.map;
     access.wait_long(global);
-    let scrub = Scrub { access, map, progress: Progress::begin("scrubbing") };
+    let mut scrub = Scrub { access, map, progress: Progress::begin("scrubbing") };
     let reports = match (&args.path, &args.node) {
         (Some(path), _) => {
             scrub.path(place::path_inside(path, args.fs_path)?.as_os_str().as_bytes()).await?
@@ -39,9 +39,20 @@ pub async fn run(global: &Global, args: &ScrubArgs) -> Result<(), Failure> {
         (_, Some(node)) => scrub.parts(&[ScrubPart::Node(node::find(&scrub.map, node)?)]).await?,
         (None, None) => scrub.whole(args).await?,
     };
+    scrub.access.renew(global);
+    let now = scrub.access.status().await?.map;
+    let groups = scrub.map.pgs.groups.iter().zip(&now.pgs.groups);
+    let disturbed_groups =
+        groups.filter(|(before, now)| before.epoch != now.epoch || !now.is_whole()).count();
     drop(scrub);
-    let out = ScrubOut { nodes: reports.into_iter().map(scrubbed).collect() };
-    print(global, &out, |out| render::scrub(&out.nodes))
+    let out = ScrubOut { nodes: reports.into_iter().map(scrubbed).collect(), disturbed_groups };
+    print(global, &out, |out| match out.disturbed_groups {
+        0 => render::scrub(&out.nodes),
+        count => format!(
+            "{}{count} placement groups lacked a replica or changed meanwhile: scrub again later\n",
+            render::scrub(&out.nodes)
+        ),
+    })
 }
 
 struct Scrub {
