@@ -112,7 +112,12 @@ fn flipped_bits_in_data_and_checksums_are_never_served_and_one_scrub_repairs_all
     }
     let masters = |cluster: &Cluster| -> Vec<String> {
         let pgs = cluster.json(&["pgs"]);
-        pgs["placement_groups"].as_array().unwrap().iter().map(|pg| pg["master"].to_string()).collect()
+        pgs["placement_groups"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|pg| pg["master"].to_string())
+            .collect()
     };
     let preferred = masters(&cluster);
     // Without open files, so that the node reads all of each file again.
