@@ -77,11 +77,11 @@ fn the_folder_files_follows_the_names_and_keeps_no_removed_data() {
     for node in 0..4 {
         cluster.stop_node(node);
         cluster.set(node, "link_files_every", "1");
-        cluster.start_node(node);
-        cluster.wait_until_healthy();
     }
-    let top = cluster.mount(0);
-    let links = |name: &str| [0, 1, 2, 3].map(|node| cluster.data(node).join("files").join(name));
+    cluster.start_all();
+    cluster.wait_until_healthy();
+    let (top, data) = (cluster.mount(0).to_owned(), [0, 1, 2, 3].map(|node| cluster.data(node)));
+    let links = |name: &str| data.each_ref().map(|data| data.join("files").join(name));
     let content = |seed| tree::bytes(seed, 10_001);
     let appears = |name: &str, seed| {
         wait::until_true(MINUTE, &format!("three nodes have {name}"), || {
@@ -92,7 +92,10 @@ fn the_folder_files_follows_the_names_and_keeps_no_removed_data() {
     fs::create_dir(top.join("part")).unwrap();
     assert!(cluster.create_ministry("/part").status.success());
     fs::create_dir(top.join("part/old")).unwrap();
+    // This node gets the files as copies of whole blocks.
+    cluster.kill_node(3);
     (0..8).for_each(|seed| fs::write(top.join(format!("part/old/{seed}")), content(seed)).unwrap());
+    cluster.start_node(3);
     (0..8).for_each(|seed| appears(&format!("part/old/{seed}"), seed));
 
     fs::rename(top.join("part/old/0"), top.join("part/old/1")).unwrap();

@@ -330,13 +330,20 @@ impl Levelling<'_> {
             let payload = self.shared.local.read_as_is(self.object, bytes.clone()).await?;
             copied = payload.len() as u64;
             let checksums = checksums(bytes.start, &payload);
-            let action = DataAction::Restore { offset: bytes.start, length, checksums };
+            let end = Some(self.shared.local.data_bytes(self.object).await?)
+                .filter(|end| bytes.contains(end));
+            let action = DataAction::Restore { offset: bytes.start, length, checksums, end };
             self.send(node, action, payload, number).await?;
             metrics::counter!("ministry_storekeeper_copied_bytes_total").increment(copied);
             self.shared.copied_bytes.fetch_add(copied, Ordering::Relaxed);
         }
         if is_hole {
-            let action = DataAction::Restore { offset: bytes.start, length, checksums: Vec::new() };
+            let action = DataAction::Restore {
+                offset: bytes.start,
+                length,
+                checksums: Vec::new(),
+                end: None,
+            };
             self.send(node, action, Bytes::new(), number).await?;
         }
         Ok(copied)

@@ -158,13 +158,14 @@ impl Local {
                 let allocated_bytes = self.run(&self.work, Some(inode), work).await?;
                 Ok(DataOutcome::Written { allocated_bytes })
             }
-            DataAction::Restore { offset, length, checksums } => {
+            DataAction::Restore { offset, length, checksums, end } => {
                 let (offset, length, checksums) = (*offset, *length, checksums.clone());
-                let payload = payload.clone();
+                let (payload, end) = (payload.clone(), *end);
                 let restore = move |store: &ChunkStore| match payload.is_empty() {
                     true => store.punch_as_is(object, offset..offset + u64::from(length)),
                     false => {
-                        store.write_as_is(object, offset, &payload, Some(&checksums)).map(drop)
+                        store.write_as_is(object, offset, &payload, Some(&checksums))?;
+                        end.map_or(Ok(()), |end| store.trim(object, end))
                     }
                 };
                 self.run(&self.work, Some(inode), restore).await?;
@@ -379,6 +380,12 @@ impl Local {
         let list = move |store: &ChunkStore| store.list(folder, |pg| pgs.contains(&pg));
         let listed = self.run(&self.work, None, list).await?;
         Ok(listed.map(|listed| (listed.folder, listed.objects)))
+    }
+
+    /// Returns the length of an object's data file.
+    pub(super) async fn data_bytes(&self, object: ObjectId) -> Result<u64, DataError> {
+        self.run(&self.work, Some(object.inode), move |store: &ChunkStore| store.data_bytes(object))
+            .await
     }
 
     /// Returns the number of folders with objects.

@@ -160,7 +160,7 @@ pub(super) fn validate_request(
             check_blocks(*offset, u64::from(*blocks) * BLOCK_BYTES as u64)
         }
         DataAction::Fetch { offset, length } => check_blocks(*offset, u64::from(*length)),
-        DataAction::Restore { offset, length, checksums } => {
+        DataAction::Restore { offset, length, checksums, .. } => {
             check_blocks(*offset, u64::from(*length))?;
             let is_complete = payload == 0 || payload == *length as usize;
             if !is_complete || checksums.len() != payload.div_ceil(BLOCK_BYTES) {

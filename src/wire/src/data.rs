@@ -246,6 +246,8 @@ pub enum DataAction {
         length: u32,
         /// CRC-32C of each block of the payload.
         checksums: Vec<u32>,
+        /// Length of the master's data file, if it ends within the payload.
+        end: Option<u64>,
     },
     /// From a master: makes everything durable that the member has.
     Flush,

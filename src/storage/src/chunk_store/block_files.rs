@@ -325,6 +325,24 @@ impl BlockFiles {
         self.sync_data()
     }
 
+    /// Returns the length of the data file.
+    pub(super) fn data_bytes(&self) -> u64 {
+        self.data_bytes
+    }
+
+    /// Shortens the data file to `size`, if that removes only zeros from its last block. No read changes by that.
+    pub(super) fn trim(&mut self, size: u64) -> Result<(), ChunkError> {
+        if size >= self.data_bytes || size.div_ceil(BLOCK) != self.data_bytes.div_ceil(BLOCK) {
+            return Ok(());
+        }
+        let last = self.read(size / BLOCK, size / BLOCK + 1)?.data;
+        if last.get((size % BLOCK) as usize..).is_some_and(is_zero) {
+            self.data.set_size(size).map_err(self.data_failed("truncate"))?;
+            self.data_bytes = size;
+        }
+        Ok(())
+    }
+
     /// Returns whether there is data or a checksum behind `size`.
     pub(super) fn reaches_beyond(&self, size: u64) -> Result<bool, ChunkError> {
         Ok(self.data_bytes > size || self.sums_end()? > size.div_ceil(BLOCK))

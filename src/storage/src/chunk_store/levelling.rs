@@ -213,6 +213,25 @@ impl ChunkStore {
         self.write_from(object, offset, data, block_checksums, Sender::Levels)
     }
 
+    /// Returns the length of an object's data file, or 0 if there is none.
+    pub fn data_bytes(&self, id: ObjectId) -> Result<u64, ChunkError> {
+        self.watched(|| {
+            let object = self.objects.get(id);
+            let state = self.settled(&object, Sender::Levels)?;
+            Ok(state.files.as_ref().map_or(0, |files| files.data_bytes()))
+        })
+    }
+
+    /// Removes the zeros behind `size` that a copy of the whole last block has added, because a rescue with `cp` uses
+    /// the length of the data file. Changes nothing that can be read.
+    pub fn trim(&self, id: ObjectId, size: u64) -> Result<(), ChunkError> {
+        self.watched(|| {
+            let object = self.objects.get(id);
+            let mut state = self.settled_to_change(&object, Sender::Levels, false)?;
+            state.files.as_mut().map_or(Ok(()), |files| files.trim(size))
+        })
+    }
+
     /// Replaces a damaged block by the copy of another member. Returns `false` if the block is not
     /// damaged: then it may be newer than that copy.
     pub fn repair(&self, id: ObjectId, block: u64, copy: &[u8]) -> Result<bool, ChunkError> {
@@ -231,7 +250,9 @@ impl ChunkStore {
                 Err(ChunkError::Damaged { .. }) => {}
                 verified => return verified.map(|_| false),
             }
-            let result = files.write(&*self.disk, offset, copy, None);
+            let size = files.data_bytes();
+            let result =
+                files.write(&*self.disk, offset, copy, None).and_then(|_| files.trim(size));
             object.changed();
             result.map(|_| true)
         })
