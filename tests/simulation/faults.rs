@@ -104,6 +104,7 @@ impl Faults {
             Fault::CutOff(draw_whom(&mut rng), draw_way(&mut rng), rng.random_range(500..8_000)),
             Fault::Pause(draw_whom(&mut rng), rng.random_range(500..8_000)),
             Fault::Storm(rng.random_range(2_000..6_000)),
+            Fault::Blackout(rng.random_range(300..2_000)),
         ];
         for _ in 0..rng.random_range(2..6) {
             wanted.push(draw(&mut rng, clients.len()));
