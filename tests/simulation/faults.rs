@@ -106,6 +106,11 @@ impl Faults {
             Fault::Storm(rng.random_range(2_000..6_000)),
             Fault::Blackout(rng.random_range(300..2_000)),
         ];
+        if rng.random_ratio(1, 3) {
+            // Each new minister gives sessions their whole time again, so only a long pause ends one.
+            let client = rng.random_range(0..clients.len());
+            wanted.push(Fault::PauseClient(client, rng.random_range(10_000..16_000)));
+        }
         for _ in 0..rng.random_range(2..6) {
             wanted.push(draw(&mut rng, clients.len()));
         }
