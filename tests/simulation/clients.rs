@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 use crate::files;
-use crate::history::{Directory, History, Item, Listing, Name, Shared};
+use crate::history::{Directory, History, Item, Listing, Name, REGISTER_WRITER, Shared};
 use crate::network::{Link, address};
 use crate::trace;
 use crate::world::NODES;
@@ -119,6 +119,7 @@ pub async fn work(
     for worker in 0..WORKERS {
         let worker = Worker {
             name: format!("{number}.{worker}"),
+            client_number: number,
             shared: shared.clone(),
             client: client.clone(),
             rng: SmallRng::seed_from_u64(rng.next_u64()),
@@ -128,7 +129,7 @@ pub async fn work(
     }
     match number {
         0 => tasks.push(tokio::spawn(move_token(shared.clone(), client.clone()))),
-        1 => tasks.push(tokio::spawn(write_register(shared.clone(), client.clone()))),
+        REGISTER_WRITER => tasks.push(tokio::spawn(write_register(shared.clone(), client.clone()))),
         _ => {}
     }
     let common = files::write_common(
@@ -154,6 +155,7 @@ pub async fn work(
 
 struct Worker {
     name: String,
+    client_number: usize,
     shared: Shared,
     client: Client,
     rng: SmallRng,
@@ -361,23 +363,28 @@ impl Worker {
     }
 
     async fn read_register(&mut self) {
-        let (register, floor) = self.shared.with(|h| (h.register.0, h.register.1.floor));
+        let (register, floor, shown) =
+            self.shared.with(|h| (h.register.0, h.register.1.floor, h.register_shown));
         let opened = self.client.open(&me(), register, OpenFlags::READ).await;
         let Some(handle) = read_answer(&self.shared, "opening", opened) else { return };
         let bytes = self.client.read(&handle, 0, 8).await;
         self.client.close(handle).await;
         let Some(bytes) = read_answer(&self.shared, "the register", bytes) else { return };
         let what = format!("{} the register", self.name);
-        match (bytes.len(), bytes.first_chunk::<8>()) {
-            (0, _) => {
-                self.shared.with(|h| History::seen(&what, &mut h.register.1, floor, 0));
+        let found = match (bytes.len(), bytes.first_chunk::<8>()) {
+            (0, _) => 0,
+            (8, Some(number)) => u64::from_be_bytes(*number),
+            _ => return trace::breach(format_args!("the register holds {bytes:?}")),
+        };
+        self.shared.with(|history| {
+            // What another client has read is never lost.
+            let floor =
+                if found < floor && history.register_may_lack(floor) { shown } else { floor };
+            History::seen(&what, &mut history.register.1, floor, found);
+            if self.client_number != REGISTER_WRITER {
+                history.register_shown = history.register_shown.max(found);
             }
-            (8, Some(number)) => {
-                let found = u64::from_be_bytes(*number);
-                self.shared.with(|h| History::seen(&what, &mut h.register.1, floor, found));
-            }
-            _ => trace::breach(format_args!("the register holds {bytes:?}")),
-        }
+        });
     }
 }
 

@@ -74,6 +74,9 @@ pub struct Number {
     pub issued: u64,
 }
 
+/// The client that writes the register.
+pub const REGISTER_WRITER: usize = 1;
+
 /// Numbers of answers by type.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counts {
@@ -98,6 +101,10 @@ pub struct History {
     pub token: (InodeId, Number),
     /// The file that is written repeatedly.
     pub register: (InodeId, Number),
+    /// Highest number of the register that another client than its writer has read.
+    pub register_shown: u64,
+    /// When the writer of the register was stopped for long, and its newest number then.
+    register_stops: Vec<(u64, u64)>,
     /// A file that gets several names.
     pub anchor: InodeId,
     /// The files with data on the storage nodes.
@@ -165,10 +172,22 @@ impl History {
     /// Records that a client is stopped for so long that others no longer wait for it. They may not see the last
     /// data that it has written, until it runs again.
     pub fn stopped(&mut self, client: usize) {
+        if client == REGISTER_WRITER {
+            self.register_stops.push((trace::tick(), self.register.1.issued));
+        }
         if self.write_later[client] {
             let files = self.slots.iter().skip(client).step_by(CLIENTS).chain(self.slots.last());
             files.for_each(|file| self.files.is_stopped(*file));
         }
+    }
+
+    /// Returns whether this write of the register may be missing (decision 0008): its writer was stopped for long, and a
+    /// new minister has begun since.
+    pub fn register_may_lack(&self, number: u64) -> bool {
+        self.register_stops.iter().any(|(at, issued)| {
+            (issued.saturating_sub(1)..=*issued).contains(&number)
+                && trace::has_since(*at, "reclaim complete")
+        })
     }
 
     /// Returns the inode of a directory.

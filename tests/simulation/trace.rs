@@ -79,6 +79,13 @@ pub fn breaches() -> Vec<String> {
     with(|trace| trace.breaches.clone()).unwrap_or_default()
 }
 
+/// Returns whether a line from this tick on contains the text.
+pub fn has_since(tick: u64, text: &str) -> bool {
+    let tick_of = |line: &String| line.split_whitespace().next()?.parse::<u64>().ok();
+    let last = with(|trace| trace.lines.iter().rfind(|line| line.contains(text)).and_then(tick_of));
+    last.flatten().is_some_and(|at| at >= tick)
+}
+
 /// Returns whether an invariant was violated.
 pub fn is_broken() -> bool {
     with(|trace| !trace.breaches.is_empty()).unwrap_or_default()
