@@ -192,7 +192,11 @@ impl ClientInner {
                 journal.progress().await;
                 return Here::Wait;
             }
-            Here::Done(Ok(_)) if journal.is_truncating(operation.routing_inode()) => {
+            // The log must have a move before storage gets data: otherwise nothing removes that data after a crash.
+            Here::Done(Ok(_))
+                if matches!(operation, Operation::MoveOut { .. })
+                    || journal.is_truncating(operation.routing_inode()) =>
+            {
                 if !journal.flush().await {
                     return Here::Done(Err(FsError::Damaged));
                 }
