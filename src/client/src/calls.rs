@@ -194,7 +194,7 @@ impl ClientInner {
             }
             // The log must have a move before storage gets data: otherwise nothing removes that data after a crash.
             Here::Done(Ok(_))
-                if matches!(operation, Operation::MoveOut { .. })
+                if matches!(operation, Operation::MoveOut { .. } | Operation::AnnounceMove { .. })
                     || journal.is_truncating(operation.routing_inode()) =>
             {
                 if !journal.flush().await {
@@ -666,6 +666,7 @@ fn is_harmless_twice(operation: &Operation) -> bool {
         | Operation::MoveOut { .. }
         | Operation::Settle { .. }
         | Operation::RenewMark { .. }
+        | Operation::AnnounceMove { .. }
         | Operation::ReserveNumbers { .. }
         | Operation::Access { .. } => true,
         _ => false,

@@ -22,7 +22,7 @@
 //! # Failure modes
 //!
 //! [`FsError::TimedOut`] may leave a write done in part. An interrupted move leaves the file
-//! inline, and the next move truncates what the first one wrote to the chunks.
+//! inline. The next move, or the removal of the file, removes what it wrote to the chunks.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
@@ -344,6 +344,7 @@ impl ClientInner {
         if content.is_empty() {
             return Ok(ControlFlow::Continue(moved(0)));
         }
+        self.change(caller, Operation::AnnounceMove { inode }).await?;
         let allocated = self.data.write(place, 0, content).await.map_err(as_fs_error)?;
         let operation = moved(allocated.iter().map(|(_, bytes)| bytes).sum());
         if let Some(attributes) = self.move_out_unsynced(caller, &operation) {

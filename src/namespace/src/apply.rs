@@ -368,6 +368,7 @@ impl Work<'_> {
                 self.space_inline(*inode, *offset..end, *change, *keep_size)
             }
             Operation::RenewMark { inode } => self.renew_mark(*inode),
+            Operation::AnnounceMove { inode } => self.announce_move(*inode),
             Operation::ReserveNumbers { .. } => self.reserve_numbers(session),
             Operation::Access { inode } => {
                 let time = self.time;

@@ -322,6 +322,17 @@ impl Work<'_> {
         Ok(Outcome::Attributes(record.attributes))
     }
 
+    /// Records that storage may get a copy of an inline file's content.
+    pub(crate) fn announce_move(&mut self, inode: InodeId) -> Ruled<Outcome> {
+        let mut record = self.records().inode(inode)?;
+        check_has_bytes(&record.attributes)?;
+        if record.attributes.layout == Layout::Inline {
+            record.data_end = INLINE_BYTES_MAX as u64;
+            self.write_inode(&record);
+        }
+        Ok(Outcome::Attributes(record.attributes))
+    }
+
     /// Turns an inline file into a chunked one, after storage has its content. The times stay,
     /// because the content does.
     pub(crate) fn move_out(&mut self, inode: InodeId, moved: &MovedOut) -> Ruled<Outcome> {

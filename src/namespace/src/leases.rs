@@ -113,6 +113,7 @@ impl Namespace {
             | Operation::Extend { .. }
             | Operation::SpaceInline { .. }
             | Operation::RenewMark { .. }
+            | Operation::AnnounceMove { .. }
             | Operation::Access { .. } => objects.push(operation.routing_inode()),
         }
         Ok(Affected { names, objects })

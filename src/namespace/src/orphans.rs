@@ -11,6 +11,7 @@
 use std::ops::ControlFlow;
 
 use ministry_types::kv::KvError;
+use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::{InodeId, Layout, SessionId};
 
 use crate::keys;
@@ -72,6 +73,10 @@ impl Work<'_> {
             self.state.delete(self.keys.truncated(inode));
             self.clear_allocations(inode)?;
             let purge = PurgeRecord { chunk_bytes, data_end: record.data_end };
+            self.write(self.keys.purge(inode), &purge);
+        } else if record.data_end > 0 {
+            // A move to chunks was announced and not completed.
+            let purge = PurgeRecord { chunk_bytes: CHUNK_BYTES, data_end: record.data_end };
             self.write(self.keys.purge(inode), &purge);
         }
         Ok(())

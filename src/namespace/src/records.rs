@@ -96,7 +96,7 @@ pub(crate) struct InodeRecord {
     pub(crate) capability: bool,
     /// Which access control lists it has.
     pub(crate) acls: AclsKept,
-    /// Chunked files only: all data that was ever reported lies before this offset.
+    /// All data at storage that was ever reported or announced lies before this offset.
     pub(crate) data_end: u64,
     /// Chunked files only: sequence of the newest truncate mark that storage has confirmed.
     pub(crate) cuts_confirmed: u64,

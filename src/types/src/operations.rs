@@ -359,6 +359,12 @@ pub enum Operation {
         /// The object.
         inode: InodeId,
     },
+    /// Announces that the content of an inline file will be copied to storage. If [`Operation::MoveOut`] never
+    /// follows, the copy is removed with the file. Changes no attributes. Returns [`Outcome::Attributes`].
+    AnnounceMove {
+        /// The file.
+        inode: InodeId,
+    },
 }
 
 /// A change that a client has made itself, in a directory that only it uses. The ministry repeats it
@@ -672,6 +678,7 @@ impl Operation {
             | Operation::Settle { inode, .. }
             | Operation::SpaceInline { inode, .. }
             | Operation::RenewMark { inode }
+            | Operation::AnnounceMove { inode }
             | Operation::ReserveNumbers { inode }
             | Operation::Access { inode } => *inode,
         }
@@ -747,6 +754,7 @@ impl Operation {
             Operation::Settle { .. } => "settle",
             Operation::SpaceInline { .. } => "space_inline",
             Operation::RenewMark { .. } => "renew_mark",
+            Operation::AnnounceMove { .. } => "announce_move",
             Operation::ReserveNumbers { .. } => "reserve_numbers",
             Operation::Access { .. } => "access",
         }

@@ -212,6 +212,18 @@ fn a_chunked_orphan_leaves_a_purge_until_storage_has_confirmed() {
 }
 
 #[test]
+fn an_inline_file_is_purged_only_if_a_move_was_announced() {
+    let mut world = World::new();
+    let [inode, _] = ["announced", "other"].map(|name| world.file(ROOT, name));
+    world.root(Operation::AnnounceMove { inode }).unwrap();
+    unlink(&mut world, "announced");
+    unlink(&mut world, "other");
+    world.must(&Command::EndSession { epoch: world.epoch, session: SESSION });
+    let purges = world.rules.pending_purges(&world.kv, 9).unwrap();
+    assert_eq!(Vec::from_iter(purges.iter().map(|purge| purge.inode)), [inode]);
+}
+
+#[test]
 fn objects_are_counted_from_their_first_name_until_nobody_has_them_open() {
     let mut world = World::new();
     let objects = |world: &World| world.rules.objects(&world.kv).unwrap();
