@@ -24,6 +24,10 @@ pub struct Timings {
     pub heartbeat: Duration,
     /// A member that acknowledged anything within this time gets no heartbeat.
     pub heartbeat_quiet: Duration,
+    /// Interval between two heartbeats of a ministry that is not used.
+    pub rest: Duration,
+    /// A new leader does not rest for this long. Its lease keeps out members that still stand for election.
+    pub first_rest: Duration,
     /// Shortest election timeout.
     pub election_min: Duration,
     /// Longest election timeout, and length of the leader's lease.
@@ -42,6 +46,8 @@ impl Default for Timings {
         Timings {
             heartbeat: limits::HEARTBEAT_INTERVAL,
             heartbeat_quiet: limits::HEARTBEAT_INTERVAL / 2,
+            rest: Duration::from_secs(2),
+            first_rest: Duration::from_secs(10),
             election_min: Duration::from_millis(250),
             election_max: limits::ELECTION_TIMEOUT_MAX,
             call: Duration::from_secs(1),

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use crate::config::Settings;
 use crate::convert;
 use crate::errors::{ProposeError, RaftError, ReadError};
+use crate::heartbeats::Heartbeats;
 use crate::monitor::LastPosition;
 use crate::proposer::{Answer, OldestProposal, Proposal, Waiting};
 use crate::status::{GroupStatus, status};
@@ -53,6 +54,8 @@ pub(crate) struct Shared {
     pub proposals: mpsc::Sender<Proposal>,
     pub room: Arc<Semaphore>,
     pub status: watch::Receiver<GroupStatus>,
+    pub leads: watch::Receiver<bool>,
+    pub heartbeats: Arc<Heartbeats>,
     pub last: LastPosition,
     pub settings: Settings,
     /// This node neither votes nor stands for election before this moment.
@@ -177,8 +180,10 @@ impl Group {
         let raft = &self.shared.raft;
         let lease = self.read_lease();
         if let Some(applied) = self.applied_under_lease(lease) {
+            self.shared.heartbeats.note_use();
             return Ok(applied);
         }
+        self.shared.heartbeats.wake();
         let option = LinearizerOption::new(Some(lease), true).with_wait_timeout(timeout);
         let read = async {
             let linearizer = raft.get_read_linearizer(option).await.map_err(read_error)?;
@@ -218,17 +223,23 @@ impl Group {
         lease.min(self.shared.suspensions.awake_for())
     }
 
-    /// Returns whether this node leads and a majority has acknowledged it within the lease.
-    pub fn has_lease(&self) -> bool {
-        self.applied_under_lease(self.read_lease()).is_some()
+    /// Returns whether this node leads and a majority answers it. This alone does not permit reads.
+    pub fn has_majority(&self) -> bool {
+        self.applied_under_lease(Duration::MAX).is_some()
+            && self.quorum_silence().is_some_and(|silence| silence < self.read_lease())
     }
 
-    /// Returns the time since a majority last acknowledged this leader. `None`: this node does not
-    /// lead, or no majority has acknowledged it since its election.
+    /// Returns how long a majority has not answered this leader. Time in which an idle leader has not asked does
+    /// not count. `None`: this node does not lead, or no majority has acknowledged it since its election.
     pub fn quorum_silence(&self) -> Option<Duration> {
-        let metrics = self.shared.raft.metrics();
-        let acknowledged = metrics.borrow_watched().last_quorum_acked?.into_inner();
-        Some(acknowledged.elapsed())
+        self.shared.heartbeats.silence()
+    }
+
+    /// Waits until this node leads. Never returns if the group stops before. Cancel safe.
+    pub async fn until_leader(&self) {
+        if self.shared.leads.clone().wait_for(|leads| *leads).await.is_err() {
+            std::future::pending().await
+        }
     }
 
     /// Returns how long the oldest pending command has waited to be applied; zero: none is pending.
@@ -344,6 +355,7 @@ impl Group {
         caught_up: bool,
         timeout: Duration,
     ) -> Result<(), RaftError> {
+        self.shared.heartbeats.before_write().await;
         let added = self.shared.raft.add_learner(Peer(node), EmptyNode {}, caught_up);
         in_time(timeout, async { change_result(added.await) }).await
     }
@@ -359,6 +371,7 @@ impl Group {
         timeout: Duration,
     ) -> Result<(), RaftError> {
         let voters: BTreeSet<Peer> = voters.into_iter().map(Peer).collect();
+        self.shared.heartbeats.before_write().await;
         let changed = self.shared.raft.change_membership(voters, keep_removed_as_learners);
         in_time(timeout, async { change_result(changed.await) }).await
     }
@@ -370,6 +383,7 @@ impl Group {
         timeout: Duration,
     ) -> Result<(), RaftError> {
         let nodes = openraft::ChangeMembers::RemoveNodes(nodes.into_iter().map(Peer).collect());
+        self.shared.heartbeats.before_write().await;
         let changed = self.shared.raft.change_membership(nodes, true);
         in_time(timeout, async { change_result(changed.await) }).await
     }

@@ -22,6 +22,7 @@ use crate::errors::RaftError;
 use crate::fatal::Fatal;
 use crate::group::{Group, ROOM_UNIT_BYTES, Shared};
 use crate::group_log::GroupLog;
+use crate::heartbeats::Heartbeats;
 use crate::incoming;
 use crate::log_store::RocksLog;
 use crate::log_store_memory::MemoryLog;
@@ -380,9 +381,14 @@ impl Inner {
             status(&raft.metrics().borrow_watched(), last()())
         };
         let (publish, changes) = watch::channel::<GroupStatus>(first);
+        let (publish_lead, leads) = watch::channel(false);
+        let heartbeats = Heartbeats::new(raft.clone(), settings.timings);
+        let beats = || Arc::clone(&heartbeats);
+        let fatal = self.fatal.clone();
         let mut tasks = vec![
-            tokio::spawn(proposer::run(raft.clone(), kind, queue)),
-            tokio::spawn(monitor::run(group, raft.clone(), last(), publish, self.fatal.clone())),
+            tokio::spawn(beats().run(kind, leads.clone())),
+            tokio::spawn(proposer::run(raft.clone(), kind, beats(), queue)),
+            tokio::spawn(monitor::run(group, raft.clone(), last(), publish, publish_lead, beats(), fatal)),
             tokio::spawn(monitor::flush_in_time(raft.clone(), unflushed, settings.compaction)),
             tokio::spawn(Arc::clone(&source).expire()),
         ];
@@ -399,6 +405,8 @@ impl Inner {
             proposals,
             room: Arc::clone(&self.room),
             status: changes,
+            leads,
+            heartbeats,
             last: last(),
             settings,
             votes_from,

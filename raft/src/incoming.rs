@@ -138,6 +138,9 @@ async fn append(
     request: Result<AppendEntriesRequest<TypeConfig>, RaftRefusal>,
 ) -> Answer {
     let response = group.shared.raft.append_entries(request?).await.map_err(stopped)?;
+    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        group.shared.heartbeats.note_leader();
+    }
     Ok(RaftReply::Append(match response {
         AppendEntriesResponse::Success => AppendOutcome::Done,
         AppendEntriesResponse::PartialSuccess(upto) => {

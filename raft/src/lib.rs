@@ -33,6 +33,7 @@ mod fatal;
 mod group;
 mod group_log;
 mod groups;
+mod heartbeats;
 mod incoming;
 mod log_cache;
 mod log_record;

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ministry_types::limits::QUORUM_LOST_AFTER;
 use ministry_types::{GroupId, LogPosition};
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal as RaftFatal;
 use tokio::sync::watch;
 
 use crate::config::Compaction;
 use crate::fatal::Fatal;
+use crate::heartbeats::Heartbeats;
 use crate::status::{GroupStatus, status};
 use crate::type_config::Raft;
 
@@ -24,6 +24,8 @@ pub(crate) async fn run(
     raft: Raft,
     last: impl Fn() -> Option<LogPosition>,
     publish: watch::Sender<GroupStatus>,
+    publish_lead: watch::Sender<bool>,
+    heartbeats: Arc<Heartbeats>,
     fatal: Fatal,
 ) {
     let label = group.to_string();
@@ -33,11 +35,10 @@ pub(crate) async fn run(
     let leads = metrics::gauge!("ministry_raft_is_leader", "group" => label);
     let mut changes = raft.metrics();
     loop {
-        let (now, acknowledged, stopped) = {
+        let (now, stopped) = {
             let metrics = changes.borrow_watched();
             (
                 status(&metrics, last()),
-                metrics.last_quorum_acked,
                 metrics.running_state.clone().err(),
             )
         };
@@ -46,8 +47,9 @@ pub(crate) async fn run(
         lag.set(now.committed.0.saturating_sub(now.applied.0) as f64);
         // A leader that has lost its majority stays leader until it hears of another one.
         let is_followed =
-            acknowledged.is_some_and(|at| at.into_inner().elapsed() < QUORUM_LOST_AFTER);
+            heartbeats.silence().is_some_and(|silence| silence < QUORUM_LOST_AFTER);
         leads.set(if now.is_leader && is_followed { 1.0 } else { 0.0 });
+        publish_lead.send_if_modified(|led| std::mem::replace(led, now.is_leader) != now.is_leader);
         publish.send_if_modified(|before| {
             let changed = *before != now;
             *before = now;

@@ -31,6 +31,7 @@ use tokio::time::{Instant, timeout};
 use crate::config::GroupKind;
 use crate::convert;
 use crate::group::Proposed;
+use crate::heartbeats::Heartbeats;
 use crate::type_config::{Commands, Raft, Respond, TypeConfig};
 
 /// The result that a proposer receives.
@@ -91,7 +92,7 @@ impl Drop for WatchedAge {
 const GATHER_MAX: Duration = Duration::from_millis(2);
 
 /// Passes proposals to openraft until the group ends.
-pub(crate) async fn run(raft: Raft, kind: GroupKind, mut queue: mpsc::Receiver<Proposal>) {
+pub(crate) async fn run(raft: Raft, kind: GroupKind, heartbeats: Arc<Heartbeats>, mut queue: mpsc::Receiver<Proposal>) {
     let commands_max = match kind {
         // Orders of the government are identified by their log positions.
         GroupKind::Elected => 1,
@@ -99,6 +100,7 @@ pub(crate) async fn run(raft: Raft, kind: GroupKind, mut queue: mpsc::Receiver<P
     };
     let mut taken = Vec::with_capacity(ENTRY_COMMANDS_MAX);
     while queue.recv_many(&mut taken, ENTRY_COMMANDS_MAX).await > 0 {
+        heartbeats.before_write().await;
         let (committing, committed) = oneshot::channel::<()>();
         let mut committing = Some(committing);
         let mut left = taken.drain(..).peekable();

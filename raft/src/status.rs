@@ -56,14 +56,18 @@ fn index(id: &Option<crate::type_config::LogId>) -> LogIndex {
     LogIndex(id.as_ref().map_or(0, |id| id.index))
 }
 
+/// Returns whether a change of members is in progress.
+pub(crate) fn is_changing(metrics: &RaftMetrics<TypeConfig>) -> bool {
+    metrics.membership_config.membership().get_joint_config().len() > 1
+        || metrics.membership_config.log_id() != metrics.committed_membership_config.log_id()
+}
+
 /// Builds the status from openraft's metrics. `last_log` comes from the log, which is never stale.
 pub(crate) fn status(
     metrics: &RaftMetrics<TypeConfig>,
     last_log: Option<LogPosition>,
 ) -> GroupStatus {
     let membership = metrics.membership_config.membership();
-    let changing = membership.get_joint_config().len() > 1
-        || metrics.membership_config.log_id() != metrics.committed_membership_config.log_id();
     let replication = metrics.replication.iter().flatten();
     let replication =
         replication.map(|(peer, matched): (&Peer, _)| (peer.0, index(matched))).collect();
@@ -76,7 +80,7 @@ pub(crate) fn status(
         committed: index(&metrics.local_committed),
         voters: membership.voter_ids().map(|peer| peer.0).collect(),
         learners: membership.learner_ids().map(|peer| peer.0).collect(),
-        changing,
+        changing: is_changing(metrics),
         purged: index(&metrics.purged),
         snapshot: index(&metrics.snapshot),
         initialised: metrics.last_log_index.is_some() || last_log.is_some(),

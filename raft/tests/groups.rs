@@ -484,6 +484,48 @@ async fn a_leader_knows_that_it_has_lost_its_majority_and_that_a_command_waits()
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_ministry_rests_and_serves_each_kind_of_request_at_once() {
+    let cluster = Cluster::appointed(Settings::simulation(1), &[1, 2, 3, 4]).await;
+    let leader = cluster.group(1);
+    sleep(3 * SOON).await;
+    let before = cluster.switch.calls();
+    for _ in 0..1_000 {
+        sleep(Duration::from_millis(20)).await;
+        assert!(leader.has_majority());
+    }
+    assert!(cluster.switch.calls() - before <= 20, "{} calls", cluster.switch.calls() - before);
+    for round in 0..120 {
+        sleep(Duration::from_millis(23) * round).await;
+        let began = Instant::now();
+        match round % 4 {
+            0 => drop(leader.propose(command(0)).await.unwrap()),
+            1 => drop(leader.linearize(SOON).await.unwrap()),
+            2 => leader.add_learner(id(4), false, SOON).await.unwrap(),
+            _ => leader.remove_learners(ids(&[4]), SOON).await.unwrap(),
+        }
+        assert!(began.elapsed() < Duration::from_millis(50), "{round}: {:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_replaced_in_its_rest_serves_nothing_and_reports_it() {
+    for is_asked in [false, true] {
+        let cluster = Cluster::appointed(Settings::simulation(1), &[1, 2, 3]).await;
+        let (former, second) = (cluster.group(1), Duration::from_secs(1));
+        sleep(3 * SOON).await;
+        cluster.switch.cut_off(id(1), true);
+        cluster.appoint(2).await;
+        if is_asked {
+            assert!(former.linearize(second).await.is_err());
+            assert!(former.propose(command(0)).await.is_err());
+        } else {
+            sleep(cluster.settings.timings.rest + second).await;
+        }
+        assert!(former.quorum_silence() >= Some(second) && !former.has_majority());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_that_comes_late_gets_a_snapshot_and_the_rest_of_the_log() {
     let cluster = Cluster::appointed(small_log(), &[1, 2, 3, 4]).await;
     cluster.propose(1, 0..1000).await;

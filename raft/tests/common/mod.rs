@@ -121,6 +121,7 @@ struct Lines {
     nodes: BTreeMap<NodeId, ministry_raft::Groups>,
     cut_off: BTreeSet<NodeId>,
     snapshots: usize,
+    calls: usize,
 }
 
 impl Switch {
@@ -139,6 +140,10 @@ impl Switch {
         } else {
             lines.cut_off.remove(&node);
         }
+    }
+
+    pub fn calls(&self) -> usize {
+        self.inner.lock().calls
     }
 
     pub fn snapshots(&self) -> usize {
@@ -164,6 +169,7 @@ impl RaftNetwork for Line {
         _timeout: Duration,
     ) -> BoxFuture<'static, Result<RaftReply, NetworkError>> {
         let mut lines = self.switch.inner.lock();
+        lines.calls += 1;
         if matches!(request, RaftRequest::SnapshotFinish { .. }) {
             lines.snapshots += 1;
         }

@@ -14,7 +14,7 @@ use ministry_raft::Fatal;
 use ministry_types::limits::SESSION_TIMEOUT;
 use ministry_types::{Epoch, InodeId, SessionId};
 use ministry_wire::minister::Refusal;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::chunk_cleanup::ChunkCleanup;
 use super::leases::{Recall, busy};
@@ -22,6 +22,8 @@ use super::replica::{ReignState, Replica};
 
 /// Interval between two rounds.
 const ROUND: Duration = Duration::from_millis(200);
+/// The same while the ministry has no sessions and applies nothing.
+const IDLE_ROUND: Duration = Duration::from_secs(1);
 /// Files truncated or purged in one round.
 const FILES_PER_ROUND: usize = 512;
 /// Files truncated or purged concurrently.
@@ -56,6 +58,7 @@ impl Replica {
         let clerk_lag = metrics::gauge!("ministry_minister_clerk_lag", "ministry" => ministry);
         let mut ticks = interval(ROUND);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut map, mut applied) = (self.context.map.clone(), self.applied());
         loop {
             ticks.tick().await;
             self.yield_lead().await;
@@ -65,10 +68,14 @@ impl Replica {
                 status.voters.iter().filter_map(|clerk| status.lag(*clerk)).max().unwrap_or(0)
                     as f64,
             );
+            self.group.until_leader().await;
             let Some(epoch) = self.serves() else { continue };
             self.measure_locks();
             if let Err(refusal) = self.round(epoch).await {
                 tracing::debug!(ministry = %self.ministry, %refusal, "maintenance failed");
+            }
+            if std::mem::replace(&mut applied, self.applied()) == applied && self.sessions.count() == 0 {
+                let _new_map = timeout(IDLE_ROUND, map.changed()).await.is_ok();
             }
         }
     }
@@ -84,7 +91,7 @@ impl Replica {
     }
 
     async fn end_silent_sessions(&self, epoch: Epoch) -> Result<(), Refusal> {
-        if !self.group.has_lease() {
+        if !self.group.has_majority() {
             self.sessions.out_of_reach();
             return Ok(());
         }
@@ -127,7 +134,7 @@ impl Replica {
         recall: Recall,
     ) -> Result<(), Refusal> {
         let (epoch, session) = (self.serves().ok_or_else(|| self.not_minister())?, recall.session);
-        if !self.group.has_lease() || !reign_state.leases.is_silent(&recall) {
+        if !self.group.has_majority() || !reign_state.leases.is_silent(&recall) {
             // Clients cannot reach the minister, or this one has answered after all.
             return Err(busy());
         }

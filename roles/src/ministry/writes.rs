@@ -215,6 +215,7 @@ impl Replica {
     pub(super) async fn keep_settled(&self) {
         let mut accesses_due = Instant::now() + ACCESS_SETTLE_INTERVAL;
         loop {
+            self.group.until_leader().await;
             let reign_state = self.reign_state();
             tokio::select! {
                 () = reign_state.unlogged.dirty() => {}
@@ -406,7 +407,7 @@ impl Replica {
         let writes = reign_state
             .reclaim
             // A replica that is no longer minister must not keep waiting.
-            .collect(|| self.group.has_lease() || self.serves().is_none())
+            .collect(|| self.group.has_majority() || self.serves().is_none())
             .await;
         let mut late = reign_state.reclaim.late_sessions();
         // Expired, but not ended in the log.

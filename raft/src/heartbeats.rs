@@ -1,0 +1,157 @@
+//! Sends the heartbeats of a leader, and lets idle ministries rest.
+//!
+//! openraft's timer wakes every member of every group fifty times a second. This module switches it off, except at
+//! an elector that misses its leader. The members of a ministry start no elections, so only its leader needs
+//! heartbeats: for its lease. A leader that is not used *rests*: it sends one round each [`Timings::rest`], and one
+//! before a request. This follows the hibernating regions of TiKV.
+//!
+//! # Invariants
+//!
+//! No guarantee depends on a heartbeat. Without a lease, a read or a command first waits for a majority.
+//!
+//! A leader begins to rest only after a majority has answered it. So one that has lost its majority keeps asking.
+//!
+//! # Failure modes
+//!
+//! A leader that rests notices the loss of its majority up to [`Timings::rest`] later, or with the next request.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use openraft::LinearizerOption;
+use openraft::async_runtime::{Instant as _, WatchReceiver};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use crate::config::{GroupKind, Timings};
+use crate::status::is_changing;
+use crate::type_config::Raft;
+
+/// The heartbeats of one group on this node.
+pub(crate) struct Heartbeats {
+    raft: Raft,
+    timings: Timings,
+    /// A request has relied on the lease since the last heartbeat.
+    is_used: AtomicBool,
+    /// When the last rest has ended, or the present one will.
+    rest_ends: Mutex<Instant>,
+    woken: Notify,
+    /// When this member last accepted a message of a leader.
+    followed: Mutex<Instant>,
+}
+
+impl Heartbeats {
+    pub fn new(raft: Raft, timings: Timings) -> Arc<Heartbeats> {
+        Arc::new(Heartbeats {
+            raft,
+            timings,
+            is_used: AtomicBool::new(false),
+            rest_ends: Mutex::new(Instant::now()),
+            woken: Notify::new(),
+            followed: Mutex::new(Instant::now()),
+        })
+    }
+
+    /// Returns how long a majority has not answered, without the time of a rest. `None`: this node does not lead,
+    /// or no majority has answered since its election.
+    pub fn silence(&self) -> Option<Duration> {
+        Some(self.since_answer()?.min(self.rest_ends.lock().elapsed()))
+    }
+
+    fn since_answer(&self) -> Option<Duration> {
+        Some(self.raft.metrics().borrow_watched().last_quorum_acked?.into_inner().elapsed())
+    }
+
+    /// Records that a request has relied on the lease. The leader renews it for the next one.
+    pub fn note_use(&self) {
+        if !self.is_used.swap(true, Ordering::SeqCst) {
+            self.wake();
+        }
+    }
+
+    /// Ends a rest.
+    pub fn wake(&self) {
+        let (mut rest_ends, now) = (self.rest_ends.lock(), Instant::now());
+        if *rest_ends > now {
+            *rest_ends = now;
+            self.woken.notify_waiters();
+        }
+    }
+
+    /// Renews a lease that has aged in a rest, because openraft accepts no entries without one.
+    pub async fn before_write(&self) {
+        self.note_use();
+        let half = self.timings.election_max / 2;
+        let has_rested = self.rest_ends.lock().elapsed() < self.timings.election_max;
+        if has_rested && self.since_answer().is_some_and(|age| age >= half) {
+            // After a failure, openraft rejects the entry with the reason.
+            let _renewed = self.raft.get_read_linearizer(LinearizerOption::new(Some(half), true)).await;
+        }
+    }
+
+    /// Records that this member has accepted a message of a leader.
+    pub fn note_leader(&self) {
+        *self.followed.lock() = Instant::now();
+    }
+
+    /// Runs until the group ends. `leads`: whether this node is the leader.
+    pub async fn run(self: Arc<Self>, kind: GroupKind, mut leads: watch::Receiver<bool>) {
+        loop {
+            let is_leader = *leads.borrow_and_update();
+            self.raft.runtime_config().tick(false);
+            self.wake();
+            tokio::select! {
+                biased;
+                changed = leads.changed() => if changed.is_err() { return },
+                () = self.lead(kind), if is_leader => return,
+                () = self.watch_leader(), if !is_leader && kind == GroupKind::Elected => {}
+            }
+        }
+    }
+
+    /// Returns when the group has stopped.
+    async fn lead(&self, kind: GroupKind) {
+        let rests_from = Instant::now() + self.timings.first_rest;
+        // openraft leaves out members that have just answered.
+        while self.raft.trigger().heartbeat().await.is_ok() {
+            sleep(self.timings.heartbeat).await;
+            if kind == GroupKind::Appointed && Instant::now() >= rests_from {
+                self.rest_if_idle().await;
+            }
+        }
+    }
+
+    async fn rest_if_idle(&self) {
+        if self.is_used.swap(false, Ordering::SeqCst) || !self.is_settled() {
+            return;
+        }
+        let (woken, ends) = (self.woken.notified(), Instant::now() + self.timings.rest);
+        *self.rest_ends.lock() = ends;
+        if self.is_used.load(Ordering::SeqCst) {
+            // That request has found no rest to end.
+            return self.wake();
+        }
+        metrics::counter!("ministry_raft_rests_total").increment(1);
+        let _is_woken = timeout_at(ends, woken).await.is_ok();
+    }
+
+    /// Returns whether a majority has answered the last heartbeat, and no entry is under way.
+    fn is_settled(&self) -> bool {
+        let is_answered = self.since_answer().is_some_and(|age| age < 2 * self.timings.heartbeat);
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let applied = metrics.last_applied.map(|applied| applied.index);
+        is_answered && applied == metrics.last_log_index && !is_changing(&metrics)
+    }
+
+    /// Runs openraft's timer, which starts elections, while the leader is silent.
+    async fn watch_leader(&self) {
+        loop {
+            let (missed, now) = (*self.followed.lock() + self.timings.election_min, Instant::now());
+            self.raft.runtime_config().tick(missed <= now);
+            sleep_until(missed.max(now + self.timings.heartbeat)).await;
+        }
+    }
+}
