@@ -77,6 +77,20 @@ pub fn findings(status: &Status) -> Vec<Finding> {
     found.0
 }
 
+/// As [`findings`], for a caller that has asked for the president. Another node can be far behind.
+pub(crate) fn confirmed_findings(status: &Status) -> Vec<Finding> {
+    let mut found = Findings::default();
+    if let Some(president) = status.president.filter(|president| *president != status.node) {
+        found.add(
+            Urgency::Act,
+            format!("president {} was not reached; what node {} knows may be outdated", president.short(), status.node.short()),
+            "Try again in a few seconds. If this stays, check the network between this machine and the president.",
+            None,
+        );
+    }
+    [found.0, findings(status)].concat()
+}
+
 /// Returns whether there are enough nodes with free space to replace the replicas of another one.
 fn can_move_data(status: &Status, from: Option<NodeId>) -> bool {
     let has_room = |node: &NodeId| {

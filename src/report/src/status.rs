@@ -14,7 +14,7 @@ use ministry_wire::admin::{ReceivedReport, Status};
 use ministry_wire::minister::{LeaseKind, LeaseReport, LockReport, ObjectLeases};
 use ministry_wire::node::CatchUpReport;
 
-use crate::findings::{Finding, Urgency, findings};
+use crate::findings::{Finding, Urgency, confirmed_findings};
 use crate::schema::{
     CatchingUpOut, DoctorOut, EventOut, FindingOut, LeaseOut, LeasesOut, LockOut, MinistryOut,
     NodeDrainedOut, NodeOut, PgOut, PgSummaryOut, PoolOut, PoolsOut, RecallOut, RoleOut, StatusOut,
@@ -23,7 +23,7 @@ use crate::schema::{
 
 /// `status`.
 pub fn status(status: &Status) -> StatusOut {
-    let found = findings(status).into_iter();
+    let found = confirmed_findings(status).into_iter();
     let problems: Vec<String> =
         found.filter(|one| one.urgency != Urgency::Notice).map(|one| one.text).collect();
     let map = &status.map;
@@ -51,7 +51,7 @@ pub fn status(status: &Status) -> StatusOut {
 
 /// `doctor`.
 pub fn doctor(status: &Status) -> DoctorOut {
-    let findings = findings(status);
+    let findings = confirmed_findings(status);
     let out = |finding: &Finding| FindingOut {
         urgency: finding.urgency.word().to_owned(),
         text: finding.text.clone(),
@@ -361,6 +361,16 @@ mod tests {
         assert!(all.contains("is down: no majority of its members answers"), "{all}");
         assert!(all.contains("4 of 4 placement groups lack a replica"), "{all}");
         assert!(!all.contains("full"), "{all}");
+    }
+
+    #[test]
+    fn an_answer_of_another_node_than_the_president_is_a_problem() {
+        let mut state = sample(4);
+        let is_doubted =
+            |state: &Status| status(state).problems.concat().contains("may be outdated");
+        assert!(!is_doubted(&state));
+        state.node = state.reports[1].report.node;
+        assert!(is_doubted(&state));
     }
 
     #[test]

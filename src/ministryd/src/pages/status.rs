@@ -19,15 +19,16 @@ pub fn page(cluster: &Status, orders: &[Event], has_dashboards: bool) -> String 
     let found = findings(cluster);
     // Only the president knows whether disks and ministers work.
     let knows_all = !cluster.reports.is_empty();
+    let is_healthy = found.iter().all(|finding| finding.urgency == Urgency::Notice);
     let title = match found.iter().any(|finding| finding.urgency == Urgency::Act) {
         true => "Ministry needs you",
-        false if !state.healthy => "Ministry is repairing itself",
+        false if !is_healthy => "Ministry is repairing itself",
         false if knows_all => "Ministry is well",
         false => "This node sees no problem",
     };
     let me = state.nodes.iter().find(|node| node.node == state.answered_by);
     let content = html! {
-        @if state.healthy && knows_all { p .finding .well { "All nodes, ministries and replicas are there." } }
+        @if is_healthy && knows_all { p .finding .well { "All nodes, ministries and replicas are there." } }
         @for finding in &found { (finding_box(finding)) }
         (president(&state.president, &state.nodes, state.term))
         @for node in &state.catching_up {
