@@ -5,8 +5,10 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use ministry_raft::{Applied, FileSpool, SnapshotSpool};
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, tree, wait};
+use ministry_types::GroupId;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -28,15 +30,24 @@ fn largest(folder: &Path, part: &str) -> PathBuf {
     named.max_by_key(|file| file.metadata().unwrap().len()).expect("there is one").path()
 }
 
+/// Leaves a snapshot as a node does that dies while it installs one.
+fn interrupt_an_install(folder: &Path) {
+    let mut spool =
+        FileSpool::open(folder).unwrap().begin(GroupId(1), &Applied::default()).unwrap();
+    spool.write(&tree::bytes(1, 10_000)).unwrap();
+    spool.finish().unwrap().mark().unwrap();
+}
+
 fn marker(cluster: &Cluster, node: usize) -> String {
     fs::read_to_string(cluster.data(node).join("ministry.toml")).unwrap_or_default()
 }
 
 #[test]
 fn nodes_with_a_damaged_log_or_state_are_refilled_one_after_the_other() {
-    const PLACES: [(&str, &str); 5] = [
+    const PLACES: [(&str, &str); 6] = [
         ("log/db", ".log"),
         ("state", ".sst"),
+        ("snapshots", "installing"),
         ("log", "watermark"),
         ("state", "MANIFEST"),
         ("log/db", "CURRENT"),
@@ -45,11 +56,14 @@ fn nodes_with_a_damaged_log_or_state_are_refilled_one_after_the_other() {
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     tree::make(&cluster.mount(0).join("tree"), 300, 1);
     let expected = tree::read(&cluster.mount(0).join("tree"));
-    for round in 0..size("MINISTRY_ROUNDS", 3, 15) as usize {
+    for round in 0..size("MINISTRY_ROUNDS", 4, 15) as usize {
         let (node, (store, part)) = (round % 3, PLACES[round % PLACES.len()]);
         let (before, damaged) = (marker(&cluster, node), cluster.data(node).join("damaged"));
         cluster.stop_node(node);
         cluster.set(node, "recovery.compare_states_every", "2");
+        if store == "snapshots" {
+            interrupt_an_install(&cluster.data(node).join(store));
+        }
         // The end of a table has filters and padding, whose damage does no harm.
         let file = largest(&cluster.data(node).join(store), part);
         flip(&file, 0..file.metadata().unwrap().len() / 2, &mut random);
