@@ -14,7 +14,7 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 
 use crate::figures::{Figure, Side};
-use crate::measures::{MIB, Sizes, each, figures, once};
+use crate::measures::{MIB, Sizes, at_once, each, figures, once};
 use crate::places::Places;
 
 const PAGE: usize = 4096;
@@ -193,6 +193,39 @@ pub fn two_small_writers(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figur
         "two mounts, 4 KiB, interleaved",
     ];
     write_twice(places, sizes.shared_mib / 4, PAGE, titles)
+}
+
+/// Two programs on separate mounts read and overwrite pages: of a file each, then of their halves of one file.
+pub fn two_updaters(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
+    let half = sizes.overwritten_mib / 4 * MIB;
+    let mut sides = Vec::new();
+    for tops in places.twice() {
+        let both = |names: [&str; 2]| -> Result<Side> {
+            let open = |mount: usize| {
+                let path = tops[mount].join(names[mount]);
+                std::fs::write(&path, vec![1; 2 * half])?;
+                File::options().read(true).write(true).open(path)
+            };
+            let files = [open(0)?, open(1)?];
+            let pages = |mount| {
+                (0..half).step_by(PAGE).map(|at| (mount, (mount * half + at) as u64)).collect()
+            };
+            let side = at_once(&[0, 1].map(pages), |&(mount, at): &(usize, u64)| {
+                let mut page = [0; PAGE];
+                files[mount].read_exact_at(&mut page, at)?;
+                assert!(page == [1; PAGE], "the page at {at} is not what was written");
+                files[mount].write_all_at(&[2; PAGE], at)
+            });
+            drop(files);
+            BTreeSet::from(names)
+                .iter()
+                .try_for_each(|name| std::fs::remove_file(tops[0].join(name)))?;
+            side
+        };
+        sides.push([both(["one", "two"])?, both(["halves"; 2])?]);
+    }
+    let titles = ["two mounts update, two files", "two mounts update, one file"];
+    Ok(figures(titles.map(|name| (name, 2 * half / PAGE, "page")), sides))
 }
 
 fn write_twice(

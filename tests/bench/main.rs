@@ -20,6 +20,7 @@ mod places;
 mod profile;
 mod targets;
 mod trees;
+mod upkeep;
 
 use std::path::PathBuf;
 
@@ -40,6 +41,8 @@ Options:
   --json          print JSON instead of a table
   --only WORD     only the measures whose name contains WORD
   --profile DIR   CPU profiles of minister and mount during each measure, by perf
+  --idle          instead: CPU time of an idle cluster
+  --healing       instead: speed of healing, and what a client sees of it
   -h, --help      this text
 
 Folders are made where TMPDIR says [default: /tmp].";
@@ -48,6 +51,8 @@ Folders are made where TMPDIR says [default: /tmp].";
 struct Options {
     quick: bool,
     json: bool,
+    idle: bool,
+    healing: bool,
     only: Option<String>,
     profile: Option<PathBuf>,
 }
@@ -59,6 +64,8 @@ fn options() -> Result<Option<Options>> {
         match word.as_str() {
             "--quick" => options.quick = true,
             "--json" => options.json = true,
+            "--idle" => options.idle = true,
+            "--healing" => options.healing = true,
             "--only" => options.only = Some(words.next().context("--only needs a word")?),
             "--profile" => {
                 options.profile = Some(words.next().context("--profile needs a folder")?.into());
@@ -78,8 +85,14 @@ fn main() -> Result<()> {
     if std::env::var_os("MINISTRY_BIN").is_none() {
         bail!("use tests/bench/run, which builds the programs and says where they are");
     }
-    etcd::check()?;
     let sizes = if options.quick { Sizes::QUICK } else { Sizes::FULL };
+    if options.idle {
+        return upkeep::idle();
+    }
+    if options.healing {
+        return upkeep::healing(&sizes);
+    }
+    etcd::check()?;
     let before = context::load();
     let mut places = Places::new();
     let mut figures: Vec<Figure> = Vec::new();

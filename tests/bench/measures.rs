@@ -90,7 +90,7 @@ pub struct Measure {
 }
 
 /// All measurements in their order.
-pub const ALL: [Measure; 14] = [
+pub const ALL: [Measure; 15] = [
     Measure { name: "names: create, stat, rename, unlink", run: names::one_by_one },
     Measure { name: "names by eight callers", run: names::by_eight },
     Measure { name: "small: write and read 4 KiB", run: content::small },
@@ -102,6 +102,7 @@ pub const ALL: [Measure; 14] = [
     Measure { name: "sequential and random", run: content::large },
     Measure { name: "two mounts write", run: content::two_writers },
     Measure { name: "two mounts write small calls", run: content::two_small_writers },
+    Measure { name: "two mounts update", run: content::two_updaters },
     Measure { name: "calls of 4 and 10 KiB", run: content::small_calls },
     Measure { name: "turns of two mounts", run: content::in_turns },
     Measure { name: "library and etcd", run: commits::library },
