@@ -19,6 +19,9 @@ use crate::world::{NODES, World};
 /// the interval of its renewals.
 const GIVEN_UP_AFTER: u64 = 3_500;
 
+/// Number of faults that take effect in a run, at least.
+const FAULTS: usize = 20;
+
 /// Victim of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whom {
@@ -106,13 +109,17 @@ impl Faults {
             Fault::Storm(rng.random_range(2_000..6_000)),
             Fault::Blackout(rng.random_range(300..2_000)),
         ];
-        if rng.random_ratio(1, 3) {
+        if rng.random_ratio(1, 2) {
             // Each new minister gives sessions their whole time again, so only a long pause ends one.
             let client = rng.random_range(0..clients.len());
             wanted.push(Fault::PauseClient(client, rng.random_range(10_000..16_000)));
         }
         for _ in 0..rng.random_range(2..6) {
             wanted.push(draw(&mut rng, clients.len()));
+        }
+        // A rift may find no victim.
+        while wanted.iter().filter(|fault| !matches!(fault, Fault::Rift(_))).count() < FAULTS {
+            wanted.push(draw_brief(&mut rng, clients.len()));
         }
         wanted.shuffle(&mut rng);
         let mut planned: Vec<Planned> = wanted
@@ -362,6 +369,18 @@ fn draw_whom(rng: &mut SmallRng) -> Whom {
 
 fn draw_way(rng: &mut SmallRng) -> Way {
     [Way::Both, Way::Both, Way::In, Way::Out][rng.random_range(0..4)]
+}
+
+/// Draws a fault that ends about when others begin to act on it.
+fn draw_brief(rng: &mut SmallRng, clients: usize) -> Fault {
+    let (whom, time) = (Whom::Node(rng.random_range(0..NODES)), rng.random_range(50..700));
+    match rng.random_range(0..10) {
+        0 => Fault::Crash(whom, time),
+        1..4 => Fault::Pause(whom, time),
+        4..6 => Fault::PauseClient(rng.random_range(0..clients), time),
+        6..9 => Fault::CutOff(whom, draw_way(rng), time),
+        _ => Fault::Split(rng.random_range(1..31), time),
+    }
 }
 
 fn draw(rng: &mut SmallRng, clients: usize) -> Fault {

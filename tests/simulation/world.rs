@@ -315,7 +315,8 @@ impl World {
     /// Pauses a host (node or client).
     pub fn pause(&mut self, host: HostId, milliseconds: u64) {
         trace::note(format_args!("{} is paused for {milliseconds} ms", self.hosts[host].name));
-        self.hosts[host].paused_until = self.tick + milliseconds;
+        let until = &mut self.hosts[host].paused_until;
+        *until = (self.tick + milliseconds).max(*until);
     }
 
     /// Returns whether the node is powered on.
