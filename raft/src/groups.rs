@@ -388,7 +388,15 @@ impl Inner {
         let mut tasks = vec![
             tokio::spawn(beats().run(kind, leads.clone())),
             tokio::spawn(proposer::run(raft.clone(), kind, beats(), queue)),
-            tokio::spawn(monitor::run(group, raft.clone(), last(), publish, publish_lead, beats(), fatal)),
+            tokio::spawn(monitor::run(
+                group,
+                raft.clone(),
+                last(),
+                publish,
+                publish_lead,
+                beats(),
+                fatal,
+            )),
             tokio::spawn(monitor::flush_in_time(raft.clone(), unflushed, settings.compaction)),
             tokio::spawn(Arc::clone(&source).expire()),
         ];

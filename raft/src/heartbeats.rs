@@ -87,7 +87,8 @@ impl Heartbeats {
         let has_rested = self.rest_ends.lock().elapsed() < self.timings.election_max;
         if has_rested && self.since_answer().is_some_and(|age| age >= half) {
             // After a failure, openraft rejects the entry with the reason.
-            let _renewed = self.raft.get_read_linearizer(LinearizerOption::new(Some(half), true)).await;
+            let _renewed =
+                self.raft.get_read_linearizer(LinearizerOption::new(Some(half), true)).await;
         }
     }
 

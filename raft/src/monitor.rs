@@ -37,17 +37,13 @@ pub(crate) async fn run(
     loop {
         let (now, stopped) = {
             let metrics = changes.borrow_watched();
-            (
-                status(&metrics, last()),
-                metrics.running_state.clone().err(),
-            )
+            (status(&metrics, last()), metrics.running_state.clone().err())
         };
         term.set(now.term.0 as f64);
         applied.set(now.applied.0 as f64);
         lag.set(now.committed.0.saturating_sub(now.applied.0) as f64);
         // A leader that has lost its majority stays leader until it hears of another one.
-        let is_followed =
-            heartbeats.silence().is_some_and(|silence| silence < QUORUM_LOST_AFTER);
+        let is_followed = heartbeats.silence().is_some_and(|silence| silence < QUORUM_LOST_AFTER);
         leads.set(if now.is_leader && is_followed { 1.0 } else { 0.0 });
         publish_lead.send_if_modified(|led| std::mem::replace(led, now.is_leader) != now.is_leader);
         publish.send_if_modified(|before| {

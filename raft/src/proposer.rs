@@ -92,7 +92,12 @@ impl Drop for WatchedAge {
 const GATHER_MAX: Duration = Duration::from_millis(2);
 
 /// Passes proposals to openraft until the group ends.
-pub(crate) async fn run(raft: Raft, kind: GroupKind, heartbeats: Arc<Heartbeats>, mut queue: mpsc::Receiver<Proposal>) {
+pub(crate) async fn run(
+    raft: Raft,
+    kind: GroupKind,
+    heartbeats: Arc<Heartbeats>,
+    mut queue: mpsc::Receiver<Proposal>,
+) {
     let commands_max = match kind {
         // Orders of the government are identified by their log positions.
         GroupKind::Elected => 1,

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use ministry_tests::{Cluster, Program, wait};
 use serde_json::{Value, json};
 
+use crate::budgets::sum;
+use crate::operator::get;
 use crate::own_directories::cluster;
 use crate::{MINUTE, text};
 
@@ -92,6 +94,53 @@ fn disjoint_writers_get_regions_and_every_call_sees_their_writes() {
         file.check(round / 6);
     }
     file.files.iter().for_each(|file| file.sync_all().unwrap());
+}
+
+#[test]
+fn a_mount_reads_its_region_without_the_minister_and_sees_each_change_there() {
+    let (mut cluster, tops) = cluster();
+    let mut file = SharedFile::create(&tops);
+    let read = |file: &SharedFile| {
+        let (mut found, expected) = ([0; RECORD], &file.expected[RECORD..]);
+        let length = file.files[0].read_at(&mut found, RECORD as u64).unwrap();
+        assert!(
+            found[..length] == expected[..expected.len().min(RECORD)],
+            "after {} writes",
+            file.writes
+        );
+    };
+    for round in 0..6 {
+        let minister = cluster.minister(1);
+        let page = || get(&cluster.ports().metrics(minister), "/metrics").1;
+        let queries = || sum(&page(), "ministry_minister_query_seconds_count");
+        wait::until_true(MINUTE, "reads beside a writer need no queries", || {
+            let before = queries();
+            for step in 0..200 {
+                file.write(1, HALF + step * (step + 1) / 2 % 100 * RECORD);
+                read(&file);
+            }
+            before > 0.0 && queries() - before < 5.0
+        });
+        match round {
+            0 | 1 => file.write(round, RECORD + 7),
+            2 | 3 => {
+                file.files[round % 2].set_len(RECORD as u64 + 9).unwrap();
+                file.expected.truncate(RECORD + 9);
+            }
+            4 => {
+                cluster.pause_node(minister);
+                file.write(1, RECORD);
+                cluster.resume_node(minister);
+            }
+            _ => {
+                cluster.mount_process(0).process().signal(libc::SIGSTOP);
+                file.write(1, RECORD);
+                cluster.mount_process(0).process().signal(libc::SIGCONT);
+            }
+        }
+        read(&file);
+        file.check(0);
+    }
 }
 
 fn announce(file: &File, offset: usize, length: usize) -> std::io::Result<()> {

@@ -251,6 +251,15 @@ pub async fn write_common(
             _ if is_free(own..own + 1) => _ = open.write(own..own + 1).await,
             _ => {}
         }
+        // Mostly under a read lease on its own part, which others must take back before they write there.
+        let newest = shared.with(|history| history.files.all[file].newest_page);
+        let page = match rng.random_range(0..100) {
+            0..2 => newest,
+            2..60 if mine.contains(&newest) => newest,
+            2..60 => rng.random_range(mine.clone()),
+            _ => continue,
+        };
+        open.read(page..page + 1).await.unwrap_or_else(|error| refused(&shared, file, error));
     }
     client.close(handle).await;
 }

@@ -87,6 +87,7 @@ const WANTED: &[&str] = &[
     "members of ministries replaced",
     "one-way cut-off",
     "placement groups moved",
+    "reads of regions",
     "replies lost",
     "rift",
     "sessions lost",

@@ -26,7 +26,7 @@ use crate::world::{Mutant, NODES, World};
 /// Number of clients.
 pub const CLIENTS: usize = 3;
 /// Duration of the faults in milliseconds.
-const TROUBLE: u64 = 18_000;
+const TROUBLE: u64 = 24_000;
 /// Additional time for faults that wait for a victim, in units of ten milliseconds.
 const LATE: u64 = 1_500;
 /// Timeout for the start of a cluster without faults.
@@ -384,6 +384,8 @@ impl Run {
             ("answers from ministers", self.counters.sum("ministry_client_cache_total", "miss")),
             ("leases taken back", self.counters.sum("ministry_minister_recalls_total", "")),
             ("leases on regions", self.counters.sum("ministry_minister_region_grants_total", "")),
+            ("reads of regions", self.counters.sum("ministry_client_region_reads_total", "")),
+            ("rests of ministries", self.counters.sum("ministry_raft_rests_total", "")),
             ("milliseconds", self.world.tick()),
         ]
         .map(|(name, count)| (name.to_owned(), count))

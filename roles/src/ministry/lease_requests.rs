@@ -177,11 +177,16 @@ impl Replica {
         let Some(inode) = inode else { return Ok(None) };
         let (mut found, last_recall) = reign_state.leases.report(inode);
         let writers = reign_state.writers.of_file(inode).into_iter();
-        found.extend(writers.map(|(session, since)| (session, LeaseKind::Write, since, false)));
-        let report = |(session, kind, since, is_recalled): Found| {
+        found.extend(
+            writers.map(|(session, since)| (session, LeaseKind::Write, since, false, None)),
+        );
+        let report = |(session, kind, since, is_recalled, read): Found| {
             let client = self.sessions.client(session)?;
-            let regions =
-                reign_state.writers.regions(session, inode).filter(|_| kind != LeaseKind::Cache);
+            let regions = if kind == LeaseKind::Cache {
+                read
+            } else {
+                reign_state.writers.regions(session, inode)
+            };
             Some(LeaseReport { client, kind, regions, age: since.elapsed(), is_recalled })
         };
         let mut leases: Vec<LeaseReport> = found.into_iter().filter_map(report).collect();

@@ -50,11 +50,13 @@ use tokio::time::{Instant, timeout_at};
 
 pub(super) use own::OwnKind;
 use own::{Own, Taken};
+use readers::Reader;
 pub(super) use recalls::Recall;
 use recalls::Recalls;
 pub(super) use report::Found;
 
 mod own;
+mod readers;
 mod recalls;
 mod report;
 
@@ -86,6 +88,8 @@ struct Inner {
     holders: HashMap<InodeId, Vec<Held>>,
     /// Directories and files that only one client uses, and files of which several have regions.
     own: BTreeMap<(InodeId, SessionId), Own>,
+    /// Read leases on regions of files.
+    readers: BTreeMap<InodeId, Vec<Reader>>,
     /// Inodes that a client had for itself until a moment ago.
     taken: HashMap<InodeId, Taken>,
     /// Number of times that this has ended for an inode.
@@ -123,6 +127,17 @@ struct Held {
     /// Number of the recall that takes it back; 0: there is none.
     recall: u64,
     since: Instant,
+}
+
+impl Held {
+    /// Takes a lease back that has not ended.
+    fn recall(&mut self, inode: InodeId, sessions: &mut HashMap<SessionId, Recalls>) -> Recall {
+        if self.recall == 0 {
+            self.recall =
+                sessions.get_mut(&self.session).expect("its lease has not ended").add(inode);
+        }
+        Recall { session: self.session, number: self.recall, own: None }
+    }
 }
 
 /// Who makes a change.
@@ -185,14 +200,9 @@ impl Inner {
         }
         let Some(holders) = self.holders.get_mut(&inode) else { return Vec::new() };
         holders.retain(|held| !Inner::has_ended(&self.sessions, held));
-        let mut waits = Vec::new();
-        for held in holders.iter_mut().filter(|held| !keeps(held)) {
-            let recalls = self.sessions.get_mut(&held.session).expect("its lease has not ended");
-            if held.recall == 0 {
-                held.recall = recalls.add(inode);
-            }
-            waits.push(Recall { session: held.session, number: held.recall, own: None });
-        }
+        let leaving = holders.iter_mut().filter(|held| !keeps(held));
+        let waits: Vec<Recall> =
+            leaving.map(|held| held.recall(inode, &mut self.sessions)).collect();
         if holders.is_empty() {
             self.holders.remove(&inode);
         }
@@ -483,7 +493,10 @@ impl Change<'_> {
                     own.extend(inner.recall_own(*inode, stays));
                 }
                 *inner.changing.entry(*inode).or_default() += 1;
-                let recalls = inner.recall(*inode, by.session(), |held| by.keeps(held, *inode));
+                let mut recalls = inner.recall(*inode, by.session(), |held| by.keeps(held, *inode));
+                if !spares_regions {
+                    recalls.extend(inner.recall_readers(*inode, |_| true));
+                }
                 recalled.extend((!recalls.is_empty()).then_some(*inode));
                 waits.extend(recalls);
             }

@@ -74,7 +74,9 @@ impl Replica {
             if let Err(refusal) = self.round(epoch).await {
                 tracing::debug!(ministry = %self.ministry, %refusal, "maintenance failed");
             }
-            if std::mem::replace(&mut applied, self.applied()) == applied && self.sessions.count() == 0 {
+            if std::mem::replace(&mut applied, self.applied()) == applied
+                && self.sessions.count() == 0
+            {
                 let _new_map = timeout(IDLE_ROUND, map.changed()).await.is_ok();
             }
         }

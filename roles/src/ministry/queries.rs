@@ -32,13 +32,22 @@ impl Replica {
         self.check_ownership(request.query.routing_inode())?;
         let started = Instant::now();
         let asker = request.cache.map(|cache| Asker { session: request.session, cache });
+        // Granted before the answer, which then logs all writes that others have made to these bytes.
+        let regions = match (&request.query, asker, &request.region) {
+            (Query::Read { inode, .. }, Some(asker), Some(bytes)) => {
+                reign_state.leases.grant_region(asker, *inode, bytes, &reign_state.writers)
+            }
+            _ => None,
+        };
+        // The next write would recall a lease on the attributes, and the client would drop its regions too.
+        let asker = asker.filter(|_| regions.is_none());
         let (mut sharing, mut is_noted) = (None, false);
         let (since, index, answer) = loop {
             let takings = reign_state.leases.takings();
             let answer = self.answer(epoch, &reign_state, &request).await?;
             let inodes = match &answer.2 {
-                Ok((_, read)) => self.inodes_of(&reign_state, read),
-                Err(_) => BTreeSet::new(),
+                Ok((_, read)) if regions.is_none() => self.inodes_of(&reign_state, read),
+                _ => BTreeSet::new(),
             };
             let others = reign_state.leases.own_of_others(request.session, &inodes);
             if others.is_empty()
@@ -74,7 +83,7 @@ impl Replica {
         let leases = asker.and_then(|asker| self.lease(&reign_state, asker, since, read, None));
         metrics::histogram!("ministry_minister_query_seconds", "query" => request.query.word())
             .record(started.elapsed().as_secs_f64());
-        Ok(QueryReply { index, result, reign: reign_state.reign, leases, has_waited })
+        Ok(QueryReply { index, result, reign: reign_state.reign, leases, has_waited, regions })
     }
 
     /// Returns the paths of these directories, and of the directories of these files, if this node is their

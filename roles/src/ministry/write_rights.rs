@@ -47,9 +47,10 @@ impl Replica {
             let kind = if regions.is_some() { OwnKind::Regions } else { OwnKind::File };
             give_ownership(&reign_state, session, &inodes, kind)
         };
-        let has_other_writers =
-            !writers.files_of_others(session, &inodes.into_iter().collect()).is_empty();
-        Ok(WriteRightsReply { reign: reign_state.reign, ownership, regions, has_other_writers })
+        let is_contested =
+            inodes.iter().any(|file| reign_state.leases.has_other_readers(session, *file))
+                || !writers.files_of_others(session, &inodes.into_iter().collect()).is_empty();
+        Ok(WriteRightsReply { reign: reign_state.reign, ownership, regions, is_contested })
     }
 
     /// Takes back the leases that conflict with the rights that `record` records.
@@ -71,6 +72,14 @@ impl Replica {
             reign_state.writers.forget_session(session);
             return Err(Refusal::UnknownSession);
         }
+        change
+            .take_back_regions(
+                session,
+                &reign_state.writers,
+                |session| self.lapses(session),
+                deadline,
+            )
+            .await?;
         for inode in inodes {
             // An expired client has no rights any more, so it is not spared: it must be fenced first.
             let mut spared = reign_state.writers.others(session, *inode).apart;

@@ -8,7 +8,7 @@
 //! # Invariants
 //!
 //! A client that caches data of a file has a lease that was granted when no other client had the right to
-//! change it, and each later right has taken that lease back.
+//! change these bytes, and each later right to them has taken that lease back.
 //!
 //! A client can confine its right to regions. The record here has at least the bytes that the client believes to
 //! have: only its newest request makes the record smaller.
@@ -32,6 +32,9 @@ use tokio::time::Instant;
 
 /// With this many written files, no regions are granted. That bounds their memory.
 const FILES_WITH_REGIONS_MAX: usize = 1 << 16;
+
+/// Writers of a file with their regions.
+pub(super) type Rights = BTreeMap<SessionId, Option<Regions>>;
 
 /// The rights to change file data.
 #[derive(Debug, Default)]
@@ -134,6 +137,14 @@ impl Writers {
             }
         }
         others
+    }
+
+    /// Returns the rights of the other writers of a file. `None` stands for all bytes.
+    pub fn rights_of_others(&self, session: SessionId, inode: InodeId) -> Rights {
+        let files = self.files.lock();
+        let others =
+            files.get(&inode).into_iter().flatten().filter(|writer| writer.session != session);
+        others.map(|writer| (writer.session, writer.regions.clone())).collect()
     }
 
     /// Returns the regions to which a right is confined.

@@ -12,6 +12,7 @@
 
 use std::future::Future;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -27,7 +28,7 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
-use crate::data_cache::DataCache;
+use crate::data_cache::{DataCache, RegionLease};
 use crate::file_data::FileData;
 use crate::journal::Here;
 use crate::locks::LockBook;
@@ -194,8 +195,10 @@ impl ClientInner {
             }
             // The log must have a move before storage gets data: otherwise nothing removes that data after a crash.
             Here::Done(Ok(_))
-                if matches!(operation, Operation::MoveOut { .. } | Operation::AnnounceMove { .. })
-                    || journal.is_truncating(operation.routing_inode()) =>
+                if matches!(
+                    operation,
+                    Operation::MoveOut { .. } | Operation::AnnounceMove { .. }
+                ) || journal.is_truncating(operation.routing_inode()) =>
             {
                 if !journal.flush().await {
                     return Here::Done(Err(FsError::Damaged));
@@ -394,7 +397,7 @@ impl ClientInner {
             }
             // Also held during the wait after a refusal, so that retries count against the limit.
             let _place = session.slots.ask().await;
-            match self.ask(&session, caller, query).await {
+            match self.ask(&session, caller, query, None).await {
                 Attempt::Done(answer) => {
                     let Some(answer) = current(answer) else { continue };
                     return answer.map(|answer| (session.id, answer));
@@ -454,7 +457,7 @@ impl ClientInner {
         {
             let _place = session.slots.ask().await;
             // If it fails, the query itself is sent next.
-            drop(self.ask(session, caller, wider).await);
+            drop(self.ask(session, caller, wider, None).await);
             answer = session.cache.answer(caller, query);
             if answer.is_none() {
                 session.cache.narrow(query);
@@ -468,12 +471,13 @@ impl ClientInner {
         answer
     }
 
-    /// Makes one attempt of a query, and caches what comes with the answer.
-    async fn ask(
+    /// Makes one attempt of a query, and caches what comes with the answer. `region`: see [`QueryRequest::region`].
+    pub async fn ask(
         &self,
         session: &Session,
         caller: &Caller,
         query: Query,
+        region: Option<Range<u64>>,
     ) -> Attempt<Result<Answer, FsError>> {
         let ministry = session.ministry;
         let (cache, since) = session.cache.ask();
@@ -484,6 +488,7 @@ impl ClientInner {
             seen: self.ministries.seen(ministry),
             query,
             cache,
+            region,
         };
         let attempt = self.ministries.attempt(ministry, |client, context| async move {
             client.query(context, request).await
@@ -492,6 +497,12 @@ impl ClientInner {
             Attempt::Done(reply) => {
                 self.ministries.saw(ministry, reply.index);
                 session.cache.add(reply.reign, reply.leases, since);
+                if let (Some(regions), Ok(Answer::Content { attributes, .. })) =
+                    (reply.regions, &reply.result)
+                {
+                    let lease = RegionLease { regions, attributes: attributes.clone() };
+                    session.cache.add_regions(reply.reign, lease, (cache, since));
+                }
                 if reply.has_waited {
                     self.late_data.fetch_add(1, Ordering::Relaxed);
                 }

@@ -9,6 +9,8 @@
 //! ([`crate::write_rights`]). So a cached block has the newest bytes. A file that leaves and returns
 //! gets another id. With it, a read detects that the lease has ended meanwhile.
 //!
+//! Under a lease on regions ([`crate::read_regions`]), only blocks within these are here.
+//!
 //! This client's own changes remove the blocks that they touch, before they reach storage. A read of the
 //! same blocks at the same time adds nothing.
 //!
@@ -16,13 +18,15 @@
 //!
 //! When the cache is full, the blocks leave that were not used for the longest time.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ministry_types::InodeId;
 use ministry_types::limits::CACHED_DATA_BYTES_MAX;
+use ministry_types::regions::Regions;
+use ministry_types::{Attributes, InodeId};
 use parking_lot::Mutex;
 
 /// Size of a cached block. Storage is read in whole blocks.
@@ -48,7 +52,7 @@ struct Inner {
     bytes: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct CachedFile {
     id: u64,
     /// The truncations that the blocks include.
@@ -58,9 +62,23 @@ struct CachedFile {
     /// The blocks of the changes that led to this version, the newest first.
     recent: VecDeque<Range<u64>>,
     blocks: BTreeMap<u64, Block>,
+    /// Set if the lease is not on the whole file.
+    part: Option<Box<RegionLease>>,
+}
+
+/// A read lease on regions of a file.
+#[derive(Debug)]
+pub(crate) struct RegionLease {
+    pub regions: Regions,
+    /// The file at the time of the grant. It can only have grown since.
+    pub attributes: Attributes,
 }
 
 impl CachedFile {
+    fn covers(&self, bytes: &Range<u64>) -> bool {
+        self.part.as_ref().is_none_or(|part| part.regions.covers(bytes))
+    }
+
     fn note_change(&mut self, blocks: Range<u64>) {
         self.version += 1;
         self.recent.truncate(RECENT_CHANGES_MAX - 1);
@@ -147,7 +165,10 @@ impl Inner {
 
     fn put(&mut self, inode: InodeId, number: u64, data: Bytes) {
         let used = self.tick();
-        let Some(file) = self.files.get_mut(&inode) else { return };
+        let bytes = number * CACHE_BLOCK..number * CACHE_BLOCK + data.len() as u64;
+        let Some(file) = self.files.get_mut(&inode).filter(|file| file.covers(&bytes)) else {
+            return;
+        };
         self.bytes += data.len();
         let before = file.blocks.insert(number, Block { data, used });
         self.order.insert(used, (inode, number));
@@ -168,16 +189,47 @@ impl DataCache {
     pub fn allow(&self, inode: InodeId) {
         let mut inner = self.inner.lock();
         let id = inner.tick();
-        inner.files.entry(inode).or_insert_with(|| CachedFile {
-            id,
-            truncate_sequence: 0,
-            version: 0,
-            recent: VecDeque::new(),
-            blocks: BTreeMap::new(),
-        });
+        inner
+            .files
+            .entry(inode)
+            .or_insert_with(|| CachedFile { id, ..CachedFile::default() })
+            .part = None;
     }
 
-    /// Returns whether a file may be cached.
+    /// Allows to cache regions of a file, as [`DataCache::allow`].
+    pub fn allow_regions(&self, lease: RegionLease) {
+        let mut inner = self.inner.lock();
+        let id = inner.tick();
+        match inner.files.entry(lease.attributes.inode) {
+            Entry::Vacant(place) => {
+                place.insert(CachedFile {
+                    id,
+                    part: Some(Box::new(lease)),
+                    ..CachedFile::default()
+                });
+            }
+            // An older reply has fewer regions. The others stay leased, so their blocks are still correct.
+            Entry::Occupied(mut file) => {
+                if let Some(part) = &mut file.get_mut().part {
+                    **part = lease;
+                }
+            }
+        }
+    }
+
+    /// Returns whether all of a file may be cached.
+    pub fn allows_all(&self, inode: InodeId) -> bool {
+        self.inner.lock().files.get(&inode).is_some_and(|file| file.part.is_none())
+    }
+
+    /// Returns the attributes of a lease on regions, if it covers these bytes and the file has all of them.
+    pub fn region(&self, inode: InodeId, bytes: &Range<u64>) -> Option<Attributes> {
+        let inner = self.inner.lock();
+        let RegionLease { regions, attributes } = inner.files.get(&inode)?.part.as_deref()?;
+        (regions.covers(bytes) && bytes.end <= attributes.size).then(|| attributes.clone())
+    }
+
+    /// Returns whether a file, or regions of it, may be cached.
     pub fn allows(&self, inode: InodeId) -> bool {
         self.inner.lock().files.contains_key(&inode)
     }
@@ -241,7 +293,7 @@ impl DataCache {
         if changing.any(|changed| overlap(changed, &blocks(bytes))) {
             return None;
         }
-        let file = inner.files.get_mut(&inode)?;
+        let file = inner.files.get_mut(&inode).filter(|file| file.covers(bytes))?;
         let mut outdated = BTreeMap::new();
         if file.truncate_sequence != truncate_sequence {
             file.truncate_sequence = truncate_sequence;

@@ -74,6 +74,8 @@ mod data_cache;
 mod leases;
 mod map_cache;
 mod read_ahead;
+mod read_pacing;
+mod read_regions;
 mod record_cache;
 mod reports;
 mod retry;

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use crate::locks::LockScope;
 use crate::read_ahead::ReadAhead;
+use crate::read_pacing::ReadPacing;
 use crate::reports::Reports;
 use crate::write_behind::AloneSince;
 use crate::write_lock::WriteLock;
@@ -184,6 +185,8 @@ pub(crate) struct OpenFile {
     pub is_new: Mutex<Option<bool>>,
     /// Where this client writes.
     pub pattern: Mutex<WritePattern>,
+    /// When this client asks for read leases on regions.
+    pub read_pacing: Mutex<ReadPacing>,
     /// Reports of the writes in progress.
     reports: Mutex<Weak<Reports>>,
     newest: Mutex<Option<Attributes>>,
@@ -336,6 +339,7 @@ impl OpenTable {
                 write_lock: WriteLock::default(),
                 is_new: Mutex::default(),
                 pattern: Mutex::default(),
+                read_pacing: Mutex::default(),
                 reports: Mutex::default(),
                 newest: Mutex::default(),
                 losses: AtomicU64::new(0),

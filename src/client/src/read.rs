@@ -108,6 +108,20 @@ impl ClientInner {
             return Err(FsError::Invalid);
         }
         let (inode, caller) = (handle.inode(), &handle.caller);
+        if let Some(attributes) =
+            self.leased_region(handle, &(offset..offset.saturating_add(length)), access).await
+        {
+            let wanted = Part { offset, length, layout: attributes.layout.clone() };
+            if let Some(bytes) = self.read_leased(handle, &attributes, &wanted, deadline).await {
+                return Ok(bytes);
+            }
+            match self.read_part(inode, &wanted, deadline).await.map_err(as_fs_error) {
+                Ok(bytes) => return Ok(bytes),
+                Err(Some(error)) => return Err(error),
+                // A writer has extended the file, which adds a truncate mark.
+                Err(None) => self.forget_cached(inode),
+            }
+        }
         let mut backoff = Backoff::new();
         let mut guess = handle.file().known().and_then(|known| part(&known, offset, length));
         let mut may_be_cached = true;

@@ -38,7 +38,7 @@ use ministry_wire::minister::{CacheState, Leases, ReignId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::data_cache::DataCache;
+use crate::data_cache::{DataCache, RegionLease};
 
 /// How long the client believes that other clients change the data of a file. Then it asks again.
 const WRITTEN_FOR: Duration = Duration::from_secs(1);
@@ -445,6 +445,20 @@ impl RecordCache {
         if inner.reign == Some(reign) && inner.number == number {
             inner.granted = inner.granted.max(granted);
             inner.add(&self.rules, records, &written, since);
+        }
+    }
+
+    /// Adds a read lease on regions. `asked`: the result of [`RecordCache::ask`] for its request.
+    pub fn add_regions(&self, reign: ReignId, lease: RegionLease, asked: (Option<u32>, u64)) {
+        let (inner, (number, since), of) = (self.inner.lock(), asked, &lease.attributes);
+        let is_current = inner.reign == Some(reign) && Some(inner.number) == number;
+        // The minister removes a file without a name without taking leases back.
+        if is_current
+            && inner.changes.is_unchanged(of.inode, since)
+            && of.layout.is_chunked()
+            && of.links > 0
+        {
+            inner.data.allow_regions(lease);
         }
     }
 

@@ -14,8 +14,8 @@
 //!
 //! # Failure modes
 //!
-//! Where rights overlap, each write waits for storage, which orders them. A read, `stat` or `fsync` takes the
-//! regions of all other clients back. They ask again with their next writes.
+//! Where rights overlap, each write waits for storage, which orders them. `stat`, `fsync`, and a read without a
+//! lease take the regions of all other clients back. They ask again with their next writes.
 
 use std::ops::Range;
 use std::sync::Arc;

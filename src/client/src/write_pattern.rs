@@ -29,7 +29,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 pub(crate) enum Standing {
     /// It has them for itself.
     Alone,
-    /// It knows of no other writer, and has no regions.
+    /// It knows of no other client that wants regions, and has no regions.
     Uncontested,
     /// It may write them, but not later.
     Contested,

@@ -128,7 +128,7 @@ impl RightsRequest<'_> {
                 }
                 (right.regions, right.alone) = (reply.regions.clone(), None);
             }
-            right.has_other_writers = reply.has_other_writers;
+            right.is_contested = reply.is_contested;
             let is_shared = inner.shared.get(inode).is_some_and(|newest| self.number <= *newest);
             if reply.ownership == Ownership::Alone && !is_shared {
                 right.alone = right.alone.or(Some(self.number));
@@ -173,7 +173,7 @@ struct Right {
     /// Number of the last request for regions.
     confined_at: u64,
     /// The minister's last reply has said so.
-    has_other_writers: bool,
+    is_contested: bool,
     /// A program has closed the file since the last change.
     is_closed: bool,
 }
@@ -189,7 +189,7 @@ impl Right {
             alone: None,
             regions: None,
             confined_at: 0,
-            has_other_writers: false,
+            is_contested: false,
             is_closed: false,
         }
     }
@@ -290,9 +290,7 @@ impl WriteRights {
         match self.inner.lock().rights.get(&inode).filter(|right| right.is_declared) {
             Some(right) if !right.covers(bytes) => Standing::Outside,
             Some(right) if right.alone.is_some() => Standing::Alone,
-            Some(right) if right.has_other_writers || right.regions.is_some() => {
-                Standing::Contested
-            }
+            Some(right) if right.is_contested || right.regions.is_some() => Standing::Contested,
             _ => Standing::Uncontested,
         }
     }

@@ -176,6 +176,8 @@ metrics_table! {
         "Inodes on which clients have leases.";
     "ministry_minister_grants_total" Counter Count Stable []
         "Leases that were granted or confirmed with an answer.";
+    "ministry_minister_region_read_grants_total" Counter Count Stable []
+        "Read leases on regions of files that were granted.";
     "ministry_minister_region_grants_total" Counter Count Stable []
         "Leases on regions of files that were granted.";
     "ministry_minister_recalls_total" Counter Count Stable []
@@ -234,6 +236,8 @@ metrics_table! {
         "Inodes in the client's cache.";
     "ministry_client_cached_data_bytes" Gauge Bytes Stable []
         "File data in the client's cache.";
+    "ministry_client_region_reads_total" Counter Count Stable []
+        "Reads under a lease on a region, without the minister.";
     "ministry_client_data_cache_total" Counter Count Stable ["result"]
         "Reads of files in chunks that the client answered from its cache ('hit'), and others ('miss').";
     "ministry_client_hedged_reads_total" Counter Count Stable []

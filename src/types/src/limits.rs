@@ -251,9 +251,9 @@ pub const REPORTED_OPEN_FILES_MAX: usize = 1 << 14;
 ///
 /// When met: the client asks again when it has used them.
 pub const REGIONS_MAX: usize = 64;
-/// Clients with leases on regions of one file.
+/// Clients with write leases on regions of one file, and clients with read leases.
 ///
-/// When met: each write to the file waits for storage.
+/// When met: each write to the file waits for storage, and each read asks the minister.
 pub const REGION_WRITERS_MAX: usize = 1024;
 /// Steps from an object to the root when the library builds its path; a longer path is taken for
 /// damage. The tree may be deeper than a path in a system call, which the kernel limits to

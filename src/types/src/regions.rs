@@ -68,6 +68,14 @@ impl Regions {
         self.0.into()
     }
 
+    /// Returns the largest range around these bytes that has none of the set. `None`: the set has one of them.
+    pub fn gap_around(&self, bytes: &Range<u64>) -> Option<Range<u64>> {
+        let (before, after) =
+            self.0.split_at(self.0.partition_point(|range| range.end <= bytes.start));
+        let end = after.first().map_or(u64::MAX, |range| range.start);
+        (bytes.end <= end).then(|| before.last().map_or(0, |range| range.end)..end)
+    }
+
     fn meeting(&self, bytes: &Range<u64>) -> impl Iterator<Item = &Range<u64>> {
         let first = self.0.partition_point(|range| range.end <= bytes.start);
         self.0[first..].iter().take_while(|range| range.start < bytes.end)
@@ -103,6 +111,9 @@ mod tests {
             if let [range] = of(other).ranges() {
                 assert_eq!(of(one).covers(range), one & other == other);
                 assert_eq!(of(one).with(range.clone()), of(one | other));
+                let free = Regions::from(0..u64::MAX).without(&of(one));
+                let gap = free.meeting(range).next().filter(|_| one & other == 0);
+                assert_eq!(of(one).gap_around(range).as_ref(), gap);
             }
         }
     }

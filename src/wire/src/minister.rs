@@ -237,6 +237,8 @@ pub struct QueryRequest {
     pub query: Query,
     /// Number of the client's cache, if it wants leases.
     pub cache: Option<u32>,
+    /// With [`Query::Read`]: the bytes to read, if the client wants a read lease on a region around them.
+    pub region: Option<Range<u64>>,
 }
 
 /// The reply to a query.
@@ -252,6 +254,9 @@ pub struct QueryReply {
     pub leases: Option<Leases>,
     /// Another client had to write data to storage first. What was read there before is outdated.
     pub has_waited: bool,
+    /// All regions of the file on which the client has a read lease, if they include the requested bytes. Size and
+    /// times in the answer may then lack what other clients have written elsewhere.
+    pub regions: Option<Regions>,
 }
 
 /// The reason why a node rejects a request. Nothing was changed, except with [`Refusal::Unknown`].
@@ -353,8 +358,8 @@ pub struct WriteRightsReply {
     pub ownership: Ownership,
     /// The client may change only these bytes. `None`: all.
     pub regions: Option<Regions>,
-    /// Other clients write to the files too.
-    pub has_other_writers: bool,
+    /// Other clients write to one of the files, or want read leases on regions of it.
+    pub is_contested: bool,
 }
 
 /// Whether a client has files for itself.

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use ministry_types::regions::Regions;
 use ministry_types::{InodeId, SessionId};
 use ministry_wire::minister::LeaseKind;
 use tokio::time::Instant;
 
-use super::{Inner, LeaseTable};
+use super::{Inner, LeaseTable, Reader};
 
-/// A lease of a session: its kind, since when it exists, and whether it is being taken back.
-pub(in crate::ministry) type Found = (SessionId, LeaseKind, Instant, bool);
+/// A lease of a session: its kind, since when it exists, whether it is being taken back, and the regions of a
+/// read lease.
+pub(in crate::ministry) type Found = (SessionId, LeaseKind, Instant, bool, Option<Regions>);
 
 impl LeaseTable {
     /// Returns the leases on an object, and the age and duration of its last recall.
@@ -17,12 +19,20 @@ impl LeaseTable {
         let inner = self.inner.lock();
         let held = inner.holders.get(&inode).into_iter().flatten();
         let held = held.filter(|held| !Inner::has_ended(&inner.sessions, held));
-        let held = held.map(|held| (held.session, LeaseKind::Cache, held.since, held.recall > 0));
+        let held =
+            held.map(|held| (held.session, LeaseKind::Cache, held.since, held.recall > 0, None));
         let own = inner.owners(inode).map(|own| {
             let kind = if own.is_file() { LeaseKind::WriteLater } else { LeaseKind::OwnDirectory };
-            (own.session, kind, own.since, own.recall > 0)
+            (own.session, kind, own.since, own.recall > 0, None)
+        });
+        let readers = inner.readers.get(&inode).into_iter().flatten();
+        let readers = readers.filter_map(|Reader { held, regions, .. }| {
+            let is_held = !regions.ranges().is_empty() && !Inner::has_ended(&inner.sessions, held);
+            is_held.then(|| {
+                (held.session, LeaseKind::Cache, held.since, held.recall > 0, Some(regions.clone()))
+            })
         });
         let last = inner.recalled.get(&inode).map(|(ended, took)| (ended.elapsed(), *took));
-        (held.chain(own).collect(), last)
+        (held.chain(readers).chain(own).collect(), last)
     }
 }

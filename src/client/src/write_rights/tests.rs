@@ -12,7 +12,7 @@ fn not_own() -> bool {
 
 fn reply(reign: ReignId, alone: bool) -> WriteRightsReply {
     let ownership = if alone { Ownership::Alone } else { Ownership::Shared };
-    WriteRightsReply { reign, ownership, regions: None, has_other_writers: false }
+    WriteRightsReply { reign, ownership, regions: None, is_contested: false }
 }
 
 fn with_right() -> WriteRights {

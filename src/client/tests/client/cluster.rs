@@ -547,12 +547,22 @@ impl Node {
         let reign = ReignId { epoch: replica.epoch, incarnation: 0 };
         let answer = replica.rules.query(&replica.state, &request.caller, &request.query);
         match answer.expect("memory does not fail") {
-            Ok(answer) => {
-                Ok(QueryReply { index, result: Ok(answer), reign, leases: None, has_waited: false })
-            }
-            Err(QueryRefusal::Fs(error)) => {
-                Ok(QueryReply { index, result: Err(error), reign, leases: None, has_waited: false })
-            }
+            Ok(answer) => Ok(QueryReply {
+                index,
+                result: Ok(answer),
+                reign,
+                leases: None,
+                has_waited: false,
+                regions: None,
+            }),
+            Err(QueryRefusal::Fs(error)) => Ok(QueryReply {
+                index,
+                result: Err(error),
+                reign,
+                leases: None,
+                has_waited: false,
+                regions: None,
+            }),
             Err(QueryRefusal::Elsewhere { owner }) => Err(self.wrong_ministry(owner)),
         }
     }
@@ -778,7 +788,7 @@ impl Ministry for Node {
         let epoch = self.cluster.inner.replicas.lock()[&request.ministry].epoch;
         let reign = ReignId { epoch, incarnation: 0 };
         let ownership = if request.alone { Ownership::Alone } else { Ownership::Shared };
-        let reply = WriteRightsReply { reign, ownership, regions: None, has_other_writers: false };
+        let reply = WriteRightsReply { reign, ownership, regions: None, is_contested: false };
         self.cluster.reply(Call::WriteRights, Ok(reply)).await
     }
 
