@@ -22,7 +22,7 @@ use super::replica::{ReignState, Replica};
 
 /// Interval between two rounds.
 const ROUND: Duration = Duration::from_millis(200);
-/// The same while the ministry has no sessions and applies nothing.
+/// The same while the ministry has no sessions and no work.
 const IDLE_ROUND: Duration = Duration::from_secs(1);
 /// Files truncated or purged in one round.
 const FILES_PER_ROUND: usize = 512;
@@ -58,7 +58,9 @@ impl Replica {
         let clerk_lag = metrics::gauge!("ministry_minister_clerk_lag", "ministry" => ministry);
         let mut ticks = interval(ROUND);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut map, mut applied) = (self.context.map.clone(), self.applied());
+        let mut map = self.context.map.clone();
+        // The state and the map in which a round has found no work.
+        let mut idle_at = None;
         loop {
             ticks.tick().await;
             self.yield_lead().await;
@@ -70,26 +72,31 @@ impl Replica {
             );
             self.group.until_leader().await;
             let Some(epoch) = self.serves() else { continue };
-            self.measure_locks();
-            if let Err(refusal) = self.round(epoch).await {
-                tracing::debug!(ministry = %self.ministry, %refusal, "maintenance failed");
+            let now = Some((status.applied, map.borrow_and_update().version));
+            match self.round(epoch, idle_at == now).await {
+                Ok(is_idle) => idle_at = now.filter(|_| is_idle),
+                Err(refusal) => {
+                    tracing::debug!(ministry = %self.ministry, %refusal, "maintenance failed")
+                }
             }
-            if std::mem::replace(&mut applied, self.applied()) == applied
-                && self.sessions.count() == 0
-            {
+            if idle_at == now && self.sessions.count() == 0 {
                 let _new_map = timeout(IDLE_ROUND, map.changed()).await.is_ok();
             }
         }
     }
 
-    async fn round(&self, epoch: Epoch) -> Result<(), Refusal> {
+    /// Returns whether the state has no work. `is_idle`: that is known already.
+    async fn round(&self, epoch: Epoch, is_idle: bool) -> Result<bool, Refusal> {
         self.end_silent_sessions(epoch).await?;
-        self.take_ranges(epoch).await?;
         if self.machine.digests.is_due(self.context.compare_every) {
             self.command(&Command::CompareStates { epoch }).await?;
         }
-        self.purge(epoch).await?;
-        self.truncate(epoch).await
+        if is_idle {
+            return Ok(true);
+        }
+        self.measure_locks();
+        self.take_ranges(epoch).await?;
+        Ok(self.purge(epoch).await? + self.truncate(epoch).await? == 0)
     }
 
     async fn end_silent_sessions(&self, epoch: Epoch) -> Result<(), Refusal> {
@@ -187,13 +194,12 @@ impl Replica {
         ChunkCleanup { map, data: Arc::clone(&self.context.data) }
     }
 
-    async fn purge(&self, epoch: Epoch) -> Result<(), Refusal> {
+    /// Returns the number of files that were due.
+    async fn purge(&self, epoch: Epoch) -> Result<usize, Refusal> {
         let namespace = self.machine.namespace();
         let pending = namespace.pending_purges(self.machine.reader(), FILES_PER_ROUND);
         let pending = pending.map_err(|_| Refusal::Unknown)?;
-        if pending.is_empty() {
-            return Ok(());
-        }
+        let count = pending.len();
         let cleanup = self.cleanup();
         let purges = pending.into_iter().map(|purge| {
             let cleanup = cleanup.clone();
@@ -203,16 +209,15 @@ impl Replica {
         if !inodes.is_empty() {
             self.command(&Command::PurgesDone { epoch, inodes }).await?;
         }
-        Ok(())
+        Ok(count)
     }
 
-    async fn truncate(&self, epoch: Epoch) -> Result<(), Refusal> {
+    /// Returns the number of files that were due.
+    async fn truncate(&self, epoch: Epoch) -> Result<usize, Refusal> {
         let namespace = self.machine.namespace();
         let pending = namespace.pending_truncates(self.machine.reader(), FILES_PER_ROUND);
         let pending = pending.map_err(|_| Refusal::Unknown)?;
-        if pending.is_empty() {
-            return Ok(());
-        }
+        let count = pending.len();
         let cleanup = self.cleanup();
         let cuts = pending.into_iter().map(|cut| {
             let cleanup = cleanup.clone();
@@ -226,6 +231,6 @@ impl Replica {
         if !done.is_empty() {
             self.command(&Command::TruncatesDone { epoch, done }).await?;
         }
-        Ok(())
+        Ok(count)
     }
 }

@@ -18,6 +18,7 @@ use ministry_types::{
 };
 use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, Refusal, ReignId};
 use ministry_wire::node::{GroupReport, LeaderReport};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -69,6 +70,17 @@ pub struct Replica {
     pub(super) newest: watch::Sender<Epoch>,
     /// Soft state of the reign.
     reign_state: ArcSwap<ReignState>,
+    inventory: Mutex<Option<Inventory>>,
+}
+
+/// The parts of a [`GroupReport`] that come from the state.
+#[derive(Clone, Copy, Default)]
+struct Inventory {
+    /// The state had at least this entry.
+    applied: LogIndex,
+    ranges_known: u32,
+    ranges_left: u32,
+    objects: u64,
 }
 
 /// Soft state of a minister, lost at the end of its reign.
@@ -118,6 +130,7 @@ impl Replica {
             serving: AtomicU64::new(0),
             newest: watch::Sender::new(Epoch(0)),
             reign_state: ArcSwap::new(ReignState::new(ReignId::default(), BTreeMap::new())),
+            inventory: Mutex::default(),
         })
     }
 
@@ -157,8 +170,8 @@ impl Replica {
     /// Returns the ministry's state on this node. `standing`: this node is standing for election.
     pub fn report(&self, standing: bool) -> GroupReport {
         let status = self.group.status();
-        let ranges = self.machine.namespace().ranges(self.machine.reader());
-        let (known, left) = ranges.map_or((0, 0), |ranges| (ranges.known, ranges.left_unused));
+        let Inventory { ranges_known, ranges_left, objects, .. } =
+            self.inventory(status.applied).unwrap_or_default();
         GroupReport {
             group: self.ministry.group(),
             last_log: status.last_log,
@@ -175,10 +188,26 @@ impl Replica {
             changing: status.changing,
             voters: status.voters,
             digest: self.machine.digests.last(),
-            ranges_known: known,
-            ranges_left: left,
-            objects: self.machine.namespace().objects(self.machine.reader()).unwrap_or(0),
+            ranges_known,
+            ranges_left,
+            objects,
         }
+    }
+
+    /// Reads the state only if it has changed, because the president asks ten times a second.
+    fn inventory(&self, applied: LogIndex) -> Option<Inventory> {
+        if let Some(last) = self.inventory.lock().filter(|last| last.applied == applied) {
+            return Some(last);
+        }
+        let (namespace, state) = (self.machine.namespace(), self.machine.reader());
+        let (ranges, objects) = (namespace.ranges(state).ok()?, namespace.objects(state).ok()?);
+        let found = Inventory {
+            applied,
+            ranges_known: ranges.known,
+            ranges_left: ranges.left_unused,
+            objects,
+        };
+        Some(*self.inventory.lock().insert(found))
     }
 
     /// Replaces a member. Returns when the new members are in effect. Can be repeated.
