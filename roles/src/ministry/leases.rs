@@ -431,6 +431,19 @@ impl LeaseTable {
         self.progress.notify_waiters();
     }
 
+    /// Ends leases that a client has given up: on each inode, those up to a grant.
+    pub fn release(&self, session: SessionId, leases: &[(InodeId, u64)]) {
+        for (inode, granted) in leases {
+            // Locked for each one, because there can be many.
+            let mut inner = self.inner.lock();
+            let Some(holders) = inner.holders.get_mut(inode) else { continue };
+            holders.retain(|held| held.session != session || held.granted > *granted);
+            if holders.is_empty() {
+                inner.holders.remove(inode);
+            }
+        }
+    }
+
     /// Ends the leases of a session on removed objects, which it has dropped.
     pub fn forget_objects(&self, session: SessionId, inodes: &[InodeId]) {
         let mut inner = self.inner.lock();

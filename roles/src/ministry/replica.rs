@@ -399,6 +399,9 @@ impl Replica {
         if let Some(open) = &request.open {
             self.sessions.set_open(session, open);
         }
+        if request.released.reign == reign_state.reign {
+            reign_state.leases.release(session, &request.released.leases);
+        }
         let idle = reign_state.writers.remove(session, request.requested, &request.returned);
         reign_state.leases.forget_files(session, &idle);
         if !request.closed.is_empty() {

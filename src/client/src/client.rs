@@ -130,6 +130,12 @@ impl Client {
         Client::connect_with_data(config, |setup| Arc::new(setup.path())).await
     }
 
+    /// Sets how many bytes of file data the client caches, and how many bytes of metadata for each ministry. The
+    /// default is [`ministry_types::limits::CACHED_BYTES_MAX`].
+    pub fn set_cache_size(&self, bytes: usize) {
+        self.core.data_cache.set_size(bytes);
+    }
+
     /// As [`Client::connect`], with another data path.
     pub async fn connect_with_data(
         config: ClientConfig,

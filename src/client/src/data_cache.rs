@@ -24,7 +24,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ministry_types::limits::CACHED_DATA_BYTES_MAX;
+use ministry_types::limits::CACHED_BYTES_MAX;
 use ministry_types::regions::Regions;
 use ministry_types::{Attributes, InodeId};
 use parking_lot::Mutex;
@@ -50,6 +50,8 @@ struct Inner {
     /// Source of ids and of the numbers in `order`.
     clock: u64,
     bytes: usize,
+    /// Replaces [`CACHED_BYTES_MAX`].
+    size: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -145,6 +147,10 @@ fn parts(offset: u64, data: &Bytes) -> Vec<(u64, Bytes)> {
 }
 
 impl Inner {
+    fn size(&self) -> usize {
+        self.size.unwrap_or(CACHED_BYTES_MAX)
+    }
+
     fn tick(&mut self) -> u64 {
         self.clock += 1;
         self.clock
@@ -173,7 +179,7 @@ impl Inner {
         let before = file.blocks.insert(number, Block { data, used });
         self.order.insert(used, (inode, number));
         self.count_removed(&before);
-        while self.bytes > CACHED_DATA_BYTES_MAX
+        while self.bytes > self.size()
             && let Some((_, (inode, number))) = self.order.pop_first()
         {
             let file = self.files.get_mut(&inode);
@@ -185,6 +191,16 @@ impl Inner {
 }
 
 impl DataCache {
+    /// Returns how many bytes the cache may have.
+    pub fn size(&self) -> usize {
+        self.inner.lock().size()
+    }
+
+    /// Sets that. A cache that is too large shrinks with the next block.
+    pub fn set_size(&self, bytes: usize) {
+        self.inner.lock().size = Some(bytes);
+    }
+
     /// Allows to cache a file. The caller must hold the lease on it, also during this call.
     pub fn allow(&self, inode: InodeId) {
         let mut inner = self.inner.lock();

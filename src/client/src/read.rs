@@ -22,7 +22,7 @@ use std::task::Poll;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, poll, stream};
 use ministry_transport::trace;
-use ministry_types::limits::{CACHED_DATA_BYTES_MAX, DATA_FRAME_BYTES_MAX, OPERATION_TIMEOUT};
+use ministry_types::limits::{DATA_FRAME_BYTES_MAX, OPERATION_TIMEOUT};
 use ministry_types::operations::{AccessTimes, Answer, Query};
 use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId, Layout};
 use tokio::time::Instant;
@@ -36,8 +36,6 @@ use crate::open_files::FileHandle;
 use crate::read_ahead::ReadAhead;
 use crate::retry::Backoff;
 
-/// Files above this size are cached only where programs read them in order.
-const LARGE_FILE_BYTES: u64 = CACHED_DATA_BYTES_MAX as u64 / 2;
 /// Number of reads at the same time when a file is read in advance.
 const READS_AHEAD: usize = 4;
 
@@ -219,7 +217,8 @@ impl ClientInner {
             arrived.await;
         }
         count("miss");
-        if attributes.size > LARGE_FILE_BYTES && !ahead.is_in_order(wanted.offset) {
+        if attributes.size > self.data_cache.size() as u64 / 2 && !ahead.is_in_order(wanted.offset)
+        {
             // Reads at random in a large file rarely find a block again.
             return None;
         }

@@ -18,8 +18,8 @@
 //!
 //! # Failure modes
 //!
-//! If a record is missing, the minister is asked. When the cache is full, it drops everything and
-//! begins anew.
+//! If a record is missing, the minister is asked. When the cache is full, it drops the least recently
+//! used quarter, and the next keep-alives give these leases up.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -31,10 +31,10 @@ use bytes::Bytes;
 use ministry_namespace::{Affected, Covered, Namespace, QueryRefusal, access_is_due};
 use ministry_types::kv::{KvError, KvRead, Visit};
 use ministry_types::leases::{LeasedRecords, RecentChanges};
-use ministry_types::limits::{CACHED_BYTES_MAX, CACHED_INODES_MAX, LISTING_ENTRIES_MAX};
+use ministry_types::limits::{CACHED_INODES_MAX, LISTING_ENTRIES_MAX};
 use ministry_types::operations::{AccessTimes, Answer, Operation, Query};
 use ministry_types::{Attributes, Caller, FsError, InodeId, MinistryId};
-use ministry_wire::minister::{CacheState, Leases, ReignId};
+use ministry_wire::minister::{CacheState, Leases, ReignId, ReleasedLeases};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -44,8 +44,8 @@ use crate::data_cache::{DataCache, RegionLease};
 const WRITTEN_FOR: Duration = Duration::from_secs(1);
 /// Memory of a record beside its key and value: its place in a half-full B-tree, and two allocations.
 const RECORD_OVERHEAD_BYTES: usize = 192;
-/// Maximum size of the records about one inode, so that listing a huge directory does not empty the cache.
-const INODE_BYTES_MAX: usize = CACHED_BYTES_MAX / 2;
+/// Maximum number of leases that one keep-alive gives up.
+const RELEASES_PER_CALL_MAX: usize = 1 << 15;
 
 /// The cache of one session.
 #[derive(Debug)]
@@ -67,6 +67,10 @@ struct Inner {
     changes: RecentChanges,
     inodes: HashMap<InodeId, Cached>,
     bytes: usize,
+    /// Counts the uses of inodes.
+    clock: Cell<u64>,
+    /// Evicted inodes that the minister does not know of, each with the newest grant at that time.
+    released: Vec<(InodeId, u64)>,
     /// The data of files with leases.
     data: Arc<DataCache>,
 }
@@ -81,6 +85,8 @@ struct Cached {
     /// Ranges of keys, without their ends, of which all records are known.
     ranges: BTreeMap<Bytes, Bytes>,
     bytes: usize,
+    /// Value of [`Inner::clock`] at the last use.
+    used: Cell<u64>,
     /// Changes of this client that are under way. Until they end, the records are not used.
     changes: u32,
     /// How many lookups have found the name but not its object.
@@ -97,8 +103,9 @@ fn size_of(key: &Bytes, value: Option<&Bytes>) -> usize {
 }
 
 impl Cached {
-    fn put(&mut self, covered: Covered, key: Bytes, value: Option<Bytes>) {
-        if self.bytes > INODE_BYTES_MAX {
+    fn put(&mut self, covered: Covered, key: Bytes, value: Option<Bytes>, cache_size: usize) {
+        // Listing a huge directory must not empty the cache.
+        if self.bytes > cache_size / 2 {
             self.ranges.clear();
             for (key, value) in std::mem::take(&mut self.parts) {
                 self.bytes -= size_of(&key, value.as_ref());
@@ -153,9 +160,44 @@ impl Inner {
         }
     }
 
+    fn tick(&self) -> u64 {
+        self.clock.update(|now| now + 1);
+        self.clock.get()
+    }
+
+    /// Ends the use of the lease on an inode, also of one that is under way.
+    fn give_up(&mut self, inode: InodeId) {
+        self.drop_records(inode);
+        self.changes.note(inode);
+        self.data.forbid(&[inode]);
+    }
+
+    /// Frees a quarter of the cache, so that the search is rare.
+    fn evict(&mut self, size: usize) {
+        let unused = self.inodes.iter().filter(|(_, cached)| cached.changes == 0);
+        let mut unused: Vec<_> =
+            unused.map(|(inode, cached)| (cached.used.get(), *inode)).collect();
+        unused.sort_unstable();
+        let known = self.released.len();
+        for (_, inode) in unused {
+            if self.bytes <= size / 4 * 3 && self.inodes.len() <= CACHED_INODES_MAX / 4 * 3 {
+                break;
+            }
+            self.give_up(inode);
+            self.released.push((inode, self.granted));
+        }
+        metrics::counter!("ministry_client_evictions_total")
+            .increment((self.released.len() - known) as u64);
+        if self.released.len() > CACHED_INODES_MAX {
+            // The keep-alives do not keep up. A new number ends all leases at once.
+            self.drop_all();
+        }
+    }
+
     fn drop_all(&mut self) {
         self.number += 1;
         self.bytes = 0;
+        self.released.clear();
         self.changes.note_all();
         self.data.forbid_all();
         self.inodes.retain(|_, cached| {
@@ -169,6 +211,7 @@ impl Inner {
     fn add(&mut self, rules: &Namespace, records: LeasedRecords, written: &[InodeId], since: u64) {
         let LeasedRecords { records, ranges } = records;
         let written: HashSet<InodeId> = written.iter().copied().collect();
+        let (size, now) = (self.data.size(), self.tick());
         let changes = &self.changes;
         let inodes = &mut self.inodes;
         let bytes = &mut self.bytes;
@@ -180,6 +223,7 @@ impl Inner {
                 return;
             }
             let cached = inodes.entry(inode).or_default();
+            cached.used.set(now);
             *bytes -= cached.bytes;
             change(covered, cached);
             *bytes += cached.bytes;
@@ -192,11 +236,11 @@ impl Inner {
                 if let Covered::Inode(inode) = covered {
                     cached.written = written.contains(&inode).then(Instant::now);
                 }
-                cached.put(covered, key.clone(), value.clone());
+                cached.put(covered, key.clone(), value.clone(), size);
             });
         }
-        if self.inodes.len() > CACHED_INODES_MAX || self.bytes > CACHED_BYTES_MAX {
-            self.drop_all();
+        if self.inodes.len() > CACHED_INODES_MAX || self.bytes > size {
+            self.evict(size);
         }
         metrics::gauge!("ministry_client_cached_inodes").set(self.inodes.len() as f64);
     }
@@ -232,6 +276,7 @@ impl<'a> View<'a> {
     fn cached(&self, key: &[u8]) -> Option<(Covered, &Cached)> {
         let covered = self.rules.lease_of(key)?;
         let cached = self.inner.inodes.get(&covered.inode())?;
+        cached.used.set(self.inner.tick());
         (self.is_lax || cached.changes == 0).then_some((covered, cached))
     }
 }
@@ -305,11 +350,17 @@ impl RecordCache {
     /// client knows that they are outdated.
     pub fn recall(&self, inodes: &[InodeId]) {
         let mut inner = self.inner.lock();
-        for inode in inodes {
-            inner.drop_records(*inode);
-            inner.changes.note(*inode);
+        inodes.iter().for_each(|inode| inner.give_up(*inode));
+    }
+
+    /// Takes evicted leases, to tell the minister. If it is not told, it recalls them without need.
+    pub fn take_released(&self) -> ReleasedLeases {
+        let mut inner = self.inner.lock();
+        let count = inner.released.len().min(RELEASES_PER_CALL_MAX);
+        ReleasedLeases {
+            reign: inner.reign.unwrap_or_default(),
+            leases: inner.released.drain(..count).collect(),
         }
-        inner.data.forbid(inodes);
     }
 
     /// Allows to cache the data of a file, if there is a lease on it and no other client changes the data.

@@ -236,6 +236,8 @@ metrics_table! {
         "Inodes in the client's cache.";
     "ministry_client_cached_data_bytes" Gauge Bytes Stable []
         "File data in the client's cache.";
+    "ministry_client_evictions_total" Counter Count Stable []
+        "Inodes whose metadata left the cache because it was full.";
     "ministry_client_region_reads_total" Counter Count Stable []
         "Reads under a lease on a region, without the minister.";
     "ministry_client_data_cache_total" Counter Count Stable ["result"]

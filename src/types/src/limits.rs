@@ -188,16 +188,12 @@ pub const UNLOGGED_BYTES_PER_SESSION_MAX: usize = 16 << 20;
 pub const LEASED_INODES_MAX: usize = 1 << 20;
 /// Inodes whose records a client caches for one ministry.
 ///
-/// When met: the client drops them all and begins anew; no error.
+/// When met: the client gives up the leases that it has not used for the longest time; no error.
 pub const CACHED_INODES_MAX: usize = 1 << 17;
-/// Bytes of the records that a client caches for one ministry.
+/// Bytes of file data that a client caches, and of records for each ministry. The mount option `cache_size` changes it.
 ///
-/// When met: as above.
+/// When met: what was not used for the longest time leaves the cache; no error.
 pub const CACHED_BYTES_MAX: usize = 64 << 20;
-/// Bytes of file data that a client caches.
-///
-/// When met: the data leaves the cache that was not used for the longest time; no error.
-pub const CACHED_DATA_BYTES_MAX: usize = 64 << 20;
 /// Bytes of written data that a client keeps before storage has them.
 ///
 /// When met: writes wait until some of it is written; no error.

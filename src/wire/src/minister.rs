@@ -320,6 +320,17 @@ pub struct KeepAliveRequest {
     pub requested: u64,
     /// Its open files, if the minister does not know them yet. Only operators use them.
     pub open: Option<Vec<InodeId>>,
+    /// Leases on what has left its cache.
+    pub released: ReleasedLeases,
+}
+
+/// Leases that a client gives up without a recall.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleasedLeases {
+    /// The reign that has granted them.
+    pub reign: ReignId,
+    /// Inodes, each with the newest grant that the client knew then. A later grant stays.
+    pub leases: Vec<(InodeId, u64)>,
 }
 
 /// A request for the right to change the data of files at storage.

@@ -51,6 +51,16 @@ async fn a_change_waits_for_those_who_hold_leases_and_none_is_granted_meanwhile(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_ends_no_lease_that_was_granted_later() {
+    for (known_grant, is_free) in [(1, false), (2, true)] {
+        let table = LeaseTable::default();
+        assert!(ask(&table, READER, table.now()) && ask(&table, READER, table.now()));
+        table.release(READER, &[(FILE, known_grant)]);
+        assert_eq!(change(&table).now_or_never().is_some(), is_free);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_client_that_does_not_answer_is_waited_out() {
     let table = LeaseTable::default();
     assert!(ask(&table, READER, table.now()));

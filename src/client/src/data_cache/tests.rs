@@ -83,7 +83,7 @@ fn a_write_restores_no_bytes_that_a_concurrent_one_has_changed() {
 #[test]
 fn the_blocks_leave_that_were_not_used_for_the_longest_time() {
     let cache = cache();
-    let most = CACHED_DATA_BYTES_MAX as u64 / CACHE_BLOCK;
+    let most = CACHED_BYTES_MAX as u64 / CACHE_BLOCK;
     for block in 0..most {
         fill(&cache, block * CACHE_BLOCK, CACHE_BLOCK as usize, 1);
     }
@@ -91,7 +91,7 @@ fn the_blocks_leave_that_were_not_used_for_the_longest_time() {
     fill(&cache, most * CACHE_BLOCK, CACHE_BLOCK as usize, 1);
     assert!(read(&cache, 0..1).is_some());
     assert!(read(&cache, CACHE_BLOCK..CACHE_BLOCK + 1).is_none());
-    assert_eq!(cache.inner.lock().bytes, CACHED_DATA_BYTES_MAX);
+    assert_eq!(cache.inner.lock().bytes, CACHED_BYTES_MAX);
 }
 
 #[test]

@@ -336,3 +336,36 @@ fn the_objects_of_a_listed_directory_are_fetched_together() {
     assert!(questions <= 6, "{questions} questions for 200 files");
     assert!(model.cache.wider(&list).is_none(), "only lookups lead to more");
 }
+
+#[test]
+fn a_full_cache_keeps_what_is_used_and_releases_the_rest() {
+    let mut model = Model::new(1);
+    let (root, data) = (Caller::root(), model.cache.data());
+    data.set_size(8_000);
+    let mut files = Vec::new();
+    let is_cached =
+        |model: &Model, inode| model.cache.answer(&root, &Query::GetAttributes { inode }).is_some();
+    for sequence in 1..100 {
+        let (parent, name) = (InodeId::ROOT, format!("{sequence}").into_bytes());
+        let operation =
+            Operation::Put { parent, name, permissions: 0o644, umask: 0, data: Bytes::new() };
+        let (epoch, caller, time) = (Epoch(1), Caller::root(), Timestamp(1));
+        let put =
+            Command::Change { epoch, session: SESSION, slot: 0, sequence, caller, time, operation };
+        let CommandReply::Change(Ok(Outcome::Attributes(Attributes { inode, .. }))) =
+            model.apply(&put)
+        else {
+            panic!("no file")
+        };
+        let recorder = Recorder::new(&model.state);
+        model.rules.query(&recorder, &root, &Query::GetAttributes { inode }).unwrap().unwrap();
+        let leases = model.leases(recorder.into_records());
+        model.cache.add(REIGN, leases, model.cache.ask().1);
+        files.push(inode);
+        assert!(model.cache.allow_data(inode) && is_cached(&model, files[0]));
+    }
+    let released =
+        Vec::from_iter(model.cache.take_released().leases.into_iter().map(|(inode, _)| inode));
+    assert!(released.len() > 50 && released == files[1..=released.len()]);
+    assert!(released.iter().all(|inode| !is_cached(&model, *inode) && !data.allows(*inode)));
+}

@@ -87,6 +87,7 @@ impl Keeper {
             // The minister may remove them without taking leases back.
             session.cache.recall(&closed);
             let (returned, requested) = session.write_rights.return_idle(&self.behind.unwritten());
+            let released = session.cache.take_released();
             drop(session);
             let map = self.ministries.maps.newest();
             let open =
@@ -100,6 +101,7 @@ impl Keeper {
                 returned: returned.clone(),
                 requested,
                 open: known_to.is_none().then(|| open.clone()),
+                released,
             };
             let sent = self.leases.now();
             let attempt = self.ministries.attempt(ministry, |client, context| async move {

@@ -25,7 +25,7 @@ use crate::mount::usage;
 /// Every option that has an effect, listed in the error for an unknown option.
 const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev nodev relatime \
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
-    timeout= log= log_format= trace slow= metrics= cache= \
+    timeout= log= log_format= trace slow= metrics= cache= cache_size= \
     max_background= read_ahead= readdirplus noreaddirplus nonempty remount";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.
@@ -103,6 +103,8 @@ pub struct Options {
     pub metrics: Option<SocketAddr>,
     /// `cache=`.
     pub caching: Option<Caching>,
+    /// `cache_size=`.
+    pub cache_mib: Option<u16>,
     /// `max_background=`.
     pub max_background: Option<u16>,
     /// `read_ahead=`.
@@ -194,7 +196,7 @@ impl Options {
             "nonempty" => self.non_empty = true,
             "remount" => self.remount = true,
             "uid" | "gid" | "subdir" | "name" | "credentials" | "timeout" | "log" | "metrics"
-            | "log_format" | "slow" | "cache" | "max_background" | "read_ahead" => {
+            | "log_format" | "slow" | "cache" | "cache_size" | "max_background" | "read_ahead" => {
                 return Err(usage(format!("the option '{name}' needs a value: {name}=…")));
             }
             _ => return Ok(false),
@@ -224,6 +226,11 @@ impl Options {
                 "full" => self.caching = Some(Caching::Full),
                 _ => return Err(wrong(name, value, "give 'read', 'full' or 'none'")),
             },
+            "cache_size" => {
+                let why = "give a number of MiB from 16 to 65535";
+                let mib = value.parse().ok().filter(|mib| *mib >= 16);
+                self.cache_mib = Some(mib.ok_or_else(|| wrong(name, value, why))?);
+            }
             "max_background" => {
                 let most = number(name, value, "give a number from 1 to 65535")?;
                 if most == 0 {
@@ -340,6 +347,7 @@ mod tests {
                 Some(name @ ("timeout" | "slow")) => format!("{name}=3s"),
                 Some("log_format") => "log_format=json".to_owned(),
                 Some("metrics") => "metrics=127.0.0.1:1".to_owned(),
+                Some("cache_size") => "cache_size=16".to_owned(),
                 Some("cache") => "cache=none".to_owned(),
                 Some(name) => format!("{name}=7"),
                 None => name.to_owned(),
@@ -386,6 +394,8 @@ mod tests {
             "timeout=5",
             "metrics=here",
             "cache=most",
+            "cache_size=15",
+            "cache_size=1G",
             "name=",
             "credentials=",
         ] {

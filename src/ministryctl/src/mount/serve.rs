@@ -66,6 +66,9 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
         }
         let (path, cache) = (&plan.source.path, plan.options.caching());
         let (client, root) = connect(credentials, path, cache, plan.timeout).await?;
+        if let Some(mib) = plan.options.cache_mib {
+            client.set_cache_size(usize::from(mib) << 20);
+        }
         tasks.spawn(keep_addresses(client.map(), folder));
         let options = MountOptions { root, ..options };
         let result = mount_and_wait(client.clone(), options, reporting).await;
