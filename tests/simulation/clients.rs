@@ -115,6 +115,10 @@ pub async fn work(
     let cache = if rng.random_bool(0.8) { Caching::Full } else { Caching::Read };
     shared.with(|history| history.write_later[number] = cache == Caching::Full);
     let client = connect_by(link, security, &mut rng, Arc::new(WorldClock), cache).await;
+    if rng.random_bool(0.2) {
+        // A few records, so that leases are given up all the time.
+        client.set_cache_size(3_000);
+    }
     let mut tasks = Vec::new();
     for worker in 0..WORKERS {
         let worker = Worker {

@@ -22,6 +22,9 @@ const GIVEN_UP_AFTER: u64 = 3_500;
 /// Number of faults that take effect in a run, at least.
 const FAULTS: usize = 20;
 
+/// Marks the lines of the plan in a trace.
+pub const PLANNED: &str = "planned at";
+
 /// Victim of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whom {
@@ -99,7 +102,14 @@ enum End {
 
 impl Faults {
     /// Plans the faults of a seed within a period, also against these clients.
-    pub fn plan(seed: u64, (from, to): (u64, u64), clients: Vec<HostId>, shared: Shared) -> Faults {
+    /// Each bit of `left_out` stands for one of them, in the order of their times.
+    pub fn plan(
+        seed: u64,
+        left_out: u64,
+        (from, to): (u64, u64),
+        clients: Vec<HostId>,
+        shared: Shared,
+    ) -> Faults {
         let mut rng = SmallRng::seed_from_u64(seed);
         // Every run has these faults; the others are random.
         let mut wanted = vec![
@@ -127,8 +137,10 @@ impl Faults {
             .map(|fault| Planned { at: rng.random_range(from..to), fault })
             .collect();
         planned.sort_by_key(|planned| planned.at);
+        let mut bits = (0..).map(|place| left_out >> place & 1);
+        planned.retain(|_| bits.next() == Some(0));
         for Planned { at, fault } in &planned {
-            trace::note(format_args!("planned at {at}: {fault:?}"));
+            trace::note(format_args!("{PLANNED} {at}: {fault:?}"));
         }
         Faults {
             planned,

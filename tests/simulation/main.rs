@@ -46,6 +46,8 @@ use world::Mutant;
 
 /// Environment variable: the seed that a process runs.
 const SEED: &str = "MINISTRY_SEED";
+/// Environment variable: one bit for each planned fault that is left out.
+const LEFT_OUT: &str = "MINISTRY_LEFT_OUT";
 /// Environment variable: file for the trace. The default is standard error.
 const TRACE: &str = "MINISTRY_TRACE";
 /// Environment variable: additional log lines for the trace.
@@ -81,6 +83,7 @@ const WANTED: &[&str] = &[
     "file syncs",
     "file truncations",
     "leads handed over",
+    "leases given up",
     "leases on regions",
     "leases taken back",
     "lost quorum",
@@ -166,6 +169,39 @@ fn run_all(seeds: &[u64], folder: &Path, settings: &[(&str, &str)]) -> Vec<Said>
     said.into_iter().map(|(_, one)| one).collect()
 }
 
+/// Leaves out the faults of a failed seed without which it still violates an invariant: first all, then groups of
+/// them, then single ones. Returns the remaining faults and the command that repeats the run.
+fn shrink(seed: u64, folder: &Path, settings: &[(&str, &str)]) -> String {
+    let plan_if_broken = |left_out: u64| {
+        let (trace, bits) = (folder.join("shrunk"), left_out.to_string());
+        let said = run_apart(seed, &trace, &[settings, &[(LEFT_OUT, &bits)]].concat());
+        let trace =
+            std::fs::read_to_string(trace).ok().filter(|_| said.text.contains("broken: "))?;
+        Some(Vec::from_iter(
+            trace.lines().filter(|line| line.contains(faults::PLANNED)).map(str::to_owned),
+        ))
+    };
+    let Some(mut plan) = plan_if_broken(0) else { return String::new() };
+    let (count, mut left_out) = (plan.len(), 0);
+    for width in [count.max(1), 4, 1] {
+        for first in (0..count).step_by(width) {
+            let more =
+                (first..count.min(first + width)).fold(left_out, |bits, place| bits | 1 << place);
+            if more != left_out
+                && let Some(shorter) = plan_if_broken(more)
+            {
+                (left_out, plan) = (more, shorter);
+            }
+        }
+    }
+    format!(
+        "seed {seed} also fails with {} faults:\n{}\n  {LEFT_OUT}={left_out} {}",
+        plan.len(),
+        plan.join("\n"),
+        rerun(seed)
+    )
+}
+
 fn complain(failed: &[&Said]) -> String {
     let mut text = format!("{} seeds failed\n", failed.len());
     for one in failed {
@@ -184,7 +220,7 @@ fn the_seed_of_the_environment() {
     let scenario = std::env::var(SCENARIO).ok();
     let scenario =
         scenario.map(|name| Scenario::from_name(&name).expect("a scenario that is known"));
-    let report = run::run(seed, mutant, scenario);
+    let report = run::run(seed, number(LEFT_OUT).unwrap_or(0), mutant, scenario);
     let trace = report.trace.join("\n") + "\n";
     match std::env::var_os(TRACE).map(PathBuf::from) {
         Some(file) => std::fs::write(file, trace).expect("the trace can be written"),
@@ -257,6 +293,10 @@ fn a_mistake_on_purpose_is_noticed() {
         });
         assert!(noticed.is_some(), "{mutant} went unnoticed in {MUTANT_SEEDS} seeds");
         println!("{mutant} was noticed by seed {noticed:?}");
+        if let ("drift", Some(seed)) = (mutant, noticed) {
+            let shrunk = shrink(seed, folder.path(), &[(MUTANT, mutant)]);
+            assert!(shrunk.contains("with 0 faults"), "it needs none: {shrunk}");
+        }
     }
 }
 
@@ -318,7 +358,12 @@ fn every_seed_keeps_every_promise() {
     for (name, count) in &sum {
         println!("  {count:>9} {name}");
     }
-    assert!(failed.is_empty(), "{}", complain(&failed));
+    assert!(
+        failed.is_empty(),
+        "{}\n{}",
+        complain(&failed),
+        shrink(failed[0].seed, folder.path(), &[])
+    );
     if count >= SEEDS_SHORT {
         for wanted in WANTED {
             let bit = sum.get(wanted).is_some_and(|count| *count > 0);

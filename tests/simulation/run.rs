@@ -77,8 +77,8 @@ pub struct Run {
     map: Arc<ClusterMap>,
 }
 
-/// Runs a seed in this thread, with random faults or with the given scenario.
-pub fn run(seed: u64, mutant: Option<Mutant>, scenario: Option<Scenario>) -> Report {
+/// Runs a seed in this thread, with random faults or with the given scenario. `left_out`: see [`Faults::plan`].
+pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Scenario>) -> Report {
     trace::begin();
     trace::note(format_args!("seed {seed}"));
     let shared = Shared::default();
@@ -96,7 +96,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>, scenario: Option<Scenario>) -> Rep
     };
     let ended = match scenario {
         Some(scenario) => scenario.play(&mut run),
-        None => run.all(seed),
+        None => run.all(seed, left_out),
     };
     if !ended && !trace::is_broken() {
         trace::breach("the run did not come to its end");
@@ -150,7 +150,7 @@ impl Run {
     }
 
     /// Runs all phases. Returns `false` if one did not complete.
-    fn all(&mut self, seed: u64) -> bool {
+    fn all(&mut self, seed: u64, left_out: u64) -> bool {
         let Some(hosts) = self.begin_work() else { return false };
         let nodes: Vec<NodeId> = (0..NODES).map(|number| self.world.id(number)).collect();
         let shared = self.shared.clone();
@@ -161,6 +161,7 @@ impl Run {
         let now = self.world.tick();
         self.faults = Some(Faults::plan(
             mix(seed),
+            left_out,
             (now + 1_000, now + TROUBLE - 2_000),
             hosts,
             self.shared.clone(),
@@ -386,6 +387,7 @@ impl Run {
             ("leases on regions", self.counters.sum("ministry_minister_region_grants_total", "")),
             ("reads of regions", self.counters.sum("ministry_client_region_reads_total", "")),
             ("rests of ministries", self.counters.sum("ministry_raft_rests_total", "")),
+            ("leases given up", self.counters.sum("ministry_client_evictions_total", "")),
             ("milliseconds", self.world.tick()),
         ]
         .map(|(name, count)| (name.to_owned(), count))
