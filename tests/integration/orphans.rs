@@ -160,3 +160,17 @@ fn a_folder_that_is_gone_takes_nothing_new() {
     Program::script(script).dir(&here).arg(&there).ok();
     healthy(&mut cluster);
 }
+
+#[test]
+fn a_removed_directory_stays_while_it_is_open() {
+    let cluster = Cluster::with_two_mounts();
+    let [directory, file] = ["directory", "file"].map(|name| cluster.mount(0).join(name));
+    std::fs::create_dir(&directory).unwrap();
+    std::fs::write(&file, tree::bytes(1, LENGTH)).unwrap();
+    let inode = file.metadata().unwrap().ino();
+    let handle = File::open(cluster.mount(1).join("directory")).unwrap();
+    std::fs::remove_dir(directory).and_then(|()| std::fs::remove_file(file)).unwrap();
+    // By then, both mounts have been asked about the directory too.
+    cluster.wait_until_purged(inode, PURGED);
+    assert_eq!(handle.metadata().unwrap().nlink(), 0);
+}

@@ -93,6 +93,7 @@ pub use file_data::FileData;
 pub use locks::{LockRequest, WaitFor};
 pub use ministry_transport::trace;
 pub use names::{Listing, NewMode, NewObject};
+pub use open::Hold;
 pub use open_files::{AccessRules, FileHandle, OpenFlags};
 pub use regions::Region;
 pub use session_lease::{BootClock, LeaseClock};

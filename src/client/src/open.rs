@@ -18,6 +18,12 @@ use crate::names::{NewMode, NewObject};
 use crate::open_files::{FileHandle, OpenFlags, Opened};
 use crate::retry::Backoff;
 
+/// Keeps an object after the removal of its last name, until it is dropped.
+#[derive(Debug)]
+pub struct Hold {
+    _opened: Opened,
+}
+
 impl Client {
     /// Opens a file. The minister checks the caller's permissions.
     pub async fn open(
@@ -28,6 +34,12 @@ impl Client {
     ) -> Result<FileHandle, FsError> {
         let core = &self.core;
         core.operation("open", |deadline| core.open(caller, inode, flags, deadline)).await
+    }
+
+    /// Keeps an object as if it were open, without a message and without access to it. `None`: it was removed
+    /// already, or too many files are open.
+    pub fn hold(&self, inode: InodeId) -> Option<Hold> {
+        self.core.open_files.begin(inode).ok().map(|opened| Hold { _opened: opened })
     }
 
     /// Creates a regular file and opens it. The creator gets the requested access, whatever the

@@ -324,7 +324,12 @@ impl Adapter {
         if !caller.is_root() {
             self.client.access(&caller, inode, libc::R_OK as u32).await?;
         }
-        let directory = OpenDirectory { inode, opener: caller, position: Position::default() };
+        let directory = OpenDirectory {
+            inode,
+            opener: caller,
+            position: Position::default(),
+            _hold: self.client.hold(inode),
+        };
         Ok(self.directories.insert(directory)?)
     }
 
