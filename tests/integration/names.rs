@@ -206,3 +206,19 @@ fn one_file_written_by_many_threads_in_separate_parts_is_whole() {
     assert_eq!(std::fs::metadata(path(0)).unwrap().nlink(), 1);
     healthy(&mut cluster);
 }
+
+#[test]
+fn mounts_move_a_directory_in_turns_without_looking_first() {
+    let cluster = Cluster::with_two_mounts();
+    for path in ["0/job-0/part", "1", "2"] {
+        std::fs::create_dir_all(cluster.mount(0).join(path)).unwrap();
+    }
+    // The parent that a kernel knows is sometimes the target, and sometimes a third directory.
+    let parents = [0, 1, 2, 0, 1, 0, 1, 2, 1, 0, 2, 0];
+    for (turn, step) in parents.windows(2).enumerate() {
+        let job = |parent, name| cluster.mount(turn % 2).join(format!("{parent}/job-{name}"));
+        std::fs::rename(job(step[0], turn), job(step[1], turn + 1))
+            .unwrap_or_else(|error| panic!("turn {turn}: {error}"));
+    }
+    assert!(cluster.mount(1).join("0/job-11/part").is_dir());
+}

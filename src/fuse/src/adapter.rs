@@ -21,6 +21,7 @@ use crate::directory::{self, Page, Position};
 use crate::failure::{Failure, MountFailure};
 use crate::handles::{Handles, OpenDirectory, OpenFile};
 use crate::lookup_timeouts::LookupTimeouts;
+use crate::moved_directories::KnownDirectories;
 use crate::page_cache::PageCache;
 use crate::requester::Requester;
 use crate::view::View;
@@ -55,6 +56,7 @@ pub(crate) struct Adapter {
     pub(crate) directories: Handles<OpenDirectory>,
     pub(crate) page_cache: PageCache,
     pub(crate) lookup_timeouts: LookupTimeouts,
+    pub(crate) known_directories: KnownDirectories,
 }
 
 impl Adapter {
@@ -66,6 +68,7 @@ impl Adapter {
             directories: Handles::default(),
             page_cache: PageCache::default(),
             lookup_timeouts: LookupTimeouts::default(),
+            known_directories: KnownDirectories::default(),
         }
     }
 

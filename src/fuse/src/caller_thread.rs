@@ -36,10 +36,26 @@ const THREADS_MAX: usize = 256;
 /// Returns the call by which a thread requested a lock, or `None` if it is unknown. Blocks briefly,
 /// because the kernel waits until the thread sleeps.
 pub(crate) fn lock_call(thread: u32) -> Option<LockCall> {
+    parse_call(&system_call(thread)?)
+}
+
+/// Returns whether a thread is known to be in a `rename`. Blocks as [`lock_call`].
+pub(crate) fn is_renaming(thread: u32) -> bool {
+    const CALLS: &[libc::c_long] = &[
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_rename,
+        libc::SYS_renameat,
+        libc::SYS_renameat2,
+    ];
+    let number = system_call(thread).and_then(|text| text.split(' ').next()?.parse().ok());
+    number.is_some_and(|number| CALLS.contains(&number))
+}
+
+fn system_call(thread: u32) -> Option<String> {
     for _ in 0..LOOKS {
         let text = std::fs::read_to_string(format!("/proc/{thread}/syscall")).ok()?;
         if text.trim() != "running" {
-            return parse_call(&text);
+            return Some(text);
         }
         std::thread::sleep(BETWEEN_LOOKS);
     }

@@ -26,7 +26,7 @@ use fuser::{
 };
 use ministry_client::{NewMode, NewObject};
 use ministry_types::locks::{HeldLock, LockRange};
-use ministry_types::operations::Entry;
+use ministry_types::operations::{Entry, RenameMode};
 use ministry_types::{Caller, FileKind, FsError, InodeId, limits};
 
 use crate::adapter::{Adapter, WriteRequest};
@@ -47,10 +47,12 @@ impl MinistryFilesystem {
         new: NewObject,
         reply: ReplyEntry,
     ) {
-        let call = self.call(operation, req, parent);
+        let (call, number) = (self.call(operation, req, parent), parent);
         let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
         self.serve_entry(call, reply, move |adapter| async move {
-            adapter.client.create(&who.caller(), parent, &name, new).await
+            let made = adapter.client.create(&who.caller(), parent, &name, new).await?;
+            adapter.known_directories.replied(number, OsStr::from_bytes(&name), &made);
+            Ok(made)
         });
     }
 }
@@ -66,7 +68,7 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let call = self.call("lookup", req, parent);
+        let (call, number) = (self.call("lookup", req, parent), parent);
         let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
         self.serve_entry(call, reply, move |adapter| async move {
             if name == b"." {
@@ -76,6 +78,12 @@ impl Filesystem for MinistryFilesystem {
                 return Err(FsError::TimedOut);
             }
             let found = adapter.client.lookup(&who.caller(), parent, &name).await;
+            let known = &adapter.known_directories;
+            if let Ok(of) = &found
+                && let Some(former) = known.replied(number, OsStr::from_bytes(&name), of)
+            {
+                known.drop_for_rename(who.thread(), former).await;
+            }
             if found == Err(FsError::TimedOut) {
                 adapter.lookup_timeouts.ended(who.thread(), parent, name);
             }
@@ -83,7 +91,8 @@ impl Filesystem for MinistryFilesystem {
         });
     }
 
-    fn forget(&self, _req: &Request, ino: INodeNo, _nlookup: u64) {
+    fn forget(&self, _req: &Request, ino: INodeNo, nlookup: u64) {
+        self.adapter.known_directories.forget(self.inode(ino), nlookup);
         self.adapter.page_cache.forget(self.inode(ino));
     }
 
@@ -211,12 +220,14 @@ impl Filesystem for MinistryFilesystem {
     ) {
         let call = self.call("rename", req, parent);
         let who = Requester::of(req);
-        let (parent, name) = (self.inode(parent), owned(name));
-        let (new_parent, new_name) = (self.inode(newparent), owned(newname));
+        let (old, new) = ((parent, name.to_owned()), (newparent, newname.to_owned()));
+        let (parent, new_parent) = (self.inode(parent), self.inode(newparent));
         self.serve_empty(call, reply, move |adapter| async move {
             let mode = convert::rename_mode(flags)?;
-            let (from, to) = ((parent, name.as_slice()), (new_parent, new_name.as_slice()));
-            adapter.client.rename(&who.caller(), from, to, mode).await
+            let (from, to) = ((parent, old.1.as_bytes()), (new_parent, new.1.as_bytes()));
+            adapter.client.rename(&who.caller(), from, to, mode).await?;
+            adapter.known_directories.renamed(old, new, mode == RenameMode::Exchange);
+            Ok::<_, FsError>(())
         });
     }
 
@@ -430,7 +441,7 @@ impl Filesystem for MinistryFilesystem {
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.list_with_attributes(fh, offset).await
         };
-        let view = self.adapter.view;
+        let (view, adapter) = (self.adapter.view, Arc::clone(&self.adapter));
         self.serve(call, reply, work, move |mut reply, (mut page, own, parent)| {
             let directory = own.inode;
             let mut put = |_, cookie, name: &[u8], entry: Option<&Entry>| {
@@ -442,7 +453,11 @@ impl Filesystem for MinistryFilesystem {
                 // The adapter has removed entries without attributes.
                 let Some(attributes) = attributes else { return false };
                 let (shown, name) = (view.attributes(attributes), OsStr::from_bytes(name));
-                reply.add(shown.ino, cookie, name, &TIME_TO_LIVE, &shown, GENERATION)
+                let is_full = reply.add(shown.ino, cookie, name, &TIME_TO_LIVE, &shown, GENERATION);
+                if !is_full {
+                    adapter.known_directories.replied(ino, name, attributes);
+                }
+                is_full
             };
             fill(offset, directory, &mut page, &mut put);
             reply.ok();

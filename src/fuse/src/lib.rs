@@ -43,6 +43,7 @@ mod lookup_timeouts;
 pub mod mount;
 pub mod mount_table;
 pub mod mount_users;
+mod moved_directories;
 mod observer;
 pub mod options;
 mod page_cache;

@@ -153,6 +153,7 @@ impl Mount {
             mount_by_program(&path, options)?
         };
         let session = begin_session(filesystem, device, &path, options)?;
+        adapter.known_directories.kernel.get_or_init(|| session.notifier());
         let entry = mount_table::find(&path).map_err(MountError::Serve)?;
         if let Some(entry) = &entry {
             adapter.client.set_access_rules(access_times::rules(entry));

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! A recall never waits for the kernel. The kernel caches no names or attributes, and the mount sends it no
+//! A recall never waits for the kernel. The kernel caches no names or attributes, so a recall sends it no
 //! invalidations. So a call that holds a lock on a directory, an inode or a page cannot delay a recall.
 //!
 //! A recall waits only until this client's journal and kept data are written. Both concern only objects that the

@@ -1,0 +1,124 @@
+//! Lets programs rename a directory that another mount has moved.
+//!
+//! The kernel keeps one name for each directory. If a lookup finds a directory below another parent, the kernel moves
+//! that name. This needs a lock that a `rename` between two directories holds already, so that call fails with `ESTALE`.
+//! [`crate::filesystem`] therefore records where the kernel has each directory. If a lookup within a `rename` finds one
+//! elsewhere, the mount makes the kernel drop the old name.
+//!
+//! # Invariants
+//!
+//! An entry ends when the kernel forgets its inode. So the kernel's cache bounds the table.
+//!
+//! No reply waits longer than [`PATIENCE`] for the kernel. The `rename` may have locked the old parent. Then the name is
+//! dropped when the call has failed, and the kernel repeats the call once by itself.
+//!
+//! # Failure modes
+//!
+//! The kernel keeps the old name while the directory is in use on this machine. Then `rename` fails and changes nothing,
+//! until another call has looked up the new name. So it does if `/proc` does not show the call ([`crate::caller_thread`]).
+
+use std::collections::HashMap;
+use std::ffi::{OsStr, OsString};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use fuser::{INodeNo, Notifier};
+use ministry_types::{Attributes, FileKind, InodeId};
+use parking_lot::Mutex;
+
+use crate::caller_thread;
+
+/// How long a lookup waits until the kernel has dropped a name.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+/// A name with its parent.
+pub(crate) type Place = (INodeNo, OsString);
+
+/// The directories that the kernel knows.
+#[derive(Debug, Default)]
+pub(crate) struct KnownDirectories {
+    table: Mutex<Table>,
+    pub(crate) kernel: OnceLock<Notifier>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    by_inode: HashMap<InodeId, Known>,
+    by_place: HashMap<Place, InodeId>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    /// `None`: another directory has got its name.
+    place: Option<Place>,
+    /// Number of replies that the kernel has not forgotten.
+    lookups: u64,
+}
+
+impl Table {
+    /// Returns the former place.
+    fn put(&mut self, inode: InodeId, place: Place) -> Option<Place> {
+        self.take(&place);
+        let former = self.by_inode.get_mut(&inode)?.place.replace(place.clone());
+        self.by_place.insert(place, inode);
+        former.inspect(|former| _ = self.by_place.remove(former))
+    }
+
+    fn take(&mut self, place: &Place) -> Option<InodeId> {
+        let inode = self.by_place.remove(place)?;
+        self.by_inode.get_mut(&inode)?.place = None;
+        Some(inode)
+    }
+}
+
+impl KnownDirectories {
+    /// Records a reply with a name. Returns the former place of a directory that has another parent now.
+    pub(crate) fn replied(&self, parent: INodeNo, name: &OsStr, of: &Attributes) -> Option<Place> {
+        if of.kind != FileKind::Directory || name == "." || name == ".." {
+            return None;
+        }
+        let mut table = self.table.lock();
+        let known = table.by_inode.entry(of.inode).or_default();
+        known.lookups += 1;
+        if known.place.as_ref().is_some_and(|place| place.0 == parent && place.1 == name) {
+            return None;
+        }
+        table.put(of.inode, (parent, name.to_owned())).filter(|former| former.0 != parent)
+    }
+
+    /// Records a rename through this mount.
+    pub(crate) fn renamed(&self, from: Place, to: Place, is_exchange: bool) {
+        let mut table = self.table.lock();
+        let moves = [table.take(&from), table.take(&to).filter(|_| is_exchange)];
+        for (inode, place) in moves.into_iter().zip([to, from]) {
+            if let Some(inode) = inode {
+                table.put(inode, place);
+            }
+        }
+    }
+
+    /// Records that the kernel has forgotten replies.
+    pub(crate) fn forget(&self, inode: InodeId, lookups: u64) {
+        let mut table = self.table.lock();
+        let Some(known) = table.by_inode.get_mut(&inode) else { return };
+        known.lookups = known.lookups.saturating_sub(lookups);
+        if known.lookups == 0
+            && let Some(Known { place: Some(place), .. }) = table.by_inode.remove(&inode)
+        {
+            table.by_place.remove(&place);
+        }
+    }
+
+    /// Makes the kernel drop a name, if this thread is in a `rename`.
+    pub(crate) async fn drop_for_rename(&self, thread: u32, (parent, name): Place) {
+        let Some(kernel) = self.kernel.get().cloned() else { return };
+        let dropping = tokio::task::spawn_blocking(move || {
+            if caller_thread::is_renaming(thread)
+                && let Err(error) = kernel.inval_entry(parent, &name)
+            {
+                tracing::debug!(%error, "the old name of a moved directory stays");
+            }
+        });
+        let _is_dropped = tokio::time::timeout(PATIENCE, dropping).await.is_ok();
+    }
+}
