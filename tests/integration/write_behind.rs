@@ -5,6 +5,8 @@ use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
+use crate::budgets::sum;
+use crate::operator::get;
 use crate::own_directories::cluster;
 
 const RECORD: usize = 1_000;
@@ -39,6 +41,25 @@ fn the_first_look_at_a_file_finds_all_that_was_written() {
         let expected: Vec<u8> = (0..RECORDS).flat_map(record).collect();
         assert!(fs::read(there.join(&name)).unwrap() == expected, "round {round}");
     }
+}
+
+#[test]
+fn a_mount_that_reads_between_its_writes_keeps_the_file_for_itself() {
+    let (cluster, [here, _]) = cluster();
+    let path = here.join("updated");
+    fs::write(&path, vec![1; 8 << 20]).unwrap();
+    let file = File::options().read(true).write(true).open(&path).unwrap();
+    let (began, mut page) = (Instant::now(), [0; 4096]);
+    for at in (0..20_000).map(|number| number % 2048 * 4096) {
+        file.read_exact_at(&mut page, at).and_then(|()| file.write_all_at(&page, at)).unwrap();
+    }
+    let (_, metrics) = get(&cluster.ports().metrics(cluster.minister(1)), "/metrics");
+    let reports = sum(&metrics, "ministry_minister_change_seconds_count");
+    // One for each MiB, or each 20 ms.
+    assert!(
+        (1.0..300.0 + 50.0 * began.elapsed().as_secs_f64()).contains(&reports),
+        "{reports} reports"
+    );
 }
 
 #[test]

@@ -151,7 +151,13 @@ impl Replica {
             recalled.as_mut().enable();
             let (last, inodes) = table.pending(session);
             if !inodes.is_empty() || timeout_at(deadline, recalled).await.is_err() {
-                return Ok(RecallsReply { reign: reign_state.reign, last, inodes });
+                // If one of the others is wanted later, that is a later recall.
+                let shared = inodes
+                    .iter()
+                    .copied()
+                    .filter(|inode| table.is_recalled(session, *inode))
+                    .collect();
+                return Ok(RecallsReply { reign: reign_state.reign, last, inodes, shared });
             }
         }
     }

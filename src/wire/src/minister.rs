@@ -433,6 +433,8 @@ pub struct RecallsReply {
     pub last: u64,
     /// The inodes whose records the client must drop.
     pub inodes: Vec<InodeId>,
+    /// Those of them that it must not have for itself. In the others, it may still write later.
+    pub shared: Vec<InodeId>,
 }
 
 /// A question about the leases on an object.

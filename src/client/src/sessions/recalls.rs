@@ -75,10 +75,10 @@ pub(super) async fn receive_recalls(
             Attempt::Done(reply) => {
                 let Some(here) = session.upgrade() else { return };
                 here.cache.recall(&reply.inodes);
-                here.write_rights.share(&reply.inodes);
-                let written = reply.inodes.iter().copied().filter(|inode| !behind.has(*inode));
+                here.write_rights.share(&reply.shared);
+                let written = reply.shared.iter().copied().filter(|inode| !behind.has(*inode));
                 closed = here.write_rights.return_closed(written.collect());
-                for inode in behind.kept_of(&reply.inodes) {
+                for inode in behind.kept_of(&reply.shared) {
                     if unwritten.insert(inode) {
                         let behind = Arc::clone(&behind);
                         sharing.push(async move {

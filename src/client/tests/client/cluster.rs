@@ -796,7 +796,12 @@ impl Ministry for Node {
     async fn recalls(self, _: Context, request: RecallsRequest) -> Result<RecallsReply, Refusal> {
         self.replica(request.ministry)?;
         tokio::time::sleep(request.wait).await;
-        Ok(RecallsReply { reign: request.reign, last: request.done, inodes: Vec::new() })
+        Ok(RecallsReply {
+            reign: request.reign,
+            last: request.done,
+            inodes: Vec::new(),
+            shared: Vec::new(),
+        })
     }
 
     async fn leases(
