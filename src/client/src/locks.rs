@@ -193,6 +193,12 @@ impl Client {
         self.core.locks.forget_handle(inode, handle);
     }
 
+    /// Returns whether locks may be held through an open file.
+    pub fn has_locks(&self, file: &FileHandle) -> bool {
+        !self.core.locks.is_empty()
+            && !self.core.locks.owners_by_handle(file.inode(), file.id()).is_empty()
+    }
+
     /// Waits until pending releases of locks on a file are complete. Cancel-safe.
     pub async fn locks_given_back(&self, inode: InodeId) {
         for order in self.core.locks.orders(inode) {

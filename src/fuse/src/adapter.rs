@@ -15,6 +15,8 @@ use fuser::{FileAttr, FileHandle as Number, FopenFlags, WriteFlags};
 use ministry_client::{Client, FileHandle, NewMode, OpenFlags};
 use ministry_types::operations::Entry;
 use ministry_types::{Attributes, Caller, FsError, InodeId, limits};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::convert::{self, Opening, SetFields, StatusFlags};
 use crate::directory::{self, Page, Position};
@@ -57,6 +59,8 @@ pub(crate) struct Adapter {
     pub(crate) page_cache: PageCache,
     pub(crate) lookup_timeouts: LookupTimeouts,
     pub(crate) known_directories: KnownDirectories,
+    /// When a descriptor was last closed whose open file still had locks.
+    pub(crate) closed_with_locks: Mutex<Option<Instant>>,
 }
 
 impl Adapter {
@@ -69,6 +73,7 @@ impl Adapter {
             page_cache: PageCache::default(),
             lookup_timeouts: LookupTimeouts::default(),
             known_directories: KnownDirectories::default(),
+            closed_with_locks: Mutex::default(),
         }
     }
 
@@ -294,6 +299,9 @@ impl Adapter {
         let flushed = self.client.flush(&open.file).await;
         // Not an error: locks that cannot be released in time are released later.
         let _ = self.client.release_owner(&Caller::root(), open.file.inode(), owner).await;
+        if self.client.has_locks(&open.file) {
+            *self.closed_with_locks.lock() = Some(Instant::now());
+        }
         Ok(flushed?)
     }
 

@@ -38,6 +38,8 @@ const CLOSING: [Duration; 3] =
 /// The same for a lock test, which programs call often. The kernel has sent the close before the
 /// test, but perhaps to another thread.
 const CLOSING_BEFORE_QUESTION: Duration = Duration::from_millis(1);
+/// How long the release of locks may be under way after a close on this mount, also through a failover.
+const CLOSED_LATELY: Duration = Duration::from_secs(10);
 
 /// A lock request of the kernel.
 #[derive(Debug, Clone)]
@@ -143,9 +145,21 @@ impl Adapter {
         let never = CancellationToken::new();
         for moment in CLOSING {
             match self.client.lock(caller, request, &never).await {
-                Err(FsError::Locked) => self.closes_are_done(request.inode, moment).await,
+                Err(FsError::Locked) => {}
                 result => return Ok(result?),
             }
+            // SQLite holds a shared lock meanwhile, for which the writer waits. So this avoids needless pauses.
+            let has_closed =
+                self.closed_with_locks.lock().is_some_and(|at| at.elapsed() < CLOSED_LATELY);
+            if request.owner.kind == LockKind::Posix && !has_closed {
+                match self.client.test_lock(caller, request).await? {
+                    None => continue,
+                    // The holder is on this mount.
+                    Some(held) if held.pid != 0 => return Err(FsError::Locked.into()),
+                    Some(_) => {}
+                }
+            }
+            self.closes_are_done(request.inode, moment).await;
         }
         Ok(self.client.lock(caller, request, &never).await?)
     }
