@@ -10,7 +10,7 @@
 //!
 //! Members change one by one, and only when the master knows the last change. A member that is in
 //! sync leaves only when enough others are. Groups with the fewest replicas come first. A node
-//! receives at most [`RECEIVED_AT_ONCE`] groups at a time.
+//! receives at most [`RECEIVED_AT_ONCE`] groups at a time, or [`HEALED_AT_ONCE`].
 //!
 //! # Failure modes
 //!
@@ -31,6 +31,8 @@ use crate::government::Order;
 const USELESS_AFTER: Duration = Duration::from_secs(30);
 /// Number of groups that one node receives at the same time.
 const RECEIVED_AT_ONCE: usize = 2;
+/// The same for groups that lack a replica. Clients are slower meanwhile, but data is at risk for less time.
+const HEALED_AT_ONCE: usize = 8;
 
 /// Returns the changes of members that are due.
 pub fn plan(view: &View<'_>) -> Option<Decision> {
@@ -136,7 +138,9 @@ impl Mover<'_> {
             }
         } else if let Some(new) = wanted.iter().find(|node| !members.contains(node)) {
             let received = self.received.entry(*new).or_default();
-            if *received >= RECEIVED_AT_ONCE || !self.view.answers(*new) {
+            let most =
+                if in_sync.len() < replication.max { HEALED_AT_ONCE } else { RECEIVED_AT_ONCE };
+            if *received >= most || !self.view.answers(*new) {
                 return None;
             }
             *received += 1;
