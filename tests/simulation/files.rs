@@ -22,7 +22,7 @@ use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
 use crate::clients::me;
-use crate::history::Shared;
+use crate::history::{History, Shared};
 use crate::pages::{Change, Content, PAGE_BYTES};
 use crate::trace;
 use crate::world::World;
@@ -74,7 +74,7 @@ async fn create(
     if !open.write(0..pages).await {
         return Err(FsError::TimedOut);
     }
-    open.sync().await?;
+    open.sync(None).await?;
     Ok((file, handle))
 }
 
@@ -125,7 +125,14 @@ impl Open<'_> {
         self.answer(&change, result)
     }
 
-    async fn sync(&self) -> Result<(), FsError> {
+    /// Syncs the file. `among_others`: the number of this client, if others write to the file too.
+    async fn sync(&self, among_others: Option<usize>) -> Result<(), FsError> {
+        // Others could change the file while this client was stopped. With every kind of cache, its last writes are then lost
+        // if the minister had not logged them, and `fsync` must say so (decision 0008).
+        let may_have_lost = |history: &mut History| match among_others {
+            Some(client) => history.was_stopped[client],
+            None => history.files.was_stopped(self.file),
+        };
         let (view, forgets) = self.shared.with(|history| {
             let files = &history.files;
             (files.view(self.file, 0..files.all[self.file].pages()), files.forgets_syncs)
@@ -135,9 +142,7 @@ impl Open<'_> {
         match synced {
             Ok(()) => self.shared.with(|history| history.files.synced(&view)),
             Err(FsError::TimedOut) => {}
-            // Others could change the file while its writer was stopped.
-            Err(FsError::Damaged)
-                if self.shared.with(|history| history.files.was_stopped(self.file)) => {}
+            Err(FsError::Damaged) if self.shared.with(may_have_lost) => {}
             Err(error) => trace::breach(format_args!("a sync was answered: {error}")),
         }
         synced
@@ -180,7 +185,7 @@ impl Step {
             Step::Write(pages) => _ = open.write(pages).await,
             Step::Clear(pages, how) => _ = open.clear(pages, how).await,
             Step::Cut(pages, extends) => return open.cut(pages, extends).await,
-            Step::Sync => _ = open.sync().await,
+            Step::Sync => _ = open.sync(None).await,
         }
         true
     }
@@ -247,7 +252,7 @@ pub async fn write_common(
                     .unwrap_or_else(|error| refused(&shared, file, error));
             }
             12 if is_free(newest..pages) => _ = open.cut(newest..pages, false).await,
-            13 => _ = open.sync().await,
+            13 => _ = open.sync(Some(part)).await,
             _ if is_free(own..own + 1) => _ = open.write(own..own + 1).await,
             _ => {}
         }

@@ -115,6 +115,8 @@ pub struct History {
     pub inspected: Vec<Attributes>,
     /// Whether each client writes file data later.
     pub write_later: [bool; CLIENTS],
+    /// Whether each client was stopped for so long that others no longer waited for it.
+    pub was_stopped: [bool; CLIENTS],
     /// Numbers of answers by type.
     pub counts: Counts,
     serial: u64,
@@ -172,6 +174,7 @@ impl History {
     /// Records that a client is stopped for so long that others no longer wait for it. They may not see the last
     /// data that it has written, until it runs again.
     pub fn stopped(&mut self, client: usize) {
+        self.was_stopped[client] = true;
         if client == REGISTER_WRITER {
             self.register_stops.push((trace::tick(), self.register.1.issued));
         }
