@@ -162,10 +162,13 @@ fn calls_cost_what_the_page_says() {
     measure(&cluster, "truncate through a handle", |number| {
         file.set_len(number as u64 + 1).unwrap();
     });
-    measure(&cluster, "flock, and its end", |_| {
+    let lock = |file: &File| {
         file.lock().unwrap();
         file.unlock().unwrap();
-    });
+    };
+    measure(&cluster, "flock, and its end", |number| lock(&open(&name(number))));
+    (0..CALLS).for_each(|_| lock(&file));
+    measure(&cluster, "the same, again and again on one file", |_| lock(&file));
     drop(file);
     measure(&cluster, "unlink", |number| std::fs::remove_file(name(number)).unwrap());
     measure(&cluster, "mkdir", |number| std::fs::create_dir(name(number)).unwrap());

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use ministry_tests::{Cluster, Program};
+use ministry_tests::{Cluster, Program, wait};
 
 use crate::{MINUTE, healthy, text};
 
@@ -17,7 +17,7 @@ const WAITS: Duration = Duration::from_millis(700);
 
 /// A program that reads commands and prints their results.
 const LOCKER: &str = r#"
-import errno, fcntl, os, signal, struct, sys
+import errno, fcntl, os, signal, struct, sys, time
 MODES = {"sh": fcntl.F_RDLCK, "ex": fcntl.F_WRLCK, "un": fcntl.F_UNLCK}
 NAMES = {mode: name for name, mode in MODES.items()}
 FLOCK = {"sh": fcntl.LOCK_SH, "ex": fcntl.LOCK_EX, "un": fcntl.LOCK_UN}
@@ -62,6 +62,11 @@ def do(word, *words):
     elif word == "alarm":
         signal.signal(signal.SIGALRM, alarm)
         signal.setitimer(signal.ITIMER_REAL, float(words[0]))
+    elif word == "repeat":
+        while True:
+            do(*words)
+            do(*words[:2], "un", *words[3:])
+            time.sleep(0.01)
     elif word == "write":
         os.pwrite(files[words[0]], b"x", 0)
     else:
@@ -395,4 +400,36 @@ fn shells_on_both_mounts_count_without_losing_one() {
     holder.does("close f", "ok");
     assert_eq!(script("flock -n lock echo free"), "free\n");
     healthy(&mut cluster);
+}
+
+#[test]
+fn locks_that_a_mount_has_granted_itself_hold_for_others_and_outlive_the_minister() {
+    let (mut cluster, mut here, mut there) = two();
+    let file = cluster.mount(0).join("file");
+    // It takes and releases a lock all the time, so that its mount keeps the lease.
+    let mut busy = Locker::start(&file);
+    busy.says("repeat posix f ex 100 1");
+    let is_leased = |cluster: &Cluster| {
+        let who = cluster.json(&["leases", "--fs-path", "/file"]);
+        who["locks"]
+            .as_array()
+            .is_some_and(|locks| locks.iter().any(|lock| lock["kind"] == "lease"))
+    };
+    let leased = |cluster: &Cluster| wait::until_true(MINUTE, "a lease", || is_leased(cluster));
+    leased(&cluster);
+    here.does("posix f ex 0 10", "ok");
+    there.does("get f sh 0 50", "ex 0 10 0");
+    leased(&cluster);
+    here.does("posix f un 0 5", "ok");
+    here.does("flock f sh", "ok");
+    let minister = cluster.minister(1);
+    cluster.kill_node(minister);
+    there.does("flock f ex", "EAGAIN");
+    there.does("posix f ex 5 1", "EAGAIN");
+    there.does("posix f ex 0 5", "ok");
+    there.does("posix f un 0 0", "ok");
+    cluster.start_node(minister);
+    leased(&cluster);
+    cluster.mount_process(0).kill();
+    there.does("posix f ex 0 0 wait", "ok");
 }

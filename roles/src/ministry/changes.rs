@@ -44,6 +44,9 @@ impl Replica {
             }
             has_waited = reign_state.leases.was_taken_lately(session, *inode);
         }
+        if let Operation::Lock { inode, .. } = request.operation {
+            self.recall_locks(&reign_state, session, inode).await?;
+        }
         let mut change = self.begin_requested(&reign_state, &request).await?;
         let mut reply = match self.without_log(&request, &reign_state).await? {
             Some(reply) => reply,

@@ -157,7 +157,8 @@ impl Replica {
                     .copied()
                     .filter(|inode| table.is_recalled(session, *inode))
                     .collect();
-                return Ok(RecallsReply { reign: reign_state.reign, last, inodes, shared });
+                let (reign, lock_leases) = (reign_state.reign, table.pending_lock_leases(session));
+                return Ok(RecallsReply { reign, last, inodes, shared, lock_leases });
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Lets clients wait at the minister until a lock is granted.
+//! Lets clients wait at the minister until a lock is granted, or until another client has returned its lease on locks.
 //!
 //! The pending lock requests are replicated (`namespace`). The calls that wait for them are not: a
 //! client repeats its call at the next minister. There is no polling and no timer: the state
@@ -10,13 +10,15 @@
 //! ensures that its state is current: a deposed minister that never saw the request would report it
 //! as granted.
 
-use ministry_types::ClientId;
+use ministry_transport::trace::{self, Stage};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::locks::LockProgress;
+use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{AwaitLockRequest, Refusal};
 use tokio::time::{Instant, timeout_at};
 
-use super::replica::Replica;
+use super::leases::busy;
+use super::replica::{ReignState, Replica};
 
 impl Replica {
     /// Returns the progress of a lock request, once it is settled or the requested time is over.
@@ -62,6 +64,39 @@ impl Replica {
             tracing::error!(ministry = %self.ministry, %error, "the state could not be read");
             Refusal::Unknown
         })
+    }
+
+    /// Takes the lease on the locks of a file back, if a session other than `asker` has it. Returns when the log has the
+    /// locks. The state machine rejects a request that meets a new lease, so this need not be linearizable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub(super) async fn recall_locks(
+        &self,
+        reign_state: &ReignState,
+        asker: SessionId,
+        inode: InodeId,
+    ) -> Result<(), Refusal> {
+        let present = || {
+            let lease =
+                self.machine.read(|state| self.machine.namespace().lock_lease(state, inode));
+            lease.map_err(|error| self.unreadable(&error))
+        };
+        let Some(lease) = present()?.filter(|lease| lease.session != asker) else { return Ok(()) };
+        let _waiting = trace::waiting(Stage::Recall);
+        let listening = self.machine.lock_waits.listen((lease.session, lease.number));
+        let ended = listening.settled.notified();
+        tokio::pin!(ended);
+        ended.as_mut().enable();
+        if present()? != Some(lease) {
+            return Ok(());
+        }
+        // Otherwise the lease ends when the end of the session is logged.
+        if self.sessions.renewed(lease.session).is_some() {
+            reign_state.leases.recall_locks(inode, lease);
+        }
+        timeout_at(Instant::now() + ATTEMPT_TIMEOUT / 2, ended).await.map_err(|_| busy())
     }
 
     /// Updates the metrics of locks.

@@ -31,6 +31,9 @@ impl Replica {
         let (epoch, reign_state) = self.serving_for(request.session, client).await?;
         self.check_ownership(request.query.routing_inode())?;
         let started = Instant::now();
+        if let Query::TestLock { inode, .. } = request.query {
+            self.recall_locks(&reign_state, request.session, inode).await?;
+        }
         let asker = request.cache.map(|cache| Asker { session: request.session, cache });
         // Granted before the answer, which then logs all writes that others have made to these bytes.
         let regions = match (&request.query, asker, &request.region) {

@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use crate::data_cache::{DataCache, RegionLease};
 use crate::file_data::FileData;
 use crate::journal::Here;
-use crate::locks::LockBook;
+use crate::locks::{LockBook, LockLeases};
 use crate::open_files::{AccessRules, OpenTable};
 use crate::progress::Progress;
 use crate::retry::{Attempt, Backoff, Refused};
@@ -51,6 +51,7 @@ pub(crate) struct ClientInner {
     pub sessions: Arc<Sessions>,
     pub open_files: Arc<OpenTable>,
     pub locks: Arc<LockBook>,
+    pub lock_leases: Arc<LockLeases>,
     /// Chunks on storage nodes.
     pub data: Arc<dyn FileData>,
     /// Data of chunks under leases.
@@ -669,7 +670,9 @@ fn is_harmless_twice(operation: &Operation) -> bool {
         Operation::Lock { .. }
         | Operation::Unlock { .. }
         | Operation::CancelLock { .. }
-        | Operation::InsistLock { .. } => true,
+        | Operation::InsistLock { .. }
+        | Operation::LeaseLocks { .. }
+        | Operation::ReturnLocks { .. } => true,
         // These only raise the size, and a file that was moved out refuses a second move. An append
         // whose report is refused would be written a second time.
         Operation::ReportWrite { turn, .. } => *turn == 0,

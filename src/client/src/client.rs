@@ -30,7 +30,7 @@ use crate::calls::ClientInner;
 use crate::data_cache::DataCache;
 use crate::data_path::DataPath;
 use crate::file_data::FileData;
-use crate::locks::{LockBook, LockTasks};
+use crate::locks::{LockBook, LockLeases, LockTasks, return_leases};
 use crate::map_cache::{self, MapCache, POLLERS, Poller};
 use crate::open_files::{AccessRules, OpenTable};
 use crate::retry::Backoff;
@@ -63,7 +63,7 @@ pub struct ClientConfig {
 pub enum Caching {
     /// Nothing: the client asks a minister each time.
     None,
-    /// Names, attributes and file data.
+    /// Names, attributes, file data, and the locks of files that no other client locks.
     Read,
     /// Also changes in new directories of this client and writes to files that nobody else uses, which it sends
     /// later. If the client dies, those that were not synced may be lost, the newest first, as on a local file system.
@@ -169,6 +169,7 @@ impl Client {
         let locks = Arc::new(LockBook::new(Arc::clone(&leases)));
         let data_cache = Arc::new(DataCache::default());
         let behind = Arc::new(WriteBehind::new(cache == Caching::Full));
+        let lock_leases = Arc::new(LockLeases::new(cache != Caching::None));
         let sessions = Sessions::new(
             Arc::clone(&ministries),
             Arc::clone(&open_files),
@@ -179,6 +180,7 @@ impl Client {
                 caching: cache,
                 data_cache: Arc::clone(&data_cache),
                 behind: Arc::clone(&behind),
+                lock_leases: Arc::clone(&lock_leases),
             },
         );
         let access_rules = Mutex::default();
@@ -189,6 +191,7 @@ impl Client {
             sessions,
             open_files,
             locks,
+            lock_leases: Arc::clone(&lock_leases),
             data,
             data_cache,
             behind: Arc::clone(&behind),
@@ -197,6 +200,8 @@ impl Client {
             rng,
         };
         let core = Arc::new(core);
+        let returning = tokio::spawn(return_leases(Arc::downgrade(&core), lock_leases));
+        tasks.push(AbortOnDropHandle::new(returning));
         if behind.is_on() {
             let writing = tokio::spawn(write_later(Arc::downgrade(&core), behind));
             tasks.push(AbortOnDropHandle::new(writing));

@@ -347,7 +347,9 @@ impl Journal {
                 Operation::Lock { .. }
                 | Operation::Unlock { .. }
                 | Operation::CancelLock { .. }
-                | Operation::InsistLock { .. } => false,
+                | Operation::InsistLock { .. }
+                | Operation::LeaseLocks { .. }
+                | Operation::ReturnLocks { .. } => false,
                 Operation::ReportWrite { turn, .. } => *turn == 0,
                 _ => true,
             };

@@ -1,6 +1,7 @@
 //! Advisory locks: acquisition, waiting, and release at close.
 //!
-//! The mount uses this module for `flock` and `fcntl`. The ministry decides which locks conflict.
+//! The mount uses this module for `flock` and `fcntl`. The ministry decides which locks conflict, unless
+//! this client has a [`lease`] on the locks of the file.
 //! This client keeps a table of the owners that hold or requested locks ([`LockBook`]), so that
 //! closing a file without locks costs nothing, and a lock whose request was not answered is still
 //! released.
@@ -21,13 +22,14 @@
 
 mod book;
 mod io_guard;
+mod lease;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::limits::{ATTEMPT_TIMEOUT, LOCK_TURN_TIMEOUT};
 use ministry_types::locks::{HeldLock, LockMode, LockOwner, LockProgress, LockRange};
-use ministry_types::operations::{Answer, LockWait, Operation, Outcome, Query};
+use ministry_types::operations::{LockWait, Operation, Outcome};
 use ministry_types::{Caller, FsError, InodeId, SessionId};
 use ministry_wire::minister::AwaitLockRequest;
 use parking_lot::Mutex;
@@ -42,6 +44,7 @@ use crate::retry::{Attempt, Backoff, Refused};
 use book::{Key, UnderWay};
 
 pub(crate) use book::{LockBook, LockScope};
+pub(crate) use lease::{LockLeases, return_leases};
 
 /// How long the minister may delay the reply that a request still waits: less than an attempt.
 const AWAIT_LOCK: Duration = Duration::from_millis(1500);
@@ -152,19 +155,12 @@ impl Client {
         caller: &Caller,
         request: &LockRequest,
     ) -> Result<Option<HeldLock>, FsError> {
-        let LockRequest { inode, owner, range, mode, .. } = *request;
-        self.core
-            .operation("test_lock", async |_| {
-                let asked = |session| Query::TestLock { inode, session, owner, range, mode };
-                match self.core.query_in(caller, inode, asked).await? {
-                    (session, Answer::Lock(held)) => Ok(held.map(|held| HeldLock {
-                        pid: if held.session == session { held.pid } else { 0 },
-                        ..held
-                    })),
-                    (_, other) => Err(unexpected("test_lock", &other)),
-                }
-            })
-            .await
+        let find = |_| self.core.find_conflict(caller, request);
+        let (session, held) = self.core.operation("test_lock", find).await?;
+        Ok(held.map(|held| HeldLock {
+            pid: if held.session == session { held.pid } else { 0 },
+            ..held
+        }))
     }
 
     /// Releases all locks of a process on a file: POSIX requires this when it closes any
@@ -323,7 +319,7 @@ impl LockAcquisition<'_> {
             // Pending releases go first: they must not release this lock too.
             drop(self.under_way.order.lock().await);
             self.under_way.asks(handle, self.number);
-            let changed = core.change_in(self.caller, operation).await;
+            let changed = core.change_locks(self.caller, operation).await;
             if changed.as_ref().is_err_and(|error| *error != FsError::TimedOut) {
                 self.under_way.refused(self.number);
             }
@@ -344,15 +340,14 @@ impl ClientInner {
     ) -> Result<(), FsError> {
         let (inode, owner) = under_way.key;
         let operation = Operation::Unlock { inode, owner, range, waiting_too };
-        match self.change(caller, operation).await {
-            Ok(Outcome::Unlocked { left }) => {
+        match self.change_locks(caller, operation).await? {
+            (_, Outcome::Unlocked { left }) => {
                 if !left && under_way.is_alone() {
                     under_way.gave_back();
                 }
                 Ok(())
             }
-            Ok(other) => Err(unexpected("unlock", &other)),
-            Err(error) => Err(error),
+            (_, other) => Err(unexpected("unlock", &other)),
         }
     }
 

@@ -36,7 +36,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::client::Caching;
 use crate::data_cache::DataCache;
 use crate::journal::Journal;
-use crate::locks::LockBook;
+use crate::locks::{LockBook, LockLeases};
 use crate::open_files::OpenTable;
 use crate::record_cache::RecordCache;
 use crate::retry::{Attempt, Backoff, Refused};
@@ -140,6 +140,7 @@ pub(crate) struct Caches {
     pub caching: Caching,
     pub data_cache: Arc<DataCache>,
     pub behind: Arc<WriteBehind>,
+    pub lock_leases: Arc<LockLeases>,
 }
 
 /// All sessions of this client.
@@ -153,6 +154,7 @@ pub(crate) struct Sessions {
     caching: Caching,
     data_cache: Arc<DataCache>,
     behind: Arc<WriteBehind>,
+    lock_leases: Arc<LockLeases>,
     /// Ministries whose last journal was lost. The next `fsync` of a directory reports it.
     losses: Mutex<BTreeSet<MinistryId>>,
     /// How many journals were lost.
@@ -172,7 +174,7 @@ impl Sessions {
         rng: Arc<Mutex<SmallRng>>,
         caches: Caches,
     ) -> Arc<Sessions> {
-        let Caches { caching, data_cache, behind } = caches;
+        let Caches { caching, data_cache, behind, lock_leases } = caches;
         let (unlogged, table) = (UnloggedWrites::default(), Mutex::default());
         Arc::new(Sessions {
             ministries,
@@ -184,6 +186,7 @@ impl Sessions {
             caching,
             data_cache,
             behind,
+            lock_leases,
             losses: Mutex::default(),
             journal_losses: AtomicU64::new(0),
             incomplete: Mutex::default(),
@@ -406,6 +409,7 @@ impl Sessions {
                     let recalls = recalls::receive_recalls(
                         Arc::downgrade(session),
                         Arc::clone(&self.behind),
+                        Arc::clone(&self.lock_leases),
                         Arc::clone(&self.ministries),
                     );
                     let journal = journal_sender::send_journal(

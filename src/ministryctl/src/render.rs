@@ -362,6 +362,11 @@ pub fn leases(found: &LeasesOut) -> String {
         }
         let _ = write!(page, "\n{}", text(&table));
     }
+    if found.locks.iter().any(|lock| lock.kind == "lease") {
+        page.push_str(&wrapped(
+            "The client with the lease grants the locks itself. They are not listed.",
+        ));
+    }
     if !found.open.is_empty() {
         let clients: Vec<&str> = found.open.iter().map(|client| short(client)).collect();
         page.push_str(&wrapped(&format!("open at: {}", clients.join(", "))));

@@ -11,6 +11,7 @@
 use std::ops::ControlFlow;
 
 use ministry_types::kv::KvError;
+use ministry_types::locks::LockLease;
 use ministry_types::operations::{Operation, Outcome};
 use ministry_types::{
     Attributes, Caller, ChangeStamp, Epoch, FileKind, FsError, InodeId, Layout, MinistryId,
@@ -351,6 +352,12 @@ impl Work<'_> {
             }
             Operation::CancelLock { inode, request } => self.cancel_lock(*inode, session, *request),
             Operation::InsistLock { inode, request } => self.insist_lock(*inode, session, *request),
+            Operation::LeaseLocks { inode, lease } => {
+                self.lease_locks(*inode, LockLease { session, number: *lease })
+            }
+            Operation::ReturnLocks { inode, lease, held } => {
+                self.return_locks(*inode, LockLease { session, number: *lease }, held.as_deref())
+            }
             Operation::WriteInline { .. } | Operation::ReportWrite { .. } => {
                 self.carry_out_write(operation, WriteOrigin::Client)
             }

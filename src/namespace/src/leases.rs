@@ -93,6 +93,8 @@ impl Namespace {
             | Operation::Unlock { .. }
             | Operation::CancelLock { .. }
             | Operation::InsistLock { .. }
+            | Operation::LeaseLocks { .. }
+            | Operation::ReturnLocks { .. }
             | Operation::Settle { .. }
             | Operation::ReserveNumbers { .. } => {}
             Operation::Link { inode, .. } => objects.push(*inode),

@@ -15,7 +15,7 @@
 //! ever that would not do so on a local file system.
 
 use ministry_types::SessionId;
-use ministry_types::locks::{HeldLock, LockKind, LockMode, LockOwner, LockRange};
+use ministry_types::locks::{HeldLock, LockKind, LockLease, LockMode, LockOwner, LockRange};
 use serde::{Deserialize, Serialize};
 
 use crate::ranges::{self, Span};
@@ -33,6 +33,17 @@ pub(crate) struct Wanted {
     pub(crate) holder: Holder,
     pub(crate) pid: u32,
     pub(crate) span: Span,
+}
+
+impl Wanted {
+    /// Returns whether a program can request this lock.
+    pub(crate) fn is_valid(&self) -> bool {
+        match self.holder.owner.kind {
+            LockKind::Flock => self.span.range == LockRange::WHOLE,
+            LockKind::Posix => self.span.range.is_valid(),
+            LockKind::Lease => false,
+        }
+    }
 }
 
 /// A waiting request.
@@ -98,6 +109,13 @@ impl LockTable {
     /// Returns the number of locks and requests.
     pub(crate) fn len(&self) -> usize {
         self.held.len() + self.waiting.len()
+    }
+
+    /// Returns the lease, if a client manages these locks. The other entries may then be outdated.
+    pub(crate) fn lease(&self) -> Option<LockLease> {
+        let mut holders = self.held.iter().map(|held| held.holder);
+        let holder = holders.find(|holder| holder.owner.kind == LockKind::Lease)?;
+        Some(LockLease { session: holder.session, number: holder.owner.number })
     }
 
     /// Returns the holders of conflicting locks.

@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::{DEADLOCK_STEPS_MAX, LOCKS_PER_INODE_MAX, LOCKS_PER_SESSION_MAX};
 use ministry_types::locks::{HeldLock, LockKind, LockOwner, LockProgress, LockRange};
-use ministry_types::operations::{LockWait, Outcome};
+use ministry_types::operations::{Answer, LockWait, Outcome};
 use ministry_types::{FileKind, FsError, InodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub struct FileLocks {
 }
 
 impl Records<'_> {
-    fn locks(&self, inode: InodeId) -> Result<LockTable, KvError> {
+    pub(crate) fn locks(&self, inode: InodeId) -> Result<LockTable, KvError> {
         Ok(self.read(&self.keys.locks(inode))?.unwrap_or_default())
     }
 
@@ -69,13 +69,17 @@ impl Records<'_> {
     }
 
     /// Returns a lock that conflicts with `wanted`.
-    pub(crate) fn test_lock(&self, inode: InodeId, wanted: &Wanted) -> Ruled<Option<HeldLock>> {
+    pub(crate) fn test_lock(&self, inode: InodeId, wanted: &Wanted) -> Ruled<Answer> {
         check_range(wanted.span.range)?;
         self.check_lockable(inode)?;
-        Ok(self.locks(inode)?.first_in_the_way(wanted))
+        let table = self.locks(inode)?;
+        Ok(match table.lease() {
+            Some(lease) => Answer::LocksLeased(lease),
+            None => Answer::Lock(table.first_in_the_way(wanted)),
+        })
     }
 
-    fn check_lockable(&self, inode: InodeId) -> Ruled<()> {
+    pub(crate) fn check_lockable(&self, inode: InodeId) -> Ruled<()> {
         // For other inodes, the kernel handles locks itself.
         match self.inode(inode)?.attributes.kind {
             FileKind::Regular => Ok(()),
@@ -148,13 +152,14 @@ impl Work<'_> {
         wanted: &Wanted,
         wait: LockWait,
     ) -> Ruled<Outcome> {
-        check_range(wanted.span.range)?;
-        let whole = wanted.span.range == LockRange::WHOLE;
-        if wanted.holder.owner.kind == LockKind::Flock && !whole {
+        if !wanted.is_valid() {
             return Err(FsError::Invalid.into());
         }
         self.records().check_lockable(inode)?;
         let before = self.records().locks(inode)?;
+        if let Some(lease) = before.lease() {
+            return Ok(Outcome::LocksLeased(lease));
+        }
         if before.has(wanted) {
             return Ok(Outcome::Done);
         }
@@ -198,7 +203,7 @@ impl Work<'_> {
         Ok(Outcome::LockWaiting)
     }
 
-    fn check_room(&self, table: &LockTable, session: SessionId) -> Ruled<()> {
+    pub(crate) fn check_room(&self, table: &LockTable, session: SessionId) -> Ruled<()> {
         let full = table.len() >= LOCKS_PER_INODE_MAX
             || self.records().locks_of_session(session)? >= LOCKS_PER_SESSION_MAX;
         if full { Err(FsError::NoLocks.into()) } else { Ok(()) }
@@ -216,6 +221,9 @@ impl Work<'_> {
         check_range(range)?;
         let holder = Holder { session, owner };
         let before = self.records().locks(inode)?;
+        if let Some(lease) = before.lease().filter(|lease| lease.session == session) {
+            return Ok(Outcome::LocksLeased(lease));
+        }
         if !before.concerns(holder) {
             // If the inode was removed, its locks are gone too.
             return Ok(Outcome::Unlocked { left: false });
@@ -284,7 +292,12 @@ impl Work<'_> {
     }
 
     /// Writes a table, and updates its indexes and counters.
-    fn store_locks(&mut self, inode: InodeId, before: &LockTable, after: &LockTable) -> Ruled<()> {
+    pub(crate) fn store_locks(
+        &mut self,
+        inode: InodeId,
+        before: &LockTable,
+        after: &LockTable,
+    ) -> Ruled<()> {
         if before == after {
             return Ok(());
         }
@@ -305,6 +318,9 @@ impl Work<'_> {
         for gone in before.waiting.iter().filter(|one| !waiting.contains(&one.name())) {
             self.state.delete(self.wait_key(gone));
             self.state.note_settled(gone.name());
+        }
+        if let Some(ended) = before.lease().filter(|_| after.lease().is_none()) {
+            self.state.note_settled((ended.session, ended.number));
         }
         for come in after.waiting.iter().filter(|one| !waited.contains(&one.name())) {
             self.write(self.wait_key(come), &inode);
@@ -379,9 +395,12 @@ impl Namespace {
         Ok(locked)
     }
 
-    /// Returns the locks on a file, and the requests that wait for one.
+    /// Returns the locks on a file, and the requests that wait for one. If a client manages them, returns only its lease.
     pub fn locks_on(&self, state: &dyn KvRead, inode: InodeId) -> Result<FileLocks, KvError> {
-        let table = self.records(state).locks(inode)?;
+        let mut table = self.records(state).locks(inode)?;
+        if table.lease().is_some() {
+            table.held.retain(|held| held.holder.owner.kind == LockKind::Lease);
+        }
         let lock = |lock: &Wanted| {
             let Wanted { holder, pid, span } = *lock;
             let held =

@@ -102,7 +102,7 @@ impl Asker<'_> {
                 let holder = Holder { session: *session, owner: *owner };
                 let span = Span { range: *range, mode: *mode };
                 let wanted = Wanted { holder, pid: 0, span };
-                Ok(Answer::Lock(self.records.test_lock(*inode, &wanted)?))
+                self.records.test_lock(*inode, &wanted)
             }
         }
     }

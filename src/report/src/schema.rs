@@ -409,7 +409,7 @@ pub struct LockOut {
     pub client: String,
     /// Process id on the client's machine; 0: unknown.
     pub pid: u32,
-    /// `flock` or `fcntl`.
+    /// `flock`, `fcntl`, or `lease`: the client manages the locks of the file, and they are not listed.
     pub kind: String,
     /// `shared` or `exclusive`.
     pub mode: String,

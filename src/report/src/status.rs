@@ -303,6 +303,7 @@ pub fn leases(path: &Path, found: &ObjectLeases) -> LeasesOut {
         kind: match lock.kind {
             LockKind::Flock => "flock",
             LockKind::Posix => "fcntl",
+            LockKind::Lease => "lease",
         }
         .to_owned(),
         mode: match lock.mode {

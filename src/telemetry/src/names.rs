@@ -256,6 +256,8 @@ metrics_table! {
         "Open files of the client.";
     "ministry_client_locks" Gauge Count Stable []
         "Owners of advisory locks, per file, whose locks the client may have to release at close.";
+    "ministry_client_leased_lock_calls_total" Counter Count Stable []
+        "Lock calls that the client has answered itself, under a lease on the locks of the file.";
     "ministry_client_lock_wait_seconds" Histogram Seconds Stable []
         "How long lock requests waited that were not granted at once.";
     "ministry_client_bytes_total" Counter Bytes Stable ["direction"]

@@ -220,6 +220,10 @@ pub const LOCKS_PER_INODE_MAX: usize = 4096;
 ///
 /// When met: `ENOLCK`.
 pub const LOCKS_PER_SESSION_MAX: u64 = 100_000;
+/// Locks of one file that a client manages itself, under a lease.
+///
+/// When met: the client returns the lease, and each further lock call is a commit; no error.
+pub const LEASED_LOCKS_MAX: usize = 64;
 /// Steps of the search for a deadlock. Deadlocks of longer chains are not found.
 ///
 /// When met: the processes wait until one of them gives up; no error.

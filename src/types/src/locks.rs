@@ -18,6 +18,8 @@ pub enum LockKind {
     Flock,
     /// `fcntl`: belongs to a process or an open file (`F_OFD_SETLK`) and covers a range of bytes.
     Posix,
+    /// A [`LockLease`]. No program can request this kind.
+    Lease,
 }
 
 /// The mode of a lock.
@@ -82,6 +84,28 @@ pub struct HeldLock {
     pub mode: LockMode,
     /// Its range.
     pub range: LockRange,
+}
+
+/// A held lock of a known session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnedLock {
+    /// Its owner.
+    pub owner: LockOwner,
+    /// Process id, on the machine of the session.
+    pub pid: u32,
+    /// Its mode.
+    pub mode: LockMode,
+    /// Its range.
+    pub range: LockRange,
+}
+
+/// The right of one client to grant the locks of a file itself. It follows the delegations of NFSv4 (RFC 8881, 10.4.2).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockLease {
+    /// Session of the client.
+    pub session: SessionId,
+    /// Chosen by the client. No other lease or lock request of the session has it.
+    pub number: u64,
 }
 
 /// State of a lock request.

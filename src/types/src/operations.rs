@@ -17,7 +17,7 @@ use crate::errors::FsError;
 use crate::ids::{InodeId, SessionId};
 use crate::inode::{Attributes, FileKind, Timestamp};
 use crate::layout::{ChunkNumber, SpaceChange, TruncateMark};
-use crate::locks::{HeldLock, LockMode, LockOwner, LockRange};
+use crate::locks::{HeldLock, LockLease, LockMode, LockOwner, LockRange, OwnedLock};
 
 /// A name in a directory: bytes without `/` and NUL, neither `.` nor `..`.
 pub type Name = Vec<u8>;
@@ -211,8 +211,8 @@ pub enum Operation {
         /// Full name.
         name: Vec<u8>,
     },
-    /// Acquires a lock or changes its mode. Returns [`Outcome::Done`], [`Outcome::LockDenied`] or
-    /// [`Outcome::LockWaiting`]. Checks no permissions, because open has checked them.
+    /// Acquires a lock or changes its mode. Returns [`Outcome::Done`], [`Outcome::LockDenied`],
+    /// [`Outcome::LockWaiting`] or [`Outcome::LocksLeased`]. Checks no permissions, because open has checked them.
     Lock {
         /// The file.
         inode: InodeId,
@@ -227,7 +227,8 @@ pub enum Operation {
         /// What to do while a conflicting lock is held.
         wait: LockWait,
     },
-    /// Releases locks. Returns [`Outcome::Unlocked`], even if the owner held none.
+    /// Releases locks. Returns [`Outcome::Unlocked`], even if the owner held none, or [`Outcome::LocksLeased`] if the
+    /// session has the lease.
     Unlock {
         /// The file.
         inode: InodeId,
@@ -365,6 +366,23 @@ pub enum Operation {
         /// The file.
         inode: InodeId,
     },
+    /// Requests a [`LockLease`]. Returns [`Outcome::LockLeaseGranted`], or [`Outcome::LockDenied`] if another session has
+    /// locks on the file, a request waits, or the file has a lease or too many locks.
+    LeaseLocks {
+        /// The file.
+        inode: InodeId,
+        /// Number of the lease.
+        lease: u64,
+    },
+    /// Ends a [`LockLease`]. Returns [`Outcome::Done`], also if the session does not have this lease.
+    ReturnLocks {
+        /// The file.
+        inode: InodeId,
+        /// Number of the lease.
+        lease: u64,
+        /// All locks that are held now. `None`: the client has not used the lease.
+        held: Option<Vec<OwnedLock>>,
+    },
 }
 
 /// A change that a client has made itself, in a directory that only it uses. The ministry repeats it
@@ -468,6 +486,10 @@ pub enum Outcome {
         /// Why the next step was not. The steps after it were not tried.
         error: Option<FsError>,
     },
+    /// The session has the lease. These are all locks of the file.
+    LockLeaseGranted(Vec<OwnedLock>),
+    /// Nothing was done, because a client manages the locks of the file. The request must be repeated.
+    LocksLeased(LockLease),
 }
 
 /// The replicated result of one change.
@@ -572,7 +594,7 @@ pub enum Query {
         /// The object. If it has several names, one of them is returned.
         inode: InodeId,
     },
-    /// Finds a lock that conflicts with the given one (`F_GETLK`). Returns [`Answer::Lock`].
+    /// Finds a lock that conflicts with the given one (`F_GETLK`). Returns [`Answer::Lock`] or [`Answer::LocksLeased`].
     TestLock {
         /// The file.
         inode: InodeId,
@@ -649,6 +671,8 @@ pub enum Answer {
     },
     /// The conflicting lock with the lowest offset, if any.
     Lock(Option<HeldLock>),
+    /// See [`Outcome::LocksLeased`].
+    LocksLeased(LockLease),
 }
 
 /// The result of a query.
@@ -671,6 +695,8 @@ impl Operation {
             | Operation::Unlock { inode, .. }
             | Operation::CancelLock { inode, .. }
             | Operation::InsistLock { inode, .. }
+            | Operation::LeaseLocks { inode, .. }
+            | Operation::ReturnLocks { inode, .. }
             | Operation::WriteInline { inode, .. }
             | Operation::MoveOut { inode, .. }
             | Operation::ReportWrite { inode, .. }
@@ -725,6 +751,8 @@ impl Operation {
             | Operation::Unlock { .. }
             | Operation::CancelLock { .. }
             | Operation::InsistLock { .. }
+            | Operation::LeaseLocks { .. }
+            | Operation::ReturnLocks { .. }
             | Operation::ReserveNumbers { .. } => None,
             Operation::Link { inode, .. } => Some(*inode),
             _ => Some(self.routing_inode()),
@@ -747,6 +775,8 @@ impl Operation {
             Operation::Unlock { .. } => "unlock",
             Operation::CancelLock { .. } => "cancel_lock",
             Operation::InsistLock { .. } => "insist_lock",
+            Operation::LeaseLocks { .. } => "lease_locks",
+            Operation::ReturnLocks { .. } => "return_locks",
             Operation::WriteInline { .. } => "write_inline",
             Operation::MoveOut { .. } => "move_out",
             Operation::ReportWrite { .. } => "report_write",

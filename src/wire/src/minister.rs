@@ -435,6 +435,8 @@ pub struct RecallsReply {
     pub inodes: Vec<InodeId>,
     /// Those of them that it must not have for itself. In the others, it may still write later.
     pub shared: Vec<InodeId>,
+    /// Leases on locks that it must return, by file and number. It may confirm the recalls before that.
+    pub lock_leases: Vec<(InodeId, u64)>,
 }
 
 /// A question about the leases on an object.

@@ -1,10 +1,11 @@
 //! Recalls of leases, and their confirmation by the clients.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_transport::trace::{self, Stage};
+use ministry_types::locks::LockLease;
 use ministry_types::{InodeId, SessionId};
 use ministry_wire::minister::Refusal;
 use tokio::sync::Notify;
@@ -38,6 +39,8 @@ pub(super) struct Recalls {
     /// Recalled files whose data the client is still writing.
     unwritten: BTreeSet<InodeId>,
     pending: VecDeque<(u64, InodeId, Instant)>,
+    /// Pending recalls of leases on locks: the number of the recall, by file and number of the lease.
+    lock_leases: BTreeMap<(InodeId, u64), u64>,
     /// Wakes the client's open request.
     wake: Arc<Notify>,
     /// When the client last sent changes. It has to send all before it confirms a recall.
@@ -122,6 +125,7 @@ impl LeaseTable {
         } else {
             (recalls.done, recalls.unwritten) = (done, unwritten);
         }
+        recalls.lock_leases.retain(|_, recall| *recall > done);
         while let Some((_, inode, since)) =
             recalls.pending.pop_front_if(|(number, ..)| *number <= done)
         {
@@ -169,6 +173,24 @@ impl LeaseTable {
         let pending = recalls.pending.iter().take(RECALLS_PER_REPLY);
         let last = pending.clone().next_back().map_or(recalls.done, |(number, ..)| *number);
         (last, pending.map(|(_, inode, _)| *inode).collect())
+    }
+
+    /// Asks a client to return its lease on the locks of a file, unless that recall is pending.
+    pub fn recall_locks(&self, inode: InodeId, lease: LockLease) {
+        let mut inner = self.inner.lock();
+        let recalls = inner.sessions.entry(lease.session).or_default();
+        if !recalls.lock_leases.contains_key(&(inode, lease.number)) {
+            let recall = recalls.add(inode);
+            recalls.lock_leases.insert((inode, lease.number), recall);
+            metrics::counter!("ministry_minister_recalls_total").increment(1);
+        }
+    }
+
+    /// Returns the leases on locks whose recall a session has not confirmed.
+    pub fn pending_lock_leases(&self, session: SessionId) -> Vec<(InodeId, u64)> {
+        let inner = self.inner.lock();
+        let recalls = inner.sessions.get(&session).into_iter();
+        recalls.flat_map(|recalls| recalls.lock_leases.keys().copied()).collect()
     }
 
     /// Returns what signals a new recall of a session.

@@ -18,6 +18,7 @@ use futures::{FutureExt, StreamExt};
 use ministry_wire::minister::{RecallsRequest, ReignId};
 
 use super::Session;
+use crate::locks::LockLeases;
 use crate::retry::{Attempt, Backoff};
 use crate::routing::Ministries;
 use crate::write_behind::WriteBehind;
@@ -29,6 +30,7 @@ const RECALLS_WAIT: Duration = Duration::from_millis(1500);
 pub(super) async fn receive_recalls(
     session: Weak<Session>,
     behind: Arc<WriteBehind>,
+    lock_leases: Arc<LockLeases>,
     ministries: Arc<Ministries>,
 ) {
     let (mut reign, mut done) = (ReignId::default(), 0);
@@ -74,6 +76,7 @@ pub(super) async fn receive_recalls(
         match attempt {
             Attempt::Done(reply) => {
                 let Some(here) = session.upgrade() else { return };
+                lock_leases.recall(&reply.lock_leases);
                 here.cache.recall(&reply.inodes);
                 here.write_rights.share(&reply.shared);
                 let written = reply.shared.iter().copied().filter(|inode| !behind.has(*inode));

@@ -801,6 +801,7 @@ impl Ministry for Node {
             last: request.done,
             inodes: Vec::new(),
             shared: Vec::new(),
+            lock_leases: Vec::new(),
         })
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_client::{Client, FileHandle, LockRequest, OpenFlags, WaitFor};
+use ministry_client::{Caching, Client, FileHandle, LockRequest, OpenFlags, WaitFor};
 use ministry_types::limits::SESSION_TIMEOUT;
 use ministry_types::locks::{LockKind, LockMode, LockOwner, LockRange};
 use ministry_types::operations::SetAttributes;
@@ -249,4 +249,83 @@ async fn a_test_tells_the_process_for_locks_of_this_client_alone() {
     assert_eq!(other.test_lock(&root(), &ask(&others)).await.unwrap().unwrap().pid, 0);
     let own = wish(&file, 1, WaitFor::Nothing);
     assert_eq!(client.test_lock(&root(), &own).await.unwrap(), None);
+}
+
+/// Takes and releases a lock so often that the client gets the lease.
+async fn lock_often(client: &Client, file: &FileHandle) {
+    let request = wish(file, 1, WAIT);
+    for _ in 0..100 {
+        lock(client, &request).await.unwrap();
+        client.unlock(&root(), file.inode(), request.owner, LockRange::WHOLE).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_grants_locks_under_a_lease_and_returns_them_when_it_is_idle() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let (other, _) = cluster.client().await;
+    let (file, others) = (open(&client).await, open(&other).await);
+    lock_often(&client, &file).await;
+    lock(&client, &wish(&file, 1, WAIT)).await.unwrap();
+    let second = wish(&file, 2, WaitFor::Nothing);
+    assert_eq!(lock(&client, &second).await, Err(FsError::Locked));
+    assert_eq!(client.test_lock(&root(), &second).await.unwrap().unwrap().pid, 1);
+    assert_eq!((cluster.applied("lock"), cluster.applied("lease_locks")), (4, 1));
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(cluster.applied("return_locks"), 1);
+    assert_eq!(lock(&other, &wish(&others, 1, WaitFor::Nothing)).await, Err(FsError::Locked));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_without_a_cache_requests_no_lease() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client_with(Caching::None).await;
+    lock_often(&client, &open(&client).await).await;
+    assert_eq!((cluster.applied("lock"), cluster.applied("lease_locks")), (100, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_must_wait_ends_the_lease() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let file = open(&client).await;
+    lock_often(&client, &file).await;
+    lock(&client, &wish(&file, 1, WAIT)).await.unwrap();
+    let (waiting, request) = (client.clone(), wish(&file, 2, WAIT));
+    let waiter = tokio::spawn(async move { lock(&waiting, &request).await });
+    sleep(Duration::from_millis(100)).await;
+    assert!(!waiter.is_finished() && cluster.applied("return_locks") == 1);
+    client.release_owner(&root(), file.inode(), 1).await.unwrap();
+    timeout(Duration::from_secs(1), waiter).await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_lock_is_granted_here_after_the_session_may_have_expired() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let (other, _) = cluster.client().await;
+    let file = open(&client).await;
+    lock_often(&client, &file).await;
+    cluster.sleep(SESSION_TIMEOUT);
+    cluster.end_sessions();
+    let others = open(&other).await;
+    lock(&other, &wish(&others, 1, WaitFor::Nothing)).await.unwrap();
+    assert_eq!(lock(&client, &wish(&file, 1, WaitFor::Nothing)).await, Err(FsError::Locked));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_whose_grant_was_not_received_is_returned() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let file = open(&client).await;
+    let (first, second) = (wish(&file, 1, WaitFor::Nothing), wish(&file, 2, WaitFor::Nothing));
+    for _ in 0..8 {
+        lock(&client, &first).await.unwrap();
+    }
+    cluster.inject(&[Fault::ReplyLost]);
+    assert!(timeout(Duration::from_millis(100), client.test_lock(&root(), &second)).await.is_err());
+    assert_eq!(cluster.applied("lease_locks"), 1);
+    assert_eq!(lock(&client, &second).await, Err(FsError::Locked));
+    assert_eq!(cluster.applied("return_locks"), 1);
 }

@@ -267,6 +267,8 @@ impl Pair {
             Outcome::LockDenied
             | Outcome::LockWaiting
             | Outcome::LockCancelled
+            | Outcome::LockLeaseGranted(_)
+            | Outcome::LocksLeased(_)
             | Outcome::Unlocked { .. } => panic!("nothing here locks"),
             Outcome::Numbers { .. } | Outcome::Journaled { .. } => {
                 panic!("there is no client with own directories")

@@ -14,6 +14,8 @@ use crate::{Command, CommandReply, LockCount, Overlay};
 
 use LockMode::{Exclusive, Shared};
 
+mod leases;
+
 const OTHER: SessionId = SessionId([2; 16]);
 const THIRD: SessionId = SessionId([3; 16]);
 
