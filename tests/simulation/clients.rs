@@ -15,6 +15,7 @@ use tokio::time::sleep;
 
 use crate::files;
 use crate::history::{Directory, History, Item, Listing, Name, REGISTER_WRITER, Shared};
+use crate::locks;
 use crate::network::{Link, address};
 use crate::trace;
 use crate::world::NODES;
@@ -92,7 +93,9 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
     let token = make(ring, "token-0", NewObject::file(0o644)).await;
     let register = make(InodeId::ROOT, "register", NewObject::file(0o644)).await;
     let anchor = make(InodeId::ROOT, "anchor", NewObject::file(0o644)).await;
+    let locked = make(InodeId::ROOT, "locked", NewObject::file(0o644)).await;
     shared.with(|history| {
+        history.locked = locked;
         history.token.0 = token;
         history.register.0 = register;
         history.anchor = anchor;
@@ -147,8 +150,12 @@ pub async fn work(
         let rng = SmallRng::seed_from_u64(rng.next_u64());
         tasks.push(tokio::spawn(files::write(slot, shared.clone(), client.clone(), rng)));
     }
-    let rng = SmallRng::seed_from_u64(rng.next_u64());
-    tasks.push(tokio::spawn(files::read(shared.clone(), client.clone(), rng)));
+    let reader = files::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
+    tasks.push(tokio::spawn(reader));
+    for owner in 0..locks::OWNERS {
+        let rng = SmallRng::from_rng(&mut rng);
+        tasks.push(tokio::spawn(locks::work(owner, shared.clone(), client.clone(), rng)));
+    }
     for ended in join_all(tasks).await {
         assert!(ended.is_ok(), "a task of a client ends in order");
     }

@@ -11,6 +11,7 @@
 //! began, nor one higher than those requested before it ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use ministry_types::{Attributes, FileKind, FsError, InodeId};
@@ -107,6 +108,10 @@ pub struct History {
     register_stops: Vec<(u64, u64)>,
     /// A file that gets several names.
     pub anchor: InodeId,
+    /// The file that all clients lock.
+    pub locked: InodeId,
+    /// When an owner has certainly held its lock, in milliseconds.
+    pub lock_periods: Vec<Range<u64>>,
     /// The files with data on the storage nodes.
     pub files: Files,
     /// Those of them that are in use, by writer.

@@ -26,6 +26,7 @@ mod faults;
 mod files;
 mod history;
 mod lock_holder;
+mod locks;
 mod network;
 mod operator;
 mod pages;
@@ -86,6 +87,8 @@ const WANTED: &[&str] = &[
     "leases given up",
     "leases on regions",
     "leases taken back",
+    "lock calls under leases",
+    "locks held",
     "lost quorum",
     "members of ministries replaced",
     "one-way cut-off",

@@ -388,6 +388,11 @@ impl Run {
             ("reads of regions", self.counters.sum("ministry_client_region_reads_total", "")),
             ("rests of ministries", self.counters.sum("ministry_raft_rests_total", "")),
             ("leases given up", self.counters.sum("ministry_client_evictions_total", "")),
+            ("locks held", self.shared.with(|history| history.lock_periods.len() as u64)),
+            (
+                "lock calls under leases",
+                self.counters.sum("ministry_client_leased_lock_calls_total", ""),
+            ),
             ("milliseconds", self.world.tick()),
         ]
         .map(|(name, count)| (name.to_owned(), count))
