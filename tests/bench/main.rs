@@ -9,6 +9,7 @@ mod bindfs;
 mod commits;
 mod content;
 mod context;
+mod databases;
 mod etcd;
 mod figures;
 mod grpc;

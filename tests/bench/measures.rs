@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::figures::{Figure, Side};
 use crate::places::Places;
-use crate::{commits, content, names, overwrites, trees};
+use crate::{commits, content, databases, names, overwrites, trees};
 
 /// One MiB.
 pub const MIB: usize = 1 << 20;
@@ -40,6 +40,8 @@ pub struct Sizes {
     pub overwrites_by_eight: usize,
     /// MiB that each of two mounts writes.
     pub shared_mib: usize,
+    /// Transactions of each writer of a database.
+    pub transactions: usize,
     /// Changes by 64 callers of the client library.
     pub library: usize,
 }
@@ -60,6 +62,7 @@ impl Sizes {
         overwrites: 2_000,
         overwrites_by_eight: 8_000,
         shared_mib: 256,
+        transactions: 200,
         library: 20_032,
     };
     /// Sizes for a run of seconds.
@@ -77,6 +80,7 @@ impl Sizes {
         overwrites: 50,
         overwrites_by_eight: 80,
         shared_mib: 8,
+        transactions: 10,
         library: 640,
     };
 }
@@ -90,7 +94,7 @@ pub struct Measure {
 }
 
 /// All measurements in their order.
-pub const ALL: [Measure; 15] = [
+pub const ALL: [Measure; 16] = [
     Measure { name: "names: create, stat, rename, unlink", run: names::one_by_one },
     Measure { name: "names by eight callers", run: names::by_eight },
     Measure { name: "small: write and read 4 KiB", run: content::small },
@@ -105,6 +109,7 @@ pub const ALL: [Measure; 15] = [
     Measure { name: "two mounts update", run: content::two_updaters },
     Measure { name: "calls of 4 and 10 KiB", run: content::small_calls },
     Measure { name: "turns of two mounts", run: content::in_turns },
+    Measure { name: "locks and SQLite", run: databases::sqlite },
     Measure { name: "library and etcd", run: commits::library },
 ];
 

@@ -59,7 +59,7 @@ const P50: Scale = ("p50", p50, AT_MOST);
 const P50_BY_BINDFS: Scale = ("p50 by bindfs", p50_by_bindfs, AT_MOST);
 
 /// Figure, scale, target value.
-const ALL: [(&str, Scale, f64); 27] = [
+const ALL: [(&str, Scale, f64); 28] = [
     ("create, empty", BY_BINDFS, 3.0),
     ("create, empty, by 8", BY_BINDFS, 1.5),
     ("stat", BY_BINDFS, 1.2),
@@ -86,6 +86,7 @@ const ALL: [(&str, Scale, f64); 27] = [
     ("sequential write, fsync", RATE, 210.0),
     ("overwrite, read by another mount", P50, 0.5),
     ("appends of two mounts in turns", RATE, 1000.0),
+    ("SQLite, DELETE, 6 writers", BY_BINDFS, 1.0 / 1.5),
     ("library: create, by 64", BY_ETCD, 2.0),
 ];
 
