@@ -10,15 +10,21 @@
 //! ensures that its state is current: a deposed minister that never saw the request would report it
 //! as granted.
 
+use std::time::Duration;
+
 use ministry_transport::trace::{self, Stage};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::locks::LockProgress;
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{AwaitLockRequest, Refusal};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::leases::busy;
 use super::replica::{ReignState, Replica};
+
+/// How long a request waits for the return of a lease, before its client must repeat it. This is short, so that no lock is
+/// granted long after its program was interrupted.
+const RECALL_WAIT: Duration = Duration::from_millis(50);
 
 impl Replica {
     /// Returns the progress of a lock request, once it is settled or the requested time is over.
@@ -96,7 +102,7 @@ impl Replica {
         if self.sessions.renewed(lease.session).is_some() {
             reign_state.leases.recall_locks(inode, lease);
         }
-        timeout_at(Instant::now() + ATTEMPT_TIMEOUT / 2, ended).await.map_err(|_| busy())
+        timeout(RECALL_WAIT, ended).await.map_err(|_| busy())
     }
 
     /// Updates the metrics of locks.

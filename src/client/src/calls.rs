@@ -264,6 +264,10 @@ impl ClientInner {
         backoff: &mut Backoff,
     ) -> ChangeAttempt {
         let ministry = session.ministry;
+        let _place = match operation {
+            Operation::Lock { .. } => Some(session.slots.request_lock().await),
+            _ => None,
+        };
         let slot = session.slots.take().await;
         let id = RequestId { session: session.id, slot: slot.number(), sequence: slot.sequence() };
         let mut doubtful = false;

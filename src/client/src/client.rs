@@ -235,6 +235,7 @@ impl Client {
     pub async fn shutdown(&self) {
         self.core.behind.settle_all().await;
         self.core.sessions.settle_all().await;
+        self.core.return_all_leases().await;
         self.core.sessions.close_all().await;
     }
 }

@@ -24,6 +24,7 @@ pub(crate) struct Slots {
     free: Mutex<Vec<Slot>>,
     permits: Arc<Semaphore>,
     questions: Semaphore,
+    lock_requests: Semaphore,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -49,12 +50,19 @@ impl Slots {
             free: Mutex::new((0..SLOTS_PER_SESSION).rev().map(slot).collect()),
             permits: Arc::new(Semaphore::new(SLOTS_PER_SESSION as usize)),
             questions: Semaphore::new(QUESTIONS_PER_SESSION),
+            lock_requests: Semaphore::new(SLOTS_PER_SESSION as usize / 2),
         })
     }
 
     /// Waits until another query may start. Cancel-safe.
     pub async fn ask(&self) -> SemaphorePermit<'_> {
         self.questions.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Waits until another lock request may take a slot. Such a request can wait for the lease of another client, which
+    /// may in turn wait until this one returns a lease. So they get only half of the slots. Cancel-safe.
+    pub async fn request_lock(&self) -> SemaphorePermit<'_> {
+        self.lock_requests.acquire().await.expect("the semaphore is never closed")
     }
 
     /// Waits for a free slot and takes it for one change. Cancel-safe: a dropped call takes none.

@@ -19,14 +19,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use ministry_namespace::LeasedLocks;
+use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::locks::{HeldLock, LockLease};
 use ministry_types::operations::{Answer, Operation, Outcome, Query};
 use ministry_types::{Caller, FsError, InodeId, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::LockRequest;
 use crate::calls::{ClientInner, unexpected};
@@ -49,13 +51,15 @@ pub(crate) struct LockLeases {
 
 #[derive(Debug)]
 struct Entry {
-    file: Arc<tokio::sync::Mutex<File>>,
+    file: SharedFile,
     used: Instant,
     /// Number of a lease that the minister wants back.
     recalled: Option<u64>,
     /// A task returns the lease.
     has_task: bool,
 }
+
+type SharedFile = Arc<tokio::sync::Mutex<File>>;
 
 #[derive(Debug, Default)]
 struct File {
@@ -113,7 +117,7 @@ impl LockLeases {
     }
 
     /// Forgets idle files without a lease. Returns the files whose lease must be returned, with the recalled number.
-    fn take_due(&self) -> Vec<(InodeId, Arc<tokio::sync::Mutex<File>>, Option<u64>)> {
+    fn take_due(&self) -> Vec<(InodeId, SharedFile, Option<u64>)> {
         let mut due = Vec::new();
         self.files.lock().retain(|inode, entry| {
             let is_idle = entry.used.elapsed() >= IDLE_AFTER;
@@ -129,6 +133,10 @@ impl LockLeases {
             true
         });
         due
+    }
+
+    fn files(&self) -> Vec<(InodeId, SharedFile)> {
+        self.files.lock().iter().map(|(inode, entry)| (*inode, Arc::clone(&entry.file))).collect()
     }
 
     fn task_ended(&self, inode: InodeId) {
@@ -213,6 +221,17 @@ impl ClientInner {
         }
     }
 
+    /// Returns all leases, within the time of an attempt. The minister would fence their files at the end of the session.
+    pub(crate) async fn return_all_leases(&self) {
+        let files = self.lock_leases.files();
+        let returns = files.into_iter().map(async |(inode, file)| {
+            self.return_lease(inode, &mut *file.lock().await, None).await
+        });
+        if !matches!(timeout(ATTEMPT_TIMEOUT, try_join_all(returns)).await, Ok(Ok(_))) {
+            tracing::debug!("not all leases on locks were returned; they end with the sessions");
+        }
+    }
+
     /// Answers a call under a lease. `None`: the client has no lease now, and must ask the ministry. `met`: a lease of
     /// this client because of which the ministry has rejected the call.
     async fn use_lease<T>(
@@ -260,6 +279,8 @@ impl ClientInner {
         file: &mut File,
         unused: Option<u64>,
     ) -> Result<(), FsError> {
+        // It has ended with its session. A return would only open another session.
+        file.lease.take_if(|lease| !self.locks.leases.lives(lease.id.session));
         let (lease, held) = match (&mut file.lease, unused) {
             (Some(lease), _) => {
                 lease.is_returning = true;

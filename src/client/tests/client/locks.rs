@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_client::{Caching, Client, FileHandle, LockRequest, OpenFlags, WaitFor};
-use ministry_types::limits::SESSION_TIMEOUT;
+use ministry_types::limits::{SESSION_TIMEOUT, SLOTS_PER_SESSION};
 use ministry_types::locks::{LockKind, LockMode, LockOwner, LockRange};
 use ministry_types::operations::SetAttributes;
 use ministry_types::{FsError, InodeId, SpaceChange};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -328,4 +329,31 @@ async fn a_lease_whose_grant_was_not_received_is_returned() {
     assert_eq!(cluster.applied("lease_locks"), 1);
     assert_eq!(lock(&client, &second).await, Err(FsError::Locked));
     assert_eq!(cluster.applied("return_locks"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_returns_its_leases_before_it_ends() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    lock_often(&client, &open(&client).await).await;
+    client.shutdown().await;
+    assert_eq!((cluster.applied("return_locks"), cluster.sessions()), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_requests_that_get_no_answer_leave_slots_for_other_changes() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client_with(Caching::None).await;
+    let file = open(&client).await;
+    cluster.inject(&[Fault::RequestLost; SLOTS_PER_SESSION as usize / 2]);
+    let mut requests = JoinSet::new();
+    for owner in 0..u64::from(SLOTS_PER_SESSION) {
+        let (client, request) = (client.clone(), wish(&file, owner, WaitFor::Nothing));
+        requests.spawn(async move { lock(&client, &request).await });
+    }
+    sleep(Duration::from_millis(100)).await;
+    assert_eq!(cluster.applied("lock"), 0, "the others have no slot yet");
+    let began = Instant::now();
+    client.unlink(&root(), ROOT, b"f").await.unwrap();
+    assert!(began.elapsed() < Duration::from_millis(100));
 }
