@@ -77,6 +77,8 @@ pub struct Parts {
     pub raft: Settings,
     /// When the cluster gives up on a node or a disk.
     pub recovery: RecoverySettings,
+    /// Number of inodes of one ministry that clients may cache.
+    pub leased_inodes_max: usize,
     /// Set if this node founds a cluster.
     pub founding: Option<Founding>,
     /// Addresses known from the last run, used until the cluster map is available.
@@ -160,6 +162,7 @@ impl Node {
             data,
             threads,
             compare_every: parts.recovery.compare_states_every.get(),
+            leased_inodes_max: parts.leased_inodes_max,
             disk: Arc::clone(&disk),
         };
         let replicas = Arc::new(Replicas::new(context, groups.clone(), Arc::clone(&kv)));

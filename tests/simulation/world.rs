@@ -276,6 +276,7 @@ impl World {
             threads: Threads::InPlace,
             raft: Settings { compaction: COMPACTION, ..Settings::simulation(seed) },
             recovery: RecoverySettings { compare_states_every: Seconds(2), ..Default::default() },
+            leased_inodes_max: ministry_types::limits::LEASED_INODES_MAX,
             founding,
             seeds: (0..NODES).filter(|other| *other != number).map(address).collect(),
             device: name,

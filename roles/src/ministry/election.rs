@@ -200,7 +200,11 @@ impl Replica {
             self.context.incarnation
         };
         let sessions = known.iter().copied().collect();
-        self.begin_reign_state(ReignState::new(ReignId { epoch, incarnation }, sessions));
+        self.begin_reign_state(ReignState::new(
+            ReignId { epoch, incarnation },
+            sessions,
+            &self.context,
+        ));
         self.sessions.begin(known, Instant::now());
         self.serving.store(epoch.0, Ordering::Release);
         let accession = Accession { replica: self, epoch, is_complete: false };

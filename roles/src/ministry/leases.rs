@@ -31,7 +31,7 @@
 //!
 //! # Failure modes
 //!
-//! With [`LEASED_INODES_MAX`] leased inodes, answers come without leases. After a recall, a client gets
+//! With too many leased inodes (`leased_inodes_max`), answers come without leases. After a recall, a client gets
 //! the lease on that inode again with its second question without a change in between. So an inode that
 //! several clients read and write in turn costs one recall and not one for each turn.
 
@@ -40,7 +40,6 @@ use std::time::Duration;
 
 use ministry_namespace::Affected;
 use ministry_types::leases::RecentChanges;
-use ministry_types::limits::LEASED_INODES_MAX;
 use ministry_types::operations::Name;
 use ministry_types::{InodeId, SessionId};
 use ministry_wire::minister::{CacheState, Refusal};
@@ -69,7 +68,7 @@ const CONTESTED_MAX: usize = 1 << 16;
 const SWEEP_PAUSE: Duration = Duration::from_secs(10);
 
 /// The leases of one reign.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct LeaseTable {
     inner: Mutex<Inner>,
     /// Wakes the changes that wait for a confirmation or a name.
@@ -86,6 +85,7 @@ struct Inner {
     /// Names that are being changed.
     names: BTreeSet<(InodeId, Name)>,
     holders: HashMap<InodeId, Vec<Held>>,
+    holders_max: usize,
     /// Directories and files that only one client uses, and files of which several have regions.
     own: BTreeMap<(InodeId, SessionId), Own>,
     /// Read leases on regions of files.
@@ -256,7 +256,7 @@ impl Inner {
 
     /// Returns whether another inode can be leased.
     fn has_room(&mut self, inode: InodeId) -> bool {
-        if self.holders.len() < LEASED_INODES_MAX || self.holders.contains_key(&inode) {
+        if self.holders.len() < self.holders_max || self.holders.contains_key(&inode) {
             return true;
         }
         let now = Instant::now();
@@ -268,7 +268,7 @@ impl Inner {
                 !holders.is_empty()
             });
         }
-        self.holders.len() < LEASED_INODES_MAX
+        self.holders.len() < self.holders_max
     }
 }
 
@@ -311,6 +311,12 @@ impl Drop for Change<'_> {
 }
 
 impl LeaseTable {
+    /// Creates a table that leases at most so many inodes.
+    pub fn new(holders_max: usize) -> LeaseTable {
+        let inner = Mutex::new(Inner { holders_max, ..Inner::default() });
+        LeaseTable { inner, progress: Notify::new(), doubt: Notify::new() }
+    }
+
     /// Returns the present moment, for [`LeaseTable::grant`].
     pub fn now(&self) -> u64 {
         self.inner.lock().changes.now()

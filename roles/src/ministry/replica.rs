@@ -55,6 +55,8 @@ pub struct ReplicaContext {
     pub threads: Threads,
     /// Interval at which the members compare their states.
     pub compare_every: Duration,
+    /// Number of inodes of one ministry that clients may cache.
+    pub leased_inodes_max: usize,
 }
 
 /// One ministry on one node.
@@ -101,12 +103,16 @@ pub(super) struct ReignState {
 
 impl ReignState {
     /// Creates the state of a new reign. These sessions have to report their unlogged writes.
-    pub fn new(reign: ReignId, sessions: BTreeMap<SessionId, ClientId>) -> Arc<ReignState> {
+    pub fn new(
+        reign: ReignId,
+        sessions: BTreeMap<SessionId, ClientId>,
+        context: &ReplicaContext,
+    ) -> Arc<ReignState> {
         Arc::new(ReignState {
             reign,
             unlogged: Arc::default(),
             append_turns: Arc::default(),
-            leases: LeaseTable::default(),
+            leases: LeaseTable::new(context.leased_inodes_max),
             writers: Writers::default(),
             reclaim: Reclaim::new(reign, sessions),
         })
@@ -121,6 +127,7 @@ impl Replica {
         machine: Arc<NamespaceMachine>,
         context: ReplicaContext,
     ) -> Arc<Replica> {
+        let reign_state = ReignState::new(ReignId::default(), BTreeMap::new(), &context);
         Arc::new(Replica {
             ministry,
             group,
@@ -129,7 +136,7 @@ impl Replica {
             sessions: Sessions::default(),
             serving: AtomicU64::new(0),
             newest: watch::Sender::new(Epoch(0)),
-            reign_state: ArcSwap::new(ReignState::new(ReignId::default(), BTreeMap::new())),
+            reign_state: ArcSwap::new(reign_state),
             inventory: Mutex::default(),
         })
     }

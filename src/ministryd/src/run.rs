@@ -193,6 +193,7 @@ async fn start(folder: &Arc<DataFolder>, settings: &NodeSettings) -> Result<Node
         threads: Threads::Blocking,
         raft: Settings::new(rand::random()),
         recovery: settings.recovery,
+        leased_inodes_max: settings.leased_inodes_max,
         founding: folder.founding()?,
         seeds: folder.addresses(),
         device: stores.device,

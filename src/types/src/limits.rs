@@ -182,7 +182,8 @@ pub const UNLOGGED_BYTES_MAX: usize = 64 << 20;
 ///
 /// When met: writes wait until the minister has logged some; no error.
 pub const UNLOGGED_BYTES_PER_SESSION_MAX: usize = 16 << 20;
-/// Inodes of one ministry on which clients have leases, at about 200 bytes each.
+/// Inodes of one ministry on which clients have leases, at about 200 bytes each. The setting `leased_inodes_max`
+/// changes it for the leases of caches.
 ///
 /// When met: clients ask the minister each time; no error.
 pub const LEASED_INODES_MAX: usize = 1 << 20;

@@ -175,6 +175,8 @@ pub struct NodeSettings {
     pub offers_metadata: bool,
     /// Relative share of the data; 0: the node stores none.
     pub storage_weight: f64,
+    /// Number of files and directories of one ministry that clients may cache while this node is its minister.
+    pub leased_inodes_max: usize,
     /// Pause between two updates of the folder `files`; 0: there is no such folder.
     pub link_files_every: Seconds,
     /// Log filter, unless `MINISTRY_LOG` is set.
@@ -197,6 +199,7 @@ impl Default for NodeSettings {
             failure_domain: String::new(),
             offers_metadata: true,
             storage_weight: 1.0,
+            leased_inodes_max: crate::limits::LEASED_INODES_MAX,
             link_files_every: Seconds(600),
             log: "info".to_owned(),
             log_file: None,

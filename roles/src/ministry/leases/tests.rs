@@ -1,12 +1,18 @@
 use futures::FutureExt;
 
-use ministry_types::limits::SESSION_TIMEOUT;
+use ministry_types::limits::{LEASED_INODES_MAX, SESSION_TIMEOUT};
 
 use super::*;
 
 const READER: SessionId = SessionId([1; 16]);
 const WRITER: SessionId = SessionId([2; 16]);
 const FILE: InodeId = InodeId(7);
+
+impl Default for LeaseTable {
+    fn default() -> LeaseTable {
+        LeaseTable::new(LEASED_INODES_MAX)
+    }
+}
 
 fn ask(table: &LeaseTable, session: SessionId, since: u64) -> bool {
     let asker = Asker { session, cache: 1 };
@@ -274,4 +280,15 @@ async fn a_fenced_file_is_of_its_client_until_the_end_of_the_session_is_logged()
     assert!(table.unfenced_files_of(READER).is_empty() && is_own(&table));
     table.forget_own(READER);
     assert!(!is_own(&table));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_table_grants_no_further_inode_until_one_is_released() {
+    let table = LeaseTable::new(1);
+    let (asker, other) = (Asker { session: READER, cache: 1 }, InodeId(8));
+    let (granted, leased) = table.grant(asker, table.now(), BTreeSet::from([other]), None);
+    assert!(leased.contains(&other) && !ask(&table, READER, table.now()));
+    table.release(READER, &[(other, granted)]);
+    assert!(ask(&table, READER, table.now()));
+    assert!(ask(&table, WRITER, table.now()), "the inode is in the table already");
 }
