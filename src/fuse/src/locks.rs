@@ -143,25 +143,29 @@ impl Adapter {
     /// moment.
     async fn try_lock(&self, caller: &Caller, request: &LockRequest) -> Result<(), Failure> {
         let never = CancellationToken::new();
-        for moment in CLOSING {
-            match self.client.lock(caller, request, &never).await {
-                Err(FsError::Locked) => {}
-                result => return Ok(result?),
+        let mut result = self.client.lock(caller, request, &never).await;
+        for moment in CLOSING.map(Some).into_iter().chain([None]) {
+            if result != Err(FsError::Locked) {
+                break;
             }
-            // SQLite holds a shared lock meanwhile, for which the writer waits. So this avoids needless pauses.
-            let has_closed =
-                self.closed_with_locks.lock().is_some_and(|at| at.elapsed() < CLOSED_LATELY);
-            if request.owner.kind == LockKind::Posix && !has_closed {
-                match self.client.test_lock(caller, request).await? {
-                    None => continue,
-                    // The holder is on this mount.
-                    Some(held) if held.pid != 0 => return Err(FsError::Locked.into()),
-                    Some(_) => {}
+            // Unlike a request, a test needs no commit.
+            match (self.client.test_lock(caller, request).await?, moment) {
+                (None, _) => result = self.client.lock(caller, request, &never).await,
+                (Some(held), Some(moment)) if self.may_be_closed(request, &held) => {
+                    self.closes_are_done(request.inode, moment).await;
                 }
+                (Some(_), _) => break,
             }
-            self.closes_are_done(request.inode, moment).await;
         }
-        Ok(self.client.lock(caller, request, &never).await?)
+        Ok(result?)
+    }
+
+    /// Returns whether the file of a conflicting lock may be closed already. SQLite holds a shared lock during each pause,
+    /// for which the writer waits. So a holder on this mount, which has a process id, causes none without a recent close.
+    fn may_be_closed(&self, request: &LockRequest, held: &HeldLock) -> bool {
+        let has_closed =
+            self.closed_with_locks.lock().is_some_and(|at| at.elapsed() < CLOSED_LATELY);
+        request.owner.kind != LockKind::Posix || held.pid == 0 || has_closed
     }
 
     /// Waits until the locks of all files that were closed before are released.
