@@ -169,7 +169,7 @@ fn calls_cost_what_the_page_says() {
     measure(&cluster, "flock, and its end", |number| lock(&open(&name(number))));
     (0..CALLS).for_each(|_| lock(&file));
     measure(&cluster, "the same, again and again on one file", |_| lock(&file));
-    let holder = open(&cluster.mount(1).join("budgets/f0"));
+    let holder = open(&cluster.mount(1).join(name(0).strip_prefix(cluster.mount(0)).unwrap()));
     holder.lock().unwrap();
     measure(&cluster, "flock without waiting, while another mount holds it", |_| {
         assert!(matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock)));

@@ -101,7 +101,7 @@ mod tests {
         assert_eq!(names.len(), 13, "a new setting belongs into the documented file: {names:?}");
         all.check().unwrap();
         let absent = toml::Table::try_from(NodeSettings::default()).unwrap().len();
-        assert_eq!(absent, 8, "settings with a default stand without '#'");
+        assert_eq!(absent, 9, "settings with a default stand without '#'");
     }
 
     #[test]
