@@ -169,13 +169,15 @@ fn calls_cost_what_the_page_says() {
     measure(&cluster, "flock, and its end", |number| lock(&open(&name(number))));
     (0..CALLS).for_each(|_| lock(&file));
     measure(&cluster, "the same, again and again on one file", |_| lock(&file));
-    let holder = open(&cluster.mount(1).join(name(0).strip_prefix(cluster.mount(0)).unwrap()));
+    drop(file);
+    measure(&cluster, "unlink", |number| std::fs::remove_file(name(number)).unwrap());
+    measure(&cluster, "mkdir", |number| std::fs::create_dir(name(number)).unwrap());
+    measure(&cluster, "rmdir", |number| std::fs::remove_dir(name(number)).unwrap());
+    // Last, because the other mount then has leases too.
+    let file = File::create_new(top.join("locked")).unwrap();
+    let holder = open(&cluster.mount(1).join("budgets/locked"));
     holder.lock().unwrap();
     measure(&cluster, "flock without waiting, while another mount holds it", |_| {
         assert!(matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock)));
     });
-    drop((file, holder));
-    measure(&cluster, "unlink", |number| std::fs::remove_file(name(number)).unwrap());
-    measure(&cluster, "mkdir", |number| std::fs::create_dir(name(number)).unwrap());
-    measure(&cluster, "rmdir", |number| std::fs::remove_dir(name(number)).unwrap());
 }
