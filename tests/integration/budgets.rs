@@ -17,6 +17,8 @@ const CALLS: usize = 60;
 /// writes orders.
 const OTHER_COMMITS_PER_SECOND: f64 = 11.0;
 const OTHER_COMMITS: f64 = 2.0;
+/// A mount sends its changes in new directories every 20 ms, in one commit.
+const BATCHES_PER_SECOND: f64 = 50.0;
 /// Messages that belong to no call: keep-alives.
 const OTHER_MESSAGES_PER_SECOND: f64 = 2.0;
 const OTHER_MESSAGES: f64 = 6.0;
@@ -46,7 +48,21 @@ fn counted(cluster: &Cluster) -> Cost {
 }
 
 /// Makes a call [`CALLS`] times and compares its average cost with the page.
-fn measure(cluster: &Cluster, row: &str, mut call: impl FnMut(usize)) {
+fn measure(cluster: &Cluster, row: &str, call: impl FnMut(usize)) {
+    measure_beside(cluster, row, OTHER_COMMITS_PER_SECOND, call);
+}
+
+/// As [`measure`], for calls in a new directory.
+fn measure_journaled(cluster: &Cluster, row: &str, call: impl FnMut(usize)) {
+    measure_beside(cluster, row, OTHER_COMMITS_PER_SECOND + BATCHES_PER_SECOND, call);
+}
+
+fn measure_beside(
+    cluster: &Cluster,
+    row: &str,
+    commits_per_second: f64,
+    mut call: impl FnMut(usize),
+) {
     let page = include_str!("../../docs/reference/budgets.md");
     let line = page.lines().find(|line| line.starts_with(&format!("| {row} |")));
     let line = line.unwrap_or_else(|| panic!("the page has no row '{row}'"));
@@ -70,7 +86,7 @@ fn measure(cluster: &Cluster, row: &str, mut call: impl FnMut(usize)) {
     println!("{row}: {:.2} messages, {:.2} commits", cost.messages, cost.commits);
     let others = (OTHER_MESSAGES + OTHER_MESSAGES_PER_SECOND * seconds) / calls;
     assert!(cost.messages <= messages + others, "{row}: {cost:?}, the page says {messages}");
-    let others = (OTHER_COMMITS + OTHER_COMMITS_PER_SECOND * seconds) / calls;
+    let others = (OTHER_COMMITS + commits_per_second * seconds) / calls;
     assert!(cost.commits <= commits + others, "{row}: {cost:?}, the page says {commits}");
 }
 
@@ -88,14 +104,18 @@ fn calls_cost_what_the_page_says() {
     let new = cluster.mount(0).join("new");
     std::fs::create_dir(&new).unwrap();
     let own = |number: usize| new.join(format!("f{number}"));
+    // The first file reserves inode numbers.
+    std::fs::write(new.join("first"), "").unwrap();
     for (row, size) in [("create and write in a new directory", 100), ("the same, 20 KiB", 20_000)]
     {
-        measure(&cluster, row, |number| std::fs::write(own(number + size), vec![1; size]).unwrap());
+        measure_journaled(&cluster, row, |number| {
+            std::fs::write(own(number + size), vec![1; size]).unwrap()
+        });
     }
-    measure(&cluster, "rename in a new directory", |number| {
+    measure_journaled(&cluster, "rename in a new directory", |number| {
         std::fs::rename(own(number + 100), own(number)).unwrap();
     });
-    measure(&cluster, "unlink in a new directory", |number| {
+    measure_journaled(&cluster, "unlink in a new directory", |number| {
         std::fs::remove_file(own(number)).unwrap();
     });
     // This directory is not new for the mount that is measured, and no other has used it lately.
