@@ -31,8 +31,8 @@
 //!
 //! # Failure modes
 //!
-//! With too many leased inodes (`leased_inodes_max`), answers come without leases. After a recall, a client gets
-//! the lease on that inode again with its second question without a change in between. So an inode that
+//! With too many leased inodes (`leased_inodes_max`), the minister takes the oldest leases back. Until the clients have
+//! confirmed that, answers come without leases. After a recall, a client gets the lease on that inode again with its second question without a change in between. So an inode that
 //! several clients read and write in turn costs one recall and not one for each turn.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -64,8 +64,10 @@ const ASKED_MAX: usize = 8;
 /// Number of inodes for which that is remembered.
 const CONTESTED_MAX: usize = 1 << 16;
 
-/// Shortest pause between two searches for leases of ended sessions.
+/// Shortest pause between two searches for leases that have ended or are old.
 const SWEEP_PAUSE: Duration = Duration::from_secs(10);
+/// Maximum number of inodes that one such search evicts. Other recalls wait behind theirs.
+const EVICTIONS_MAX: usize = 1 << 15;
 
 /// The leases of one reign.
 #[derive(Debug)]
@@ -267,8 +269,41 @@ impl Inner {
                 holders.retain(|held| !Inner::has_ended(sessions, held));
                 !holders.is_empty()
             });
+            self.evict();
         }
         self.holders.len() < self.holders_max
+    }
+
+    /// Recalls the oldest leases, so that an eighth of the table becomes free. The minister does not see which leases
+    /// are used. A client that still needs one gets it again with its next question.
+    fn evict(&mut self) {
+        let staying = self.holders_max - self.holders_max.div_ceil(8);
+        let count = self.holders.len().saturating_sub(staying).min(EVICTIONS_MAX);
+        // A recall would also end what the client has for itself.
+        let shared = self.holders.iter().filter(|(inode, _)| self.owners(**inode).next().is_none());
+        let mut oldest: Vec<(Option<u64>, InodeId)> = shared
+            .map(|(inode, holders)| (holders.iter().map(|held| held.granted).max(), *inode))
+            .collect();
+        if count < oldest.len() {
+            oldest.select_nth_unstable(count);
+            oldest.truncate(count);
+        }
+        oldest.sort_unstable();
+        metrics::counter!("ministry_minister_evictions_total").increment(oldest.len() as u64);
+        for (_, inode) in oldest {
+            for held in self.holders.get_mut(&inode).into_iter().flatten() {
+                held.recall(inode, &mut self.sessions);
+            }
+        }
+    }
+
+    /// Removes the leases on an inode that have ended.
+    fn prune(&mut self, inode: InodeId) {
+        let Some(holders) = self.holders.get_mut(&inode) else { return };
+        holders.retain(|held| !Inner::has_ended(&self.sessions, held));
+        if holders.is_empty() {
+            self.holders.remove(&inode);
+        }
     }
 }
 

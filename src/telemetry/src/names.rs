@@ -182,6 +182,8 @@ metrics_table! {
         "Leases on regions of files that were granted.";
     "ministry_minister_recalls_total" Counter Count Stable []
         "Leases that changes had to take back from other clients.";
+    "ministry_minister_evictions_total" Counter Count Stable []
+        "Inodes whose leases were taken back because too many were leased.";
     "ministry_minister_own_inodes" Gauge Count Stable []
         "New directories, and files, that a client has for itself.";
     "ministry_minister_journal_steps_total" Counter Count Stable []

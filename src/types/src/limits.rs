@@ -185,7 +185,7 @@ pub const UNLOGGED_BYTES_PER_SESSION_MAX: usize = 16 << 20;
 /// Inodes of one ministry on which clients have leases, at about 200 bytes each. The setting `leased_inodes_max`
 /// changes it for the leases of caches.
 ///
-/// When met: clients ask the minister each time; no error.
+/// When met: the minister takes the oldest leases back, and clients ask it again; no error.
 pub const LEASED_INODES_MAX: usize = 1 << 20;
 /// Inodes whose records a client caches for one ministry.
 ///

@@ -133,6 +133,7 @@ impl LeaseTable {
                 .record(since.elapsed().as_secs_f64());
             confirmed.push(inode);
         }
+        confirmed.iter().for_each(|inode| inner.prune(*inode));
         inner.end_confirmed(session, &confirmed);
         self.progress.notify_waiters();
     }

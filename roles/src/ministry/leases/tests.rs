@@ -292,3 +292,20 @@ async fn a_full_table_grants_no_further_inode_until_one_is_released() {
     assert!(ask(&table, READER, table.now()));
     assert!(ask(&table, WRITER, table.now()), "the inode is in the table already");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_full_table_takes_the_oldest_leases_back() {
+    let table = LeaseTable::new(16);
+    let asker = Asker { session: WRITER, cache: 1 };
+    // The first one is granted again at the end, and the second one is an own directory.
+    for inode in (100..116).chain([100]) {
+        table.grant(asker, table.now(), BTreeSet::from([InodeId(inode)]), None);
+    }
+    assert!(table.give(WRITER, InodeId(101), table.now()));
+    assert!(!ask(&table, READER, table.now()));
+    let (last, recalled) = table.pending(WRITER);
+    assert_eq!(recalled, [InodeId(102), InodeId(103)]);
+    assert!(!ask(&table, READER, table.now()), "the client may still use them");
+    table.confirm(WRITER, last, Vec::new());
+    assert!(ask(&table, READER, table.now()));
+}
