@@ -17,8 +17,8 @@ use super::leases::{Asker, Author};
 use super::replica::{ReignState, Replica};
 
 /// How far the time of a client's change may be ahead of this node's clock. Such a time comes from an
-/// earlier minister.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
+/// earlier minister. A rejection loses acknowledged changes, so this allows even for a wrong time zone.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(26 * 3600);
 
 impl Replica {
     /// Applies a change.
