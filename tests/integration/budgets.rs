@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use ministry_tests::Cluster;
 
 use crate::operator::get;
+use crate::own_directories::set_dirsync;
 
 /// Calls per measurement.
 const CALLS: usize = 60;
@@ -17,7 +18,7 @@ const CALLS: usize = 60;
 /// writes orders.
 const OTHER_COMMITS_PER_SECOND: f64 = 11.0;
 const OTHER_COMMITS: f64 = 2.0;
-/// A mount sends its changes in new directories every 20 ms, in one commit.
+/// A mount sends its changes in own directories every 20 ms, in one commit.
 const BATCHES_PER_SECOND: f64 = 50.0;
 /// Messages that belong to no call: keep-alives.
 const OTHER_MESSAGES_PER_SECOND: f64 = 2.0;
@@ -52,7 +53,7 @@ fn measure(cluster: &Cluster, row: &str, call: impl FnMut(usize)) {
     measure_beside(cluster, row, OTHER_COMMITS_PER_SECOND, call);
 }
 
-/// As [`measure`], for calls in a new directory.
+/// As [`measure`], for calls in an own directory.
 fn measure_journaled(cluster: &Cluster, row: &str, call: impl FnMut(usize)) {
     measure_beside(cluster, row, OTHER_COMMITS_PER_SECOND + BATCHES_PER_SECOND, call);
 }
@@ -118,8 +119,23 @@ fn calls_cost_what_the_page_says() {
     measure_journaled(&cluster, "unlink in a new directory", |number| {
         std::fs::remove_file(own(number)).unwrap();
     });
-    // This directory is not new for the mount that is measured, and no other has used it lately.
+    std::fs::create_dir(cluster.mount(1).join("existing")).unwrap();
+    let existing = |mount, name: String| cluster.mount(mount).join("existing").join(name);
+    (0..CALLS).for_each(|number| drop(File::create(existing(1, format!("f{number}"))).unwrap()));
+    for entry in std::fs::read_dir(cluster.mount(0).join("existing")).unwrap() {
+        entry.unwrap().metadata().unwrap();
+    }
+    // The first changes of a series wait for the log.
+    (0..20).for_each(|number| drop(File::create(existing(0, format!("first{number}"))).unwrap()));
+    measure_journaled(&cluster, "create in an existing directory, in a series", |number| {
+        File::create(existing(0, format!("g{number}"))).unwrap();
+    });
+    measure_journaled(&cluster, "unlink in an existing directory, in a series", |number| {
+        std::fs::remove_file(existing(0, format!("f{number}"))).unwrap();
+    });
+    // No mount gets this directory for itself, and no other mount has used it lately.
     std::fs::create_dir(cluster.mount(1).join("budgets")).unwrap();
+    set_dirsync(&cluster.mount(1).join("budgets"));
     let top = cluster.mount(0).join("budgets");
     for _ in 0..2 {
         assert_eq!(std::fs::read_dir(&top).unwrap().count(), 0);

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ministry_tests::{Cluster, tree};
+use ministry_tests::{Cluster, Plan, tree};
 
 use crate::operator::get;
 use crate::{healthy, text};
@@ -393,4 +393,22 @@ fn what_the_other_mount_has_written_meanwhile_moves_out_with_the_file() {
         std::fs::remove_file(here.join(&name)).unwrap();
     });
     healthy(&mut cluster);
+}
+
+#[test]
+fn a_minister_with_too_many_leases_takes_some_back() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
+    cluster.kill_all(false);
+    (0..3).for_each(|node| cluster.set(node, "leased_inodes_max", "50"));
+    cluster.start_all();
+    let [actor, other] = [(); 2].map(|()| cluster.add_mount_with("cache=read"));
+    for round in 0..2 {
+        let file = |mount, number: usize| cluster.mount(mount).join(format!("f{number}"));
+        (0..100).for_each(|number| std::fs::write(file(actor, number), [round]).unwrap());
+        (0..100)
+            .for_each(|number| assert_eq!(std::fs::read(file(other, number)).unwrap(), [round]));
+    }
+    let minister = cluster.minister(1);
+    assert!(cluster.metric(minister, "ministry_minister_evictions_total") > 0.0);
+    assert!(cluster.metric(minister, "ministry_minister_leased_inodes") <= 50.0);
 }

@@ -1,10 +1,15 @@
-//! A mount makes changes in its new directories itself.
+//! A mount makes changes in its new directories itself, and in existing ones that it changes often.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, symlink};
+use std::path::Path;
 use std::time::Instant;
 
 use ministry_tests::{Cluster, Plan, tree};
+use rustix::fs::{XattrFlags, setxattr};
+
+use crate::budgets::sum;
+use crate::operator::get;
 
 /// Returns a cluster with two mounts that write behind, also if the other tests run with another cache.
 pub fn cluster() -> (Cluster, [std::path::PathBuf; 2]) {
@@ -125,4 +130,77 @@ fn the_next_new_file_in_a_directory_reports_that_others_were_lost() {
         return;
     }
     panic!("no file was lost in five rounds");
+}
+
+/// Makes each change in a directory wait for the log.
+pub fn set_dirsync(directory: &Path) {
+    setxattr(directory, "user.ministry.dirsync", b"1", XattrFlags::empty()).unwrap();
+}
+
+/// Returns how many changes of a kind have waited for the log of the first minister.
+fn waited(cluster: &Cluster, operation: &str) -> f64 {
+    let (_, page) = get(&cluster.ports().metrics(cluster.minister(1)), "/metrics");
+    let name = format!("ministry_minister_change_seconds_count{{operation=\"{operation}\"");
+    sum(&page, &name)
+}
+
+#[test]
+fn a_tree_of_another_mount_is_removed_without_a_commit_for_each_name() {
+    let (cluster, [here, there]) = cluster();
+    let old = there.join("old");
+    for number in 0..600 {
+        let directory = old.join(format!("d{}", number / 100));
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join(format!("f{number}")), number.to_string()).unwrap();
+    }
+    fs::hard_link(old.join("d5/f500"), there.join("kept")).unwrap();
+    let open = File::open(old.join("d3/f300")).unwrap();
+    // The first mount has everything cached.
+    tree::compare(&tree::read(&here.join("old")), &tree::read(&old));
+    fs::remove_dir_all(here.join("old")).unwrap();
+    assert_eq!(open.metadata().unwrap().nlink(), 0);
+    assert_eq!(fs::metadata(there.join("kept")).unwrap().nlink(), 1);
+    assert!(!old.exists());
+    assert_eq!(std::io::read_to_string(open).unwrap(), "300");
+    let waited = waited(&cluster, "unlink");
+    assert!((1.0..300.0).contains(&waited), "{waited} of 600 removals have waited");
+}
+
+#[test]
+fn a_new_minister_knows_the_existing_files_that_a_mount_has() {
+    let (mut cluster, [here, there]) = cluster();
+    fs::create_dir(there.join("old")).unwrap();
+    let names = ["a", "b", "c"];
+    names.iter().for_each(|name| fs::write(there.join("old").join(name), name).unwrap());
+    let open = names.map(|name| File::open(there.join("old").join(name)).unwrap());
+    // A series of changes, so that the mount requests the directory.
+    (0..20).for_each(|number| drop(File::create(here.join(format!("old/n{number}"))).unwrap()));
+    for name in names {
+        fs::rename(here.join("old").join(name), here.join(format!("old/{name}2"))).unwrap();
+    }
+    File::open(here.join("old")).unwrap().sync_all().unwrap();
+    let minister = cluster.minister(1);
+    cluster.kill_node(minister);
+    // Waits for the new minister.
+    File::create(there.join("other")).unwrap();
+    for (name, open) in names.iter().zip(&open) {
+        fs::remove_file(here.join(format!("old/{name}2"))).unwrap();
+        assert_eq!(open.metadata().unwrap().nlink(), 0, "{name}");
+    }
+    assert_eq!(waited(&cluster, "unlink"), 0.0, "the mount has kept the directory and the files");
+    cluster.start_node(minister);
+}
+
+#[test]
+fn no_name_in_a_dirsync_directory_is_lost_with_a_killed_mount() {
+    let (mut cluster, [here, there]) = cluster();
+    fs::create_dir(here.join("safe")).unwrap();
+    set_dirsync(&here.join("safe"));
+    fs::create_dir(here.join("safe/below")).unwrap();
+    for number in 0..100 {
+        File::create(here.join(format!("safe/below/{number}"))).unwrap();
+    }
+    cluster.mount_process(0).kill();
+    assert_eq!(fs::read_dir(there.join("safe/below")).unwrap().count(), 100);
+    assert!(waited(&cluster, "create") >= 100.0);
 }

@@ -24,7 +24,7 @@
 //! renewed. All leases of earlier reigns have ended when a reign opens
 //! ([`super::reclaim`]).
 //!
-//! A client can have a new directory for itself ([`LeaseTable::give`]). It makes changes in it without
+//! A client can have a directory for itself ([`LeaseTable::give`], [`super::own_requests`]). It makes changes in it without
 //! the minister, and sends them later. Before another client sees the directory or changes it, the first
 //! one sends its changes and gives the directory up. If it does not, it is waited out like the holder of a
 //! lease, and its session ends in the log. So no later minister accepts its changes.
@@ -149,7 +149,7 @@ pub(super) enum Author<'a> {
     Any,
     /// A client with this cache, whose leases count if they are of the present reign.
     Client { session: SessionId, cache: &'a CacheState, is_current: bool },
-    /// A client that has made the change itself, in its own directories.
+    /// A client that has made the change itself, in its own directories, or that requests such directories.
     Journal(SessionId),
     /// A client that wants to change file data at storage, or reports writes of an earlier reign.
     Writer(SessionId),

@@ -24,6 +24,7 @@ mod leases;
 mod lock_waits;
 mod locks;
 mod maintenance;
+mod own_requests;
 mod queries;
 mod reclaim;
 mod replica;

@@ -139,6 +139,11 @@ impl Writers {
         others
     }
 
+    /// Returns whether any client may change the data of a file.
+    pub fn has(&self, inode: InodeId) -> bool {
+        self.files.lock().get(&inode).is_some_and(|writers| !writers.is_empty())
+    }
+
     /// Returns the rights of the other writers of a file. `None` stands for all bytes.
     pub fn rights_of_others(&self, session: SessionId, inode: InodeId) -> Rights {
         let files = self.files.lock();

@@ -325,6 +325,7 @@ impl Replica {
             writes,
             more,
             own,
+            own_names,
             writing,
             regions,
             alone,
@@ -333,14 +334,15 @@ impl Replica {
         } = request;
         let (epoch, reign_state) = self.known_session(session, client)?;
         reign_state.reclaim.check(reign)?;
-        reign_state.leases.keep_own(session, own);
         reign_state.writers.restore(session, requested, &writing, &regions);
         let namespace = *self.machine.namespace();
         let is_late = self.machine.read(|state| namespace.is_late(state, session));
         // Under an earlier minister, or under this one.
         let mut is_late = is_late.map_err(|error| self.unreadable(&error))?;
         if reign_state.reclaim.is_collecting() && !is_late {
-            // Later, others may use them already.
+            // Later, others may use them already, and the journals of this client are rejected.
+            reign_state.leases.keep_own(session, own);
+            reign_state.leases.keep_names(session, own_names);
             let kind =
                 |file| if regions.contains_key(file) { OwnKind::Regions } else { OwnKind::File };
             reign_state.leases.keep_files(session, alone.iter().map(|file| (*file, kind(file))));
@@ -351,7 +353,7 @@ impl Replica {
             if reign_state.reclaim.has_accepted(&write) {
                 continue;
             }
-            if self.is_lost(&reign_state, session, &write)? {
+            if self.retold(&reign_state, session, &write)? == Some(Retold::Overtaken) {
                 lost.push(position);
             } else {
                 due.push(write);
@@ -419,6 +421,17 @@ impl Replica {
         let count = writes.len();
         for (session, write) in writes {
             let inode = write.operation.routing_inode();
+            if reign_state.leases.journaled_by(inode).is_some() {
+                // The write was logged before the object was given away, or it has waited for the recall. Then
+                // nobody has seen it, and its client repeats it.
+                if write.stamp.is_none() {
+                    continue;
+                }
+                if self.retold(&reign_state, session, &write)? == Some(Retold::Due) {
+                    // Its client was out of contact for a whole reign.
+                    reign_state.leases.recall_journaled(inode);
+                }
+            }
             if !self.write_again(epoch, &reign_state, session, None, write).await? {
                 tracing::warn!(ministry = %self.ministry, %session, %inode,
                     "an unlogged write is lost: its file has changed without it");
@@ -432,18 +445,17 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns whether a later minister has changed the file without this write.
-    fn is_lost(
+    /// Compares a reported write with its file. `None`: the write was not acknowledged.
+    fn retold(
         &self,
         reign_state: &ReignState,
         session: SessionId,
         write: &UnloggedWrite,
-    ) -> Result<bool, Refusal> {
-        let Some(stamp) = write.stamp else { return Ok(false) };
+    ) -> Result<Option<Retold>, Refusal> {
+        let Some(stamp) = write.stamp else { return Ok(None) };
         let (namespace, inode) = (self.machine.namespace(), write.operation.routing_inode());
         let retold = self.look(reign_state, |view| namespace.retold(view, session, inode, stamp));
-        let retold = retold.map_err(|error| self.unreadable(&error))?;
-        Ok(retold == Retold::Overtaken)
+        retold.map(Some).map_err(|error| self.unreadable(&error))
     }
 
     /// Applies a write that an earlier minister acknowledged, or may have shown to others, unless
@@ -566,6 +578,8 @@ impl Replica {
     ) -> Result<(), Refusal> {
         // The fence is in the layout of the file.
         let mut change = self.begin_change(reign_state, vec![inode], Author::Fence).await?;
+        // A client that may only rename the file has its old layout. Storage rejects that, so nobody waits.
+        reign_state.leases.recall_journaled(inode);
         let fence = Command::Fence { epoch, inode };
         let reply = self.settle_then(epoch, reign_state, inode, fence).await;
         change.end_logging(&reply);

@@ -12,8 +12,8 @@ use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, FsUsage, JournalReply,
     JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, Ministry, NotPresident,
-    ObjectLeases, QueryReply, QueryRequest, RecallsReply, RecallsRequest, ReclaimReply,
-    ReclaimRequest, Refusal, WriteRightsReply, WriteRightsRequest,
+    ObjectLeases, OwnReply, OwnRequest, QueryReply, QueryRequest, RecallsReply, RecallsRequest,
+    ReclaimReply, ReclaimRequest, Refusal, WriteRightsReply, WriteRightsRequest,
 };
 use tarpc::context::Context;
 use tokio::time::timeout;
@@ -201,6 +201,10 @@ impl Ministry for MinistryService {
         turn: u64,
     ) -> Result<(), Refusal> {
         self.replica(ministry)?.end_turn(session, inode, turn, self.client()).await
+    }
+
+    async fn own(self, _: Context, request: OwnRequest) -> Result<OwnReply, Refusal> {
+        self.replica(request.ministry)?.own(request, self.client()).await
     }
 
     async fn write_rights(

@@ -10,6 +10,7 @@
 //! before that, the change is repeated only if a second execution is harmless. Otherwise it fails
 //! with [`FsError::TimedOut`], which means that the outcome is *unknown*.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -130,13 +131,14 @@ impl ClientInner {
     ) -> Result<(SessionId, Outcome), FsError> {
         let inode = operation.routing_inode();
         let mut backoff = Backoff::new();
-        let losses = self.sessions.journal_losses();
+        let (losses, mut asked) = (self.sessions.journal_losses(), BTreeSet::new());
+        let is_overtaken = || follows_all(&operation) && self.sessions.journal_losses() != losses;
         loop {
             let session = self.session_of(inode, &mut backoff).await?;
-            if operation.may_add() && self.sessions.take_incomplete(inode) {
+            if is_overtaken() || (operation.may_add() && self.sessions.take_incomplete(inode)) {
                 return Err(FsError::Damaged);
             }
-            match self.change_here(&session, caller, &operation).await {
+            match self.change_here(&session, caller, &operation, &mut asked).await {
                 Here::Done(result) => return result.map(|outcome| (session.id, outcome)),
                 Here::Elsewhere => {}
                 _ => continue,
@@ -147,7 +149,7 @@ impl ClientInner {
                 self.sessions.refresh(&session).await;
                 continue;
             }
-            if follows_all(&operation) && self.sessions.journal_losses() != losses {
+            if is_overtaken() {
                 return Err(FsError::Damaged);
             }
             match self.change_once(caller, &operation, &session, &mut backoff).await {
@@ -166,12 +168,13 @@ impl ClientInner {
     }
 
     /// Carries out a change in this client's own directories. With any result except [`Here::Done`] and
-    /// [`Here::Elsewhere`], the caller must try again.
+    /// [`Here::Elsewhere`], the caller must try again. `asked`: see [`Session::request_own`].
     async fn change_here(
         &self,
         session: &Arc<Session>,
         caller: &Caller,
         operation: &Operation,
+        asked: &mut BTreeSet<InodeId>,
     ) -> Here<Result<Outcome, FsError>> {
         let journal = &session.journal;
         if !journal.is_on() {
@@ -182,6 +185,11 @@ impl ClientInner {
             return Here::Wait;
         }
         let here = journal.change(caller, operation);
+        if matches!(here, Here::Elsewhere | Here::GiveBack(_))
+            && session.request_own(&self.ministries, operation, asked).await
+        {
+            return Here::Wait;
+        }
         match &here {
             Here::Done(Ok(_)) if !self.sessions.is_reliable(session) => {
                 // This process was stopped meanwhile, and others may have used the directory.
@@ -212,6 +220,7 @@ impl ClientInner {
             }
             Here::Done(_) | Here::Elsewhere => {}
             Here::GiveBack(inodes) => {
+                asked.extend(inodes);
                 // If the session has ended, so have the changes. The caller uses the next one.
                 let _given = session.give_back(&self.ministries, inodes).await.is_ok();
             }
@@ -427,7 +436,11 @@ impl ClientInner {
         if !journal.has(query.routing_inode()) {
             return Here::Elsewhere;
         }
-        let here = journal.query(caller, query);
+        let mut here = journal.query(caller, query);
+        if matches!(&here, Here::Done(Ok(answer)) if journal.is_read(query, answer, &session.cache))
+        {
+            here = Here::GiveBack(vec![query.routing_inode()]);
+        }
         match &here {
             // Checked after the answer was made: it was valid then.
             Here::Done(_) if !self.sessions.is_reliable(session) => {

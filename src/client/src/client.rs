@@ -65,7 +65,7 @@ pub enum Caching {
     None,
     /// Names, attributes, file data, and the locks of files that no other client locks.
     Read,
-    /// Also changes in new directories of this client and writes to files that nobody else uses, which it sends
+    /// Also changes in directories and writes to files that nobody else uses, which it sends
     /// later. If the client dies, those that were not synced may be lost, the newest first, as on a local file system.
     #[default]
     Full,

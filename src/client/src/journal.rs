@@ -1,7 +1,8 @@
-//! Makes changes in this client's own new directories, and sends them to the minister later.
+//! Makes changes in this client's own directories, and sends them to the minister later.
 //!
-//! When a client creates a directory, the minister can give it to the client for itself. Nobody else
-//! sees the directory until the minister has taken it back. Until then, this module carries out changes
+//! When a client creates a directory, the minister can give it to the client for itself. The client also
+//! requests existing directories that it changes often (`existing`). Nobody else
+//! sees such a directory until the minister has taken it back. Until then, this module carries out changes
 //! in it on a copy of its records, with the rules of the minister ([`Namespace::rehearse`]). It answers
 //! queries from this copy. [`crate::sessions`] sends the changes in order, many at a time. This follows
 //! the asynchronous directory operations of CephFS and the metadata write-back cache of Lustre.
@@ -10,7 +11,7 @@
 //!
 //! # Invariants
 //!
-//! An inode is *here* if the copy has all records about it. While it is here, the copy is the present
+//! An inode is *here* if the copy has all records about it, or those that a change of its names needs. While it is here, the copy is the present
 //! state, and the records of the minister and of [`crate::record_cache`] may be outdated. An operation is
 //! carried out here only if all inodes that it affects are here.
 //!
@@ -22,13 +23,14 @@
 //! rejects a change, it and all later ones are lost: open files report that once, and so does the next
 //! `fsync` of a directory.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Namespace, Overlay, QueryRefusal, Rehearsed, access_is_due};
 use ministry_transport::trace::{self, Origin, Stage};
 use ministry_types::kv::{KvError, Step};
+use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::INODE_BLOCK;
 use ministry_types::operations::{AccessTimes, Answer, JournalStep, Operation, Outcome, Query};
 use ministry_types::{
@@ -40,6 +42,11 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::record_cache::RecordCache;
+pub(crate) use existing::Wanted;
+use pacing::Pacing;
+
+mod existing;
+mod pacing;
 
 /// How long a change waits for others, so that they are sent together.
 const GATHER: Duration = Duration::from_millis(20);
@@ -97,6 +104,11 @@ struct Inner {
     here: HashSet<InodeId>,
     /// Those of them that are directories.
     directories: BTreeSet<InodeId>,
+    /// Those of them that are existing files. Only their names can be changed here.
+    names: BTreeSet<InodeId>,
+    /// Inodes with a request under way, and whether the reply counts.
+    requested: HashMap<InodeId, bool>,
+    pacing: Pacing,
     /// Number of calls that are giving directories back. Until they end, nothing is changed here.
     closing: usize,
     /// Others may have used the directories without the last changes. The minister knows.
@@ -138,6 +150,14 @@ impl Inner {
 
     fn set_clock(&mut self, time: Timestamp) {
         self.clock = Some((time, Instant::now()));
+        // The clock of an earlier minister may have been far ahead.
+        self.newest = self.newest.min(self.latest());
+    }
+
+    /// Returns the latest time that a new change may have.
+    fn latest(&self) -> Timestamp {
+        let ahead = i64::try_from(AHEAD_MAX.as_nanos()).unwrap_or(i64::MAX);
+        Timestamp(self.clock_time().0.saturating_add(ahead))
     }
 
     /// Returns the number of changes when all present ones are sent or lost.
@@ -153,6 +173,18 @@ impl Inner {
             self.truncated.remove(&inode);
         }
         !is_logged
+    }
+
+    /// Returns whether the copy has all records about an inode, and certainly nobody else has used it.
+    fn owns(&self, inode: InodeId) -> bool {
+        self.here.contains(&inode) && !self.names.contains(&inode) && !self.is_doubtful
+    }
+
+    /// Ignores these inodes in the replies that are under way.
+    fn recall_requested<'a>(&mut self, inodes: impl IntoIterator<Item = &'a InodeId>) {
+        for inode in inodes {
+            self.requested.entry(*inode).and_modify(|counts| *counts = false);
+        }
     }
 
     /// Makes changes in the copy.
@@ -237,29 +269,23 @@ impl Journal {
             return false;
         }
         let inner = self.inner.lock();
-        let is_here = inner.here.contains(&inode) && !inner.is_doubtful;
+        let is_here = inner.owns(inode);
         if is_here {
             cache.data().allow(inode);
         }
         is_here
     }
 
-    /// Returns whether an inode is here and certainly nobody else has used it.
+    /// Returns whether an inode is here as a whole, and certainly nobody else has used it.
     pub fn owns(&self, inode: InodeId) -> bool {
-        if !self.is_on {
-            return false;
-        }
-        let inner = self.inner.lock();
-        inner.here.contains(&inode) && !inner.is_doubtful
+        self.is_on && self.inner.lock().owns(inode)
     }
 
     /// Makes later changes here newer than a change that the minister has made.
     pub fn follow(&self, change: Timestamp) {
         if self.is_on {
             let mut inner = self.inner.lock();
-            let ahead = i64::try_from(AHEAD_MAX.as_nanos()).unwrap_or(i64::MAX);
-            let latest = Timestamp(inner.clock_time().0.saturating_add(ahead));
-            inner.newest = inner.newest.max(change.min(latest));
+            inner.newest = inner.newest.max(change.min(inner.latest()));
         }
     }
 
@@ -277,11 +303,14 @@ impl Journal {
         if !self.is_on || inner.is_doubtful || !cache.is_unchanged(directory, since) {
             return;
         }
+        // Another call may have found and requested it.
+        if !inner.here.insert(directory) {
+            return;
+        }
         let mut copy = Overlay::new(&inner.copy);
         self.rules.add_directory(&mut copy, directory, own.record.to_vec());
         let added = copy.into_batch().steps;
         inner.write(added);
-        inner.here.insert(directory);
         inner.directories.insert(directory);
         inner.set_clock(own.time);
     }
@@ -319,6 +348,9 @@ impl Journal {
         if inner.is_doubtful || inner.closing > 0 {
             return Here::Wait;
         }
+        if let Some(file) = are_here.iter().find(|inode| inner.names.contains(inode)) {
+            return Here::GiveBack(vec![*file]);
+        }
         if inodes.iter().any(|inode| inner.is_truncating(*inode)) {
             self.urgent.notify_one();
             return Here::Wait;
@@ -351,6 +383,7 @@ impl Journal {
                 | Operation::LeaseLocks { .. }
                 | Operation::ReturnLocks { .. } => false,
                 Operation::ReportWrite { turn, .. } => *turn == 0,
+                Operation::SetXattr { name, .. } => name != DIRSYNC_XATTR,
                 _ => true,
             };
         if !is_possible {
@@ -363,7 +396,13 @@ impl Journal {
         match self.rehearse(inner, caller, operation) {
             // Too many truncations that storage has not confirmed: the minister sees when it has.
             Ok(Err(FsError::Overloaded)) => Here::GiveBack(are_here),
-            Ok(result) => Here::Done(result),
+            Ok(result) => {
+                let is_removal = matches!(operation, Operation::Unlink { .. });
+                if let Some((directory, _)) = names.first() {
+                    inner.pacing.served(*directory, is_removal, Instant::now());
+                }
+                Here::Done(result)
+            }
             Err(error) => {
                 tracing::error!(%error, "a change cannot be carried out here");
                 Here::GiveBack(are_here)
@@ -435,6 +474,16 @@ impl Journal {
         if inner.is_truncating(inode) {
             self.urgent.notify_one();
             return Here::Wait;
+        }
+        let read = match query {
+            Query::GetAttributes { .. } | Query::Access { .. } => None,
+            Query::Get { parent, name } => {
+                self.rules.find(&inner.copy, *parent, name).ok().flatten().map(|(_, file)| file)
+            }
+            _ => Some(inode),
+        };
+        if let Some(file) = read.filter(|read| inner.names.contains(read)) {
+            return Here::GiveBack(vec![file]);
         }
         let is_known = match query {
             Query::TestLock { .. } => false,
@@ -512,7 +561,9 @@ impl Journal {
             }
         };
         match answer {
-            Answer::Attributes(of) | Answer::Entry { attributes: Some(of), .. } => refresh(of),
+            Answer::Attributes(of)
+            | Answer::Content { attributes: of, .. }
+            | Answer::Entry { attributes: Some(of), .. } => refresh(of),
             Answer::Listing { entries, .. } => {
                 entries.iter_mut().filter_map(|entry| entry.attributes.as_mut()).for_each(refresh);
             }
@@ -570,6 +621,8 @@ impl Journal {
         for inode in &leaving {
             match inner.directories.contains(inode) {
                 true => drop(directories.insert(*inode)),
+                // The minister knows that this client has the file, so it does not depend on its directory.
+                false if inner.names.contains(inode) => {}
                 false => {
                     directories.extend(self.rules.parents(&inner.copy, *inode).unwrap_or_default());
                 }
@@ -614,12 +667,14 @@ impl Journal {
         }
         // It may have records from before.
         cache.recall(&leaving.iter().copied().collect::<Vec<_>>());
+        inner.recall_requested(leaving);
         for inode in leaving {
             for range in self.rules.records_about(self.session, *inode) {
                 inner.remove_range(range);
             }
             inner.here.remove(inode);
             inner.directories.remove(inode);
+            inner.names.remove(inode);
             inner.truncated.remove(inode);
             inner.removed.remove(inode);
         }
@@ -629,6 +684,7 @@ impl Journal {
     /// Stops changes here while inodes are given back. `None`: none of them is here.
     fn close(&self, inodes: &[InodeId]) -> Option<Closing<'_>> {
         let mut inner = self.inner.lock();
+        inner.recall_requested(inodes);
         inodes.iter().any(|inode| inner.here.contains(inode)).then(|| {
             inner.closing += 1;
             Closing { journal: self }
@@ -742,6 +798,11 @@ impl Journal {
     /// Returns the directories that this client has for itself, for a new minister.
     pub fn directories(&self) -> Vec<InodeId> {
         self.inner.lock().directories.iter().copied().collect()
+    }
+
+    /// Returns the existing files whose names this client has for itself, in order.
+    pub fn names(&self) -> Vec<InodeId> {
+        self.inner.lock().names.iter().copied().collect()
     }
 }
 

@@ -406,6 +406,8 @@ impl OpenTable {
         let mut inner = self.inner.lock();
         for inode in inodes {
             inner.to_confirm.remove(inode);
+            inner.doubtful.remove(inode);
+            inner.open.entry(*inode).and_modify(|entry| entry.orphan = false);
             if inner.given_up.remove(inode) {
                 inner.given_up_order.retain(|other| other != inode);
             }
@@ -535,6 +537,16 @@ mod tests {
         assert_eq!(to_confirm(&table), [INODE]);
         table.confirmed(&[INODE]);
         assert_eq!(to_confirm(&table), []);
+    }
+
+    #[test]
+    fn an_open_file_whose_removal_was_lost_can_be_opened_again() {
+        let table = Arc::new(OpenTable::default());
+        let opened = table.begin(INODE).unwrap();
+        table.orphaned(INODE);
+        table.restored(&[INODE]);
+        drop(opened);
+        table.begin(INODE).unwrap();
     }
 
     #[test]

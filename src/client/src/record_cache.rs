@@ -378,6 +378,11 @@ impl RecordCache {
         inner.data.allows(inode)
     }
 
+    /// Returns whether the record of an inode is cached.
+    pub fn has(&self, inode: InodeId) -> bool {
+        self.inner.lock().inodes.get(&inode).is_some_and(|cached| cached.inode.is_some())
+    }
+
     /// Returns the data cache.
     pub fn data(&self) -> Arc<DataCache> {
         Arc::clone(&self.inner.lock().data)

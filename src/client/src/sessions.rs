@@ -24,8 +24,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT, SETTLE_INTERVAL};
+use ministry_types::operations::Operation;
 use ministry_types::{FsError, InodeId, MinistryId, SessionId};
-use ministry_wire::minister::{Ownership, WriteRightsRequest};
+use ministry_wire::minister::{OwnRequest, Ownership, WriteRightsRequest};
 use parking_lot::Mutex;
 use rand::RngCore;
 use rand::rngs::SmallRng;
@@ -35,7 +36,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::Caching;
 use crate::data_cache::DataCache;
-use crate::journal::Journal;
+use crate::journal::{Journal, Wanted};
 use crate::locks::{LockBook, LockLeases};
 use crate::open_files::OpenTable;
 use crate::record_cache::RecordCache;
@@ -96,6 +97,48 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Requests existing directories or files for this client, if that lets it make a change itself. Returns whether the
+    /// caller should try that again. `asked`: the inodes that were requested or given back for this change.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn request_own(
+        &self,
+        ministries: &Ministries,
+        operation: &Operation,
+        asked: &mut BTreeSet<InodeId>,
+    ) -> bool {
+        let writing = match operation {
+            // If the minister had to recall such a file, the recall and the request for the right would wait for each other.
+            Operation::Unlink { .. } | Operation::Rename { .. } => self.write_rights.undeclared(),
+            Operation::Create { .. }
+            | Operation::Put { .. }
+            | Operation::RemoveDirectory { .. } => Vec::new(),
+            _ => return false,
+        };
+        let may_request = |inode| !asked.contains(&inode) && !writing.contains(&inode);
+        let requested = match self.journal.wanted(operation, &self.cache, may_request) {
+            Wanted::Nothing => return false,
+            Wanted::Wait => {
+                self.journal.progress().await;
+                return true;
+            }
+            Wanted::Request(requested) => requested,
+        };
+        asked.extend(&requested.inodes);
+        let (ministry, session) = (self.ministry, self.id);
+        let (inodes, entries_max) = (requested.inodes.clone(), requested.entries_max);
+        let request = OwnRequest { ministry, session, inodes, entries_max };
+        let attempt = ministries
+            .attempt(ministry, |client, context| async move { client.own(context, request).await });
+        // Without a reply, the change goes to the minister.
+        if let Attempt::Done(reply) = attempt.await {
+            requested.answered(reply, &self.cache);
+        }
+        true
     }
 
     /// Requests the right to change the data of files at storage. Returns when no other client caches it.
@@ -267,7 +310,9 @@ impl Sessions {
 
     /// Drops the changes of a journal that the minister has not logged, and reports them as lost.
     fn lose_journal(&self, session: &Session, reason: &str) {
-        let (count, inodes) = {
+        // Nothing was written to these files.
+        let names = session.journal.names();
+        let (count, mut inodes) = {
             // Locked before: an `fsync` that finds nothing to send must see the loss.
             let mut losses = self.losses.lock();
             let directories = session.journal.directories();
@@ -281,8 +326,9 @@ impl Sessions {
         };
         metrics::counter!("ministry_client_journal_lost_total").increment(count as u64);
         tracing::error!(ministry = %session.ministry, count, reason,
-            "the last changes in new directories of this client are lost");
+            "the last changes in own directories of this client are lost");
         self.open_files.restored(&inodes);
+        inodes.retain(|inode| names.binary_search(inode).is_err());
         for file in inodes.into_iter().filter_map(|inode| self.open_files.find(inode)) {
             file.writes_lost(FsError::Damaged);
         }

@@ -13,7 +13,7 @@
 //! reports the files to the next minister, and begins no change in between. No attempt at storage begins or
 //! continues after the lease on the session has expired.
 //!
-//! Files in this client's own new directories need no request, because nobody else sees them. Before the
+//! New files in this client's own directories need no request, because nobody else sees them. Before the
 //! client gives such a directory back, it requests the rights to the files that it is writing to
 //! ([`WriteRights::undeclared`]).
 //!

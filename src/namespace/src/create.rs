@@ -92,6 +92,9 @@ impl Work<'_> {
         };
         self.keep_acl(&mut record, AclKind::Access, access);
         self.keep_acl(&mut record, AclKind::Default, default);
+        if is_directory {
+            self.inherit_dirsync(&directory, &mut record)?;
+        }
         self.write_inode(&record);
         if new.kind == FileKind::Symlink {
             self.write_content(inode, new.target.to_vec());

@@ -16,7 +16,9 @@
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use ministry_types::kv::{KvError, KvRead};
+use ministry_types::leases::{DIRSYNC_XATTR, OwnRecords};
 use ministry_types::operations::{JournalStep, Operation, Outcome};
 use ministry_types::{
     Caller, ChangeStamp, ClientId, Epoch, FileKind, FsError, InodeId, Layout, SessionId, Timestamp,
@@ -27,7 +29,9 @@ use crate::apply::Refused;
 use crate::command::encode;
 use crate::keys;
 use crate::overlay::Overlay;
-use crate::records::{DentryRecord, RangeRecord, Ruled, SessionRecord, Work, read_value};
+use crate::records::{
+    DentryRecord, InodeRecord, RangeRecord, Records, Ruled, SessionRecord, Work, read_value,
+};
 use crate::sessions::Turn;
 use crate::{CommandReply, Namespace};
 
@@ -172,6 +176,94 @@ impl Namespace {
         Ok(is_new.then(|| encode(&record)))
     }
 
+    /// Returns the kind of an existing object, if a client can get it for itself.
+    pub fn ownable_kind(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+        entries_max: u32,
+    ) -> Result<Option<FileKind>, KvError> {
+        Ok(self.ownable(state, inode, entries_max)?.map(|record| record.attributes.kind))
+    }
+
+    fn ownable(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+        entries_max: u32,
+    ) -> Result<Option<InodeRecord>, KvError> {
+        let records = self.records(state);
+        let record = records.inode_here(inode)?.filter(|record| !record.is_orphan());
+        let Some(record) = record else { return Ok(None) };
+        let Some(directory) = &record.directory else { return Ok(Some(record)) };
+        // All paths of the ministry lead through its root, so a client that dies with it would delay everybody.
+        let is_root = directory.ministry_root || inode == InodeId::ROOT;
+        let is_possible = !is_root
+            && directory.entries <= entries_max.into()
+            && records.kept_xattr(&record, DIRSYNC_XATTR)?.is_none();
+        Ok(is_possible.then_some(record))
+    }
+
+    /// Returns the records of an existing object for the copy of a client, if it can get the object for itself.
+    pub fn own_records(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+        entries_max: u32,
+    ) -> Result<Option<OwnRecords>, KvError> {
+        let Some(mut record) = self.ownable(state, inode, entries_max)? else { return Ok(None) };
+        let (keys, mut records) = (self.keys, Vec::new());
+        for kind in AclKind::ALL.into_iter().filter(|kind| record.acls.has(*kind)) {
+            let key = keys.acl(inode, kind);
+            records.extend(state.get(&key)?.map(|value| (key.into(), value.into())));
+        }
+        if let Some(directory) = &mut record.directory {
+            // Numbers from a block of the ministry are not reserved for the client.
+            directory.numbers_next = directory.numbers_end;
+            let names = (keys.dentry(inode, 0), keys.dentry(inode, u64::MAX));
+            for range in [names, keys.xattrs(inode)] {
+                self.records(state).each(&range, |key, value| {
+                    records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+                    Ok(ControlFlow::Continue(()))
+                })?;
+            }
+        }
+        records.push((keys.inode(inode).into(), encode(&record).into()));
+        Ok(Some(OwnRecords { inode, is_directory: record.is_directory(), records }))
+    }
+
+    /// Returns the files among the `count` entries of a directory that follow a cookie. The first entry follows the last.
+    pub fn files_after(
+        &self,
+        state: &dyn KvRead,
+        directory: InodeId,
+        cookie: u64,
+        count: usize,
+    ) -> Result<Vec<InodeId>, KvError> {
+        let (mut files, mut left) = (Vec::new(), count);
+        for (from, to) in [(cookie + 1, u64::MAX), (0, cookie)] {
+            let names = (self.keys.dentry(directory, from), self.keys.dentry(directory, to));
+            self.records(state).each(&names, |key, value| {
+                let Some(fewer) = left.checked_sub(1) else { return Ok(ControlFlow::Break(())) };
+                left = fewer;
+                let dentry: DentryRecord = read_value(key, value)?;
+                files.extend((dentry.kind != FileKind::Directory).then_some(dentry.inode));
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok(files)
+    }
+
+    /// Returns whether a session has reserved an inode number.
+    pub fn is_reserved(
+        &self,
+        state: &dyn KvRead,
+        session: SessionId,
+        number: InodeId,
+    ) -> Result<bool, KvError> {
+        self.records(state).is_reserved(session, number)
+    }
+
     /// Returns how many inode numbers are free for the blocks of directories.
     pub fn free_numbers(&self, state: &dyn KvRead) -> Result<u64, KvError> {
         let mut free = 0;
@@ -240,14 +332,20 @@ impl Namespace {
     }
 }
 
+impl Records<'_> {
+    fn is_reserved(&self, session: SessionId, number: InodeId) -> Result<bool, KvError> {
+        let reserved: Vec<(InodeId, InodeId)> =
+            self.read(&self.keys.reserved(session))?.unwrap_or_default();
+        Ok(reserved.iter().any(|(first, end)| (*first..*end).contains(&number)))
+    }
+}
+
 impl Work<'_> {
     /// Repeats one change of a client. Fails if it has another outcome.
     fn repeat(&mut self, session: SessionId, step: &JournalStep) -> Ruled<()> {
         if let Some(number) = step.number {
-            let reserved: Vec<(InodeId, InodeId)> =
-                self.records().read(&self.keys.reserved(session))?.unwrap_or_default();
-            let is_reserved = reserved.iter().any(|(first, end)| (*first..*end).contains(&number));
-            if !is_reserved || self.records().inode_here(number)?.is_some() {
+            let records = self.records();
+            if !records.is_reserved(session, number)? || records.inode_here(number)?.is_some() {
                 return Err(FsError::Invalid.into());
             }
             self.number = Some(number);

@@ -15,6 +15,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ministry_types::kv::KvError;
+use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::{XATTR_NAME_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
 use ministry_types::operations::{Outcome, XattrMode};
 use ministry_types::{Caller, FileKind, FsError, InodeId};
@@ -79,7 +80,11 @@ impl Records<'_> {
     }
 
     /// Returns the stored value of an attribute, without a permission check.
-    fn kept_xattr(&self, record: &InodeRecord, name: &[u8]) -> Result<Option<Bytes>, KvError> {
+    pub(crate) fn kept_xattr(
+        &self,
+        record: &InodeRecord,
+        name: &[u8],
+    ) -> Result<Option<Bytes>, KvError> {
         // Most inodes have no attributes, and the kernel reads `security.capability` before each
         // write.
         if record.xattr_bytes == 0 {
@@ -150,6 +155,19 @@ impl Work<'_> {
         self.note_change(&mut record);
         self.write_inode(&record);
         Ok(Outcome::Done)
+    }
+
+    /// Gives a new directory the [`DIRSYNC_XATTR`] of its parent. The caller writes the inode.
+    pub(crate) fn inherit_dirsync(
+        &mut self,
+        parent: &InodeRecord,
+        record: &mut InodeRecord,
+    ) -> Ruled<()> {
+        if let Some(value) = self.records().kept_xattr(parent, DIRSYNC_XATTR)? {
+            record.xattr_bytes += bytes_of(DIRSYNC_XATTR, &value);
+            self.write(self.keys.xattr(record.attributes.inode, DIRSYNC_XATTR), &value);
+        }
+        Ok(())
     }
 
     /// Removes an attribute.

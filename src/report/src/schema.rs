@@ -392,7 +392,7 @@ pub struct LeasesOut {
 pub struct LeaseOut {
     /// Id of the client's key.
     pub client: String,
-    /// `cache`, `write`, `write-later` or `own-directory`.
+    /// `cache`, `write`, `write-later`, `own-directory` or `own-name`.
     pub lease: String,
     /// The first byte and the end (excluded) of each region, if the lease is not on the whole file.
     pub regions: Option<Vec<[u64; 2]>>,

@@ -284,6 +284,7 @@ pub fn leases(path: &Path, found: &ObjectLeases) -> LeasesOut {
             LeaseKind::Write => "write",
             LeaseKind::WriteLater => "write-later",
             LeaseKind::OwnDirectory => "own-directory",
+            LeaseKind::OwnName => "own-name",
         }
         .to_owned(),
         regions: lease

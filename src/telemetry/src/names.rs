@@ -185,7 +185,9 @@ metrics_table! {
     "ministry_minister_evictions_total" Counter Count Stable []
         "Inodes whose leases were taken back because too many were leased.";
     "ministry_minister_own_inodes" Gauge Count Stable []
-        "New directories, and files, that a client has for itself.";
+        "Directories and files that a client has for itself.";
+    "ministry_minister_own_grants_total" Counter Count Stable []
+        "Existing directories, and names of files, that were given to a client for itself.";
     "ministry_minister_journal_steps_total" Counter Count Stable []
         "Changes that clients had made in their own directories.";
     "ministry_minister_recall_seconds" Histogram Seconds Stable []

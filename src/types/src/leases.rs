@@ -26,6 +26,21 @@ pub struct LeasedRecords {
     pub ranges: Vec<(Bytes, Bytes)>,
 }
 
+/// The extended attribute of a directory in which each change waits for the log. No client gets such a directory for
+/// itself. New directories in it inherit the attribute. Its value has no meaning.
+pub const DIRSYNC_XATTR: &[u8] = b"user.ministry.dirsync";
+
+/// The records of an existing object that a client gets for itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnRecords {
+    /// The object.
+    pub inode: InodeId,
+    /// Of a directory, these are all records. Of a file, they are those that a change of its names needs.
+    pub is_directory: bool,
+    /// Keys and values.
+    pub records: Vec<(Bytes, Bytes)>,
+}
+
 /// The newest changes of inodes, by a counter.
 ///
 /// An answer that was computed from a state of moment `m` is outdated if the inode has changed since

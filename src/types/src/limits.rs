@@ -191,6 +191,14 @@ pub const LEASED_INODES_MAX: usize = 1 << 20;
 ///
 /// When met: the client gives up the leases that it has not used for the longest time; no error.
 pub const CACHED_INODES_MAX: usize = 1 << 17;
+/// Entries of an existing directory that a client can get for itself.
+///
+/// When met: each change in the directory waits for the log; no error.
+pub const OWN_ENTRIES_MAX: u32 = 4096;
+/// Files of one request whose names a client wants to change itself.
+///
+/// When met: the client requests further files later; no error.
+pub const OWN_NAMES_AT_ONCE_MAX: usize = 1024;
 /// Bytes of file data that a client caches, and of records for each ministry. The mount option `cache_size` changes it.
 ///
 /// When met: what was not used for the longest time leaves the cache; no error.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_types::government::ClusterMap;
-use ministry_types::leases::LeasedRecords;
+use ministry_types::leases::{LeasedRecords, OwnRecords};
 use ministry_types::locks::{LockKind, LockMode, LockProgress, LockRange};
 use ministry_types::operations::{Answer, JournalStep, Name, Operation, Outcome, Query};
 use ministry_types::regions::Regions;
@@ -69,6 +69,28 @@ pub struct CacheState {
 pub struct OwnDirectory {
     /// The record of the directory.
     pub record: Bytes,
+    /// The minister's time.
+    pub time: Timestamp,
+}
+
+/// A request for existing objects that a client wants for itself, as it gets new directories ([`OwnDirectory`]).
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct OwnRequest {
+    /// The ministry.
+    pub ministry: MinistryId,
+    /// The session.
+    pub session: SessionId,
+    /// Directories, and files that the client wants to remove or rename.
+    pub inodes: Vec<InodeId>,
+    /// The client does not want directories with more entries.
+    pub entries_max: u32,
+}
+
+/// The reply to [`OwnRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnReply {
+    /// Those of the objects that the client has now. A recall can overtake this reply.
+    pub given: Vec<OwnRecords>,
     /// The minister's time.
     pub time: Timestamp,
 }
@@ -192,6 +214,8 @@ pub struct ReclaimRequest {
     pub more: bool,
     /// The directories that the client has for itself.
     pub own: Vec<InodeId>,
+    /// The existing files whose names it may change itself.
+    pub own_names: Vec<InodeId>,
     /// The files whose data the client has the right to change at storage.
     pub writing: Vec<InodeId>,
     /// Those of them in which it may change only some regions.
@@ -208,7 +232,7 @@ pub struct ReclaimReply {
     /// Positions in [`ReclaimRequest::writes`] of the lost writes: others have changed the file
     /// since, without them. The client reports the loss at the next `fsync` or `close`.
     pub lost: Vec<u32>,
-    /// The minister serves others already, so the client has no file for itself any more.
+    /// The minister serves others already, so the client has nothing for itself any more.
     pub is_late: bool,
 }
 
@@ -510,6 +534,8 @@ pub enum LeaseKind {
     WriteLater,
     /// Change the directory, and tell the minister later.
     OwnDirectory,
+    /// Remove or rename the file, and tell the minister later.
+    OwnName,
 }
 
 /// A request for the state of a waiting lock request.
@@ -565,6 +591,8 @@ pub trait Ministry {
     async fn keep_alive(request: KeepAliveRequest) -> Result<KeepAliveReply, Refusal>;
     /// Makes a change, exactly once.
     async fn change(request: ChangeRequest) -> Result<ChangeReply, Refusal>;
+    /// Gives existing objects to the client for itself, as far as possible. Takes the leases of others on them back.
+    async fn own(request: OwnRequest) -> Result<OwnReply, Refusal>;
     /// Repeats changes that the client has made itself, exactly once.
     async fn journal(request: JournalRequest) -> Result<JournalReply, Refusal>;
     /// Answers a query.

@@ -28,6 +28,8 @@ const CLEAN_PAUSE: Duration = Duration::from_secs(1);
 pub(in crate::ministry) enum OwnKind {
     /// A directory, in which it makes changes without the minister.
     Directory,
+    /// An existing file that it may remove or rename without the minister.
+    Name,
     /// A file whose data it may write later. It makes all other changes by the minister.
     File,
     /// The same for some bytes of a file.
@@ -62,8 +64,9 @@ impl Own {
         Own { session, kind, recall: 0, since: Instant::now(), is_fenced: false }
     }
 
+    /// Returns whether the client may write data later.
     pub fn is_file(&self) -> bool {
-        self.kind != OwnKind::Directory
+        matches!(self.kind, OwnKind::File | OwnKind::Regions)
     }
 }
 
@@ -79,6 +82,13 @@ impl Inner {
     fn conflicts(&self, session: SessionId, file: InodeId, kind: OwnKind) -> bool {
         self.owners(file)
             .any(|own| own.session != session && [own.kind, kind] != [OwnKind::Regions; 2])
+    }
+
+    /// Returns whether an existing object can be given to a client. The client may have given it up without
+    /// telling the minister.
+    fn may_give(&self, session: SessionId, inode: InodeId) -> bool {
+        let is_stale = |own: &Own| own.session == session && own.recall == 0 && !own.is_file();
+        self.owners(inode).all(is_stale) && self.sharing == 0 && self.own.len() < LEASED_INODES_MAX
     }
 
     /// Takes an inode back from its owners, except from those that stay. Returns the recalls to wait for.
@@ -146,6 +156,8 @@ impl LeaseTable {
         let is_others =
             |held: &Held| held.session != session && !Inner::has_ended(&inner.sessions, held);
         let is_used = inner.holders.get(&directory).is_some_and(|held| held.iter().any(is_others));
+        // If this is a repeated request, another client may have found the directory and requested it.
+        let is_used = is_used || inner.owners(directory).any(|own| own.session != session);
         let is_changing = inner.changing.contains_key(&directory)
             || !inner.changes.is_unchanged(directory, since);
         inner.sessions.entry(session).or_default();
@@ -159,12 +171,40 @@ impl LeaseTable {
         true
     }
 
+    /// Returns whether [`LeaseTable::give_existing`] would succeed after a recall of the leases.
+    pub fn may_give(&self, session: SessionId, inode: InodeId) -> bool {
+        self.inner.lock().may_give(session, inode)
+    }
+
+    /// Gives an existing directory or the names of a file to a client, during a change that has taken the leases of
+    /// others back. Returns `false` if others ask for it or change it.
+    pub fn give_existing(&self, session: SessionId, inode: InodeId, kind: OwnKind) -> bool {
+        let mut inner = self.inner.lock();
+        if !inner.may_give(session, inode) || inner.changing.get(&inode) != Some(&1) {
+            return false;
+        }
+        inner.sessions.entry(session).or_default();
+        inner.own.insert((inode, session), Own::new(session, kind));
+        inner.count_own();
+        true
+    }
+
+    /// Returns the client that may change an object without the minister.
+    pub fn journaled_by(&self, inode: InodeId) -> Option<SessionId> {
+        self.inner.lock().owners(inode).find(|own| !own.is_file()).map(|own| own.session)
+    }
+
+    /// Takes such an object back, without waiting for its client.
+    pub fn recall_journaled(&self, inode: InodeId) {
+        self.inner.lock().recall_own(inode, Own::is_file);
+    }
+
     /// Gives a file or regions to a client, during a change of the file by this client. The caller makes sure
     /// that no other client can change that data. Returns `false` if others ask for it or change it.
     pub fn give_file(&self, session: SessionId, file: InodeId, kind: OwnKind) -> bool {
         let mut inner = self.inner.lock();
         match inner.own.get(&(file, session)).map(|own| own.kind) {
-            Some(OwnKind::Directory) => return false,
+            Some(OwnKind::Directory | OwnKind::Name) => return false,
             Some(had) if had == kind || had == OwnKind::File => return true,
             _ if inner.conflicts(session, file, kind) => return false,
             _ => {}
@@ -261,10 +301,19 @@ impl LeaseTable {
     /// Records directories that a client has for itself: it has created them in its own directories, or
     /// had them in the last reign.
     pub fn keep_own(&self, session: SessionId, directories: impl IntoIterator<Item = InodeId>) {
+        self.keep(session, directories, OwnKind::Directory);
+    }
+
+    /// Records the files whose names a client had for itself in the last reign.
+    pub fn keep_names(&self, session: SessionId, files: Vec<InodeId>) {
+        self.keep(session, files, OwnKind::Name);
+    }
+
+    fn keep(&self, session: SessionId, inodes: impl IntoIterator<Item = InodeId>, kind: OwnKind) {
         let mut inner = self.inner.lock();
         inner.sessions.entry(session).or_default();
-        let own = Own::new(session, OwnKind::Directory);
-        inner.own.extend(directories.into_iter().map(|directory| ((directory, session), own)));
+        let own = Own::new(session, kind);
+        inner.own.extend(inodes.into_iter().map(|inode| ((inode, session), own)));
         inner.count_own();
     }
 

@@ -7,7 +7,7 @@ use ministry_types::{InodeId, SessionId};
 use ministry_wire::minister::LeaseKind;
 use tokio::time::Instant;
 
-use super::{Inner, LeaseTable, Reader};
+use super::{Inner, LeaseTable, OwnKind, Reader};
 
 /// A lease of a session: its kind, since when it exists, whether it is being taken back, and the regions of a
 /// read lease.
@@ -22,7 +22,11 @@ impl LeaseTable {
         let held =
             held.map(|held| (held.session, LeaseKind::Cache, held.since, held.recall > 0, None));
         let own = inner.owners(inode).map(|own| {
-            let kind = if own.is_file() { LeaseKind::WriteLater } else { LeaseKind::OwnDirectory };
+            let kind = match own.kind {
+                OwnKind::Directory => LeaseKind::OwnDirectory,
+                OwnKind::Name => LeaseKind::OwnName,
+                OwnKind::File | OwnKind::Regions => LeaseKind::WriteLater,
+            };
             (own.session, kind, own.since, own.recall > 0, None)
         });
         let readers = inner.readers.get(&inode).into_iter().flatten();

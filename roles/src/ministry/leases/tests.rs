@@ -309,3 +309,18 @@ async fn a_full_table_takes_the_oldest_leases_back() {
     table.confirm(WRITER, last, Vec::new());
     assert!(ask(&table, READER, table.now()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_existing_object_is_not_given_while_it_is_changed_owned_or_recalled() {
+    let table = LeaseTable::default();
+    let (mine, other) = (change(&table).await, change(&table).await);
+    assert!(!table.give_existing(READER, FILE, OwnKind::Name));
+    drop(other);
+    assert!(table.give_existing(READER, FILE, OwnKind::Name));
+    assert!(!table.give_existing(WRITER, FILE, OwnKind::Name));
+    assert!(table.give_existing(READER, FILE, OwnKind::Name), "the first reply may be lost");
+    table.recall_journaled(FILE);
+    assert!(!table.give_existing(READER, FILE, OwnKind::Name), "its confirmation would end that");
+    drop(mine);
+    assert!(!table.give(WRITER, FILE, table.now()), "nor to its creator, who repeats the request");
+}

@@ -3,9 +3,12 @@ use std::sync::Arc;
 use futures::FutureExt;
 use ministry_namespace::{Command, CommandReply};
 use ministry_types::kv::{Kv, MemoryKv};
-use ministry_types::operations::{RenameMode, WriteAt};
+use ministry_types::operations::{RenameMode, WriteAt, XattrMode};
 use ministry_types::{ClientId, Epoch, NodeId};
 
+use ministry_wire::minister::{OwnReply, ReignId};
+
+use super::existing::Requested;
 use super::*;
 
 const SESSION: SessionId = SessionId([1; 16]);
@@ -213,4 +216,127 @@ async fn a_truncation_of_a_file_in_chunks_is_shown_when_the_minister_has_it() {
     assert_eq!(bench.journal.change(&root, &extend(3 << 20)), Here::Wait);
     while bench.send() > 0 {}
     assert!(queries.iter().all(|query| bench.journal.query(&root, query) != Here::Wait));
+}
+
+/// Returns a bench with a further directory that the journal does not have, and the files in it.
+fn with_existing(names: &[&str]) -> (Bench, InodeId, Vec<InodeId>) {
+    let mut bench = Bench::new();
+    bench.cache.begin_reign(ReignId::default());
+    let mut make = |parent, name: &str, kind| match bench.change(create(parent, name, kind)) {
+        Outcome::Attributes(of) => of.inode,
+        other => panic!("{other:?}"),
+    };
+    let old = make(InodeId::ROOT, "old", FileKind::Directory);
+    let files = names.iter().map(|name| make(old, name, FileKind::Regular)).collect();
+    (bench, old, files)
+}
+
+fn unlink(parent: InodeId, name: &str) -> Operation {
+    Operation::Unlink { parent, name: name.into() }
+}
+
+impl Bench {
+    /// Repeats a change until the journal requests inodes for it.
+    fn request(&self, operation: &Operation) -> (Requested<'_>, OwnReply) {
+        let mut tries = (0..3).map(|_| self.journal.wanted(operation, &self.cache, |_| true));
+        let Some(Wanted::Request(requested)) = tries.find(|of| !matches!(of, Wanted::Nothing))
+        else {
+            panic!("nothing is requested for {operation:?}")
+        };
+        let records = |inode: &InodeId| {
+            self.rules.own_records(&self.kv, *inode, requested.entries_max).unwrap()
+        };
+        let given = requested.inodes.iter().filter_map(records).collect();
+        (requested, OwnReply { given, time: Timestamp(1000) })
+    }
+
+    /// Requests what a change needs next.
+    fn get(&self, operation: &Operation) {
+        let (requested, reply) = self.request(operation);
+        requested.answered(reply, &self.cache);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn names_in_an_existing_directory_are_changed_here() {
+    let (mut bench, old, files) = with_existing(&["a", "b", "c"]);
+    bench.get(&unlink(old, "a"));
+    assert_eq!(bench.here(&create(old, "b", FileKind::Regular)), Err(FsError::Exists));
+    // The directory has numbers left in a block of the ministry. The minister would reject them.
+    let new = bench.create(old, "new", FileKind::Regular);
+    assert!(matches!(bench.journal.change(&Caller::root(), &unlink(old, "a")), Here::GiveBack(_)));
+    bench.get(&unlink(old, "a"));
+    assert_eq!(bench.journal.names(), [files[0]], "a single removal takes no other file");
+    bench.here(&unlink(old, "a")).unwrap();
+    let (name, new_name, mode) = (b"b".to_vec(), b"c".to_vec(), RenameMode::Replace);
+    let rename = Operation::Rename { parent: old, name, new_parent: old, new_name, mode };
+    bench.get(&rename);
+    bench.here(&rename).unwrap();
+    assert_eq!(bench.send(), 3);
+    let mut left = bench.rules.children(&bench.kv, old).unwrap();
+    left.sort_by_key(|(inode, _)| *inode);
+    assert_eq!(left, [(new, FileKind::Regular), (files[1], FileKind::Regular)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_other_use_of_an_existing_file_gives_it_back_without_its_directory() {
+    let (bench, old, files) = with_existing(&["a"]);
+    let (root, inode) = (Caller::root(), files[0]);
+    (0..2).for_each(|_| bench.get(&unlink(old, "a")));
+    assert!(bench.journal.has(inode) && !bench.journal.owns(inode));
+    assert!(matches!(
+        bench.journal.query(&root, &Query::GetAttributes { inode }),
+        Here::Done(Ok(_))
+    ));
+    let read = Query::Read { inode, access: AccessTimes::Never };
+    for query in [read, Query::Get { parent: old, name: b"a".to_vec() }] {
+        assert_eq!(bench.journal.query(&root, &query), Here::GiveBack(vec![inode]));
+    }
+    let write = Operation::WriteInline { inode, at: WriteAt::End, data: vec![1].into() };
+    assert_eq!(bench.journal.change(&root, &write), Here::GiveBack(vec![inode]));
+    bench.journal.give_back(&[inode], &bench.cache).await;
+    assert!(bench.journal.has(old) && !bench.journal.has(inode));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reply_that_a_recall_or_a_new_minister_has_overtaken_is_ignored() {
+    for is_recall in [true, false] {
+        let (bench, old, _) = with_existing(&[]);
+        let operation = create(old, "new", FileKind::Regular);
+        let (requested, reply) = bench.request(&operation);
+        assert!(matches!(bench.journal.wanted(&operation, &bench.cache, |_| true), Wanted::Wait));
+        match is_recall {
+            true => bench.journal.give_back(&[old], &bench.cache).await,
+            false => bench.cache.end_reign(),
+        }
+        requested.answered(reply, &bench.cache);
+        assert!(!bench.journal.has(old));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_directory_with_the_dirsync_attribute_and_its_new_directories_are_not_given() {
+    let (mut bench, old, _) = with_existing(&[]);
+    let (name, mode) = (DIRSYNC_XATTR.to_vec(), XattrMode::Create);
+    let set = |inode| Operation::SetXattr { inode, name: name.clone(), value: "".into(), mode };
+    let mine = bench.directory;
+    assert_eq!(bench.journal.change(&Caller::root(), &set(mine)), Here::GiveBack(vec![mine]));
+    bench.change(set(old));
+    let Outcome::Attributes(below) = bench.change(create(old, "below", FileKind::Directory)) else {
+        panic!("no directory")
+    };
+    for inode in [old, below.inode, InodeId::ROOT] {
+        assert_eq!(bench.rules.own_records(&bench.kv, inode, 100).unwrap(), None);
+    }
+    assert_eq!(bench.rules.new_directory(&bench.kv, SESSION, below.inode).unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn times_follow_a_minister_whose_clock_is_behind_the_last_one() {
+    let mut bench = Bench::new();
+    bench.journal.sent(0, Timestamp(i64::MAX / 2), &bench.cache);
+    bench.create(bench.directory, "ahead", FileKind::Regular);
+    bench.send();
+    bench.create(bench.directory, "now", FileKind::Regular);
+    assert!(bench.journal.next_steps()[0].time < Timestamp(2_000_000_000));
 }

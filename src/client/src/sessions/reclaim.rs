@@ -95,6 +95,7 @@ impl Sessions {
             };
             if first == 0 {
                 request.own = session.journal.directories();
+                request.own_names = session.journal.names();
                 request.writing = writing.clone();
                 request.regions = regions.clone();
                 request.alone = alone.clone();
@@ -102,6 +103,7 @@ impl Sessions {
             let reply = self.tell_part(request).await?;
             if reply.is_late {
                 session.write_rights.share_all();
+                session.journal.doubt();
             }
             lost.extend(reply.lost.into_iter().map(|position| first + position as usize));
             if !more {

@@ -28,9 +28,9 @@ use ministry_types::{
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, FsUsage, JournalReply,
     JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, Ministry, NotPresident,
-    ObjectLeases, Ownership, QueryReply, QueryRequest, RECLAIMED_WRITES, RecallsReply,
-    RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, UnloggedMark, WriteRightsReply,
-    WriteRightsRequest,
+    ObjectLeases, OwnReply, OwnRequest, Ownership, QueryReply, QueryRequest, RECLAIMED_WRITES,
+    RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, UnloggedMark,
+    WriteRightsReply, WriteRightsRequest,
 };
 use parking_lot::Mutex;
 use rand::SeedableRng;
@@ -790,6 +790,12 @@ impl Ministry for Node {
         let ownership = if request.alone { Ownership::Alone } else { Ownership::Shared };
         let reply = WriteRightsReply { reign, ownership, regions: None, is_contested: false };
         self.cluster.reply(Call::WriteRights, Ok(reply)).await
+    }
+
+    /// These ministers give no existing objects away.
+    async fn own(self, _: Context, request: OwnRequest) -> Result<OwnReply, Refusal> {
+        self.replica(request.ministry)?;
+        Ok(OwnReply { given: Vec::new(), time: Timestamp::default() })
     }
 
     /// These ministers grant no leases.

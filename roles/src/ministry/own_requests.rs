@@ -1,0 +1,121 @@
+//! Gives existing directories to a client for itself, and files whose names it wants to change.
+//!
+//! The client then makes changes in them without the minister, as in its new directories
+//! ([`super::changes`]). See decision 0027.
+//!
+//! # Invariants
+//!
+//! When an object is given, no other client has a lease on it, no change of it is under way, and all its writes are
+//! logged. Its records are read afterwards. So they are the present ones until the client has confirmed a recall.
+//!
+//! # Failure modes
+//!
+//! An object that cannot be given is missing in the reply, and the client sends its changes to the minister. If the
+//! reply is lost, the next change of the object first recalls it.
+
+use ministry_types::leases::OwnRecords;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, OWN_ENTRIES_MAX, OWN_NAMES_AT_ONCE_MAX};
+use ministry_types::{ClientId, FileKind, InodeId, SessionId};
+use ministry_wire::minister::{OwnReply, OwnRequest, Refusal};
+use tokio::time::Instant;
+
+use super::leases::{Author, OwnKind};
+use super::replica::{ReignState, Replica};
+
+/// A reply gets no further object when it has this size.
+const REPLY_BYTES: usize = 2 << 20;
+
+impl Replica {
+    /// Gives existing objects to a client for itself, as far as possible.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe. It has the effect of a lost reply.
+    pub async fn own(&self, request: OwnRequest, client: ClientId) -> Result<OwnReply, Refusal> {
+        let OwnRequest { session, mut inodes, entries_max, .. } = request;
+        let (epoch, reign_state) = self.serving_for(session, client).await?;
+        let ReignState { leases, unlogged, writers, .. } = &*reign_state;
+        let (started, entries_max) = (Instant::now(), entries_max.min(OWN_ENTRIES_MAX));
+        inodes.truncate(OWN_NAMES_AT_ONCE_MAX);
+        inodes.retain(|inode| !writers.has(*inode) && leases.may_give(session, *inode));
+        let wanted = self.ownable(session, &inodes, entries_max)?;
+        let inodes: Vec<InodeId> = wanted.iter().map(|(inode, _)| *inode).collect();
+
+        let deadline = started + ATTEMPT_TIMEOUT;
+        let mut change = leases.begin(Vec::new(), deadline).await?;
+        let by = Author::Journal(session);
+        self.take_back(&reign_state, &mut change, inodes.clone(), by, deadline).await?;
+        let written = inodes.into_iter().filter(|inode| !unlogged.is_clean(*inode));
+        self.settle_files(epoch, &reign_state, written).await?;
+        // Checked after it is given, because no write or right to write can be added then.
+        let is_at_rest = |inode| unlogged.is_clean(inode) && !writers.has(inode);
+        let given = wanted.into_iter().filter_map(|(inode, kind)| {
+            (leases.give_existing(session, inode, kind) && is_at_rest(inode)).then_some(inode)
+        });
+        let given: Vec<InodeId> = given.collect();
+        drop(change);
+        if self.sessions.renewed(session).is_none() {
+            // It has ended meanwhile. The next recall of these objects removes their records.
+            return Err(Refusal::UnknownSession);
+        }
+
+        self.linearize().await?;
+        let given = self.own_records(&reign_state, &given, entries_max)?;
+        metrics::counter!("ministry_minister_own_grants_total").increment(given.len() as u64);
+        metrics::histogram!("ministry_minister_query_seconds", "query" => "own")
+            .record(started.elapsed().as_secs_f64());
+        Ok(OwnReply { given, time: self.context.clock.now() })
+    }
+
+    /// Returns those objects that the state allows to give.
+    fn ownable(
+        &self,
+        session: SessionId,
+        inodes: &[InodeId],
+        entries_max: u32,
+    ) -> Result<Vec<(InodeId, OwnKind)>, Refusal> {
+        let namespace = self.machine.namespace();
+        let found = self.machine.read(|state| {
+            let mut found = Vec::new();
+            // Changes that wait at the client could not be logged.
+            if self.context.disk.is_short() || namespace.is_late(state, session)? {
+                return Ok(found);
+            }
+            for inode in inodes {
+                found.extend(namespace.ownable_kind(state, *inode, entries_max)?.map(|kind| {
+                    let is_directory = kind == FileKind::Directory;
+                    (*inode, if is_directory { OwnKind::Directory } else { OwnKind::Name })
+                }));
+            }
+            Ok(found)
+        });
+        found.map_err(|error| self.unreadable(&error))
+    }
+
+    /// Reads the records of given objects, with their unlogged access times.
+    fn own_records(
+        &self,
+        reign_state: &ReignState,
+        inodes: &[InodeId],
+        entries_max: u32,
+    ) -> Result<Vec<OwnRecords>, Refusal> {
+        let namespace = self.machine.namespace();
+        let given = self.look(reign_state, |view| {
+            let (mut given, mut bytes) = (Vec::new(), 0);
+            for inode in inodes {
+                if bytes < REPLY_BYTES
+                    && let Some(own) = namespace.own_records(view, *inode, entries_max)?
+                {
+                    bytes += own
+                        .records
+                        .iter()
+                        .map(|(key, value)| key.len() + value.len())
+                        .sum::<usize>();
+                    given.push(own);
+                }
+            }
+            Ok(given)
+        });
+        given.map_err(|error| self.unreadable(&error))
+    }
+}
