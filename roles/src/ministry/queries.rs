@@ -10,7 +10,7 @@ use ministry_types::kv::{KvError, KvRead};
 use ministry_types::leases::LeasedRecords;
 use ministry_types::limits::LISTING_ENTRIES_MAX;
 use ministry_types::operations::{AccessTimes, Answer, Query};
-use ministry_types::{Caller, ClientId, Epoch, InodeId, LogIndex, SessionId};
+use ministry_types::{Caller, ClientId, Epoch, FileKind, InodeId, LogIndex, SessionId};
 use ministry_wire::minister::{Leases, QueryReply, QueryRequest, Refusal};
 use ministry_wire::node::DirectoryPage;
 use tokio::time::Instant;
@@ -33,6 +33,9 @@ impl Replica {
         let started = Instant::now();
         if let Query::TestLock { inode, .. } = request.query {
             self.recall_locks(&reign_state, request.session, inode).await?;
+        }
+        if let Query::GetAttributes { inode } | Query::Open { inode, .. } = request.query {
+            self.share_new_file(&reign_state, request.session, inode).await?;
         }
         let asker = request.cache.map(|cache| Asker { session: request.session, cache });
         // Granted before the answer, which then logs all writes that others have made to these bytes.
@@ -87,6 +90,42 @@ impl Replica {
         metrics::histogram!("ministry_minister_query_seconds", "query" => request.query.word())
             .record(started.elapsed().as_secs_f64());
         Ok(QueryReply { index, result, reign: reign_state.reign, leases, has_waited, regions })
+    }
+
+    /// Takes back the directory of a file, if another client has created the file there and still has both for itself.
+    /// The minister has no record of that for the file. A client can know its number from a file handle.
+    async fn share_new_file(
+        &self,
+        reign_state: &ReignState,
+        session: SessionId,
+        file: InodeId,
+    ) -> Result<(), Refusal> {
+        let (leases, namespace) = (&reign_state.leases, self.machine.namespace());
+        let mut shared = BTreeSet::new();
+        // The changes of that client may move the file to another of its directories.
+        while leases.has_own() {
+            let found = self.machine.read(|state| {
+                if namespace
+                    .attributes(state, file)?
+                    .is_none_or(|of| of.kind == FileKind::Directory)
+                {
+                    return Ok(None);
+                }
+                for parent in namespace.parents(state, file)? {
+                    let owner = leases.journaled_by(parent).filter(|owner| *owner != session);
+                    if let Some(owner) = owner.filter(|_| !shared.contains(&parent))
+                        && namespace.is_reserved(state, owner, file)?
+                    {
+                        return Ok(Some(parent));
+                    }
+                }
+                Ok(None)
+            });
+            let Some(parent) = found.map_err(|error| self.unreadable(&error))? else { break };
+            self.share(reign_state, vec![parent], &[session]).await?;
+            shared.insert(parent);
+        }
+        Ok(())
     }
 
     /// Returns the paths of these directories, and of the directories of these files, if this node is their
