@@ -6,7 +6,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use ministry_client::{Caching, Client, ClientConfig, LeaseClock, NewObject, OpenFlags};
 use ministry_transport::Security;
-use ministry_types::operations::{Entry, RenameMode};
+use ministry_types::leases::DIRSYNC_XATTR;
+use ministry_types::operations::{Entry, RenameMode, XattrMode};
 use ministry_types::{Caller, FileKind, FsError, InodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, RngCore, SeedableRng};
@@ -17,6 +18,7 @@ use crate::files;
 use crate::history::{Directory, History, Item, Listing, Name, REGISTER_WRITER, Shared};
 use crate::locks;
 use crate::network::{Link, address};
+use crate::shelf;
 use crate::trace;
 use crate::world::NODES;
 
@@ -87,6 +89,11 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
     };
     for directory in Directory::ALL {
         let inode = make(InodeId::ROOT, directory.name(), NewObject::directory(0o755)).await;
+        let set =
+            client.setxattr(&me(), inode, DIRSYNC_XATTR, Bytes::new(), XattrMode::Create).await;
+        if let Err(error) = set {
+            trace::breach(format_args!("{directory:?} gets no attribute: {error}"));
+        }
         shared.with(|history| history.directories.insert(directory, inode));
     }
     let ring = shared.with(|history| history.directory(Directory::Ring));
@@ -101,6 +108,7 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
         history.anchor = anchor;
     });
     files::prepare(&shared, &client, &mut rng).await;
+    shelf::prepare(&shared, &client).await;
     client.shutdown().await;
     trace::note("everything is prepared");
     shared.works(false);
@@ -117,7 +125,9 @@ pub async fn work(
 ) {
     let cache = if rng.random_bool(0.8) { Caching::Full } else { Caching::Read };
     shared.with(|history| history.write_later[number] = cache == Caching::Full);
-    let client = connect_by(link, security, &mut rng, Arc::new(WorldClock), cache).await;
+    let clock = Arc::new(WorldClock);
+    let client = connect_by(link.clone(), security.clone(), &mut rng, clock.clone(), cache).await;
+    let writer = connect_by(link, security, &mut rng, clock, Caching::Full).await;
     if rng.random_bool(0.2) {
         // A few records, so that leases are given up all the time.
         client.set_cache_size(3_000);
@@ -152,6 +162,9 @@ pub async fn work(
     }
     let reader = files::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
     tasks.push(tokio::spawn(reader));
+    let writer = shelf::write(number, shared.clone(), writer, SmallRng::from_rng(&mut rng));
+    let reader = shelf::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
+    tasks.extend([tokio::spawn(writer), tokio::spawn(reader)]);
     for owner in 0..locks::OWNERS {
         let rng = SmallRng::from_rng(&mut rng);
         tasks.push(tokio::spawn(locks::work(owner, shared.clone(), client.clone(), rng)));
@@ -561,5 +574,6 @@ async fn inspect_all(shared: &Shared, client: &Client) -> Result<(), FsError> {
             trace::breach(format_args!("inode {inode} holds {found:?}, not one of {allowed:?}"));
         }
     }
+    shelf::check(shared, client).await?;
     files::inspect(shared, client).await
 }

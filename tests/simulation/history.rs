@@ -19,12 +19,13 @@ use parking_lot::Mutex;
 
 use crate::pages::Files;
 use crate::run::CLIENTS;
+use crate::shelf::Shelf;
 use crate::trace;
 
 /// A name in one of the directories.
 pub type Name = (Directory, String);
 
-/// The directories of the workload.
+/// The directories of the workload in which each change waits for the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Directory {
     /// For objects that are created and moved.
@@ -112,6 +113,8 @@ pub struct History {
     pub locked: InodeId,
     /// When an owner has certainly held its lock, in milliseconds.
     pub lock_periods: Vec<Range<u64>>,
+    /// The directory in which clients make changes without the minister.
+    pub shelf: Shelf,
     /// The files with data on the storage nodes.
     pub files: Files,
     /// Those of them that are in use, by writer.
@@ -180,6 +183,7 @@ impl History {
     /// data that it has written, until it runs again.
     pub fn stopped(&mut self, client: usize) {
         self.was_stopped[client] = true;
+        self.shelf.stopped();
         if client == REGISTER_WRITER {
             self.register_stops.push((trace::tick(), self.register.1.issued));
         }

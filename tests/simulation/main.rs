@@ -33,6 +33,7 @@ mod pages;
 mod replicas;
 mod run;
 mod scenarios;
+mod shelf;
 mod trace;
 mod world;
 
@@ -75,8 +76,10 @@ const PAIRS: u64 = 3;
 const WANTED: &[&str] = &[
     "answers from caches",
     "blackout",
+    "changes in journals",
     "crash of a master",
     "crash of the president",
+    "existing objects given",
     "file holes",
     "file pages lost",
     "file pages read",
@@ -84,6 +87,7 @@ const WANTED: &[&str] = &[
     "file syncs",
     "file truncations",
     "leads handed over",
+    "leases evicted",
     "leases given up",
     "leases on regions",
     "leases taken back",

@@ -385,9 +385,16 @@ impl Run {
             ("answers from ministers", self.counters.sum("ministry_client_cache_total", "miss")),
             ("leases taken back", self.counters.sum("ministry_minister_recalls_total", "")),
             ("leases on regions", self.counters.sum("ministry_minister_region_grants_total", "")),
+            ("existing objects given", self.counters.sum("ministry_minister_own_grants_total", "")),
+            ("changes in journals", self.counters.sum("ministry_client_journal_steps_total", "")),
+            (
+                "changes in journals lost",
+                self.counters.sum("ministry_client_journal_lost_total", ""),
+            ),
             ("reads of regions", self.counters.sum("ministry_client_region_reads_total", "")),
             ("rests of ministries", self.counters.sum("ministry_raft_rests_total", "")),
             ("leases given up", self.counters.sum("ministry_client_evictions_total", "")),
+            ("leases evicted", self.counters.sum("ministry_minister_evictions_total", "")),
             ("locks held", self.shared.with(|history| history.lock_periods.len() as u64)),
             (
                 "lock calls under leases",

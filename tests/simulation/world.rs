@@ -24,6 +24,7 @@ use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, MemoryDisk};
 use ministry_transport::{PeerIdentity, Security, Subject};
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::kv::MemoryKv;
+use ministry_types::limits::LEASED_INODES_MAX;
 use ministry_types::settings::{RecoverySettings, Seconds};
 use ministry_types::{ClientId, ClusterId, Incarnation, NodeId, ObjectId, Timestamp, TruncateMark};
 use parking_lot::Mutex;
@@ -276,7 +277,8 @@ impl World {
             threads: Threads::InPlace,
             raft: Settings { compaction: COMPACTION, ..Settings::simulation(seed) },
             recovery: RecoverySettings { compare_states_every: Seconds(2), ..Default::default() },
-            leased_inodes_max: ministry_types::limits::LEASED_INODES_MAX,
+            // So that some ministers evict leases.
+            leased_inodes_max: if seed.is_multiple_of(5) { 64 } else { LEASED_INODES_MAX },
             founding,
             seeds: (0..NODES).filter(|other| *other != number).map(address).collect(),
             device: name,
