@@ -32,8 +32,9 @@
 //! # Failure modes
 //!
 //! With too many leased inodes (`leased_inodes_max`), the minister takes the oldest leases back. Until the clients have
-//! confirmed that, answers come without leases. After a recall, a client gets the lease on that inode again with its second question without a change in between. So an inode that
-//! several clients read and write in turn costs one recall and not one for each turn.
+//! confirmed that, answers come without leases. After a recall, a client gets the lease on that inode again with
+//! its second question without a change in between. So an inode that several clients read and write in turn
+//! costs one recall and not one for each turn.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;

@@ -11,7 +11,8 @@
 //!
 //! # Invariants
 //!
-//! An inode is *here* if the copy has all records about it, or those that a change of its names needs. While it is here, the copy is the present
+//! An inode is *here* if the copy has all records about it, or those that a change of its names needs.
+//! While it is here, the copy is the present
 //! state, and the records of the minister and of [`crate::record_cache`] may be outdated. An operation is
 //! carried out here only if all inodes that it affects are here.
 //!
