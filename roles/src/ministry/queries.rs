@@ -18,8 +18,14 @@ use tokio::time::Instant;
 use super::leases::{Asker, Change};
 use super::replica::{ReignState, Replica};
 
-/// The answer to a query, with the records that were read for it.
-type RecordedAnswer = Result<(Result<Answer, QueryRefusal>, LeasedRecords), KvError>;
+/// The answer to a query, with what it depends on.
+struct RecordedAnswer {
+    answer: Result<Answer, QueryRefusal>,
+    /// The records that were read for it.
+    read: LeasedRecords,
+    /// See [`Replica::directories_of_new_file`].
+    directories: Vec<InodeId>,
+}
 
 impl Replica {
     /// Serves a linearizable query, by the leader lease or a majority.
@@ -33,9 +39,6 @@ impl Replica {
         let started = Instant::now();
         if let Query::TestLock { inode, .. } = request.query {
             self.recall_locks(&reign_state, request.session, inode).await?;
-        }
-        if let Query::GetAttributes { inode } | Query::Open { inode, .. } = request.query {
-            self.share_new_file(&reign_state, request.session, inode).await?;
         }
         let asker = request.cache.map(|cache| Asker { session: request.session, cache });
         // Granted before the answer, which then logs all writes that others have made to these bytes.
@@ -52,14 +55,14 @@ impl Replica {
             let takings = reign_state.leases.takings();
             let answer = self.answer(epoch, &reign_state, &request).await?;
             let inodes = match &answer.2 {
-                Ok((_, read)) if regions.is_none() => self.inodes_of(&reign_state, read),
+                Ok(recorded) if regions.is_none() => self.inodes_of(&reign_state, recorded),
                 _ => BTreeSet::new(),
             };
             let others = reign_state.leases.own_of_others(request.session, &inodes);
             if others.is_empty()
                 && !reign_state.leases.taken_since(request.session, &inodes, takings)
             {
-                if let Ok((Ok(found), _)) = &answer.2
+                if let Ok(RecordedAnswer { answer: Ok(found), .. }) = &answer.2
                     && !is_noted
                     && let Some(inode) = self.note_access(&reign_state, &request.query, found)
                 {
@@ -80,7 +83,8 @@ impl Replica {
         };
         let has_waited = sharing.take().is_some()
             || reign_state.leases.was_taken_lately(request.session, request.query.routing_inode());
-        let (answer, read) = answer.map_err(|error| self.unreadable(&error))?;
+        let RecordedAnswer { answer, read, .. } =
+            answer.map_err(|error| self.unreadable(&error))?;
         let result = match answer {
             Ok(answer) => Ok(answer),
             Err(QueryRefusal::Fs(error)) => Err(error),
@@ -92,40 +96,34 @@ impl Replica {
         Ok(QueryReply { index, result, reign: reign_state.reign, leases, has_waited, regions })
     }
 
-    /// Takes back the directory of a file, if another client has created the file there and still has both for itself.
-    /// The minister has no record of that for the file. A client can know its number from a file handle.
-    async fn share_new_file(
+    /// Returns the directories of a file that is asked for by its number, if another client may have created it there
+    /// and have both for itself. The minister has no record of that for the file. A client can know its number from
+    /// a file handle.
+    fn directories_of_new_file(
         &self,
+        view: &dyn KvRead,
         reign_state: &ReignState,
-        session: SessionId,
-        file: InodeId,
-    ) -> Result<(), Refusal> {
+        query: &Query,
+    ) -> Result<Vec<InodeId>, KvError> {
         let (leases, namespace) = (&reign_state.leases, self.machine.namespace());
-        let mut shared = BTreeSet::new();
-        // The changes of that client may move the file to another of its directories.
-        while leases.has_own() {
-            let found = self.machine.read(|state| {
-                if namespace
-                    .attributes(state, file)?
-                    .is_none_or(|of| of.kind == FileKind::Directory)
-                {
-                    return Ok(None);
-                }
-                for parent in namespace.parents(state, file)? {
-                    let owner = leases.journaled_by(parent).filter(|owner| *owner != session);
-                    if let Some(owner) = owner.filter(|_| !shared.contains(&parent))
-                        && namespace.is_reserved(state, owner, file)?
-                    {
-                        return Ok(Some(parent));
-                    }
-                }
-                Ok(None)
-            });
-            let Some(parent) = found.map_err(|error| self.unreadable(&error))? else { break };
-            self.share(reign_state, vec![parent], &[session]).await?;
-            shared.insert(parent);
+        let (Query::GetAttributes { inode } | Query::Open { inode, .. }) = *query else {
+            return Ok(Vec::new());
+        };
+        if !leases.has_own()
+            || namespace.attributes(view, inode)?.is_none_or(|of| of.kind == FileKind::Directory)
+        {
+            return Ok(Vec::new());
         }
-        Ok(())
+        let mut directories = Vec::new();
+        for parent in namespace.parents(view, inode)? {
+            let is_new = match leases.journaled_by(parent) {
+                Some(owner) => namespace.is_reserved(view, owner, inode)?,
+                // A client may have given it back since the view was taken.
+                None => true,
+            };
+            directories.extend(is_new.then_some(parent));
+        }
+        Ok(directories)
     }
 
     /// Returns the paths of these directories, and of the directories of these files, if this node is their
@@ -168,18 +166,19 @@ impl Replica {
         epoch: Epoch,
         reign_state: &ReignState,
         request: &QueryRequest,
-    ) -> Result<(u64, LogIndex, RecordedAnswer), Refusal> {
+    ) -> Result<(u64, LogIndex, Result<RecordedAnswer, KvError>), Refusal> {
         let since = reign_state.leases.now();
         let index = self.linearize().await?;
         let namespace = self.machine.namespace();
         let (answer, shown) = self.look_at_all(reign_state, request.session, |view| {
+            let directories = self.directories_of_new_file(view, reign_state, &request.query)?;
             if request.cache.is_none() && !reign_state.leases.has_own() {
                 let answer = namespace.query(view, &request.caller, &request.query)?;
-                return Ok((answer, LeasedRecords::default()));
+                return Ok(RecordedAnswer { answer, read: LeasedRecords::default(), directories });
             }
             let recorder = Recorder::new(view);
             let answer = namespace.query(&recorder, &request.caller, &request.query)?;
-            Ok((answer, recorder.into_records()))
+            Ok(RecordedAnswer { answer, read: recorder.into_records(), directories })
         });
         // Another client's write must not be lost after this client has seen it.
         if !shown.is_empty() {
@@ -188,15 +187,16 @@ impl Replica {
         Ok((since, index, answer))
     }
 
-    /// Returns the inodes of records that were read, if any client has or had inodes for itself.
-    fn inodes_of(&self, reign_state: &ReignState, read: &LeasedRecords) -> BTreeSet<InodeId> {
+    /// Returns the inodes that an answer depends on, if any client has or had inodes for itself.
+    fn inodes_of(&self, reign_state: &ReignState, answer: &RecordedAnswer) -> BTreeSet<InodeId> {
         if !reign_state.leases.has_own() {
             return BTreeSet::new();
         }
         let namespace = self.machine.namespace();
-        let keys = read.records.iter().map(|(key, _)| key);
-        let keys = keys.chain(read.ranges.iter().map(|(from, _)| from));
-        keys.filter_map(|key| Some(namespace.lease_of(key)?.inode())).collect()
+        let keys = answer.read.records.iter().map(|(key, _)| key);
+        let keys = keys.chain(answer.read.ranges.iter().map(|(from, _)| from));
+        let read = keys.filter_map(|key| Some(namespace.lease_of(key)?.inode()));
+        read.chain(answer.directories.iter().copied()).collect()
     }
 
     /// Leases the records that a client's change has changed to that client.
