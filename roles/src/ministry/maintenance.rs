@@ -143,11 +143,19 @@ impl Replica {
         recall: Recall,
     ) -> Result<(), Refusal> {
         let (epoch, session) = (self.serves().ok_or_else(|| self.not_minister())?, recall.session);
-        if !self.group.has_majority() || !reign_state.leases.is_silent(&recall) {
-            // Clients cannot reach the minister, or this one has answered after all.
+        if !self.group.has_majority() {
+            self.sessions.out_of_reach();
+            return Err(busy());
+        }
+        if !reign_state.leases.is_silent(&recall) {
+            // It has answered after all.
             return Err(busy());
         }
         if self.sessions.renewed(session).is_some() {
+            if !self.sessions.was_in_reach_for(SESSION_TIMEOUT, Instant::now()) {
+                // The client may not have received the recall yet.
+                return Err(busy());
+            }
             tracing::info!(ministry = %self.ministry, %session,
                 "session expired: the client did not give back what it had for itself");
             self.sessions.end(session);

@@ -40,6 +40,8 @@ struct Inner {
     ending: BTreeMap<SessionId, ClientId>,
     /// Clients cannot reach the minister, so no session expires.
     out_of_reach: bool,
+    /// When that last ended.
+    back_in_reach: Option<Instant>,
 }
 
 impl Sessions {
@@ -140,11 +142,18 @@ impl Sessions {
         self.inner.lock().out_of_reach = true;
     }
 
+    /// Returns whether clients have been able to reach the minister for the whole of `time`.
+    pub fn was_in_reach_for(&self, time: Duration, now: Instant) -> bool {
+        let inner = self.inner.lock();
+        !inner.out_of_reach && inner.back_in_reach.is_none_or(|since| now - since >= time)
+    }
+
     /// Expires the sessions without a request for longer than `timeout`, and returns them.
     pub fn end_silent(&self, timeout: Duration, now: Instant) -> Vec<SessionId> {
         let mut inner = self.inner.lock();
         if std::mem::take(&mut inner.out_of_reach) {
             inner.living.values_mut().for_each(|standing| standing.heard = now);
+            inner.back_in_reach = Some(now);
         }
         let silent = inner.living.iter().filter(|(_, s)| now.duration_since(s.heard) > timeout);
         let silent: Vec<_> = silent.map(|(id, standing)| (*id, standing.client)).collect();
@@ -237,7 +246,10 @@ mod tests {
         assert!(sessions.add(session, ClientId([1; 16]), begin));
         sessions.out_of_reach();
         let again = begin + Duration::from_secs(60);
+        assert!(!sessions.was_in_reach_for(timeout, again));
         assert_eq!(sessions.end_silent(timeout, again), []);
+        assert!(!sessions.was_in_reach_for(timeout, again + timeout / 2));
+        assert!(sessions.was_in_reach_for(timeout, again + timeout));
         assert_eq!(sessions.end_silent(timeout, again + timeout), []);
         let later = again + timeout + Duration::from_millis(1);
         assert_eq!(sessions.end_silent(timeout, later), [session]);
