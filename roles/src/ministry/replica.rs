@@ -411,6 +411,10 @@ impl Replica {
         }
         let idle = reign_state.writers.remove(session, request.requested, &request.returned);
         reign_state.leases.forget_files(session, &idle);
+        if request.caught_up == Some(reign_state.reign) {
+            self.command(&Command::CatchUp { epoch, session }).await?;
+            tracing::info!(ministry = %self.ministry, %session, "a late session has caught up");
+        }
         if !request.closed.is_empty() {
             let inodes = request.closed.clone();
             self.command(&Command::ConfirmClosed { epoch, session, inodes }).await?;

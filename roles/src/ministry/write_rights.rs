@@ -40,7 +40,7 @@ impl Replica {
         let (_change, regions) = self.admit_writer(&reign_state, session, &inodes, record).await?;
         let namespace = *self.machine.namespace();
         let is_late = || self.machine.read(|state| namespace.is_late(state, session));
-        // The next minister cannot tell what others have used without a session that was late once.
+        // The next minister would not believe a late session what it has for itself.
         let ownership = if !alone || is_late().map_err(|error| self.unreadable(&error))? {
             Ownership::Shared
         } else {

@@ -364,7 +364,10 @@ impl Replica {
             // A repeated report is not late.
             if reign_state.reclaim.is_late(client) {
                 is_late = true;
-                reign_state.leases.forget_files(session, &alone);
+                // Else this is a delayed copy, and the client may have got the files anew.
+                if !reign_state.reclaim.was_heard(session) {
+                    reign_state.leases.forget_files(session, &alone);
+                }
             }
             // The reports that came in time are applied first.
             self.opened(&reign_state).await?;

@@ -796,6 +796,12 @@ impl Journal {
         self.progress.notify_waiters();
     }
 
+    /// Returns whether this client has nothing for itself and nothing to send.
+    pub fn is_empty(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.here.is_empty() && inner.steps.is_empty()
+    }
+
     /// Returns the directories that this client has for itself, for a new minister.
     pub fn directories(&self) -> Vec<InodeId> {
         self.inner.lock().directories.iter().copied().collect()

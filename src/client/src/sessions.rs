@@ -26,7 +26,7 @@ use std::time::Duration;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT, SETTLE_INTERVAL};
 use ministry_types::operations::Operation;
 use ministry_types::{FsError, InodeId, MinistryId, SessionId};
-use ministry_wire::minister::{OwnRequest, Ownership, WriteRightsRequest};
+use ministry_wire::minister::{OwnRequest, Ownership, ReignId, WriteRightsRequest};
 use parking_lot::Mutex;
 use rand::RngCore;
 use rand::rngs::SmallRng;
@@ -66,9 +66,24 @@ pub(crate) struct Session {
     opened: OnceCell<[AbortOnDropHandle<()>; 3]>,
     /// Held during a reclaim, so that there is one at a time.
     reclaiming: tokio::sync::Mutex<()>,
+    /// The reign that counts this session as late, and so gives it nothing for itself.
+    late_in: Mutex<Option<ReignId>>,
 }
 
 impl Session {
+    /// Returns the value for [`KeepAliveRequest::caught_up`].
+    ///
+    /// [`KeepAliveRequest::caught_up`]: ministry_wire::minister::KeepAliveRequest::caught_up
+    fn caught_up(&self) -> Option<ReignId> {
+        let late_in = *self.late_in.lock();
+        late_in.filter(|_| self.journal.is_empty())
+    }
+
+    /// Records that a keep-alive with this result of [`Session::caught_up`] was answered.
+    fn told_caught_up(&self, caught_up: Option<ReignId>, answered_by: ReignId) {
+        self.late_in.lock().take_if(|reign| caught_up == Some(*reign) && *reign == answered_by);
+    }
+
     /// Allows to cache the data of a file, if this client has a lease on it and nobody else changes the data.
     /// Returns whether it may be cached.
     pub fn allow_data(&self, inode: InodeId) -> bool {
@@ -414,6 +429,7 @@ impl Sessions {
                 write_rights: WriteRights::default(),
                 opened: OnceCell::new(),
                 reclaiming: tokio::sync::Mutex::default(),
+                late_in: Mutex::default(),
             })
         });
         Arc::clone(session)

@@ -112,6 +112,8 @@ pub(crate) type AloneSince = (Term, u64);
 struct Kept {
     /// Since when the client has had the file for itself.
     alone: AloneSince,
+    /// The newest term in which it has.
+    term: Term,
     /// Size of the file with the data.
     size: u64,
     /// Size of the file without the data.
@@ -220,6 +222,7 @@ impl WriteBehind {
         let (now, newest) = (Instant::now(), inner.newest);
         inner.files.entry(attributes.inode).or_insert_with(|| Kept {
             alone,
+            term: alone.0,
             size: attributes.size,
             written_size: attributes.size,
             ctime: attributes.ctime,
@@ -311,6 +314,20 @@ impl WriteBehind {
         let inner = self.inner.lock();
         let files = inner.files.iter().filter(|(_, file)| file.written < file.newest);
         files.map(|(inode, _)| *inode).collect()
+    }
+
+    /// Returns those of them that the client has for itself in a term. Others may have the rest by now.
+    pub fn unwritten_in(&self, term: Term) -> Vec<InodeId> {
+        let inner = self.inner.lock();
+        let is_wanted = |file: &Kept| file.written < file.newest && file.term == term;
+        inner.files.iter().filter(|(_, file)| is_wanted(file)).map(|(inode, _)| *inode).collect()
+    }
+
+    /// Records that the client has got a file for itself again, in a later term.
+    fn resume(&self, inode: InodeId, term: Term) {
+        if let Some(file) = self.inner.lock().files.get_mut(&inode) {
+            file.term = term;
+        }
     }
 
     /// Writes all present data of a file. Returns when storage has it or has rejected it.
@@ -625,6 +642,9 @@ impl ClientInner {
                 let asked =
                     session.request_write_rights(&self.ministries, files, true, &mut backoff).await;
                 let ownership = asked.ok().flatten().unwrap_or(Ownership::Shared);
+                if ownership != Ownership::Shared {
+                    self.behind.resume(inode, present);
+                }
                 if self.attributes(&handle.caller, inode).await?.ctime != ctime {
                     return Err(FsError::Damaged);
                 }

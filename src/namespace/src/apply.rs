@@ -219,6 +219,7 @@ impl Work<'_> {
             }
             Command::Adopt { record, generation, .. } => self.adopt(record, *generation)?,
             Command::Fence { inode, .. } => self.fence(*inode)?,
+            Command::CatchUp { session, .. } => self.catch_up(*session)?,
             Command::BeginWithout { epoch, sessions } => {
                 for session in sessions {
                     self.write(self.keys.late(*session, *epoch), &());

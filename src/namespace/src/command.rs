@@ -201,6 +201,14 @@ pub enum Command {
         /// The command.
         command: Box<Command>,
     },
+    /// Ends the effect of [`Command::BeginWithout`] on a session. Its client has reported its writes, and has
+    /// nothing for itself any more.
+    CatchUp {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The session.
+        session: SessionId,
+    },
 }
 
 impl Command {
@@ -245,6 +253,7 @@ impl Command {
             | Command::Fence { epoch, .. }
             | Command::WithoutRoom { epoch, .. }
             | Command::BeginWithout { epoch, .. }
+            | Command::CatchUp { epoch, .. }
             | Command::CompareStates { epoch }
             | Command::Journal { epoch, .. } => *epoch,
             Command::Traced { command, .. } => command.epoch(),
@@ -389,5 +398,6 @@ mod tests {
         let (session, slot, sequence) = (SessionId([7; 16]), 0, 1);
         let journal = Command::Journal { epoch, session, slot, sequence, steps: Vec::new() };
         assert_eq!(number(&journal), 16);
+        assert_eq!(number(&Command::CatchUp { epoch, session }), 19);
     }
 }

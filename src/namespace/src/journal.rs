@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_a_minister_has_not_waited_for_can_send_no_journal() {
+    fn a_client_that_a_minister_has_not_waited_for_can_send_no_journal_until_it_catches_up() {
         let (ministry, copy, directory) = begin();
         let operation = create(directory, 0, FileKind::Regular);
         let made = copy.edit(|rules, copy| {
@@ -545,9 +545,14 @@ mod tests {
         let without = Command::BeginWithout { epoch: EPOCH, sessions: vec![SESSION] };
         assert_eq!(ministry.apply(&without), CommandReply::Done);
         let steps = vec![made.unwrap().step.unwrap()];
-        assert_eq!(ministry.journal(1, steps), (0, Some(FsError::Stale)));
+        assert_eq!(ministry.journal(1, steps.clone()), (0, Some(FsError::Stale)));
         let given = ministry.rules.new_directory(&ministry.kv, SESSION, directory);
         assert_eq!(given.unwrap(), None);
+
+        let caught_up = Command::CatchUp { epoch: EPOCH, session: SESSION };
+        assert_eq!(ministry.apply(&caught_up), CommandReply::Done);
+        assert_eq!(ministry.journal(1, steps.clone()), (0, Some(FsError::Stale)), "a late copy");
+        assert_eq!(ministry.journal(2, steps), (1, None));
     }
 
     #[test]

@@ -37,8 +37,8 @@ impl Records<'_> {
         Ok(self.state.get(&self.keys.session(session))?.is_some())
     }
 
-    /// Returns whether a minister has begun without the reports of a session. Others may have used the client's
-    /// own directories then.
+    /// Returns whether a minister has begun without the reports of a session, and the client has not caught up.
+    /// Others may have used its own directories.
     pub(crate) fn is_late(&self, session: SessionId) -> Result<bool, KvError> {
         let mut is_late = false;
         self.each(&self.keys.late_all(session), |_, _| {
@@ -109,16 +109,24 @@ impl Work<'_> {
             slots.push(key.to_vec());
             Ok(ControlFlow::Continue(()))
         })?;
-        self.records().each(&self.keys.late_all(session), |key, _| {
-            slots.push(key.to_vec());
-            Ok(ControlFlow::Continue(()))
-        })?;
         slots.into_iter().for_each(|key| self.state.delete(key));
+        self.catch_up(session)?;
         self.state.delete(self.keys.session(session));
         self.state.delete(self.keys.reserved(session));
         let count = self.records().session_count()?;
         assert!(count > 0, "the session was counted");
         self.write(self.keys.session_count(), &(count - 1));
+        Ok(())
+    }
+
+    /// Forgets that ministers have begun without the reports of a session.
+    pub(crate) fn catch_up(&mut self, session: SessionId) -> Result<(), KvError> {
+        let mut marks = Vec::new();
+        self.records().each(&self.keys.late_all(session), |key, _| {
+            marks.push(key.to_vec());
+            Ok(ControlFlow::Continue(()))
+        })?;
+        marks.into_iter().for_each(|key| self.state.delete(key));
         Ok(())
     }
 }

@@ -346,6 +346,9 @@ pub struct KeepAliveRequest {
     pub open: Option<Vec<InodeId>>,
     /// Leases on what has left its cache.
     pub released: ReleasedLeases,
+    /// The reign that has told the client [`ReclaimReply::is_late`], if the client has since given up all that it had
+    /// for itself.
+    pub caught_up: Option<ReignId>,
 }
 
 /// Leases that a client gives up without a recall.

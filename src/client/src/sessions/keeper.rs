@@ -88,6 +88,7 @@ impl Keeper {
             session.cache.recall(&closed);
             let (returned, requested) = session.write_rights.return_idle(&self.behind.unwritten());
             let released = session.cache.take_released();
+            let caught_up = session.caught_up();
             drop(session);
             let map = self.ministries.maps.newest();
             let open =
@@ -102,6 +103,7 @@ impl Keeper {
                 requested,
                 open: known_to.is_none().then(|| open.clone()),
                 released,
+                caught_up,
             };
             let sent = self.leases.now();
             let attempt = self.ministries.attempt(ministry, |client, context| async move {
@@ -117,6 +119,7 @@ impl Keeper {
                         (self.sessions.upgrade(), self.session.upgrade())
                     {
                         session.write_rights.returned(&returned, requested);
+                        session.told_caught_up(caught_up, reply.reign);
                         sessions.renewed(&session, sent, reply.lives_for);
                         sessions.reclaim_if_due(&session, reply.reign).await;
                     }

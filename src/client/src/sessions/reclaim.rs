@@ -74,10 +74,9 @@ impl Sessions {
         let HeldRights { writing, regions, mut alone, requested } =
             session.write_rights.end_reign();
         // Also files that others want to use, until their data is written.
-        let unwritten = self.behind.unwritten().into_iter();
-        alone.extend(unwritten.filter(|inode| self.ministries.owner(*inode) == Some(ministry)));
+        alone.extend(self.behind.unwritten_in((session.id, session.write_rights.lapses())));
         let mut lost = BTreeSet::new();
-        let mut told = 0;
+        let (mut told, mut is_late) = (0, false);
         loop {
             let part: Vec<_> =
                 telling.writes.iter().skip(told).take(WRITES_PER_RECLAIM).cloned().collect();
@@ -102,6 +101,7 @@ impl Sessions {
             }
             let reply = self.tell_part(request).await?;
             if reply.is_late {
+                is_late = true;
                 session.write_rights.share_all();
                 session.journal.doubt();
             }
@@ -110,7 +110,7 @@ impl Sessions {
                 break;
             }
         }
-        tracing::debug!(%ministry, count = told, ?reign, "reclaimed");
+        tracing::debug!(%ministry, count = told, ?reign, is_late, "reclaimed");
         session.cache.begin_reign(reign);
         session.write_rights.begin_reign(reign);
         for inode in self.unlogged.reclaimed(ministry, session.id, reign, &telling, &lost) {
@@ -120,6 +120,8 @@ impl Sessions {
                 file.writes_lost(FsError::Damaged);
             }
         }
+        // Last, because the minister recognizes lost writes only while the session is late.
+        *session.late_in.lock() = is_late.then_some(reign);
         Ok(())
     }
 
@@ -137,13 +139,16 @@ impl Sessions {
     /// Sends one keep-alive, to learn which writes are logged.
     pub async fn refresh(&self, session: &Arc<Session>) {
         let (ministry, id) = (session.ministry, session.id);
-        let request = KeepAliveRequest { ministry, session: id, ..KeepAliveRequest::default() };
+        let caught_up = session.caught_up();
+        let request =
+            KeepAliveRequest { ministry, session: id, caught_up, ..KeepAliveRequest::default() };
         let sent = self.leases.now();
         let attempt = self.ministries.attempt(ministry, |client, context| async move {
             client.keep_alive(context, request).await
         });
         match attempt.await {
             Attempt::Done(reply) => {
+                session.told_caught_up(caught_up, reply.reign);
                 self.renewed(session, sent, reply.lives_for);
                 self.reclaim_if_due(session, reply.reign).await;
                 self.unlogged.logged(ministry, reply.reign, reply.logged_until);
