@@ -300,8 +300,13 @@ impl Inner {
 
     /// Removes the leases on an inode that have ended.
     fn prune(&mut self, inode: InodeId) {
+        self.end_leases(inode, |_| false);
+    }
+
+    /// Removes the leases on an inode that end now, and those that have ended.
+    fn end_leases(&mut self, inode: InodeId, ends: impl Fn(&Held) -> bool) {
         let Some(holders) = self.holders.get_mut(&inode) else { return };
-        holders.retain(|held| !Inner::has_ended(&self.sessions, held));
+        holders.retain(|held| !ends(held) && !Inner::has_ended(&self.sessions, held));
         if holders.is_empty() {
             self.holders.remove(&inode);
         }
@@ -477,12 +482,8 @@ impl LeaseTable {
     pub fn release(&self, session: SessionId, leases: &[(InodeId, u64)]) {
         for (inode, granted) in leases {
             // Locked for each one, because there can be many.
-            let mut inner = self.inner.lock();
-            let Some(holders) = inner.holders.get_mut(inode) else { continue };
-            holders.retain(|held| held.session != session || held.granted > *granted);
-            if holders.is_empty() {
-                inner.holders.remove(inode);
-            }
+            let is_released = |held: &Held| held.session == session && held.granted <= *granted;
+            self.inner.lock().end_leases(*inode, is_released);
         }
     }
 
@@ -491,12 +492,7 @@ impl LeaseTable {
         let mut inner = self.inner.lock();
         for inode in inodes {
             inner.own.remove(&(*inode, session));
-            if let Some(holders) = inner.holders.get_mut(inode) {
-                holders.retain(|held| held.session != session);
-                if holders.is_empty() {
-                    inner.holders.remove(inode);
-                }
-            }
+            inner.end_leases(*inode, |held| held.session == session);
         }
     }
 }
