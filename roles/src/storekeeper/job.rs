@@ -259,13 +259,16 @@ async fn carry_out(
             if let Some(outcome) = repeated(shared, request, since).await? {
                 return Ok(no_payload(outcome));
             }
+            if turn.shares.len() > shared.in_sync_slaves(request.pg, since).len() {
+                repair::before_change(shared, since, request, payload.len()).await?;
+            }
             return change_all(shared, request, payload, since, &turn.shares, missing)
                 .await
                 .map(no_payload);
         }
         (_, Role::Member) => {
             record(shared, work);
-            if matches!(request.action, DataAction::Restore { .. }) {
+            if matches!(request.action, DataAction::Restore { .. } | DataAction::Spoil { .. }) {
                 shared.effects.forget(request.object());
             }
             return change_here(shared, request, payload).await.map(no_payload);
@@ -283,9 +286,7 @@ async fn read(shared: &Arc<Shared>, request: &DataRequest, role: Role) -> Done {
         match (shared.local.read(request).await, role) {
             (Err(DataError::Damaged { block }), Role::Master(since)) if repaired != Some(block) => {
                 repaired = Some(block);
-                if !repair::block(shared, since, request.object(), block).await? {
-                    return Err(DataError::Damaged { block });
-                }
+                repair::for_client(shared, since, request.object(), block).await?;
             }
             (done, _) => return done,
         }
@@ -391,9 +392,7 @@ async fn change_all(
     }
     if let Err(DataError::Damaged { block }) = here {
         // The change covers a part of the block.
-        if !repair::block(shared, since, request.object(), block).await? {
-            return Err(DataError::Damaged { block });
-        }
+        repair::for_client(shared, since, request.object(), block).await?;
     }
     let outcome = here.map_err(retried)?;
     let copies: Vec<bool> = there.into_iter().collect::<Result<_, _>>().map_err(retried)?;

@@ -21,7 +21,10 @@
 //! A master whose disk was replaced may not know that a file was removed. A member that knows it says
 //! so, and the master removes the file everywhere.
 //!
-//! A damaged block of the master is repaired from another member first. If an in-sync member has no
+//! A damaged block of the master is repaired from another member first. If none has a good copy, a member that is not in
+//! sync gets a damaged block too. So it can return, and its outdated block is not served.
+//!
+//! If an in-sync member has no
 //! space for a block that is a hole there, nobody was told that the block was written. It becomes a
 //! hole at all members.
 
@@ -275,6 +278,17 @@ impl Levelling<'_> {
                 (mine, theirs) => mine.or(theirs),
             };
             let (theirs, _) = payload.as_chunks::<{ size_of::<Digest>() }>();
+            if matches!(self.purpose, Purpose::CatchUp) {
+                let already = damaged(bytes, theirs);
+                for block in damaged(bytes, &mine.digests)
+                    .into_iter()
+                    .filter(|block| !already.contains(block))
+                {
+                    let checksum = local.stored_checksum(object, block).await?;
+                    let action = DataAction::Spoil { offset: block * BLOCK, checksum };
+                    self.send(*node, action, Bytes::new(), number).await?;
+                }
+            }
             for run in different(&mine.digests, theirs) {
                 let theirs = theirs.get(run.clone()).unwrap_or_default();
                 let is_hole = mine.digests.get(run.start) == Some(&HOLE_DIGEST);
@@ -295,12 +309,10 @@ impl Levelling<'_> {
 
     /// Repairs the damaged blocks of this master. Returns the number of repaired bytes.
     async fn mend(&self, bytes: &Range<u64>, mine: &[Digest]) -> Result<u64, Failure> {
-        let damaged = mine.iter().enumerate().filter(|(_, digest)| **digest == DAMAGED_DIGEST);
         let mut repaired = 0;
-        for (at, _) in damaged {
-            let block = bytes.start / BLOCK + at as u64;
+        for block in damaged(bytes, mine) {
             let is_repaired = repair::block(self.shared, self.since, self.object, block).await?;
-            if !is_repaired && self.purpose.gives_way() {
+            if !is_repaired && matches!(self.purpose, Purpose::Scrub) {
                 let text = format!("block {block} is damaged at every member that is in sync");
                 return Err(Failure::Failed(text));
             }
@@ -380,6 +392,12 @@ impl Levelling<'_> {
         let delivery = Delivery { shared: self.shared, node, since: self.since, number };
         Ok(deliver(&delivery, request, &payload, |_| {}).await?)
     }
+}
+
+/// Returns the numbers of the damaged blocks among those with these bytes.
+fn damaged(bytes: &Range<u64>, digests: &[Digest]) -> Vec<u64> {
+    let blocks = (bytes.start / BLOCK..).zip(digests);
+    blocks.filter(|(_, digest)| **digest == DAMAGED_DIGEST).map(|(block, _)| block).collect()
 }
 
 /// Returns the runs of blocks that differ. Each run consists of holes only, or has none. Blocks that

@@ -171,6 +171,14 @@ impl Local {
                 self.run(&self.work, Some(inode), restore).await?;
                 Ok(DataOutcome::Done)
             }
+            DataAction::Spoil { offset, checksum } => {
+                let (block, checksum) = (offset / BLOCK, *checksum);
+                self.run(&self.work, Some(inode), move |store| {
+                    store.spoil(object, block, checksum)
+                })
+                .await?;
+                Ok(DataOutcome::Done)
+            }
             DataAction::Read { .. }
             | DataAction::Seek { .. }
             | DataAction::Sync { .. }
@@ -345,6 +353,27 @@ impl Local {
     ) -> Result<bool, DataError> {
         let repair = move |store: &ChunkStore| store.repair(object, block, &copy);
         self.run(&self.work, Some(object.inode), repair).await
+    }
+
+    /// Returns the stored checksum of a block.
+    pub(super) async fn stored_checksum(
+        &self,
+        object: ObjectId,
+        block: u64,
+    ) -> Result<u32, DataError> {
+        self.run(&self.work, Some(object.inode), move |store| store.stored_checksum(object, block))
+            .await
+    }
+
+    /// Returns whether the checksum of a damaged block confirms a copy.
+    pub(super) async fn is_original(
+        &self,
+        object: ObjectId,
+        block: u64,
+        copy: Bytes,
+    ) -> Result<bool, DataError> {
+        let check = move |store: &ChunkStore| store.is_original(object, block, &copy);
+        self.run(&self.work, Some(object.inode), check).await
     }
 
     /// Answers a master whose own blocks are damaged.

@@ -258,6 +258,12 @@ pub(super) async fn deliver(
             Ok((Err(DataError::StaleTruncate { .. } | DataError::Purged), _)) if is_joining => {
                 return Ok(None);
             }
+            // That is an answer: the member can return without a copy of this block.
+            Ok((Err(error @ DataError::Damaged { .. }), _))
+                if matches!(request.action, DataAction::Fetch { .. }) =>
+            {
+                return Err(error);
+            }
             Ok((Err(error), _)) if !is_joining && !is_passing(&error) => return Err(error),
             Ok((Err(DataError::ChecksumMismatch), _)) if !is_intact(&request, payload) => {
                 return Err(DataError::ChecksumMismatch);

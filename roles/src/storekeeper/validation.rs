@@ -150,6 +150,7 @@ pub(super) fn validate_request(
         | DataAction::Compare { .. }
         | DataAction::Fetch { .. }
         | DataAction::Restore { .. }
+        | DataAction::Spoil { .. }
             if request.forwarded.is_none() =>
         {
             Err(invalid("only a master can send this request, to another member"))
@@ -160,6 +161,7 @@ pub(super) fn validate_request(
             check_blocks(*offset, u64::from(*blocks) * BLOCK_BYTES as u64)
         }
         DataAction::Fetch { offset, length } => check_blocks(*offset, u64::from(*length)),
+        DataAction::Spoil { offset, .. } => check_blocks(*offset, BLOCK_BYTES as u64),
         DataAction::Restore { offset, length, checksums, .. } => {
             check_blocks(*offset, u64::from(*length))?;
             let is_complete = payload == 0 || payload == *length as usize;
@@ -247,7 +249,7 @@ pub(super) fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         DataAction::Space { offset, length, .. } => (*offset..offset + length, false),
         DataAction::Seek { offset, end, .. } => (*offset..*end, true),
         // Waits for what an earlier master has sent, and for copies of repeated requests.
-        DataAction::Compare { .. } | DataAction::Restore { .. } => {
+        DataAction::Compare { .. } | DataAction::Restore { .. } | DataAction::Spoil { .. } => {
             return Some(Claim::of_everything());
         }
         // A copy is queued once it has its bytes, as a write. If it held a place while it fetches

@@ -266,6 +266,14 @@ pub enum DataAction {
         /// Number of bytes; at most one frame.
         length: u32,
     },
+    /// From a master that has no good copy of a block, to a member that is not in sync: makes the member's block
+    /// damaged too, because it may be outdated.
+    Spoil {
+        /// Offset in the file, a multiple of the block size.
+        offset: u64,
+        /// The checksum that the master has stored for it.
+        checksum: u32,
+    },
 }
 
 /// How a master sets the truncate sequence of an object at another member. Nothing is truncated.
@@ -351,6 +359,7 @@ impl DataAction {
             DataAction::Compare { .. } => "compare",
             DataAction::Fetch { .. } => "fetch",
             DataAction::Restore { .. } => "restore",
+            DataAction::Spoil { .. } => "spoil",
             DataAction::Flush => "flush",
             DataAction::ReadReplica { .. } => "read_replica",
             DataAction::Vouch { .. } => "vouch",
@@ -366,7 +375,8 @@ impl DataAction {
             | DataAction::Space { .. }
             | DataAction::Copy { .. }
             | DataAction::Compare { .. }
-            | DataAction::Restore { .. } => true,
+            | DataAction::Restore { .. }
+            | DataAction::Spoil { .. } => true,
             DataAction::Read { .. }
             | DataAction::Sync { .. }
             | DataAction::Seek { .. }

@@ -1,7 +1,8 @@
 //! A member returns: it is compared where its data may differ, and everywhere if that is not known.
 
 use ministry_storage::MemoryDisk;
-use ministry_types::{NodeId, SpaceChange};
+use ministry_storage::chunk_store::data_path;
+use ministry_types::{NodeId, ObjectId, PgId, SpaceChange};
 
 use super::*;
 
@@ -142,4 +143,34 @@ async fn a_write_that_only_the_old_master_had_is_undone_when_it_returns() {
         let read = client.read(inode, 3 << 20, 5_000, CHUNK, &[], soon()).await.unwrap();
         assert!(read == bytes(1, 4 << 20)[3 << 20..(3 << 20) + 5_000]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_return_to_a_master_with_damaged_blocks_and_repair_only_what_is_current() {
+    let mut cluster = Cluster::new(3);
+    let (client, inode, members) = (cluster.client(1), cluster.inode_in(0), cluster.members(0));
+    client.write(inode, 0, bytes(1, 40_000), CHUNK, &[], soon()).await.unwrap();
+    // After an unclean stop, the members are compared where they were writing.
+    for member in &members[1..] {
+        cluster.kill(*member);
+        cluster.start(*member);
+    }
+    // The master is left alone, and has a newer block than the others.
+    cluster.order(0, members[0], &members[..1]);
+    let (object, master) = (ObjectId { inode, pg: PgId(0) }, &cluster.stores[&members[0]]);
+    master.write(object, 32_768, &[7; 4096], None, &[]).unwrap();
+    for (member, at) in [(0, 5_000), (0, 33_000), (1, 33_000)] {
+        damage(&cluster, member, inode, at);
+    }
+    let sums = data_path(object).replace(".data", ".sum");
+    assert!(cluster.disks[&members[0]].damage(&sums, 4096 + 4 * 4, 1));
+    cluster.govern();
+    cluster.until_whole().await;
+    let read = client.read(inode, 0, 32_768, CHUNK, &[], soon()).await.unwrap();
+    assert!(read == bytes(1, 40_000)[..32_768]);
+    let lost = client.read(inode, 32_768, 4096, CHUNK, &[], soon()).await;
+    assert!(
+        matches!(&lost, Err(DataFailure::Damaged(text)) if text.contains("block 8")),
+        "{lost:?}"
+    );
 }

@@ -154,6 +154,40 @@ impl BlockFiles {
         Ok(Verified { data, crcs })
     }
 
+    /// Returns the stored checksum of a block.
+    pub(super) fn sum(&self, block: u64) -> Result<u32, ChunkError> {
+        Ok(self.read_sums(block, block + 1)?.first().copied().unwrap_or(HOLE))
+    }
+
+    /// Returns the data of a block, without verifying it.
+    fn unverified(&self, block: u64) -> Result<Vec<u8>, ChunkError> {
+        let mut data = Vec::with_capacity(BLOCK_BYTES);
+        self.read_data(&mut data, block * BLOCK, BLOCK)?;
+        data.resize(BLOCK_BYTES, 0);
+        Ok(data)
+    }
+
+    /// Returns whether a copy has the content that a damaged block had: it fits the checksum, or it equals the data and
+    /// only one bit of the checksum is wrong. Equal data alone may be outdated at both nodes, after a lost write.
+    pub(super) fn was(&self, block: u64, copy: &[u8]) -> Result<bool, ChunkError> {
+        let sum = self.sum(block)?;
+        if sum != HOLE && fits(copy, sum).is_some() {
+            return Ok(true);
+        }
+        let data = self.unverified(block)?;
+        // A lost checksum looks like that of a hole too.
+        let is_hole = sum == HOLE && data.iter().map(|byte| byte.count_ones()).sum::<u32>() <= 1;
+        let is_near = |bit: u32| fits(copy, sum ^ (1 << bit)).is_some();
+        Ok((is_hole && is_zero(copy)) || (data == copy && (0..u32::BITS).any(is_near)))
+    }
+
+    /// Gives a block the checksum of another replica, or another one if its data fits that.
+    pub(super) fn spoil(&mut self, block: u64, sum: u32) -> Result<(), ChunkError> {
+        let is_valid = fits(&self.unverified(block)?, sum).is_some();
+        self.counts.lock().blocks.clear();
+        self.write_sums(block, &[if is_valid { sum ^ 0x5555_5555 } else { sum }])
+    }
+
     /// Writes `data` at `offset`, if the disk has space for the holes that it fills. Returns the
     /// number of blocks that were holes before.
     ///

@@ -16,7 +16,7 @@ use ministry_types::limits::FILE_BYTES_MAX;
 use ministry_types::{InodeId, ObjectId, PgId, SpaceChange};
 use ring::digest::{SHA256, digest};
 
-use super::checksums::BLOCK;
+use super::checksums::{BLOCK, HOLE};
 use super::object::folder_parts;
 use super::{ChunkError, ChunkStore, ReadOut, Regions, Sender, Written, check_range};
 
@@ -255,6 +255,47 @@ impl ChunkStore {
                 files.write(&*self.disk, offset, copy, None).and_then(|_| files.trim(size));
             object.changed();
             result.map(|_| true)
+        })
+    }
+
+    /// Returns the stored checksum of a block, for [`ChunkStore::spoil`] at another member.
+    pub fn stored_checksum(&self, id: ObjectId, block: u64) -> Result<u32, ChunkError> {
+        self.watched(|| {
+            check_range(block.saturating_mul(BLOCK), BLOCK as usize)?;
+            let object = self.objects.get(id);
+            let state = self.settled(&object, Sender::Levels)?;
+            state.files.as_ref().map_or(Ok(HOLE), |files| files.sum(block))
+        })
+    }
+
+    /// Returns whether the checksum of a damaged block confirms a copy. That is wrong only if the disk has lost a write of
+    /// the checksum.
+    pub fn is_original(&self, id: ObjectId, block: u64, copy: &[u8]) -> Result<bool, ChunkError> {
+        self.watched(|| {
+            check_range(block.saturating_mul(BLOCK), BLOCK as usize)?;
+            let object = self.objects.get(id);
+            let state = self.settled(&object, Sender::Levels)?;
+            match state.files.as_ref().map(|files| files.was(block, copy)) {
+                None | Some(Err(ChunkError::Damaged { .. })) => Ok(false),
+                Some(result) => result,
+            }
+        })
+    }
+
+    /// Makes a block damaged, because it may be outdated and no member has a good copy. Its data stays. It gets the
+    /// checksum of the master, which can confirm a copy later.
+    pub fn spoil(&self, id: ObjectId, block: u64, checksum: u32) -> Result<(), ChunkError> {
+        self.watched(|| {
+            let offset = block.saturating_mul(BLOCK);
+            check_range(offset, BLOCK as usize)?;
+            self.refuse_purged(id)?;
+            let object = self.objects.get(id);
+            let is_new = !self.has_files(&object)?;
+            let _intent = self.begin_write(id, Regions::of_bytes(offset, BLOCK), is_new)?;
+            let mut state = self.settled_to_change(&object, Sender::Levels, true)?;
+            let result = state.files.as_mut().map_or(Ok(()), |files| files.spoil(block, checksum));
+            object.changed();
+            result
         })
     }
 

@@ -485,3 +485,38 @@ fn measure_streams() {
     plain.sync().unwrap();
     store.close().unwrap();
 }
+
+#[test]
+fn only_the_former_content_is_confirmed_as_a_copy_of_a_damaged_block() {
+    let disk = MemoryDisk::default();
+    let (store, path) = (open(&disk), object_path(OBJECT));
+    let (data, other, zeros) =
+        (pattern(BLOCK_BYTES, 3), pattern(BLOCK_BYTES, 4), vec![0; BLOCK_BYTES]);
+    for block in [0, 1, 2, 4] {
+        store.write(OBJECT, block * BLOCK, &data, None, &[]).unwrap();
+    }
+    // A bit of data, a bit of a checksum, a whole checksum, and a bit in a hole.
+    assert!(disk.damage(&format!("{path}.data"), 77, 4));
+    assert!(disk.damage(&format!("{path}.sum"), 4096 + 4, 4));
+    let lost = store.stored_checksum(OBJECT, 2).unwrap().to_le_bytes();
+    assert!((0..).zip(lost).all(|(at, byte)| disk.damage(
+        &format!("{path}.sum"),
+        4096 + 8 + at,
+        byte
+    )));
+    assert!(disk.damage(&format!("{path}.data"), 3 * BLOCK, 4));
+    assert_eq!(store.stored_checksum(OBJECT, 2).unwrap(), 0);
+    let confirmed =
+        |block| [&data, &other, &zeros].map(|copy| store.is_original(OBJECT, block, copy).unwrap());
+    assert_eq!([0, 1].map(confirmed), [[true, false, false]; 2]);
+    assert_eq!([2, 3].map(confirmed), [[false; 3], [false, false, true]]);
+
+    for checksum in [store.stored_checksum(OBJECT, 4).unwrap(), crc32c::crc32c(&other)] {
+        store.spoil(OBJECT, 4, checksum).unwrap();
+        assert!(matches!(
+            store.read(OBJECT, 4 * BLOCK, 1, &[]),
+            Err(ChunkError::Damaged { block: 4 })
+        ));
+    }
+    assert_eq!(confirmed(4), [false, true, false], "the checksum of the master is kept");
+}
