@@ -15,8 +15,9 @@
 //!
 //! # Failure modes
 //!
-//! If no other node can take the place, the member stays. If the joining node fails or is drained, the
-//! replacement is given up, and another node is chosen. If the leaving node returns first, it stays.
+//! If no other node can take the place, the member stays. If the joining node fails, the replacement is given up, and
+//! another node is chosen. If the minister has made it a voter by then, the replacement is ordered again. A replacement
+//! is completed even if the leaving node returns, or the joining one is drained.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,36 @@ use crate::government::{Ministry, Order, Replacement};
 /// Returns the orders that are due.
 pub fn plan(view: &View<'_>) -> Vec<Decision> {
     let ministries = view.government.ministries().iter();
-    ministries.filter_map(|(id, ministry)| plan_one(view, *id, ministry)).collect()
+    let next = |(id, ministry): (&MinistryId, _)| {
+        plan_one(view, *id, ministry).or_else(|| resume(view, *id, ministry))
+    };
+    ministries.filter_map(next).collect()
+}
+
+/// Orders a replacement again that was given up too late. Else the new voter would keep its replica closed, and the
+/// ministry might lack it for a majority.
+fn resume(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Decision> {
+    let members = &ministry.members;
+    let reports = || members.iter().filter_map(|node| view.group(*node, id));
+    // The newest log of a minority may have voters that have left since.
+    if ministry.replacement.is_some() || 2 * reports().count() <= members.len() {
+        return None;
+    }
+    let voters = &reports().max_by_key(|report| report.last_log)?.voters;
+    let joining = new_voter(view, ministry, voters)?;
+    // During the change, the voters are the old and the new ones together. Then any member can leave.
+    let leaving = members.iter().copied().max_by_key(|node| {
+        (!voters.contains(node), !view.answers(*node), ministry.minister != Some(*node))
+    })?;
+    let replacement = Some(Replacement { leaving, joining });
+    let reason = format!("the minister has already made node {} a voter", joining.short());
+    Some(Decision { order: Order::ReplaceMember { ministry: id, replacement }, reason })
+}
+
+/// Returns a voter that is a node of the cluster, but no member of the ministry.
+fn new_voter(view: &View<'_>, ministry: &Ministry, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+    let mut strangers = voters.iter().copied().filter(|node| !ministry.members.contains(node));
+    strangers.find(|node| view.government.nodes().any(|(id, ..)| id == *node))
 }
 
 fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Decision> {
@@ -49,11 +79,14 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
         if leaving == minister {
             return hand_over(view, id, ministry, format!("node {} is replaced", leaving.short()));
         }
-        let stays = || format!("node {} can stay", leaving.short());
-        let reason =
-            why_leave(view, joining).or_else(|| why_leave(view, leaving).is_none().then(stays))?;
+        // The minister can make a node that answers a voter at any moment, and reports that later.
+        let reason = why_leave(view, joining).filter(|_| !view.answers(joining))?;
         let order = Order::ReplaceMember { ministry: id, replacement: None };
         return is_settled.then_some(Decision { order, reason });
+    }
+    if new_voter(view, ministry, &report.voters).is_some() {
+        // That change comes first, see `resume`.
+        return None;
     }
     // The minister last, because another member must take over from it.
     let others = members.iter().copied().filter(|node| *node != minister);
