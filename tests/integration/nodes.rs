@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::time::Duration;
 
 use ministry_tests::load::{Kind, Load};
-use ministry_tests::{Cluster, Plan, sizes, tree};
+use ministry_tests::{Cluster, Plan, sizes, tree, wait};
 use serde_json::Value;
 
 /// Time limit for moving the data of a node.
@@ -26,6 +26,8 @@ fn a_minister_is_replaced_under_load_and_a_wiped_node_is_refused() {
     let id = cluster.id(node).to_owned();
     let early = cluster.ctl(&["node", "remove", &id]).fails();
     assert!(early.err.contains("node drain"), "{early}");
+    let alive = cluster.ctl(&["node", "drain", &id, "--lost"]).fails();
+    assert!(alive.err.contains("is alive"), "{alive}");
 
     let other = (0..5).find(|other| !cluster.members(1).contains(other)).expect("an idle node");
     let replace = ["node", "replace", &id[..12], "--by", cluster.id(other), "--timeout", "80s"];
@@ -52,6 +54,15 @@ fn a_minister_is_replaced_under_load_and_a_wiped_node_is_refused() {
     let status = cluster.running(wiped).wait(Duration::from_secs(20)).expect("the node ends");
     assert_eq!(status.code(), Some(3));
     assert!(cluster.log_of(wiped).contains("was wiped or replaced"));
+    let id = cluster.id(wiped).to_owned();
+    wait::until_true(MOVES, "the wiped node is down", || {
+        let status = cluster.json(&["status"]);
+        let mut nodes = status["nodes"].as_array().expect("a list").iter();
+        nodes.any(|one| one["node"] == id.as_str() && one["condition"] == "down")
+    });
+    let lost = ["node", "drain", &id, "--lost", "--wait", "--timeout", "80s"];
+    cluster.ctl(&lost).within(MOVES).ok();
+    cluster.ctl(&["node", "remove", &id]).ok();
     load.verify(cluster.mount(0));
 }
 

@@ -293,7 +293,7 @@ pub(super) fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Deco
             postcard::from_bytes(rest).map_err(|error| DecodeError(error.to_string()))
         }
         // Later formats added collections at the end of the state. Other records ignore their lengths.
-        Some((3 | 4, rest)) => decode(&[&[GOVERNMENT_FORMAT], rest, &[0; 4]].concat()),
+        Some((3..=5, rest)) => decode(&[&[GOVERNMENT_FORMAT], rest, &[0; 5]].concat()),
         Some((format, _)) => Err(DecodeError(format!(
             "format {format} is unknown; it was written by a newer version of ministryd"
         ))),

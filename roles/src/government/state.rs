@@ -14,7 +14,7 @@ use ministry_types::ownership::OwnershipMap;
 use ministry_types::placement::{GroupChange, PgMap, PlacementGroup};
 use ministry_types::pools::{PoolId, Pools};
 use ministry_types::{
-    ClusterId, Epoch, Era, InodeId, LogIndex, MapVersion, MinistryId, NodeId, Timestamp,
+    ClusterId, Epoch, Era, InodeId, LogIndex, MapVersion, MinistryId, NodeId, PgId, Timestamp,
 };
 use ministry_wire::hello::{Role, Subject};
 use serde::{Deserialize, Serialize};
@@ -125,6 +125,8 @@ pub struct Government {
     shares: BTreeMap<NodeId, (u8, Timestamp)>,
     pools: Pools,
     retired: BTreeSet<NodeId>,
+    /// The epoch in which each member that is away has left the in-sync set of its group.
+    departures: BTreeMap<PgId, BTreeMap<NodeId, Epoch>>,
 }
 
 impl Government {
@@ -201,6 +203,17 @@ impl Government {
     /// Returns a join token.
     pub fn token(&self, id: &str) -> Option<&JoinToken> {
         self.tokens.get(id)
+    }
+
+    /// Returns whether the certificate of a node is revoked, so that it never returns.
+    pub fn is_revoked(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.condition == NodeCondition::Revoked)
+    }
+
+    /// Returns the epoch in which a member has left the in-sync set of a group. `None`: it is in sync, never was, or left
+    /// before format 6.
+    pub fn departure(&self, pg: PgId, node: NodeId) -> Option<Epoch> {
+        self.departures.get(&pg)?.get(&node).copied()
     }
 
     /// Returns the ids whose certificates are revoked.
@@ -456,11 +469,20 @@ impl Government {
         let epoch = self.last_epoch.next();
         let mut count = 0;
         for change in changes {
-            let group = self.pgs.groups.get_mut(change.pg.0 as usize);
-            if let Some(group) = group.filter(|group| group.can_change(change)) {
-                group.change(change, epoch);
-                count += 1;
+            let Some(group) = self.pgs.get(change.pg) else { continue };
+            if !group.can_change(change) && !group.can_resume(change, |node| self.is_revoked(node))
+            {
+                continue;
             }
+            let group = &mut self.pgs.groups[change.pg.0 as usize];
+            let mut departures = self.departures.remove(&change.pg).unwrap_or_default();
+            departures.extend(group.in_sync.keys().map(|node| (*node, epoch)));
+            group.change(change, epoch);
+            departures.retain(|node, _| group.away.contains_key(node));
+            if !departures.is_empty() {
+                self.departures.insert(change.pg, departures);
+            }
+            count += 1;
         }
         if count == 0 {
             return refused("the placement groups have changed since this was decided");
@@ -761,7 +783,7 @@ mod tests {
         let state = Government { revoked: ["ab".to_owned()].into(), ..Government::default() };
         let mut bytes = encode(&state);
         bytes[0] = 3;
-        bytes.truncate(bytes.len() - 4);
+        bytes.truncate(bytes.len() - 5);
         assert!(bytes.ends_with(b"ab"), "the revoked certificates were its last field");
         assert_eq!(decode::<Government>(&bytes).unwrap(), state);
     }

@@ -14,6 +14,8 @@
 //!
 //! If all in-sync members of a group are away, the group waits for them. After [`GIVEN_UP_AFTER`],
 //! a restarted one is enough. Changes that were acknowledged and not synced may then be lost.
+//! If an operator has revoked all of them, the member that was in sync last begins anew. All changes since are lost.
+//! If revoked members leave no majority, the group goes on without them too.
 //!
 //! If a master does not reach a member that answers the president, one of the two leaves: the
 //! member, or the master if it reaches no other member.
@@ -114,6 +116,9 @@ impl<'a> Planner<'a> {
 
     /// Returns the change that follows from the condition of the group's members.
     fn repair(&mut self, pg: PgId, group: &PlacementGroup) -> Option<GroupChange> {
+        if group.is_stranded(|node| self.view.government.is_revoked(node)) {
+            return self.resume(pg, group);
+        }
         let answering = group.members.iter().filter(|node| self.view.answers(**node)).count();
         if answering < COPIES_MIN.min(group.members.len()) {
             // Nothing would be gained, and members that come back would have to be compared.
@@ -208,8 +213,11 @@ impl<'a> Planner<'a> {
 
     /// Chooses a restarted member if no process has all acknowledged changes any more.
     fn begin_anew(&mut self, pg: PgId, group: &PlacementGroup) -> Option<GroupChange> {
+        let government = self.view.government;
         let (mut restarted, mut is_complete) = (BTreeMap::new(), true);
-        for (node, incarnation) in &group.in_sync {
+        for (node, incarnation) in
+            group.in_sync.iter().filter(|(node, _)| !government.is_revoked(**node))
+        {
             match self.standing(*node, *incarnation) {
                 Standing::Restarted(now) => drop(restarted.insert(*node, now)),
                 Standing::Silent(time) | Standing::Stalled(time) => {
@@ -226,6 +234,35 @@ impl<'a> Planner<'a> {
         let in_sync = restarted.into_iter().filter(|(node, _)| *node == master).collect();
         self.reasons.insert("all in-sync members were restarted".to_owned());
         Some(GroupChange { members: group.members.clone(), pg, from: group.epoch, master, in_sync })
+    }
+
+    /// Goes on without the revoked members, with one that was in sync last. Waits for it, because the others lack more.
+    fn resume(&mut self, pg: PgId, group: &PlacementGroup) -> Option<GroupChange> {
+        let government = self.view.government;
+        let mut members = group.members.clone();
+        members.retain(|node| !government.is_revoked(*node));
+        let age = |node: &NodeId| {
+            (
+                group.in_sync.contains_key(node),
+                government.departure(pg, *node),
+                group.away.contains_key(node),
+            )
+        };
+        let newest = members.iter().map(age).max()?;
+        let best = members
+            .iter()
+            .filter(|node| age(node) == newest)
+            .filter_map(|node| self.view.report(*node));
+        // A process that was not restarted also has the changes that were not synced.
+        let best =
+            best.max_by_key(|report| group.in_sync.get(&report.node) == Some(&report.incarnation))?;
+        let (master, name) = (best.node, best.node.short());
+        self.reasons.insert(match group.in_sync.contains_key(&master) {
+            true => "groups go on without their revoked members".to_owned(),
+            false => format!("placement group {pg} has lost all in-sync members; node {name} may lack its last changes"),
+        });
+        let in_sync = BTreeMap::from([(master, best.incarnation)]);
+        Some(GroupChange { members, pg, from: group.epoch, master, in_sync })
     }
 
     /// Returns the change that makes the preferred member master again, if all members that answer

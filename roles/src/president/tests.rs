@@ -631,6 +631,63 @@ fn a_group_without_any_member_in_sync_waits_for_all_of_them_or_for_a_time() {
     assert!(groups(&world).iter().all(|(master, in_sync)| *in_sync == [*master]));
 }
 
+#[test]
+fn a_group_whose_last_replica_is_revoked_goes_on_with_the_member_that_left_last() {
+    for (first, second) in [(1, 2), (2, 1)] {
+        let (mut world, ..) = World::governed();
+        let members = world.government.pgs().groups[0].members.iter();
+        let members: Vec<u8> = members.map(|node| node.0[0]).collect();
+        let (lost, first, second) = (members[0], members[first], members[second]);
+        for i in [first, second] {
+            world.restart(i, 2);
+            world.settle();
+        }
+        world.silence(lost, 2 * super::replicas::GIVEN_UP_AFTER);
+        world.settle();
+        assert_eq!(groups(&world)[0], (lost, vec![lost]), "it may return");
+        world.give(Order::Revoke { identity: node(lost).to_string() });
+        world.settle();
+        assert_eq!(groups(&world)[0], (second, vec![second]));
+    }
+}
+
+#[test]
+fn a_replacement_is_given_up_only_if_the_joining_node_does_not_answer() {
+    let (mut world, minister, [leaving, clerk], epoch) = World::governed();
+    let mut report = group(MinistryId::ROOT, 5, 10, Some(epoch), epoch);
+    report.voters = [minister, leaving, clerk].map(node).into();
+    world.answer(minister, vec![report]);
+    let replacement = |world: &World| world.government.ministries()[&MinistryId::ROOT].replacement;
+    let drain = |world: &mut World, node, draining| {
+        world.give(Order::SetNodeDraining { node, draining });
+        super::ministry_members::plan(&world.view())
+            .into_iter()
+            .for_each(|due| world.give(due.order));
+    };
+    drain(&mut world, node(leaving), true);
+    let begun = replacement(&world).expect("it is drained");
+    drain(&mut world, node(leaving), false);
+    drain(&mut world, begun.joining, true);
+    assert_eq!(replacement(&world), Some(begun), "the voters may have changed since the report");
+    world.silence(begun.joining.0[0], SUSPECT_AFTER);
+    drain(&mut world, begun.joining, true);
+    assert_eq!(replacement(&world), None);
+}
+
+#[test]
+fn a_replacement_that_the_minister_has_begun_is_ordered_again() {
+    let (mut world, minister, [gone, clerk], epoch) = World::governed();
+    let joining = (0..5).find(|i| ![minister, gone, clerk].contains(i)).expect("five nodes");
+    // The order that gave the replacement up has crossed the request to the minister.
+    let mut joint = group(MinistryId::ROOT, 5, 11, Some(epoch), epoch);
+    (joint.voters, joint.changing) = ([minister, gone, clerk, joining].map(node).into(), true);
+    world.answer(minister, vec![joint]);
+    world.silence(gone, SUSPECT_AFTER);
+    world.settle();
+    let replacement = world.government.ministries()[&MinistryId::ROOT].replacement;
+    assert_eq!(replacement.map(|of| (of.leaving, of.joining)), Some((node(gone), node(joining))));
+}
+
 impl World {
     /// Carries out all decisions. Masters bring new members up to date, and ministers change their
     /// voters, each between two rounds. Returns the number of rounds.

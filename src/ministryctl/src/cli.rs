@@ -484,11 +484,16 @@ pub enum NodeCommand {
 Examples:
   ministryctl node drain 4c1e02ab --wait
   ministryctl node drain 4c1e02ab --undo
+  ministryctl node drain 4c1e02ab --lost --wait
 
 The node may be down. At least three other nodes must be able to take its data.")]
 pub struct NodeDrainArgs {
     /// Id of the node, or its first digits.
     pub node: String,
+    /// The node is down and will never return: revoke its certificate. If it had the only complete
+    /// replica of some data, an older replica takes its place, and the changes since are lost.
+    #[arg(long, conflicts_with = "undo")]
+    pub lost: bool,
     /// Cancel the drain. What was moved stays where it is, except for the node's share.
     #[arg(long, conflicts_with = "wait")]
     pub undo: bool,

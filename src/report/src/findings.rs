@@ -1,6 +1,6 @@
 //! Judges the state of the cluster: what is wrong, whether it heals by itself, and what to do.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ministry_types::NodeId;
 use ministry_types::government::{NodeCondition, NodeEntry};
@@ -314,6 +314,22 @@ fn of_placement(status: &Status, found: &mut Findings) {
             false => (Urgency::Act, "Start the nodes that are down, or let new ones join."),
         };
         found.add(urgency, text, next, Some("ministryctl status".to_owned()));
+    }
+    let mut waiting = BTreeMap::<NodeId, usize>::new();
+    for group in &map.pgs.groups {
+        let is_up = |node: &NodeId| is_alive(map, *node);
+        if !group.in_sync.keys().any(is_up) && group.members.iter().any(is_up) {
+            group.in_sync.keys().for_each(|node| *waiting.entry(*node).or_default() += 1);
+        }
+    }
+    for (node, groups) in waiting {
+        let name = node.short();
+        found.add(
+            Urgency::Act,
+            format!("{groups} placement groups wait for node {name}: no running node has their last changes"),
+            "Start it. If it is lost for good, go on without these changes.",
+            Some(format!("ministryctl node drain {name} --lost --wait")),
+        );
     }
     let domain = |node: &NodeId| map.nodes.get(node).map(|entry| &entry.profile.failure_domain);
     let is_exposed = |group: &&PlacementGroup| {

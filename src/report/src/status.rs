@@ -352,7 +352,7 @@ mod tests {
     use ministry_wire::node::DiskReport;
 
     use super::*;
-    use crate::sample::{part, sample};
+    use crate::sample::{id, part, sample};
 
     #[test]
     fn what_is_wrong_is_said_in_sentences() {
@@ -362,7 +362,12 @@ mod tests {
         assert!(all.contains("node 03030303 at 10.0.0.3:7400 does not answer"), "{all}");
         assert!(all.contains("is down: no majority of its members answers"), "{all}");
         assert!(all.contains("4 of 4 placement groups lack a replica"), "{all}");
-        assert!(!all.contains("full"), "{all}");
+        assert!(!all.contains("full") && !all.contains("wait for node"), "{all}");
+
+        let mut state = sample(3);
+        state.map.pgs.groups[0].in_sync.retain(|node, _| *node == id(3));
+        let all = status(&state).problems.join("\n");
+        assert!(all.contains("1 placement groups wait for node 03030303"), "{all}");
     }
 
     #[test]

@@ -12,7 +12,7 @@ pub const LOG_RECORD_FORMAT: u8 = 2;
 /// Format of a ministry's state.
 pub const NAMESPACE_FORMAT: u8 = 8;
 /// Format of the cluster log's commands and state.
-pub const GOVERNMENT_FORMAT: u8 = 5;
+pub const GOVERNMENT_FORMAT: u8 = 6;
 /// Format of a snapshot.
 pub const SNAPSHOT_FORMAT: u8 = 1;
 /// Format of a chunk file's checksums.

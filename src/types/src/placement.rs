@@ -106,7 +106,26 @@ impl PlacementGroup {
             && change.in_sync.keys().all(|node| new.contains(node))
     }
 
-    /// Applies a change for which [`PlacementGroup::can_change`] is true.
+    /// Returns whether the group cannot go on without members that are lost for good: these are all that were in sync,
+    /// or the others are no majority.
+    pub fn is_stranded(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
+        let left = self.members.iter().filter(|node| !is_lost(**node)).count();
+        self.in_sync.keys().all(|node| is_lost(*node)) || 2 * left <= self.members.len()
+    }
+
+    /// Returns whether the change lets a stranded group go on: the lost members leave, and one of the others begins anew
+    /// with what it has. It must have been in sync, if any of them was.
+    pub fn can_resume(&self, change: &GroupChange, is_lost: impl Fn(NodeId) -> bool) -> bool {
+        let has_all = self.in_sync.contains_key(&change.master);
+        self.epoch == change.from
+            && self.is_stranded(&is_lost)
+            && change.members.iter().eq(self.members.iter().filter(|node| !is_lost(**node)))
+            && change.members.contains(&change.master)
+            && change.in_sync.keys().eq([&change.master])
+            && (has_all || self.in_sync.keys().all(|node| is_lost(*node)))
+    }
+
+    /// Applies a change for which [`PlacementGroup::can_change`] or [`PlacementGroup::can_resume`] is true.
     pub fn change(&mut self, change: &GroupChange, epoch: Epoch) {
         // A restarted master begins anew: it has forgotten what was under way.
         let stays = change.in_sync.get(&self.master) == self.in_sync.get(&self.master);

@@ -277,6 +277,12 @@ impl Cluster {
         self.publish();
     }
 
+    /// Kills a node, and declares it lost for good.
+    pub(super) fn lose(&mut self, id: NodeId) {
+        self.kill(id);
+        self.president.give(Order::Revoke { identity: id.to_string() });
+    }
+
     fn launch(&mut self, id: NodeId) {
         self.launch_with(id, self.map.subscribe());
     }

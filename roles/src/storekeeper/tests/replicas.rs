@@ -226,3 +226,21 @@ async fn a_node_whose_disk_hangs_is_left_out_until_it_works_again() {
     cluster.until_whole().await;
     cluster.assert_members_equal();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_replica_of_a_group_serves_and_is_copied_when_the_others_are_declared_lost() {
+    let mut cluster = Cluster::new(5);
+    let (client, inode, members) = (cluster.client(1), cluster.inode_in(0), cluster.members(0));
+    client.write(inode, 0, bytes(1, 40_000), CHUNK, &[], soon()).await.unwrap();
+    members[..2].iter().for_each(|member| cluster.lose(*member));
+    cluster.president.moves_groups.store(true, Ordering::Relaxed);
+    cluster.govern();
+    assert!(client.read(inode, 0, 40_000, CHUNK, &[], soon()).await.unwrap() == bytes(1, 40_000));
+    let is_healed = |group: &PlacementGroup| {
+        group.in_sync.len() == 3 && members[..2].iter().all(|lost| !group.members.contains(lost))
+    };
+    let mut map = cluster.map.subscribe();
+    let healed = map.wait_for(|map| map.pgs.groups.iter().all(is_healed));
+    timeout(Duration::from_secs(60), healed).await.unwrap().unwrap();
+    assert!(cluster.replicas(0, inode, 40_000).iter().all(|at| *at == bytes(1, 40_000)));
+}

@@ -22,7 +22,11 @@ const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// `node drain`.
 pub async fn drain(global: &Global, args: &NodeDrainArgs) -> Result<(), Failure> {
     let mut access = Access::open(global)?;
-    let node = find(&access.status().await?.map, &args.node)?;
+    let map = access.status().await?.map;
+    let node = find(&map, &args.node)?;
+    if args.lost {
+        revoke(&mut access, &map, node).await?;
+    }
     set_draining(&mut access, node, !args.undo).await?;
     let out = match args.wait {
         true => until_empty(&mut access, global, node).await?,
@@ -36,6 +40,18 @@ pub async fn drain(global: &Global, args: &NodeDrainArgs) -> Result<(), Failure>
         }
         (false, false) => format!("{}\n", left(out)),
     })
+}
+
+/// Revokes the certificate of a node that is down.
+async fn revoke(access: &mut Access, map: &ClusterMap, node: NodeId) -> Result<(), Failure> {
+    if map.nodes.get(&node).is_some_and(|entry| entry.condition == NodeCondition::Alive) {
+        let text = format!("node {} is alive: drain it without --lost", node.short());
+        return Err(Failure::text(Kind::Usage, text));
+    }
+    let change = access.change(Repeat::Harmless, |client, context| async move {
+        client.revoke(context, node.to_string()).await
+    });
+    change.await
 }
 
 async fn set_draining(access: &mut Access, node: NodeId, draining: bool) -> Result<(), Failure> {
