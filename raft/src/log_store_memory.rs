@@ -28,13 +28,13 @@ use crate::type_config::{Entry, LogId, TypeConfig, Vote};
 #[derive(Clone, Default)]
 pub struct MemoryLog {
     disk: Arc<Mutex<Disk>>,
-    sync_time: Duration,
 }
 
 #[derive(Default)]
 struct Disk {
     groups: BTreeMap<GroupId, Copies>,
     waiting: VecDeque<Operation>,
+    sync_time: Duration,
     sync_is_due: bool,
 }
 
@@ -111,7 +111,12 @@ impl Contents {
 impl MemoryLog {
     /// Creates an empty log whose syncs take `sync_time`; 0: they complete at once.
     pub fn new(sync_time: Duration) -> MemoryLog {
-        MemoryLog { disk: Arc::default(), sync_time }
+        MemoryLog { disk: Arc::new(Mutex::new(Disk { sync_time, ..Disk::default() })) }
+    }
+
+    /// Sets the duration of the syncs that begin from now on.
+    pub fn set_sync_time(&self, sync_time: Duration) {
+        self.disk.lock().sync_time = sync_time;
     }
 
     /// Drops everything that was not synced, as a power failure does. The node must have ended.
@@ -133,14 +138,14 @@ impl MemoryLog {
         let mut disk = self.disk.lock();
         disk.groups.entry(operation.group).or_default().current.carry_out(&operation.step)?;
         disk.waiting.push_back(operation);
-        if self.sync_time.is_zero() {
+        if disk.sync_time.is_zero() {
             drop(disk);
             self.sync();
         } else if !disk.sync_is_due {
             disk.sync_is_due = true;
-            let log = self.clone();
+            let (log, sync_time) = (self.clone(), disk.sync_time);
             tokio::spawn(async move {
-                tokio::time::sleep(log.sync_time).await;
+                tokio::time::sleep(sync_time).await;
                 log.sync();
             });
         }

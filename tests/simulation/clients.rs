@@ -18,7 +18,8 @@ use crate::files;
 use crate::history::{Directory, History, Item, Listing, Name, REGISTER_WRITER, Shared};
 use crate::locks;
 use crate::network::{Link, address};
-use crate::shelf;
+use crate::operator::Operator;
+use crate::shelf::{self, Shelf};
 use crate::trace;
 use crate::world::NODES;
 
@@ -26,22 +27,27 @@ use crate::world::NODES;
 const WORKERS: usize = 2;
 /// Duration of a contest for a name, in milliseconds.
 const CONTEST: u64 = 300;
+/// Largest error of the speed of a client's clock, in thousandths. Leases have a margin of 50.
+const DRIFT_MAX: i64 = 40;
 /// Pause before a client that could not connect tries again.
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// The clock of a client's machine. It continues while the client is paused.
-#[derive(Debug)]
-pub struct WorldClock;
+#[derive(Debug, Default)]
+pub struct WorldClock {
+    /// Microseconds that it gains in a millisecond.
+    drift: i64,
+}
 
 impl LeaseClock for WorldClock {
     fn now(&self) -> Duration {
-        Duration::from_millis(trace::tick())
+        Duration::from_micros(trace::tick() * (1_000 + self.drift).cast_unsigned())
     }
 }
 
 /// Connects a client; tries again until it succeeds.
 pub async fn connect(link: Link, security: Arc<Security>, rng: &mut SmallRng) -> Client {
-    connect_by(link, security, rng, Arc::new(WorldClock), Caching::Read).await
+    connect_by(link, security, rng, Arc::new(WorldClock::default()), Caching::Read).await
 }
 
 /// Connects a client with this clock and these caches.
@@ -74,8 +80,10 @@ pub fn me() -> Caller {
     Caller::root()
 }
 
-/// Creates the directories and files of the workload.
+/// Creates the directories and files of the workload, and ministries for some directories. Needs the certificate of an
+/// operator.
 pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rng: SmallRng) {
+    let operator = Operator::new(link.clone(), Arc::clone(&security));
     let client = connect(link, security, &mut rng).await;
     let make = async |parent: InodeId, name: &str, new: NewObject| match client
         .create(&me(), parent, name.as_bytes(), new)
@@ -89,6 +97,10 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
     };
     for directory in Directory::ALL {
         let inode = make(InodeId::ROOT, directory.name(), NewObject::directory(0o755)).await;
+        // Objects move between the other directories.
+        if matches!(directory, Directory::Ring | Directory::Contest) && rng.random_bool(0.5) {
+            operator.create_ministry(inode, directory.name()).await;
+        }
         let set =
             client.setxattr(&me(), inode, DIRSYNC_XATTR, Bytes::new(), XattrMode::Create).await;
         if let Err(error) = set {
@@ -108,7 +120,11 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
         history.anchor = anchor;
     });
     files::prepare(&shared, &client, &mut rng).await;
-    shelf::prepare(&shared, &client).await;
+    let shelf = make(InodeId::ROOT, "shelf", NewObject::directory(0o755)).await;
+    if rng.random_bool(0.5) {
+        operator.create_ministry(shelf, "shelf").await;
+    }
+    shared.with(|history| history.shelf = Shelf::new(shelf));
     client.shutdown().await;
     trace::note("everything is prepared");
     shared.works(false);
@@ -125,7 +141,7 @@ pub async fn work(
 ) {
     let cache = if rng.random_bool(0.8) { Caching::Full } else { Caching::Read };
     shared.with(|history| history.write_later[number] = cache == Caching::Full);
-    let clock = Arc::new(WorldClock);
+    let clock = Arc::new(WorldClock { drift: rng.random_range(-DRIFT_MAX..=DRIFT_MAX) });
     let client = connect_by(link.clone(), security.clone(), &mut rng, clock.clone(), cache).await;
     let writer = connect_by(link, security, &mut rng, clock, Caching::Full).await;
     if rng.random_bool(0.2) {
@@ -225,7 +241,13 @@ impl Worker {
 
     fn settle(&mut self, what: &str, item: usize, result: Result<(), FsError>) -> bool {
         let what = format!("{} {what}", self.name);
-        let certain = self.shared.with(|history| history.answer(&what, item, result));
+        let certain = self.shared.with(|history| {
+            if result == Err(FsError::Damaged) && history.may_have_lost(self.client_number) {
+                history.items[item].places.pop();
+                return false;
+            }
+            history.answer(&what, item, result)
+        });
         if certain {
             self.items.push(item);
         }
@@ -457,6 +479,7 @@ async fn move_token(shared: Shared, client: Client) {
                 shared.with(|history| history.counts.unknown += 1);
                 uncertain = true;
             }
+            Err(FsError::Damaged) if shared.with(|history| history.may_have_lost(0)) => {}
             Err(FsError::NotFound) if uncertain => {
                 at = next;
                 continue;
@@ -481,7 +504,7 @@ async fn write_register(shared: Shared, client: Client) {
     let mut number = 0_u64;
     while !shared.is_stopping() {
         number += 1;
-        shared.with(|history| history.register.1.issued = number);
+        shared.with(|history| history.ask_register(number));
         let bytes = Bytes::copy_from_slice(&number.to_be_bytes());
         let written = client.write(&handle, 0, bytes).await;
         trace::note(format_args!("the register to {number}: {written:?}"));
@@ -540,8 +563,8 @@ async fn inspect_all(shared: &Shared, client: &Client) -> Result<(), FsError> {
             let (names, claimed) = links.entry(entry.inode).or_default();
             (*names, *claimed) = (*names + 1, attributes.links);
         }
-        Some(_) => {}
-        None => trace::breach(format_args!("{entry:?} has no attributes")),
+        _ if entry.kind == FileKind::Directory => {}
+        _ => trace::breach(format_args!("{entry:?} has no attributes")),
     };
     list_all(client, InodeId::ROOT).await?.iter().for_each(&mut count);
     for directory in Directory::ALL {

@@ -5,13 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ministry_types::{MinistryId, NodeId};
+use ministry_storage::chunk_store::data_path;
+use ministry_types::{MinistryId, NodeId, ObjectId};
 use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 
 use crate::history::Shared;
 use crate::network::{HostId, Weather};
+use crate::pages::PAGE_BYTES;
 use crate::trace;
 use crate::world::{NODES, World};
 
@@ -22,14 +24,20 @@ const GIVEN_UP_AFTER: u64 = 3_500;
 /// Number of faults that take effect in a run, at least.
 const FAULTS: usize = 20;
 
+/// Number of bits that flip in a run that has this fault.
+const BIT_FLIPS: usize = 12;
+
+/// The bits of all nodes.
+const ALL_NODES: u8 = (1 << NODES) - 1;
+
 /// Marks the lines of the plan in a trace.
 pub const PLANNED: &str = "planned at";
 
 /// Victim of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whom {
-    /// The minister of the root ministry.
-    Minister,
+    /// The minister of the ministry at this place among all, which wraps around. 0 is the root ministry.
+    Minister(usize),
     /// The president.
     President,
     /// The master of a file that is being written.
@@ -49,7 +57,19 @@ pub enum Way {
     Out,
 }
 
-/// A fault. The last number is its duration in milliseconds.
+impl Way {
+    /// Returns the senders and receivers between which a partition of a host holds messages.
+    fn between(self, host: HostId, others: impl Iterator<Item = HostId>) -> Vec<(HostId, HostId)> {
+        let pairs = |other| match self {
+            Way::Both => vec![(other, host), (host, other)],
+            Way::In => vec![(other, host)],
+            Way::Out => vec![(host, other)],
+        };
+        others.flat_map(pairs).collect()
+    }
+}
+
+/// A fault. A last number of type `u64` is its duration in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Fault {
     /// A node crashes and restarts.
@@ -71,6 +91,26 @@ pub enum Fault {
     Split(u8, u64),
     /// Connections break and stall.
     Storm(u64),
+    /// A client is partitioned from the nodes that are given by the bits. Its messages arrive afterwards.
+    CutOffClient(usize, u8, Way, u64),
+    /// Each sync of a node's log takes so many milliseconds.
+    SlowDisk(Whom, u64, u64),
+    /// Syncs of a node's file data fail. The duration begins when its process ends.
+    FailedDisk(Whom, u64),
+    /// The wall clock of a node jumps by so many milliseconds.
+    ClockJump(Whom, i64),
+    /// A node loses all its disks, and joins as a new node. The operator removes the old one.
+    Wipe(Whom, u64),
+    /// A bit of a file flips on the disk of this node.
+    BitFlip(usize),
+}
+
+impl Fault {
+    /// Returns whether it must find a victim. The president may be the minister during the whole run, and a node may
+    /// have none of the files.
+    fn is_required(self) -> bool {
+        !matches!(self, Fault::Rift(_) | Fault::BitFlip(_))
+    }
 }
 
 struct Planned {
@@ -85,6 +125,8 @@ pub struct Faults {
     ends: Vec<(u64, End)>,
     cuts: BTreeMap<(HostId, HostId), u32>,
     storms: u32,
+    /// Nodes whose syncs fail, with the time that they will be down.
+    failing: BTreeMap<usize, u64>,
     rng: SmallRng,
     clients: Vec<HostId>,
     shared: Shared,
@@ -98,6 +140,7 @@ enum End {
     Start(usize),
     Heal(Vec<(HostId, HostId)>),
     Calm,
+    SpeedUp(usize),
 }
 
 impl Faults {
@@ -113,22 +156,30 @@ impl Faults {
         let mut rng = SmallRng::seed_from_u64(seed);
         // Every run has these faults; the others are random.
         let mut wanted = vec![
-            Fault::Crash(Whom::Minister, rng.random_range(300..4_000)),
+            Fault::Crash(Whom::Minister(0), rng.random_range(300..4_000)),
             Fault::CutOff(draw_whom(&mut rng), draw_way(&mut rng), rng.random_range(500..8_000)),
             Fault::Pause(draw_whom(&mut rng), rng.random_range(500..8_000)),
             Fault::Storm(rng.random_range(2_000..6_000)),
             Fault::Blackout(rng.random_range(300..2_000)),
         ];
-        if rng.random_ratio(1, 2) {
-            // Each new minister gives sessions their whole time again, so only a long pause ends one.
-            let client = rng.random_range(0..clients.len());
-            wanted.push(Fault::PauseClient(client, rng.random_range(10_000..16_000)));
+        // Each new minister gives sessions their whole time again, so only a long absence ends one.
+        let (client, time) = (rng.random_range(0..clients.len()), rng.random_range(10_000..15_000));
+        let nodes = if rng.random_bool(0.5) { ALL_NODES } else { rng.random_range(1..ALL_NODES) };
+        match rng.random_range(0..3) {
+            0 => wanted.push(Fault::PauseClient(client, time)),
+            1 => wanted.push(Fault::CutOffClient(client, nodes, draw_way(&mut rng), time)),
+            _ => {}
+        }
+        // Only one node loses data for good, because a write needs only two replicas.
+        match rng.random_range(0..4) {
+            0 => wanted.push(Fault::Wipe(draw_whom(&mut rng), rng.random_range(300..4_000))),
+            1 => wanted.extend([Fault::BitFlip(rng.random_range(0..NODES)); BIT_FLIPS]),
+            _ => {}
         }
         for _ in 0..rng.random_range(2..6) {
             wanted.push(draw(&mut rng, clients.len()));
         }
-        // A rift may find no victim.
-        while wanted.iter().filter(|fault| !matches!(fault, Fault::Rift(_))).count() < FAULTS {
+        while wanted.iter().filter(|fault| fault.is_required()).count() < FAULTS {
             wanted.push(draw_brief(&mut rng, clients.len()));
         }
         wanted.shuffle(&mut rng);
@@ -147,6 +198,7 @@ impl Faults {
             ends: Vec::new(),
             cuts: BTreeMap::new(),
             storms: 0,
+            failing: BTreeMap::new(),
             rng,
             clients,
             shared,
@@ -162,6 +214,14 @@ impl Faults {
             std::mem::take(&mut self.ends).into_iter().partition(|(at, _)| *at <= now);
         self.ends = later;
         due.into_iter().for_each(|(_, end)| self.end(world, end));
+        for (node, time) in std::mem::take(&mut self.failing) {
+            if world.has_given_up(node) {
+                self.bit("failed sync");
+                self.crash(world, node, now + time);
+            } else if world.is_failing(node) {
+                self.failing.insert(node, time);
+            }
+        }
         let mut waiting = Vec::new();
         for planned in std::mem::take(&mut self.planned) {
             // A fault without a victim waits: the victim may be down or not appointed yet.
@@ -174,16 +234,20 @@ impl Faults {
 
     /// Returns whether all required faults have started.
     pub fn all_begun(&self) -> bool {
-        self.planned.iter().all(|planned| matches!(planned.fault, Fault::Rift(_)))
+        self.planned.iter().all(|planned| !planned.fault.is_required())
     }
 
     /// Ends all faults: crashed nodes start, and partitions heal.
     pub fn heal(&mut self, world: &mut World) {
         trace::note("everything heals");
         let left = std::mem::take(&mut self.planned);
-        // The president may be the minister during the whole run, so a rift is not required.
-        let missed = left.iter().filter(|planned| !matches!(planned.fault, Fault::Rift(_)));
+        let missed = left.iter().filter(|planned| planned.fault.is_required());
         self.missed.extend(missed.map(|planned| format!("{:?}", planned.fault)));
+        for node in std::mem::take(&mut self.failing).into_keys() {
+            if world.is_failing(node) {
+                self.crash(world, node, 0);
+            }
+        }
         let ends = std::mem::take(&mut self.ends);
         ends.into_iter().for_each(|(_, end)| self.end(world, end));
         world.end_pauses();
@@ -209,7 +273,7 @@ impl Faults {
                 trace::note(format_args!("{fault:?}"));
                 self.crash(world, node, now + time);
                 self.bit(match whom {
-                    Whom::Minister => "crash of the minister",
+                    Whom::Minister(_) => "crash of the minister",
                     Whom::President => "crash of the president",
                     Whom::Master => "crash of a master",
                     Whom::Node(_) => "crash of a node",
@@ -231,7 +295,7 @@ impl Faults {
                 };
                 world.pause(node, time);
                 self.bit(match whom {
-                    Whom::Minister => "pause of the minister",
+                    Whom::Minister(_) => "pause of the minister",
                     Whom::President => "pause of the president",
                     Whom::Master => "pause of a master",
                     Whom::Node(_) => "pause of a node",
@@ -240,28 +304,21 @@ impl Faults {
             Fault::PauseClient(client, time) => {
                 world.pause(self.clients[client], time);
                 if time >= GIVEN_UP_AFTER {
-                    self.shared.with(|history| history.stopped(client));
+                    self.shared.with(|history| history.stopped(client, now));
                 }
                 self.bit("pause of a client")
             }
             Fault::CutOff(whom, way, time) => {
                 let Some(node) = self.find(world, whom) else { return false };
                 let others = (0..NODES).chain(self.clients.iter().copied());
-                let others: Vec<_> = others.filter(|other| *other != node).collect();
-                let into = others.iter().map(|other| (*other, node));
-                let out = others.iter().map(|other| (node, *other));
-                let pairs: Vec<_> = match way {
-                    Way::Both => into.chain(out).collect(),
-                    Way::In => into.collect(),
-                    Way::Out => out.collect(),
-                };
+                let pairs = way.between(node, others.filter(|other| *other != node));
                 trace::note(format_args!("{fault:?}: node {node}"));
                 self.cut(world, pairs, now + time);
                 self.bit(if way == Way::Both { "cut-off" } else { "one-way cut-off" })
             }
             Fault::Rift(time) => {
                 let (president, minister) =
-                    (self.find(world, Whom::President), self.find(world, Whom::Minister));
+                    (self.find(world, Whom::President), self.find(world, Whom::Minister(0)));
                 let (Some(president), Some(minister)) = (president, minister) else { return false };
                 if president == minister {
                     return false;
@@ -272,7 +329,7 @@ impl Faults {
                 self.bit("rift")
             }
             Fault::LostQuorum(time) => {
-                let Some(minister) = self.find(world, Whom::Minister) else { return false };
+                let Some(minister) = self.find(world, Whom::Minister(0)) else { return false };
                 let map = world.map(minister);
                 let root = map.as_ref().and_then(|map| map.ministries.get(&MinistryId::ROOT));
                 let Some(root) = root else { return false };
@@ -304,7 +361,82 @@ impl Faults {
                 self.until(now + time, End::Calm);
                 self.bit("storm")
             }
+            Fault::CutOffClient(client, nodes, way, time) => {
+                trace::note(format_args!("{fault:?}"));
+                let nodes = (0..NODES).filter(|node| nodes >> node & 1 == 1);
+                self.cut(world, way.between(self.clients[client], nodes), now + time);
+                if time >= GIVEN_UP_AFTER {
+                    // It goes on writing until its lease has expired.
+                    self.shared.with(|history| history.stopped(client, now + time));
+                }
+                self.bit("cut-off of a client")
+            }
+            Fault::SlowDisk(whom, sync, time) => {
+                let Some(node) = self.find(world, whom) else { return false };
+                trace::note(format_args!("{fault:?}: node {node}"));
+                world.slow_disk(node, Some(sync));
+                self.until(now + time, End::SpeedUp(node));
+                self.bit("slow disk")
+            }
+            Fault::FailedDisk(whom, time) => {
+                let Some(node) = self.find(world, whom) else { return false };
+                trace::note(format_args!("{fault:?}: node {node}"));
+                world.fail_disk(node);
+                self.failing.insert(node, time);
+                true
+            }
+            Fault::ClockJump(whom, milliseconds) => {
+                let Some(node) = self.find(world, whom) else { return false };
+                trace::note(format_args!("{fault:?}: node {node}"));
+                world.move_clock(node, milliseconds);
+                self.bit("clock jump")
+            }
+            Fault::Wipe(whom, time) => {
+                let Some(node) = self.find(world, whom) else { return false };
+                trace::note(format_args!("{fault:?}: node {node}"));
+                self.shared.with(|history| history.wiped = Some(world.id(node)));
+                self.crash(world, node, now + time);
+                world.wipe_node(node);
+                self.bit("wiped node")
+            }
+            Fault::BitFlip(node) => self.flip_bit(world, node) && self.bit("bit flip"),
         }
+    }
+
+    /// Flips a bit of the data or of the checksums of a file. Returns `false` if the node does not have the one that
+    /// was drawn.
+    fn flip_bit(&mut self, world: &World, node: usize) -> bool {
+        let (number, object, page) = self.shared.with(|history| {
+            let number = *history.slots.choose(&mut self.rng).expect("there are files");
+            let file = &history.files.all[number];
+            (
+                number,
+                ObjectId { inode: file.inode, pg: file.pg },
+                self.rng.random_range(0..file.pages()),
+            )
+        });
+        let (path, offset) = match self.rng.random_bool(0.8) {
+            true => (data_path(object), page * PAGE_BYTES + self.rng.random_range(0..PAGE_BYTES)),
+            // A block of header, then four bytes for each page.
+            false => (data_path(object).replace(".data", ".sum"), PAGE_BYTES + 4 * page),
+        };
+        let mask = 1 << self.rng.random_range(0..8);
+        let has_flipped = world.disk(node).damage(&path, offset as u64, mask);
+        if has_flipped {
+            trace::note(format_args!(
+                "a bit flips on node {node}: page {page} of inode {} in {path}",
+                object.inode
+            ));
+            let map = world.newest_map();
+            let in_sync = map
+                .iter()
+                .filter_map(|map| map.pgs.get(object.pg))
+                .flat_map(|group| &group.in_sync);
+            let mut others = in_sync.filter(|(id, _)| **id != world.id(node));
+            let is_alone = !others.any(|(id, process)| world.is_running(*id, *process));
+            self.shared.with(|history| history.files.flipped(number, page, is_alone));
+        }
+        has_flipped
     }
 
     /// Returns the victim, if it is running.
@@ -315,7 +447,10 @@ impl Faults {
                 return false;
             };
             match whom {
-                Whom::Minister => status.ministries.values().any(Option::is_some),
+                Whom::Minister(place) => world.map(*number).is_some_and(|map| {
+                    let ministry = map.ministries.keys().cycle().nth(place);
+                    ministry.is_some_and(|id| matches!(status.ministries.get(id), Some(Some(_))))
+                }),
                 Whom::President => status.president,
                 Whom::Master => masters.contains(&status.node),
                 Whom::Node(wanted) => wanted == *number,
@@ -359,6 +494,7 @@ impl Faults {
                     }
                 }
             }
+            End::SpeedUp(node) => world.slow_disk(node, None),
             End::Calm => {
                 self.storms -= 1;
                 if self.storms == 0 {
@@ -372,7 +508,7 @@ impl Faults {
 
 fn draw_whom(rng: &mut SmallRng) -> Whom {
     match rng.random_range(0..4) {
-        0 => Whom::Minister,
+        0 => Whom::Minister(rng.random_range(0..4)),
         1 => Whom::President,
         2 => Whom::Master,
         _ => Whom::Node(rng.random_range(0..NODES)),
@@ -386,25 +522,35 @@ fn draw_way(rng: &mut SmallRng) -> Way {
 /// Draws a fault that ends about when others begin to act on it.
 fn draw_brief(rng: &mut SmallRng, clients: usize) -> Fault {
     let (whom, time) = (Whom::Node(rng.random_range(0..NODES)), rng.random_range(50..700));
-    match rng.random_range(0..10) {
+    match rng.random_range(0..12) {
         0 => Fault::Crash(whom, time),
         1..4 => Fault::Pause(whom, time),
         4..6 => Fault::PauseClient(rng.random_range(0..clients), time),
         6..9 => Fault::CutOff(whom, draw_way(rng), time),
-        _ => Fault::Split(rng.random_range(1..31), time),
+        9 => {
+            let (client, nodes) = (rng.random_range(0..clients), rng.random_range(1..=ALL_NODES));
+            Fault::CutOffClient(client, nodes, draw_way(rng), time)
+        }
+        10 => Fault::ClockJump(draw_whom(rng), rng.random_range(-3_600_000..3_600_000)),
+        _ => Fault::Split(rng.random_range(1..ALL_NODES), time),
     }
 }
 
 fn draw(rng: &mut SmallRng, clients: usize) -> Fault {
     match rng.random_range(0..100) {
-        0..35 => Fault::Crash(draw_whom(rng), rng.random_range(300..5_000)),
+        0..8 => Fault::FailedDisk(draw_whom(rng), rng.random_range(300..3_000)),
+        8..15 => {
+            let (sync, time) = (rng.random_range(50..1_500), rng.random_range(1_000..8_000));
+            Fault::SlowDisk(draw_whom(rng), sync, time)
+        }
+        15..35 => Fault::Crash(draw_whom(rng), rng.random_range(300..5_000)),
         35..45 => Fault::Blackout(rng.random_range(300..2_000)),
         45..60 => Fault::Pause(draw_whom(rng), rng.random_range(500..10_000)),
         60..67 => Fault::PauseClient(rng.random_range(0..clients), rng.random_range(3_000..9_000)),
         67..80 => Fault::CutOff(draw_whom(rng), draw_way(rng), rng.random_range(500..10_000)),
         80..85 => Fault::Rift(rng.random_range(500..8_000)),
         85..90 => Fault::LostQuorum(rng.random_range(500..8_000)),
-        90..95 => Fault::Split(rng.random_range(1..31), rng.random_range(500..8_000)),
+        90..95 => Fault::Split(rng.random_range(1..ALL_NODES), rng.random_range(500..8_000)),
         _ => Fault::Storm(rng.random_range(1_000..6_000)),
     }
 }

@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ministry_client::{Client, FileHandle, OpenFlags};
+use ministry_client::{Client, FileHandle, NewObject, OpenFlags};
 use ministry_types::operations::SetAttributes;
 use ministry_types::{Attributes, FsError, InodeId, Layout, ObjectId, SpaceChange};
 use rand::Rng;
@@ -24,6 +24,7 @@ use tokio::time::sleep;
 use crate::clients::me;
 use crate::history::{History, Shared};
 use crate::pages::{Change, Content, PAGE_BYTES};
+use crate::run::CLIENTS;
 use crate::trace;
 use crate::world::World;
 
@@ -48,7 +49,7 @@ const READER_PAUSE: Range<u64> = 100..300;
 pub async fn prepare(shared: &Shared, client: &Client, rng: &mut SmallRng) {
     for slot in 0..=COMMON {
         let name = format!("file-{slot}");
-        match create(shared, client, rng, &name).await {
+        match create(shared, client, rng, slot, (InodeId::ROOT, &name)).await {
             Ok((file, _)) => shared.with(|history| history.slots.push(file)),
             Err(error) => trace::breach(format_args!("{name} cannot be made: {error}")),
         }
@@ -60,16 +61,18 @@ async fn create(
     shared: &Shared,
     client: &Client,
     rng: &mut SmallRng,
-    name: &str,
+    slot: usize,
+    (parent, name): (InodeId, &str),
 ) -> Result<(usize, FileHandle), FsError> {
     let flags = OpenFlags::READ_WRITE;
     let text = name.as_bytes();
     let (attributes, handle) =
-        client.create_and_open(&me(), InodeId::ROOT, text, 0o644, flags, true).await?;
+        client.create_and_open(&me(), parent, text, 0o644, flags, true).await?;
     let inode = attributes.inode;
-    let pages = rng.random_range(PAGES);
+    let (pages, writer) = (rng.random_range(PAGES), (slot != COMMON).then_some(slot % CLIENTS));
     let pg = client.map().borrow().pgs.group_of(inode, 0).expect("the cluster has storage");
-    let file = shared.with(|history| history.files.add(name.to_owned(), (inode, pg), pages));
+    let file = shared
+        .with(|history| history.files.add((parent, name.to_owned()), (inode, pg), pages, writer));
     let open = Open { shared, client, file, handle: &handle };
     if !open.write(0..pages).await {
         return Err(FsError::TimedOut);
@@ -151,7 +154,12 @@ impl Open<'_> {
     async fn read(&self, pages: Range<usize>) -> Result<(), FsError> {
         let (offset, length) = (pages.start * PAGE_BYTES, pages.len() * PAGE_BYTES);
         let view = self.shared.with(|history| history.files.view(self.file, pages));
-        let bytes = self.client.read(self.handle, offset as u64, length).await?;
+        let may_be_damaged =
+            || self.shared.with(|history| history.files.all[self.file].may_be_damaged);
+        let bytes = match self.client.read(self.handle, offset as u64, length).await {
+            Err(FsError::Damaged) if may_be_damaged() => return Ok(()),
+            read => read?,
+        };
         self.shared.with(|history| history.files.check(&view, &bytes));
         Ok(())
     }
@@ -199,7 +207,7 @@ pub async fn write(slot: usize, shared: Shared, client: Client, mut rng: SmallRn
         if rng.random_bool(0.25) {
             burst(open, &mut rng).await;
         }
-        if rng.random_bool(0.02) || !round(open, &mut rng).await {
+        if rng.random_bool(0.04) || !round(open, &mut rng).await {
             match replace(slot, open, &mut rng).await {
                 Some(new) => (file, handle) = new,
                 None => return,
@@ -300,25 +308,34 @@ async fn round(open: Open<'_>, rng: &mut SmallRng) -> bool {
     results.into_iter().all(|is_usable| is_usable)
 }
 
-/// Removes a file and creates one with the same name. After an unknown outcome, the new file gets
+/// Removes a file and creates one with the same name, often in a new directory. After an unknown outcome, the new file gets
 /// another name, because the minister may still remove or create the first one later. Returns
 /// `None` if the clients are stopped before.
 async fn replace(slot: usize, open: Open<'_>, rng: &mut SmallRng) -> Option<(usize, FileHandle)> {
     let Open { shared, client, file, .. } = open;
-    let mut name = shared.with(|history| {
+    let (parent, mut name) = shared.with(|history| {
         let old = &mut history.files.all[file];
         old.is_removed = true;
-        old.name.clone()
+        (old.parent, old.name.clone())
     });
-    let mut removed = client.unlink(&me(), InodeId::ROOT, name.as_bytes()).await;
+    let mut removed = client.unlink(&me(), parent, name.as_bytes()).await;
     trace::note(format_args!("{name} is removed: {removed:?}"));
     while !shared.is_stopping() {
         match removed {
             Ok(()) => {}
             Err(FsError::TimedOut) => name.push('+'),
+            Err(FsError::Damaged | FsError::NotFound | FsError::Stale)
+                if shared.with(|history| history.may_have_lost(slot % CLIENTS)) =>
+            {
+                name.push('+');
+            }
             Err(error) => trace::breach(format_args!("{name} cannot be replaced: {error}")),
         }
-        match create(shared, client, rng, &name).await {
+        let parent = match rng.random_bool(0.5) {
+            true => new_directory(shared, client).await.unwrap_or(InodeId::ROOT),
+            false => InodeId::ROOT,
+        };
+        match create(shared, client, rng, slot, (parent, &name)).await {
             Ok((new, handle)) => {
                 shared.with(|history| history.slots[slot] = new);
                 return Some((new, handle));
@@ -327,6 +344,13 @@ async fn replace(slot: usize, open: Open<'_>, rng: &mut SmallRng) -> Option<(usi
         }
     }
     None
+}
+
+/// Creates a directory, which a client that writes later gets for itself.
+async fn new_directory(shared: &Shared, client: &Client) -> Result<InodeId, FsError> {
+    let name = format!("directory-{}", shared.with(History::serial));
+    let new = NewObject::directory(0o755);
+    Ok(client.create(&me(), InodeId::ROOT, name.as_bytes(), new).await?.inode)
 }
 
 /// Reads parts of all files until the clients are stopped.
@@ -388,21 +412,23 @@ fn refused(shared: &Shared, file: usize, error: FsError) {
 /// At the end, reads all files and compares them with the history.
 pub async fn inspect(shared: &Shared, client: &Client) -> Result<(), FsError> {
     for file in shared.with(|history| history.slots.clone()) {
-        let (name, inode, pages, is_removed) = shared.with(|history| {
+        let (parent, name, inode, pages, is_removed) = shared.with(|history| {
             let file = &history.files.all[file];
-            (file.name.clone(), file.inode, file.pages(), file.is_removed)
+            (file.parent, file.name.clone(), file.inode, file.pages(), file.is_removed)
         });
         if is_removed {
             continue;
         }
-        let attributes = client.lookup(&me(), InodeId::ROOT, name.as_bytes()).await?;
+        let attributes = client.lookup(&me(), parent, name.as_bytes()).await?;
         if attributes.inode != inode {
             trace::breach(format_args!("{name} is inode {}, not {inode}", attributes.inode));
         }
         let handle = client.open(&me(), inode, OpenFlags::READ).await?;
         Open { shared, client, file, handle: &handle }.read(0..pages).await?;
         client.close(handle).await;
-        shared.with(|history| history.inspected.push(attributes));
+        if !shared.with(|history| history.files.all[file].may_be_damaged) {
+            shared.with(|history| history.inspected.push(attributes));
+        }
     }
     Ok(())
 }

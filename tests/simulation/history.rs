@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use ministry_types::{Attributes, FileKind, FsError, InodeId};
+use ministry_types::{Attributes, FileKind, FsError, InodeId, NodeId};
 use parking_lot::Mutex;
 
 use crate::pages::Files;
@@ -105,8 +105,8 @@ pub struct History {
     pub register: (InodeId, Number),
     /// Highest number of the register that another client than its writer has read.
     pub register_shown: u64,
-    /// When the writer of the register was stopped for long, and its newest number then.
-    register_stops: Vec<(u64, u64)>,
+    /// When the writer of the register was stopped or cut off for long, and its newest number at the end of that.
+    register_stops: Vec<(Range<u64>, u64)>,
     /// A file that gets several names.
     pub anchor: InodeId,
     /// The file that all clients lock.
@@ -125,6 +125,8 @@ pub struct History {
     pub write_later: [bool; CLIENTS],
     /// Whether each client was stopped for so long that others no longer waited for it.
     pub was_stopped: [bool; CLIENTS],
+    /// The node that has lost its disks.
+    pub wiped: Option<NodeId>,
     /// Numbers of answers by type.
     pub counts: Counts,
     serial: u64,
@@ -179,27 +181,41 @@ impl History {
         self.serial
     }
 
-    /// Records that a client is stopped for so long that others no longer wait for it. They may not see the last
-    /// data that it has written, until it runs again.
-    pub fn stopped(&mut self, client: usize) {
+    /// Records that a client is stopped or cut off for so long that others no longer wait for it. They may not see the
+    /// last data that it writes up to the time `until`.
+    pub fn stopped(&mut self, client: usize, until: u64) {
         self.was_stopped[client] = true;
         self.shelf.stopped();
         if client == REGISTER_WRITER {
-            self.register_stops.push((trace::tick(), self.register.1.issued));
+            self.register_stops.push((trace::tick()..until, self.register.1.issued));
         }
         if self.write_later[client] {
-            let files = self.slots.iter().skip(client).step_by(CLIENTS).chain(self.slots.last());
-            files.for_each(|file| self.files.is_stopped(*file));
+            self.files.is_stopped(client, until);
+        }
+    }
+
+    /// Returns whether a client may have lost changes in its own directories. Its calls can then fail without an effect.
+    pub fn may_have_lost(&self, client: usize) -> bool {
+        self.was_stopped[client] && self.write_later[client]
+    }
+
+    /// Records a write of the register before it is requested.
+    pub fn ask_register(&mut self, number: u64) {
+        self.register.1.issued = number;
+        for (_, issued) in
+            self.register_stops.iter_mut().filter(|(time, _)| time.contains(&trace::tick()))
+        {
+            *issued = number;
         }
     }
 
     /// Returns whether this write of the register may be missing (decision 0008): its writer was stopped for long, and a
     /// new minister has begun since.
     pub fn register_may_lack(&self, number: u64) -> bool {
-        self.register_stops.iter().any(|(at, issued)| {
-            (issued.saturating_sub(1)..=*issued).contains(&number)
-                && trace::has_since(*at, "reclaim complete")
-        })
+        let may_lack = |(time, issued): &(Range<u64>, u64)| {
+            number <= *issued && trace::has_since(time.start, "reclaim complete")
+        };
+        self.register_stops.iter().any(may_lack)
     }
 
     /// Returns the inode of a directory.

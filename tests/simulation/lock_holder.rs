@@ -160,7 +160,7 @@ fn a_holder_out_of_contact(clock: Arc<dyn LeaseClock>) {
     });
     let shared = Arc::clone(&scene);
     world.start_client("successor", |link, security, mut rng| async move {
-        let clock = Arc::new(WorldClock);
+        let clock = Arc::new(WorldClock::default());
         take_over(connect_by(link, security, &mut rng, clock, Caching::Read).await, shared).await;
     });
     let at = |stage: fn(&Stage) -> bool| {
@@ -184,7 +184,7 @@ fn a_holder_out_of_contact(clock: Arc<dyn LeaseClock>) {
 
 #[test]
 fn a_client_that_is_cut_off_stops_writing_when_its_lease_is_over() {
-    a_holder_out_of_contact(Arc::new(WorldClock));
+    a_holder_out_of_contact(Arc::new(WorldClock::default()));
 }
 
 #[test]

@@ -24,6 +24,7 @@ mod clock;
 mod counters;
 mod faults;
 mod files;
+mod handovers;
 mod history;
 mod lock_holder;
 mod locks;
@@ -75,17 +76,23 @@ const PAIRS: u64 = 3;
 /// Events that must occur in at least one of the runs.
 const WANTED: &[&str] = &[
     "answers from caches",
+    "bit flip",
     "blackout",
+    "blocks repaired",
     "changes in journals",
+    "clock jump",
     "crash of a master",
     "crash of the president",
+    "cut-off of a client",
     "existing objects given",
+    "failed sync",
     "file holes",
     "file pages lost",
     "file pages read",
     "file pages written",
     "file syncs",
     "file truncations",
+    "late messages of clients",
     "leads handed over",
     "leases evicted",
     "leases given up",
@@ -101,9 +108,11 @@ const WANTED: &[&str] = &[
     "replies lost",
     "rift",
     "sessions lost",
+    "slow disk",
     "snapshots installed",
     "split",
     "storage nodes brought up to date",
+    "wiped node",
 ];
 /// Number of seeds within which a deliberate bug must be detected.
 const MUTANT_SEEDS: u64 = 10;

@@ -23,6 +23,7 @@ use std::task::{Context, Poll, Waker};
 use futures::FutureExt;
 use futures::future::{BoxFuture, poll_fn};
 use ministry_transport::{BoxedStream, Connector, Listener};
+use ministry_types::limits::SESSION_TIMEOUT;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -71,6 +72,8 @@ pub struct Seen {
     pub stalled: u64,
     /// Messages held by a partition.
     pub held: u64,
+    /// Messages of clients that arrived after more than the lifetime of a session.
+    pub late: u64,
 }
 
 enum Parcel {
@@ -337,7 +340,11 @@ impl Hub {
             ends[to].coming.iter_mut().for_each(|on| on.due = on.due.max(again));
             return false;
         }
-        let Some(UnderWay { parcel, .. }) = ends[to].coming.pop_front() else { return false };
+        let Some(UnderWay { parcel, sent, .. }) = ends[to].coming.pop_front() else { return false };
+        let is_late = u128::from(now - sent) > SESSION_TIMEOUT.as_millis();
+        if is_late && !self.hosts[from_host].is_node && matches!(parcel, Parcel::Bytes(_)) {
+            self.seen.late += 1;
+        }
         self.take_in(id, to, parcel);
         true
     }

@@ -1,24 +1,34 @@
-//! An operator who drains nodes and changes the number of replicas, while the clients work and faults are injected.
+//! An operator who drains and removes nodes and changes the number of replicas, while the clients work and faults are
+//! injected.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_transport::{Dialer, Peers, Revocations, Security, Service, Target};
-use ministry_types::NodeId;
+use ministry_types::government::ClusterMap;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::pools::{PoolId, Replication};
-use ministry_wire::admin::AdminClient;
+use ministry_types::{InodeId, NodeId};
+use ministry_wire::admin::{AdminClient, AdminError};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use tokio::time::sleep;
+use tarpc::client::RpcError;
+use tarpc::context::Context;
+use tokio::time::{Instant, sleep};
 
 use crate::history::Shared;
 use crate::network::{Link, address};
 use crate::trace;
 use crate::world::NODES;
 
-/// Drains one node after the other until the clients are stopped.
+/// Pause before the operator asks again.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// Time after which the operator declares a wiped node lost.
+const LOST_AFTER: Duration = Duration::from_secs(10);
+
+/// Drains one node after the other until the clients are stopped. Removes a wiped node.
 pub async fn work(
     nodes: Vec<NodeId>,
     shared: Shared,
@@ -26,47 +36,162 @@ pub async fn work(
     security: Arc<Security>,
     mut rng: SmallRng,
 ) {
-    let dialer = Dialer::new(Arc::new(link), security, Revocations::default());
-    let peers = Peers::new(Arc::new(dialer));
-    while !shared.is_stopping() {
-        sleep(Duration::from_millis(rng.random_range(500..3_000))).await;
-        let node = *nodes.choose(&mut rng).expect("there are nodes");
-        if rng.random_ratio(1, 3) {
-            set_replicas(&peers, rng.random_range(3..=NODES)).await;
+    let operator = Operator::new(link, security);
+    let wiped = || shared.with(|history| history.wiped);
+    let drains = async {
+        while !shared.is_stopping() {
+            sleep(Duration::from_millis(rng.random_range(500..3_000))).await;
+            let node = *nodes.choose(&mut rng).expect("there are nodes");
+            if rng.random_ratio(1, 3) {
+                operator.set_replicas(rng.random_range(3..=NODES)).await;
+            }
+            operator.drain(node, true).await;
+            sleep(Duration::from_millis(rng.random_range(2_000..12_000))).await;
+            while wiped() != Some(node) && !operator.drain(node, false).await {
+                sleep(AGAIN).await;
+            }
         }
-        drain(&peers, node, true).await;
-        sleep(Duration::from_millis(rng.random_range(2_000..12_000))).await;
-        drain(&peers, node, false).await;
+    };
+    let removal = async {
+        while wiped().is_none() && !shared.is_stopping() {
+            sleep(AGAIN).await;
+        }
+        if let Some(node) = wiped() {
+            operator.remove(node).await;
+        }
+    };
+    tokio::join!(drains, removal);
+    shared.works(false);
+}
+
+/// Verifies and repairs all file data.
+pub async fn scrub(shared: Shared, link: Link, security: Arc<Security>, _: SmallRng) {
+    let operator = Operator::new(link, security);
+    for node in 0..NODES {
+        let mut start = true;
+        loop {
+            let request =
+                move |admin: AdminClient, context| async move { admin.scrub(context, start).await };
+            match operator.ask(node, request).await {
+                Some(report) if !report.is_running => {
+                    break trace::note(format_args!("{report:?}"));
+                }
+                Some(_) => start = false,
+                None => {}
+            }
+            sleep(AGAIN).await;
+        }
     }
     shared.works(false);
 }
 
-/// Asks all nodes, because only the president accepts this.
-pub async fn drain(peers: &Peers, node: NodeId, draining: bool) {
-    for number in 0..NODES {
-        let asked =
-            peers.call(
-                Target::any(address(number)),
-                Service::Admin,
-                ATTEMPT_TIMEOUT,
-                |client: AdminClient, context| async move {
-                    client.drain(context, node, draining).await
-                },
-            );
-        if let Ok(Ok(())) = asked.await {
-            return trace::note(format_args!("{} is drained: {draining}", node.short()));
-        }
-    }
+/// The requests of `ministryctl`.
+pub struct Operator {
+    peers: Peers,
 }
 
-async fn set_replicas(peers: &Peers, max: usize) {
-    let replication = Replication { max, ..Replication::default() };
-    let request = |client: AdminClient, context| async move {
-        client.set_replication(context, PoolId::ROOT, replication).await
-    };
-    for target in (0..NODES).map(address).map(Target::any) {
-        if let Ok(Ok(())) = peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request).await {
-            return trace::note(format_args!("pool 0 has {replication}"));
+impl Operator {
+    /// Creates an operator on a host with such a certificate.
+    pub fn new(link: Link, security: Arc<Security>) -> Operator {
+        let dialer = Dialer::new(Arc::new(link), security, Revocations::default());
+        Operator { peers: Peers::new(Arc::new(dialer)) }
+    }
+
+    async fn ask<T, F>(
+        &self,
+        node: usize,
+        request: impl FnOnce(AdminClient, Context) -> F,
+    ) -> Option<T>
+    where
+        F: Future<Output = Result<T, RpcError>>,
+    {
+        let target = Target::any(address(node));
+        self.peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request).await.ok()
+    }
+
+    /// Asks all nodes, because only the president accepts an order. Returns whether one has.
+    async fn order<T, F>(&self, request: impl Fn(AdminClient, Context) -> F) -> bool
+    where
+        F: Future<Output = Result<Result<T, AdminError>, RpcError>>,
+    {
+        for node in 0..NODES {
+            if let Some(Ok(_)) = self.ask(node, &request).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns the cluster map of the president. Other nodes may be far behind.
+    async fn map(&self) -> Option<ClusterMap> {
+        for node in 0..NODES {
+            let status =
+                self.ask(node, |admin, context| async move { admin.status(context).await }).await;
+            if let Some(status) = status.filter(|status| status.president == Some(status.node)) {
+                return Some(status.map);
+            }
+        }
+        None
+    }
+
+    /// Begins or ends to drain a node. Returns whether that is certain.
+    pub async fn drain(&self, node: NodeId, draining: bool) -> bool {
+        let is_done = self
+            .order(|admin, context| async move { admin.drain(context, node, draining).await })
+            .await;
+        trace::note(format_args!("{} is drained: {draining}, ordered: {is_done}", node.short()));
+        is_done
+    }
+
+    /// Drains and removes a node, as `ministryctl node replace` does. If that takes long, as `node drain --lost` does.
+    async fn remove(&self, node: NodeId) {
+        let began = Instant::now();
+        loop {
+            if began.elapsed() >= LOST_AFTER {
+                self.order(|admin, context| async move {
+                    admin.revoke(context, node.to_string()).await
+                })
+                .await;
+            }
+            self.drain(node, true).await;
+            self.order(|admin, context| async move { admin.remove_node(context, node).await })
+                .await;
+            if self.map().await.is_some_and(|map| !map.nodes.contains_key(&node)) {
+                return trace::note(format_args!("{} is removed", node.short()));
+            }
+            sleep(5 * AGAIN).await;
+        }
+    }
+
+    async fn set_replicas(&self, max: usize) {
+        let replication = Replication { max, ..Replication::default() };
+        let request = |admin: AdminClient, context| async move {
+            admin.set_replication(context, PoolId::ROOT, replication).await
+        };
+        if self.order(request).await {
+            trace::note(format_args!("pool 0 has {replication}"));
+        }
+    }
+
+    /// Orders a ministry for an empty directory in the root. Returns whether that is certain.
+    pub async fn order_ministry(&self, directory: InodeId, name: &str) -> bool {
+        let request = |admin: AdminClient, context| async move {
+            admin.create_ministry(context, directory, format!("/{name}"), None).await
+        };
+        self.order(request).await
+    }
+
+    /// As [`Operator::order_ministry`], in a cluster without faults. Waits until the ministry owns the directory.
+    pub async fn create_ministry(&self, directory: InodeId, name: &str) {
+        if !self.order_ministry(directory, name).await {
+            return trace::breach(format_args!("{name} gets no ministry"));
+        }
+        loop {
+            let owners = self.map().await.map(|map| map.ownership);
+            if owners.is_some_and(|owners| owners.owner(directory) != owners.owner(InodeId::ROOT)) {
+                return;
+            }
+            sleep(AGAIN).await;
         }
     }
 }

@@ -14,6 +14,11 @@
 //! If all nodes that were in sync lose power, changes after the last `fsync` may be undone, sector by
 //! sector. Truncations never are, because the minister has logged them. If a client that writes data later is
 //! stopped, others may not see its last changes until it runs again.
+//!
+//! If the last node that was in sync is wiped, all changes since the next one left may be undone.
+//!
+//! A flipped bit is never served, unless all nodes lose power before it is found: recovery takes it for an unsynced
+//! change. A page may become unreadable if a bit flips while no other node is in sync.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -66,6 +71,10 @@ struct Page {
     known: Known,
     /// The newest change that no crash may undo.
     synced: u64,
+    /// When that was acknowledged. `None`: it is a truncation, which storage may not have yet.
+    synced_at: Option<u64>,
+    /// When a bit of it first flipped on a node.
+    flipped_at: Option<u64>,
     /// Its newest change is under way, or its outcome is unknown.
     is_changing: bool,
 }
@@ -73,7 +82,9 @@ struct Page {
 /// A file of the workload.
 #[derive(Debug)]
 pub struct File {
-    /// Its name in the root.
+    /// Its directory: the root, or one that its writer has created.
+    pub parent: InodeId,
+    /// Its name.
     pub name: String,
     /// Its inode.
     pub inode: InodeId,
@@ -86,14 +97,21 @@ pub struct File {
     pages: Vec<Page>,
     newest: u64,
     under_way: usize,
-    /// When its writer was last stopped for so long that others no longer waited for its data.
-    stopped: Option<u64>,
+    /// The client that writes it. `None`: all do.
+    writer: Option<usize>,
+    /// A bit has flipped while no other node was in sync.
+    pub may_be_damaged: bool,
 }
 
 impl File {
     /// Returns whether all changes of these pages are acknowledged.
     pub fn is_at_rest(&self, pages: Range<usize>) -> bool {
         self.pages[pages].iter().all(|page| !page.is_changing)
+    }
+
+    /// Returns whether its writer may have its directory for itself. Others take the root back all the time.
+    fn may_be_own(&self) -> bool {
+        self.parent != InodeId::ROOT || self.pages.iter().all(|page| page.synced == 0)
     }
 
     /// Returns the maximum number of pages.
@@ -126,6 +144,8 @@ pub struct PageCounts {
     pub holes: u64,
     /// Pages that have lost an acknowledged change, as the rule permits.
     pub losses: u64,
+    /// Reads of pages with a flipped bit, as the rule permits.
+    pub flips_served: u64,
 }
 
 /// The history of all files.
@@ -139,6 +159,10 @@ pub struct Files {
     pub counts: PageCounts,
     /// When each placement group last lost all nodes that were in sync.
     losses: BTreeMap<PgId, u64>,
+    /// Up to when each client that writes later was stopped, for so long that others no longer waited for its data.
+    stops: BTreeMap<usize, u64>,
+    /// Whether any bit has flipped.
+    pub has_flips: bool,
 }
 
 /// Returns the record that fills a written page.
@@ -172,11 +196,25 @@ impl Page {
 
 impl Files {
     /// Adds a new, empty file. Returns its number.
-    pub fn add(&mut self, name: String, (inode, pg): (InodeId, PgId), pages: usize) -> usize {
+    pub fn add(
+        &mut self,
+        (parent, name): (InodeId, String),
+        (inode, pg): (InodeId, PgId),
+        pages: usize,
+        writer: Option<usize>,
+    ) -> usize {
         let known = Known { since: trace::tick(), ..Known::default() };
-        let page = Page { changes: vec![(0, Content::Cut)], known, synced: 0, is_changing: false };
+        let page = Page {
+            changes: vec![(0, Content::Cut)],
+            known,
+            synced: 0,
+            synced_at: None,
+            flipped_at: None,
+            is_changing: false,
+        };
         let pages = vec![page; pages];
         self.all.push(File {
+            parent,
             name,
             inode,
             pg,
@@ -185,7 +223,8 @@ impl Files {
             newest_page: 0,
             newest: 0,
             under_way: 0,
-            stopped: None,
+            writer,
+            may_be_damaged: false,
         });
         self.all.len() - 1
     }
@@ -200,14 +239,38 @@ impl Files {
         self.losses.insert(pg, trace::tick());
     }
 
-    /// Records that the writer of a file is stopped, and with it data that storage may not have.
-    pub fn is_stopped(&mut self, file: usize) {
-        self.all[file].stopped = Some(trace::tick());
+    /// Records that a group goes on with a member that was last in sync at this time.
+    pub fn resumed(&mut self, pg: PgId, in_sync_until: u64) {
+        let files = self.all.iter_mut().filter(|file| file.pg == pg);
+        for page in files.flat_map(|file| &mut file.pages) {
+            if page.synced_at.is_none_or(|at| at >= in_sync_until) {
+                page.synced = 0;
+            }
+        }
     }
 
-    /// Returns whether that has happened to the writer of a file.
+    /// Records that a bit of a page has flipped on a node. `is_alone`: no other node is in sync.
+    pub fn flipped(&mut self, file: usize, page: usize, is_alone: bool) {
+        self.has_flips = true;
+        self.all[file].may_be_damaged |= is_alone;
+        self.all[file].pages[page].flipped_at.get_or_insert(trace::tick());
+    }
+
+    /// Records that a client is stopped, and with it data that it writes up to the time `until`.
+    pub fn is_stopped(&mut self, client: usize, until: u64) {
+        let time = self.stops.entry(client).or_default();
+        *time = until.max(*time);
+    }
+
+    /// Returns that time for the writers of a file.
+    fn stopped(&self, file: usize) -> Option<u64> {
+        let writes = |client: usize| self.all[file].writer.is_none_or(|writer| writer == client);
+        self.stops.iter().filter(|(client, _)| writes(**client)).map(|(_, until)| *until).max()
+    }
+
+    /// Returns whether that has happened to a writer of a file.
     pub fn was_stopped(&self, file: usize) -> bool {
-        self.all[file].stopped.is_some()
+        self.stopped(file).is_some()
     }
 
     /// Records a change before it is requested.
@@ -231,6 +294,12 @@ impl Files {
         match result {
             Ok(()) => {}
             Err(FsError::TimedOut) => return false,
+            // Changes in an own directory are lost with the session, possibly with the creation of the file.
+            Err(FsError::Damaged | FsError::NotFound | FsError::Stale)
+                if self.was_stopped(file) && self.all[file].may_be_own() =>
+            {
+                return false;
+            }
             Err(error) => {
                 trace::breach(format_args!("{what} was answered: {error}"));
                 return false;
@@ -240,8 +309,10 @@ impl Files {
         for page in pages.clone() {
             self.all[file].pages[page].is_changing = false;
             self.learn(file, page, Known { number, since: began, is_torn: false });
-            if content == Content::Cut {
-                self.all[file].pages[page].synced = number;
+            // In its own directory, a client logs a truncation later.
+            if content == Content::Cut && self.all[file].parent == InodeId::ROOT {
+                let page = &mut self.all[file].pages[page];
+                (page.synced, page.synced_at) = (number, None);
             }
         }
         match content {
@@ -266,7 +337,9 @@ impl Files {
         for (place, (known, _)) in view.pages.iter().enumerate() {
             if !self.may_be_lost(view.file, known) {
                 let page = &mut self.all[view.file].pages[view.first + place];
-                page.synced = page.synced.max(known.number);
+                if known.number > page.synced {
+                    (page.synced, page.synced_at) = (known.number, Some(trace::tick()));
+                }
             }
         }
     }
@@ -284,13 +357,19 @@ impl Files {
         let (file, number) = (view.file, view.first + place);
         let (known, synced) = &view.pages[place];
         let may_be_lost = self.may_be_lost(file, known);
-        let oldest = if may_be_lost { *synced } else { known.number.max(*synced) };
         let page = &self.all[file].pages[number];
+        let synced = page.synced.min(*synced);
+        let oldest = if may_be_lost { synced } else { known.number.max(synced) };
         let mut sectors: Vec<Option<u64>> =
             bytes.chunks(SECTOR_BYTES).map(|sector| parse(file, number, sector)).collect();
         sectors.dedup();
         if sectors.is_empty() {
             sectors.push(Some(0));
+        }
+        let last_loss = self.losses.get(&self.all[file].pg);
+        if sectors.contains(&None) && page.flipped_at.is_some_and(|at| Some(&at) <= last_loss) {
+            self.counts.flips_served += 1;
+            return;
         }
         let is_torn = sectors.len() > 1;
         let explained = sectors.iter().map(|sector| page.explain((*sector)?, oldest));
@@ -319,9 +398,8 @@ impl Files {
     }
 
     fn may_be_lost(&self, file: usize, known: &Known) -> bool {
-        let File { pg, stopped, .. } = &self.all[file];
-        let times = self.losses.get(pg).into_iter().chain(stopped);
-        times.max().is_some_and(|time| *time >= known.since)
+        let loss = self.losses.get(&self.all[file].pg).copied();
+        loss.max(self.stopped(file)).is_some_and(|time| time >= known.since)
     }
 }
 

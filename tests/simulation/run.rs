@@ -6,18 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ministry_transport::Subject;
+use ministry_transport::{Security, Subject};
 use ministry_types::government::ClusterMap;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::placement::mix;
-use ministry_types::{Epoch, MinistryId, NodeId, PgId};
+use ministry_types::{ClientId, Epoch, Incarnation, MinistryId, NodeId, PgId};
+use rand::rngs::SmallRng;
 
 use crate::clients;
 use crate::counters::Counters;
 use crate::faults::Faults;
 use crate::files::compare_replicas;
+use crate::handovers;
 use crate::history::Shared;
-use crate::network::HostId;
+use crate::network::{HostId, Link};
 use crate::operator;
 use crate::scenarios::Scenario;
 use crate::trace;
@@ -35,18 +37,26 @@ const COMES_UP: u64 = 30_000;
 const HEALS: u64 = 30_000;
 /// Timeout for pending operations: the deadline of an operation plus some slack.
 const ENDS: u64 = 70_000;
+/// Time without an order after which the president has nothing left to do.
+const AT_REST: u64 = 500;
 /// Interval between checks of the whole cluster.
 const LOOK: u64 = 10;
 
 /// Events that are counted by log lines of the product.
 const LOGGED: &[(&str, &str)] = &[
     ("snapshots installed", "ministry_raft::state_machine_adapter: installing"),
+    ("blocks repaired", "repaired a damaged block"),
+    ("groups resumed", "goes on with an outdated member"),
     ("leads handed over", "handed over to the appointed minister"),
+    ("late sessions caught up", "a late session has caught up"),
     ("sessions lost", "ministry_client::sessions: the session has ended"),
     ("members of ministries replaced", "the members of the ministry changed"),
     ("placement groups moved", "which is drained"),
     ("storage nodes brought up to date", "a member is up to date again"),
 ];
+
+/// What a host runs besides the nodes.
+type Program<F> = fn(Shared, Link, Arc<Security>, SmallRng) -> F;
 
 /// Result of a run.
 pub struct Report {
@@ -71,10 +81,14 @@ pub struct Run {
     served: BTreeMap<(MinistryId, Epoch), NodeId>,
     /// The presidents at the last check.
     presidents: BTreeSet<NodeId>,
+    /// When each member last left the in-sync set of a group.
+    departures: BTreeMap<(PgId, NodeId), u64>,
     accessions: u64,
     counters: Counters,
     /// The newest cluster map that a node has adopted.
     map: Arc<ClusterMap>,
+    /// When that was.
+    map_since: u64,
 }
 
 /// Runs a seed in this thread, with random faults or with the given scenario. `left_out`: see [`Faults::plan`].
@@ -90,9 +104,11 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
         faults: None,
         served: BTreeMap::new(),
         presidents: BTreeSet::new(),
+        departures: BTreeMap::new(),
         accessions: 0,
         counters: Counters::begin(),
         map: Arc::default(),
+        map_since: 0,
     };
     let ended = match scenario {
         Some(scenario) => scenario.play(&mut run),
@@ -124,7 +140,8 @@ impl Run {
 
     /// Starts the cluster and the clients. Returns the hosts of the clients.
     pub fn begin_work(&mut self) -> Option<Vec<HostId>> {
-        if !self.come_up() || !self.client("prepare", clients::prepare, COMES_UP) {
+        if !self.come_up() || !self.guest("prepare", Subject::Operator, clients::prepare, COMES_UP)
+        {
             return None;
         }
         let mut hosts = Vec::new();
@@ -158,6 +175,13 @@ impl Run {
         self.world.start_guest("operator", Subject::Operator, |link, who, rng| {
             operator::work(nodes, shared, link, who, rng)
         });
+        if seed.is_multiple_of(2) {
+            let shared = self.shared.clone();
+            shared.works(true);
+            self.world.start_guest("founder", Subject::Operator, |link, who, rng| {
+                handovers::work(shared, link, who, rng)
+            });
+        }
         let now = self.world.tick();
         self.faults = Some(Faults::plan(
             mix(seed),
@@ -195,7 +219,9 @@ impl Run {
     fn compare(&mut self) -> bool {
         let agree = self.client("inspect", clients::inspect, ENDS)
             && self.until("the members agree", HEALS, Run::members_agree)
-            && self.until("all replicas are in sync", HEALS, Run::is_whole);
+            && self.until("all replicas are in sync", HEALS, Run::is_at_rest)
+            && (!self.shared.with(|history| history.files.has_flips)
+                || self.guest("scrub", Subject::Operator, operator::scrub, HEALS));
         if agree {
             let inspected = self.shared.with(|history| history.inspected.clone());
             compare_replicas(&self.world, &inspected);
@@ -204,15 +230,19 @@ impl Run {
     }
 
     /// Runs a client until it ends.
-    pub fn client<F>(
+    pub fn client<F>(&mut self, name: &str, program: Program<F>, limit: u64) -> bool
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.guest(name, Subject::Client, program, limit)
+    }
+
+    /// As [`Run::client`], with another type of certificate.
+    fn guest<F>(
         &mut self,
         name: &str,
-        program: fn(
-            Shared,
-            crate::network::Link,
-            Arc<ministry_transport::Security>,
-            rand::rngs::SmallRng,
-        ) -> F,
+        subject: fn(ClientId) -> Subject,
+        program: Program<F>,
         limit: u64,
     ) -> bool
     where
@@ -221,7 +251,7 @@ impl Run {
         let before = self.shared.working();
         self.shared.works(true);
         let shared = self.shared.clone();
-        self.world.start_client(name, |link, who, rng| program(shared, link, who, rng));
+        self.world.start_guest(name, subject, |link, who, rng| program(shared, link, who, rng));
         self.until(name, limit, |run| run.shared.working() <= before)
     }
 
@@ -294,15 +324,22 @@ impl Run {
     /// Looks for placement groups that have lost all nodes that were in sync. That must not happen
     /// while one of these processes is running.
     fn look_at_groups(&mut self) {
-        let maps = (0..NODES).filter_map(|node| self.world.map(node));
-        let newest = maps.max_by_key(|map| map.version);
-        let Some(map) = newest.filter(|map| map.version > self.map.version) else { return };
+        let Some(map) = self.world.newest_map().filter(|map| map.version > self.map.version) else {
+            return;
+        };
         for (number, (old, new)) in self.map.pgs.groups.iter().zip(&map.pgs.groups).enumerate() {
-            let stays = |(node, process)| new.in_sync.get(node) == Some(process);
-            if old.in_sync.iter().any(stays) {
+            let pg = PgId(number as u32);
+            let stays =
+                |(node, process): &(&NodeId, &Incarnation)| new.in_sync.get(node) == Some(process);
+            for (node, _) in old.in_sync.iter().filter(|member| !stays(member)) {
+                self.departures.insert((pg, *node), self.world.tick());
+            }
+            if old.in_sync.iter().any(|member| stays(&member)) {
                 continue;
             }
-            let pg = PgId(number as u32);
+            if !old.in_sync.contains_key(&new.master) {
+                self.check_resumption(pg, old, new.master);
+            }
             trace::note(format_args!("{pg} has lost all nodes that were in sync"));
             self.shared.with(|history| history.files.lost(pg));
             let runs =
@@ -316,12 +353,27 @@ impl Run {
                 trace::breach(format_args!("a sound state is said to differ: {diverged:?}"));
             }
         }
-        self.map = map;
+        (self.map, self.map_since) = (map, self.world.tick());
     }
 
-    /// Returns whether all members of all placement groups are in sync.
-    fn is_whole(&self) -> bool {
-        self.map.pgs.groups.iter().all(PlacementGroup::is_whole)
+    /// Checks a group that goes on with a member that was not in sync.
+    fn check_resumption(&self, pg: PgId, old: &PlacementGroup, master: NodeId) {
+        trace::note(format_args!("{pg} goes on with an outdated member"));
+        let wiped = self.shared.with(|history| history.wiped);
+        let left = |node: &NodeId| {
+            self.departures.get(&(pg, *node)).filter(|_| old.away.contains_key(node))
+        };
+        let last = old.members.iter().filter_map(left).max();
+        if old.in_sync.keys().any(|node| Some(*node) != wiped) || left(&master) != last {
+            trace::breach(format_args!("another node has more of {pg} than {}", master.short()));
+        }
+        self.shared.with(|history| history.files.resumed(pg, last.copied().unwrap_or(0)));
+    }
+
+    /// Returns whether all members of all placement groups are in sync, and no group is being moved.
+    fn is_at_rest(&self) -> bool {
+        self.world.tick() >= self.map_since + AT_REST
+            && self.map.pgs.groups.iter().all(PlacementGroup::is_whole)
     }
 
     fn is_served(&self) -> bool {
@@ -332,25 +384,22 @@ impl Run {
         (0..NODES).any(serves)
     }
 
-    /// Returns whether all nodes know one president, and the minister of the latest epoch serves.
+    /// Returns whether all nodes know one president, and the ministers of the latest epochs serve.
     fn is_governed(&self) -> bool {
         let statuses: Vec<_> = (0..NODES).filter_map(|node| self.world.status(node)).collect();
         let presidents: Vec<_> = statuses.iter().filter(|status| status.president).collect();
         let [president] = presidents[..] else { return false };
         let known = statuses.iter().all(|status| status.known_president == Some(president.node));
-        let newest = self.world.replicas.newest_reign(MinistryId::ROOT.0);
-        let serving = statuses
-            .iter()
-            .filter(|status| status.ministries.get(&MinistryId::ROOT) == Some(&Some(newest)));
-        statuses.len() == NODES && known && serving.count() == 1
+        let is_served = |id: &MinistryId| {
+            let newest = Some(self.world.replicas.newest_reign(id.0));
+            statuses.iter().filter(|status| status.ministries.get(id) == Some(&newest)).count() == 1
+        };
+        statuses.len() == NODES && known && self.map.ministries.keys().all(is_served)
     }
 
     /// Returns whether all members of each group have applied the same entries. Their states are
     /// then equal, because they are compared during the run.
     fn members_agree(&self) -> bool {
-        let Some(map) = self.world.map(0) else { return false };
-        let Some(root) = map.ministries.get(&MinistryId::ROOT) else { return false };
-        let members = root.members.iter().filter_map(|id| self.world.number(*id));
         let agree = |group: u64, nodes: Vec<usize>| {
             let states: BTreeSet<_> = nodes
                 .iter()
@@ -358,7 +407,13 @@ impl Run {
                 .collect();
             states.len() == 1 && !states.contains(&None)
         };
-        agree(0, (0..NODES).collect()) && agree(MinistryId::ROOT.0, members.collect())
+        agree(0, (0..NODES).collect())
+            && self.map.ministries.iter().all(|(id, ministry)| {
+                agree(
+                    id.0,
+                    ministry.members.iter().filter_map(|id| self.world.number(*id)).collect(),
+                )
+            })
     }
 
     fn coverage(&self) -> BTreeMap<String, u64> {
@@ -369,6 +424,8 @@ impl Run {
             ("replies lost", seen.replies_lost),
             ("sendings held by a partition", seen.held),
             ("sendings stalled", seen.stalled),
+            ("late messages of clients", seen.late),
+            ("ministries", self.map.ministries.len() as u64),
             ("states compared", self.world.replicas.compared()),
             ("changes done", counts.done),
             ("outcomes unknown", counts.unknown),
@@ -376,6 +433,7 @@ impl Run {
             ("file pages written", pages.written),
             ("file pages read", pages.read),
             ("file pages lost", pages.losses),
+            ("file pages read with a flipped bit", pages.flips_served),
             ("file syncs", pages.syncs),
             ("file truncations", pages.cuts),
             ("file holes", pages.holes),

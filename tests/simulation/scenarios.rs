@@ -6,15 +6,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_client::NewObject;
-use ministry_transport::{Dialer, Peers, Revocations, Security, Service, Subject, Target};
-use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_transport::{Security, Subject};
 use ministry_types::{InodeId, MapVersion, MinistryId, NodeId};
-use ministry_wire::admin::AdminClient;
 use rand::rngs::SmallRng;
 
 use crate::clients::{connect, me};
 use crate::history::Shared;
-use crate::network::{Link, address};
+use crate::network::Link;
+use crate::operator::Operator;
 use crate::run::Run;
 use crate::trace;
 use crate::world::NODES;
@@ -110,7 +109,7 @@ fn lost_quorum(run: &mut Run) -> bool {
 }
 
 fn slow_orders(run: &mut Run) -> bool {
-    run.world.slow_disks(SLOW_SYNC);
+    (0..NODES).for_each(|node| run.world.slow_disk(node, Some(SLOW_SYNC)));
     if !run.come_up() {
         return false;
     }
@@ -156,8 +155,7 @@ fn newest_map(run: &Run) -> MapVersion {
 
 /// Creates ministries for directories of the root.
 async fn create_ministries(shared: Shared, link: Link, security: Arc<Security>, mut rng: SmallRng) {
-    let dialer = Dialer::new(Arc::new(link.clone()), Arc::clone(&security), Revocations::default());
-    let peers = Peers::new(Arc::new(dialer));
+    let operator = Operator::new(link.clone(), Arc::clone(&security));
     let client = connect(link, security, &mut rng).await;
     for number in 0..MINISTRIES {
         let name = format!("ministry-{number}");
@@ -166,20 +164,7 @@ async fn create_ministries(shared: Shared, link: Link, security: Arc<Security>, 
         let Ok(attributes) = made else {
             return trace::breach(format_args!("{name} cannot be made: {made:?}"));
         };
-        // Only the president accepts this; in a new cluster it is the first node.
-        let path = format!("/{name}");
-        let created = peers.call(
-            Target::any(address(0)),
-            Service::Admin,
-            ATTEMPT_TIMEOUT,
-            |client: AdminClient, context| async move {
-                client.create_ministry(context, attributes.inode, path, None).await
-            },
-        );
-        match created.await {
-            Ok(Ok(_)) => {}
-            refused => trace::breach(format_args!("{name} gets no ministry: {refused:?}")),
-        }
+        operator.create_ministry(attributes.inode, &name).await;
     }
     client.shutdown().await;
     shared.works(false);

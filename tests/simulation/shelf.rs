@@ -81,6 +81,11 @@ struct Begun {
 }
 
 impl Shelf {
+    /// Begins the history of an empty directory.
+    pub fn new(inode: InodeId) -> Shelf {
+        Shelf { inode, states: vec![State::new()], ..Shelf::default() }
+    }
+
     /// Records that a client is stopped for so long that its last changes may be lost.
     pub fn stopped(&mut self) {
         self.stops += 1;
@@ -110,17 +115,6 @@ impl Shelf {
                 self.states[oldest]
             )),
         }
-    }
-}
-
-/// Creates the shelf.
-pub async fn prepare(shared: &Shared, client: &Client) {
-    match client.create(&me(), InodeId::ROOT, b"shelf", NewObject::directory(0o755)).await {
-        Ok(made) => shared.with(|history| {
-            history.shelf =
-                Shelf { inode: made.inode, states: vec![State::new()], ..Shelf::default() };
-        }),
-        Err(error) => trace::breach(format_args!("the shelf cannot be made: {error}")),
     }
 }
 

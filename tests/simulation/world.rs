@@ -12,6 +12,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -44,14 +45,16 @@ const EPOCH_SECONDS: i64 = 1_770_000_000;
 /// A small log, so that it is compacted and snapshots are sent within a short run.
 const COMPACTION: Compaction = Compaction { entries: 300, commands: 500, keep: 150 };
 
-/// The wall clock of a host, with a constant error.
+/// The wall clock of a host.
 struct HostClock {
-    skew: i64,
+    /// Its error in milliseconds.
+    skew: AtomicI64,
 }
 
 impl Clock for HostClock {
     fn now(&self) -> Timestamp {
-        let milliseconds = EPOCH_SECONDS * 1000 + trace::tick().cast_signed() + self.skew;
+        let skew = self.skew.load(Ordering::Relaxed);
+        let milliseconds = EPOCH_SECONDS * 1000 + trace::tick().cast_signed() + skew;
         Timestamp(milliseconds * 1_000_000)
     }
 }
@@ -72,7 +75,11 @@ struct Machine {
     spool: MemorySpool,
     disk: MemoryDisk,
     chunks: Option<Arc<ChunkStore>>,
-    skew: i64,
+    /// Duration of a sync of the log, while the disk is not slow.
+    sync_time: Duration,
+    /// Syncs of file data fail until the next crash.
+    is_failing: bool,
+    clock: Arc<HostClock>,
     running: Arc<Mutex<Option<Node>>>,
     fatal: Fatal,
     newest_map: u64,
@@ -151,7 +158,9 @@ impl World {
                 spool: MemorySpool::default(),
                 disk: MemoryDisk::default(),
                 chunks: None,
-                skew,
+                sync_time,
+                is_failing: false,
+                clock: Arc::new(HostClock { skew: AtomicI64::new(skew) }),
                 running: Arc::default(),
                 fatal: Fatal::new(),
                 newest_map: 0,
@@ -174,11 +183,42 @@ impl World {
         runtime.build().expect("a runtime without I/O needs nothing")
     }
 
-    /// Sets the duration of disk syncs. Call it before the first start.
-    pub fn slow_disks(&mut self, milliseconds: u64) {
-        for machine in &mut self.machines {
-            machine.log = MemoryLog::new(Duration::from_millis(milliseconds));
-        }
+    /// Sets the duration of the syncs of a node's log. `None`: the usual one.
+    pub fn slow_disk(&self, number: usize, milliseconds: Option<u64>) {
+        let machine = &self.machines[number];
+        machine.log.set_sync_time(milliseconds.map_or(machine.sync_time, Duration::from_millis));
+    }
+
+    /// Makes the syncs of a node's file data fail, until the node crashes.
+    pub fn fail_disk(&mut self, number: usize) {
+        self.machines[number].is_failing = true;
+        self.machines[number].disk.fail_syncs_after(0);
+    }
+
+    /// Returns whether the syncs of a node fail.
+    pub fn is_failing(&self, number: usize) -> bool {
+        self.machines[number].is_failing
+    }
+
+    /// Returns whether a node has reported an error after which its process must end.
+    pub fn has_given_up(&self, number: usize) -> bool {
+        self.machines[number].fatal.reason().is_some()
+    }
+
+    /// Moves the wall clock of a node.
+    pub fn move_clock(&self, number: usize, milliseconds: i64) {
+        self.machines[number].clock.skew.fetch_add(milliseconds, Ordering::Relaxed);
+    }
+
+    /// Gives a node that is powered off empty disks and a new id.
+    pub fn wipe_node(&mut self, number: usize) {
+        assert!(!self.is_up(number), "the node is powered off");
+        let machine = &mut self.machines[number];
+        self.rng.fill_bytes(&mut machine.id.0);
+        machine.log = MemoryLog::new(machine.sync_time);
+        machine.kv = MemoryKv::default();
+        machine.spool = MemorySpool::default();
+        machine.disk = MemoryDisk::default();
     }
 
     /// Returns the virtual time in milliseconds.
@@ -269,7 +309,7 @@ impl World {
             security: Arc::new(Security::plain_for_simulation(peer)),
             connector: Arc::new(link.clone()),
             listener: Box::new(link.listen()),
-            clock: Arc::new(HostClock { skew: machine.skew }),
+            clock: Arc::clone(&machine.clock) as Arc<dyn Clock>,
             kv,
             log: NodeLog::Memory(machine.log.clone()),
             spool: Arc::new(machine.spool.clone()),
@@ -305,6 +345,8 @@ impl World {
         machine.watched = None;
         machine.chunks = None;
         machine.incarnation = None;
+        machine.is_failing = false;
+        machine.fatal = Fatal::new();
         machine.log.crash();
         machine.kv.crash();
         machine.disk.crash(Some(self.rng.next_u64()));
@@ -385,6 +427,11 @@ impl World {
         running.as_ref().map(|node| node.map().borrow().clone())
     }
 
+    /// Returns the newest cluster map that a running node has.
+    pub fn newest_map(&self) -> Option<Arc<ClusterMap>> {
+        (0..NODES).filter_map(|node| self.map(node)).max_by_key(|map| map.version)
+    }
+
     /// Returns the disk with the file data of a node.
     pub fn disk(&self, number: usize) -> &MemoryDisk {
         &self.machines[number].disk
@@ -423,10 +470,11 @@ impl World {
         self.machines.iter().position(|machine| machine.id == id)
     }
 
-    /// Checks that no disk has failed (none is made to fail) and that no cluster map goes back.
+    /// Checks that only nodes with a failing disk give up, and that no cluster map goes back.
     pub fn look(&mut self) {
         for number in 0..NODES {
-            if let Some(reason) = self.machines[number].fatal.reason() {
+            let machine = &self.machines[number];
+            if let Some(reason) = machine.fatal.reason().filter(|_| !machine.is_failing) {
                 trace::breach(format_args!("{} gave up: {reason}", self.hosts[number].name));
             }
             let Some(map) = self.map(number) else { continue };

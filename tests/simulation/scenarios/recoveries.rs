@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_storage::Disk;
-use ministry_transport::{Dialer, Peers, Revocations, Security, Subject};
+use ministry_transport::{Security, Subject};
 use ministry_types::government::MinistryEntry;
 use ministry_types::{InodeId, MinistryId, NodeId};
 use rand::rngs::SmallRng;
@@ -12,9 +12,10 @@ use rand::rngs::SmallRng;
 use crate::clients::{connect, me};
 use crate::history::Shared;
 use crate::network::Link;
+use crate::operator::Operator;
 use crate::run::Run;
+use crate::trace;
 use crate::world::NODES;
-use crate::{operator, trace};
 
 /// Timeout of one step of a repair, in milliseconds.
 const STEP: u64 = 30_000;
@@ -75,8 +76,7 @@ pub fn dying_presidents(run: &mut Run) -> bool {
         ]
     };
     run.world.start_guest("operator", Subject::Operator, |link, security, _| async move {
-        let dialer = Dialer::new(Arc::new(link), security, Revocations::default());
-        operator::drain(&Peers::new(Arc::new(dialer)), id, true).await;
+        Operator::new(link, security).drain(id, true).await;
     });
     let president = |run: &Run| {
         (0..NODES).find(|node| run.world.status(*node).is_some_and(|status| status.president))
