@@ -279,11 +279,8 @@ impl Levelling<'_> {
             };
             let (theirs, _) = payload.as_chunks::<{ size_of::<Digest>() }>();
             if matches!(self.purpose, Purpose::CatchUp) {
-                let already = damaged(bytes, theirs);
-                for block in damaged(bytes, &mine.digests)
-                    .into_iter()
-                    .filter(|block| !already.contains(block))
-                {
+                // Also where the member's block is damaged: its checksum could confirm an outdated copy.
+                for block in damaged(bytes, &mine.digests) {
                     let checksum = local.stored_checksum(object, block).await?;
                     let action = DataAction::Spoil { offset: block * BLOCK, checksum };
                     self.send(*node, action, Bytes::new(), number).await?;

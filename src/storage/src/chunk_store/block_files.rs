@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use super::ChunkError;
 use super::checksums::{
     BLOCK, HEADER_BYTES, HEADER_USED, HOLE, Header, HeaderError, SUM_BYTES, crc_padded,
-    decode_sums, encode_sums, fits, is_zero, parts, sum_offset, written_down,
+    decode_sums, encode_sums, fits, is_zero, parts, sum_offset, written_down, wrong_sum,
 };
 use super::intents::REGION_BYTES;
 use crate::disk::{Disk, DiskFile, SpaceReservation};
@@ -159,10 +159,13 @@ impl BlockFiles {
         Ok(self.read_sums(block, block + 1)?.first().copied().unwrap_or(HOLE))
     }
 
-    /// Returns the data of a block, without verifying it.
+    /// Returns the data of a block, without verifying it. It is empty if the disk cannot read it.
     fn unverified(&self, block: u64) -> Result<Vec<u8>, ChunkError> {
         let mut data = Vec::with_capacity(BLOCK_BYTES);
-        self.read_data(&mut data, block * BLOCK, BLOCK)?;
+        match self.read_data(&mut data, block * BLOCK, BLOCK) {
+            Err(ChunkError::Damaged { .. }) => return Ok(Vec::new()),
+            result => result?,
+        }
         data.resize(BLOCK_BYTES, 0);
         Ok(data)
     }
@@ -175,6 +178,9 @@ impl BlockFiles {
             return Ok(true);
         }
         let data = self.unverified(block)?;
+        if data.is_empty() {
+            return Ok(false);
+        }
         // A lost checksum looks like that of a hole too.
         let is_hole = sum == HOLE && data.iter().map(|byte| byte.count_ones()).sum::<u32>() <= 1;
         let is_near = |bit: u32| fits(copy, sum ^ (1 << bit)).is_some();
@@ -183,9 +189,9 @@ impl BlockFiles {
 
     /// Gives a block the checksum of another replica, or another one if its data fits that.
     pub(super) fn spoil(&mut self, block: u64, sum: u32) -> Result<(), ChunkError> {
-        let is_valid = fits(&self.unverified(block)?, sum).is_some();
+        let data = self.unverified(block)?;
         self.counts.lock().blocks.clear();
-        self.write_sums(block, &[if is_valid { sum ^ 0x5555_5555 } else { sum }])
+        self.write_sums(block, &[if fits(&data, sum).is_some() { wrong_sum(&data) } else { sum }])
     }
 
     /// Writes `data` at `offset`, if the disk has space for the holes that it fills. Returns the
@@ -387,23 +393,17 @@ impl BlockFiles {
         Ok(self.data_bytes.max(self.sums_end()?.saturating_mul(BLOCK)))
     }
 
-    /// Returns the new checksum of the block that is truncated at `tail`. Returns `None` if the
-    /// checksum must stay, because the block is a hole or damaged. A damaged block must not get a
-    /// valid checksum.
+    /// Returns the new checksum of the block that is truncated at `tail`. Returns `None` if the block is a hole. A
+    /// damaged block must not get a valid checksum. Its old one would confirm a copy that was not truncated.
     fn sum_after_cut(&self, block: u64, tail: usize) -> Result<Option<u32>, ChunkError> {
-        let Some(old) = self.read_sums(block, block + 1)?.first().copied() else {
-            return Ok(None);
-        };
-        let mut bytes = Vec::with_capacity(BLOCK_BYTES);
-        match self.read_data(&mut bytes, block * BLOCK, BLOCK) {
-            Err(ChunkError::Damaged { .. }) => return Ok(None),
-            result => result?,
-        }
-        if old == HOLE || fits(&bytes, old).is_none() {
+        let old = self.sum(block)?;
+        if old == HOLE {
             return Ok(None);
         }
+        let mut bytes = self.unverified(block)?;
+        let is_intact = !bytes.is_empty() && fits(&bytes, old).is_some();
         bytes.truncate(tail);
-        Ok(Some(written_down(crc_padded(&bytes))))
+        Ok(Some(if is_intact { written_down(crc_padded(&bytes)) } else { wrong_sum(&bytes) }))
     }
 
     /// Recomputes checksums from `first` to `end` that do not match the data, after an unclean stop

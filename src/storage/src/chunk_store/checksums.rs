@@ -35,6 +35,11 @@ pub(super) fn zero_sum() -> u32 {
     written_down(crc_padded(&[]))
 }
 
+/// Returns a stored checksum that a block does not fit, also after a flipped bit.
+pub(super) fn wrong_sum(block: &[u8]) -> u32 {
+    written_down(crc_padded(block) ^ 0x5555_5555)
+}
+
 /// Returns the CRC-32C of a block if it matches the stored checksum. `block` may be short at the
 /// end of the file. The rest counts as zeros.
 pub(super) fn fits(block: &[u8], sum: u32) -> Option<u32> {

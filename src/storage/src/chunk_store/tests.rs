@@ -519,4 +519,7 @@ fn only_the_former_content_is_confirmed_as_a_copy_of_a_damaged_block() {
         ));
     }
     assert_eq!(confirmed(4), [false, true, false], "the checksum of the master is kept");
+
+    store.truncate(OBJECT, &[TruncateMark { sequence: 1, size: 100 }]).unwrap();
+    assert_eq!(confirmed(0), [false; 3], "truncated bytes must not come back");
 }
