@@ -332,6 +332,9 @@ impl Government {
                 OrderReply::Done
             }
             Order::SetNodeCondition { node, condition } => match self.nodes.get_mut(node) {
+                Some(known) if known.condition == NodeCondition::Revoked => {
+                    refused("the node's certificate is revoked")
+                }
                 Some(known) if known.condition != *condition => {
                     known.condition = *condition;
                     OrderReply::Done

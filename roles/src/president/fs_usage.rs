@@ -28,7 +28,8 @@ pub fn usage(last_reports: &LastReports, placement: &PgMap) -> Option<FsUsage> {
     }
     let sum = |of: fn(&DiskReport) -> u64| disks.values().map(|d| of(d)).sum::<u64>();
     let members = placement.of_pool(PoolId::ROOT).iter().map(|group| group.members.len());
-    let replicas = members.min().unwrap_or(REPLICAS) as u64;
+    // A group that has lost members gets new ones.
+    let replicas = members.min().unwrap_or_default().max(REPLICAS) as u64;
     Some(FsUsage {
         total_bytes: sum(|disk| disk.total_bytes) / replicas,
         free_bytes: sum(|disk| disk.free_bytes) / replicas,

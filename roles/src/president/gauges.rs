@@ -32,8 +32,12 @@ impl Gauges {
         let (mut whole, mut degraded, mut waiting) = (0, 0, 0);
         for (pg, group) in view.government.pgs().iter() {
             let replication = view.government.pools().of_group(pg);
+            let wanted = group
+                .members
+                .len()
+                .clamp(replication.nodes_min().min(replication.max), replication.max);
             match group.in_sync.keys().filter(|node| view.answers(**node)).count() {
-                copies if copies >= replication.max.min(group.members.len()) => whole += 1,
+                copies if copies >= wanted => whole += 1,
                 copies if copies >= replication.min => degraded += 1,
                 _ => waiting += 1,
             }

@@ -27,7 +27,7 @@ use ministry_types::limits::SUSPECT_AFTER;
 use ministry_types::placement::{GroupChange, PlacementGroup};
 use ministry_types::pools::COPIES_MIN;
 use ministry_types::{Incarnation, NodeId, PgId};
-use ministry_wire::node::Offer;
+use ministry_wire::node::{NodeReport, Offer};
 
 use super::view::{Decision, View};
 use crate::government::Order;
@@ -249,13 +249,21 @@ impl<'a> Planner<'a> {
             )
         };
         let newest = members.iter().map(age).max()?;
-        let best = members
-            .iter()
-            .filter(|node| age(node) == newest)
-            .filter_map(|node| self.view.report(*node));
+        let equals = || members.iter().copied().filter(|node| age(node) == newest);
+        let working =
+            |node| self.view.report(node).filter(|report| report.storage.disk_stalled.is_none());
         // A process that was not restarted also has the changes that were not synced.
-        let best =
-            best.max_by_key(|report| group.in_sync.get(&report.node) == Some(&report.incarnation))?;
+        let has_all =
+            |report: &&NodeReport| group.in_sync.get(&report.node) == Some(&report.incarnation);
+        let best = equals().filter_map(working).max_by_key(has_all)?;
+        let may_have_more = |node| {
+            group.in_sync.contains_key(&node)
+                && working(node).is_none()
+                && self.view.useless_for(node) < GIVEN_UP_AFTER
+        };
+        if !has_all(&best) && equals().any(may_have_more) {
+            return None;
+        }
         let (master, name) = (best.node, best.node.short());
         self.reasons.insert(match group.in_sync.contains_key(&master) {
             true => "groups go on without their revoked members".to_owned(),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ministry_types::NodeId;
-use ministry_types::government::{NodeCondition, NodeEntry};
+use ministry_types::government::{ClusterMap, NodeCondition, NodeEntry};
 use ministry_types::limits::{DATA_FRAME_BYTES_MAX, MINISTRY_MEMBERS};
 use ministry_types::placement::PlacementGroup;
 use ministry_wire::admin::{ReceivedReport, Status};
@@ -298,6 +298,46 @@ fn of_states(status: &Status, found: &mut Findings) {
     }
 }
 
+/// Finds the groups that serve again only when a node returns or is declared lost.
+fn of_stranded_groups(map: &ClusterMap, found: &mut Findings) {
+    let is_revoked = |node: &NodeId| {
+        map.nodes.get(node).is_some_and(|entry| entry.condition == NodeCondition::Revoked)
+    };
+    let (mut waiting, mut lost) = (BTreeMap::<NodeId, usize>::new(), 0);
+    for group in &map.pgs.groups {
+        let up = group.members.iter().filter(|node| is_alive(map, **node)).count();
+        let has_majority = 2 * up > group.members.len();
+        if group.members.iter().all(is_revoked) {
+            lost += 1;
+        } else if up > 0 && !(has_majority && group.in_sync.keys().any(|node| is_alive(map, *node)))
+        {
+            let is_any_awaited = !has_majority || group.in_sync.keys().all(is_revoked);
+            let down =
+                group.members.iter().filter(|node| !is_alive(map, **node) && !is_revoked(node));
+            for node in down.filter(|node| is_any_awaited || group.in_sync.contains_key(node)) {
+                *waiting.entry(*node).or_default() += 1;
+            }
+        }
+    }
+    for (node, groups) in waiting {
+        let name = node.short();
+        found.add(
+            Urgency::Act,
+            format!("{groups} placement groups wait for node {name}"),
+            "Start it. If it never returns, declare it lost. Changes that only it has are lost then.",
+            Some(format!("ministryctl node drain {name} --lost")),
+        );
+    }
+    if lost > 0 {
+        found.add(
+            Urgency::Act,
+            format!("{lost} placement groups have lost all their members"),
+            "Stop the nodes and rescue the files. Restore the missing ones from a backup.",
+            Some("ministryctl pgs".to_owned()),
+        );
+    }
+}
+
 fn of_placement(status: &Status, found: &mut Findings) {
     let map = &status.map;
     let pgs = pg_summary(map);
@@ -307,6 +347,11 @@ fn of_placement(status: &Status, found: &mut Findings) {
         let members: BTreeSet<NodeId> =
             map.pgs.groups.iter().flat_map(|group| group.members.iter().copied()).collect();
         let (urgency, next) = match members.iter().all(|node| is_alive(map, *node)) {
+            true if map.pgs.groups.iter().all(PlacementGroup::is_whole)
+                && !can_move_data(status, None) =>
+            {
+                (Urgency::Act, "Let new nodes join.")
+            }
             true => (Urgency::Heals, "Wait. The status shows how far it is."),
             false if can_move_data(status, None) => {
                 (Urgency::Heals, "Wait. Other nodes get the data after 10 minutes by default.")
@@ -315,22 +360,7 @@ fn of_placement(status: &Status, found: &mut Findings) {
         };
         found.add(urgency, text, next, Some("ministryctl status".to_owned()));
     }
-    let mut waiting = BTreeMap::<NodeId, usize>::new();
-    for group in &map.pgs.groups {
-        let is_up = |node: &NodeId| is_alive(map, *node);
-        if !group.in_sync.keys().any(is_up) && group.members.iter().any(is_up) {
-            group.in_sync.keys().for_each(|node| *waiting.entry(*node).or_default() += 1);
-        }
-    }
-    for (node, groups) in waiting {
-        let name = node.short();
-        found.add(
-            Urgency::Act,
-            format!("{groups} placement groups wait for node {name}: no running node has their last changes"),
-            "Start it. If it is lost for good, go on without these changes.",
-            Some(format!("ministryctl node drain {name} --lost --wait")),
-        );
-    }
+    of_stranded_groups(map, found);
     let domain = |node: &NodeId| map.nodes.get(node).map(|entry| &entry.profile.failure_domain);
     let is_exposed = |group: &&PlacementGroup| {
         let domains: BTreeSet<_> = group.members.iter().map(domain).collect();

@@ -79,11 +79,12 @@ pub fn is_serving(ministry: &MinistryOut) -> bool {
 }
 
 pub(crate) fn pg_summary(map: &ClusterMap) -> PgSummaryOut {
-    let whole = |group: &&PlacementGroup| {
-        group.is_whole() && group.members.iter().all(|node| is_alive(map, *node))
+    let whole = |(pg, group): &(PgId, &PlacementGroup)| {
+        group.is_whole()
+            && group.members.len() >= map.pools.of_group(*pg).nodes_min()
+            && group.members.iter().all(|node| is_alive(map, *node))
     };
-    let groups = &map.pgs.groups;
-    PgSummaryOut { total: groups.len(), whole: groups.iter().filter(whole).count() }
+    PgSummaryOut { total: map.pgs.groups.len(), whole: map.pgs.iter().filter(whole).count() }
 }
 
 /// Adds up what the masters of a node's placement groups report.
@@ -368,6 +369,16 @@ mod tests {
         state.map.pgs.groups[0].in_sync.retain(|node, _| *node == id(3));
         let all = status(&state).problems.join("\n");
         assert!(all.contains("1 placement groups wait for node 03030303"), "{all}");
+
+        let mut state = sample(4);
+        let group = &mut state.map.pgs.groups[0];
+        (group.members, group.in_sync) = (vec![id(1)], [(id(1), group.in_sync[&id(1)])].into());
+        assert_eq!(pg_summary(&state.map).whole, 3, "one member is too few");
+        state.map.nodes.get_mut(&id(2)).unwrap().condition = NodeCondition::Down;
+        state.map.nodes.get_mut(&id(3)).unwrap().condition = NodeCondition::Revoked;
+        let all = status(&state).problems.join("\n");
+        assert!(all.contains("3 placement groups wait for node 02020202"), "{all}");
+        assert!(!all.contains("wait for node 03030303"), "{all}");
     }
 
     #[test]

@@ -24,6 +24,12 @@ pub async fn drain(global: &Global, args: &NodeDrainArgs) -> Result<(), Failure>
     let mut access = Access::open(global)?;
     let map = access.status().await?.map;
     let node = find(&map, &args.node)?;
+    if args.undo
+        && map.nodes.get(&node).is_some_and(|entry| entry.condition == NodeCondition::Revoked)
+    {
+        let text = format!("node {} is revoked: let its machine join as a new node", node.short());
+        return Err(Failure::text(Kind::Usage, text));
+    }
     if args.lost {
         revoke(&mut access, &map, node).await?;
     }
