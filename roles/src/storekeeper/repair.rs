@@ -16,11 +16,10 @@ use bytes::Bytes;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::{Epoch, ObjectId};
-use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Unfinished, checksums};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, checksums};
 
 use super::Shared;
 use super::replication::{Delivery, deliver};
-use super::unfinished::record_of;
 
 /// Replaces a damaged block by the copy of another member. Returns `false` if no member has a good
 /// one.
@@ -90,8 +89,12 @@ pub(super) async fn before_change(
     payload: usize,
 ) -> Result<(), DataError> {
     let (object, size) = (request.object(), BLOCK_BYTES as u64);
-    let Unfinished { start, end, .. } = record_of(request, payload);
-    for edge in [start, end].into_iter().filter(|edge| !edge.is_multiple_of(size)) {
+    let edges = match request.action {
+        DataAction::Write { offset, .. } => [offset, offset + payload as u64],
+        DataAction::Space { offset, length, .. } => [offset, offset + length],
+        _ => return Ok(()),
+    };
+    for edge in edges.into_iter().filter(|edge| !edge.is_multiple_of(size)) {
         let first = edge / size * size;
         if let Err(DataError::Damaged { block }) =
             shared.local.read_as_is(object, first..first + size).await
