@@ -121,10 +121,15 @@ fn of_nodes(status: &Status, found: &mut Findings) {
             Some("systemctl start ministryd".to_owned()),
         );
     }
+    let awaited = awaited_nodes(map);
     for (node, entry) in &map.nodes {
         let (address, name) = (entry.profile.address, node.short());
         if entry.condition == NodeCondition::Down {
             let (urgency, next) = match can_move_data(status, None) {
+                _ if awaited.contains_key(node) => (
+                    Urgency::Act,
+                    "Start its ministryd again. Placement groups wait for it.".to_owned(),
+                ),
                 true => (
                     Urgency::Heals,
                     format!(
@@ -298,28 +303,36 @@ fn of_states(status: &Status, found: &mut Findings) {
     }
 }
 
+fn is_revoked(map: &ClusterMap, node: &NodeId) -> bool {
+    map.nodes.get(node).is_some_and(|entry| entry.condition == NodeCondition::Revoked)
+}
+
+/// Returns the members without which a group does not serve again, unless they are declared lost.
+fn awaited_members(map: &ClusterMap, group: &PlacementGroup) -> Vec<NodeId> {
+    let up = group.members.iter().filter(|node| is_alive(map, **node)).count();
+    let has_majority = 2 * up > group.members.len();
+    let has_data = group.in_sync.keys().any(|node| is_alive(map, *node));
+    if up == 0 || (has_majority && has_data) {
+        return Vec::new();
+    }
+    // Otherwise, only a member that has the data helps.
+    let any_helps = !has_majority || group.in_sync.keys().all(|node| is_revoked(map, node));
+    let down = group.members.iter().filter(|node| !is_alive(map, **node) && !is_revoked(map, node));
+    down.filter(|node| any_helps || group.in_sync.contains_key(node)).copied().collect()
+}
+
+/// Returns the nodes for which placement groups wait, with the number of these groups.
+fn awaited_nodes(map: &ClusterMap) -> BTreeMap<NodeId, usize> {
+    let mut awaited = BTreeMap::new();
+    for node in map.pgs.groups.iter().flat_map(|group| awaited_members(map, group)) {
+        *awaited.entry(node).or_default() += 1;
+    }
+    awaited
+}
+
 /// Finds the groups that serve again only when a node returns or is declared lost.
 fn of_stranded_groups(map: &ClusterMap, found: &mut Findings) {
-    let is_revoked = |node: &NodeId| {
-        map.nodes.get(node).is_some_and(|entry| entry.condition == NodeCondition::Revoked)
-    };
-    let (mut waiting, mut lost) = (BTreeMap::<NodeId, usize>::new(), 0);
-    for group in &map.pgs.groups {
-        let up = group.members.iter().filter(|node| is_alive(map, **node)).count();
-        let has_majority = 2 * up > group.members.len();
-        if group.members.iter().all(is_revoked) {
-            lost += 1;
-        } else if up > 0 && !(has_majority && group.in_sync.keys().any(|node| is_alive(map, *node)))
-        {
-            let is_any_awaited = !has_majority || group.in_sync.keys().all(is_revoked);
-            let down =
-                group.members.iter().filter(|node| !is_alive(map, **node) && !is_revoked(node));
-            for node in down.filter(|node| is_any_awaited || group.in_sync.contains_key(node)) {
-                *waiting.entry(*node).or_default() += 1;
-            }
-        }
-    }
-    for (node, groups) in waiting {
+    for (node, groups) in awaited_nodes(map) {
         let name = node.short();
         found.add(
             Urgency::Act,
@@ -328,6 +341,8 @@ fn of_stranded_groups(map: &ClusterMap, found: &mut Findings) {
             Some(format!("ministryctl node drain {name} --lost")),
         );
     }
+    let is_lost = |group: &&PlacementGroup| group.members.iter().all(|node| is_revoked(map, node));
+    let lost = map.pgs.groups.iter().filter(is_lost).count();
     if lost > 0 {
         found.add(
             Urgency::Act,
@@ -353,6 +368,9 @@ fn of_placement(status: &Status, found: &mut Findings) {
                 (Urgency::Act, "Let new nodes join.")
             }
             true => (Urgency::Heals, "Wait. The status shows how far it is."),
+            false if !awaited_nodes(map).is_empty() => {
+                (Urgency::Act, "Start the nodes that are down.")
+            }
             false if can_move_data(status, None) => {
                 (Urgency::Heals, "Wait. Other nodes get the data after 10 minutes by default.")
             }
@@ -397,6 +415,18 @@ mod tests {
         assert_eq!(urgency(&found, "does not answer"), Some(Urgency::Heals));
         // The three members of all groups are alive.
         assert_eq!(urgency(&found, "lack a replica"), None);
+    }
+
+    #[test]
+    fn nothing_is_said_to_heal_while_a_group_waits_for_a_node() {
+        let mut state = sample(4);
+        let group = &mut state.map.pgs.groups[0];
+        let (_, process) = group.in_sync.pop_first().unwrap();
+        (group.members[0], group.in_sync) = (id(4), BTreeMap::from([(id(4), process)]));
+        let found = findings(&state);
+        for text in ["1 placement groups wait for node", "does not answer", "lack a replica"] {
+            assert_eq!(urgency(&found, text), Some(Urgency::Act), "{text}");
+        }
     }
 
     #[test]
