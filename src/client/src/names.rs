@@ -302,6 +302,8 @@ impl Client {
         value: Bytes,
         mode: XattrMode,
     ) -> Result<(), FsError> {
+        // A write that came later would remove `security.capability`.
+        self.core.behind.settle(inode).await;
         let operation = Operation::SetXattr { inode, name: name.to_vec(), value, mode };
         match self.core.operation("setxattr", |_| self.core.change(caller, operation)).await? {
             Outcome::Done => Ok(()),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_client::{Caching, Client, FileHandle, OpenFlags};
-use ministry_types::operations::{RenameMode, SetAttributes};
+use ministry_types::operations::{RenameMode, SetAttributes, XattrMode};
 use ministry_types::{FsError, InodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -73,6 +73,17 @@ async fn a_file_has_its_data_at_storage_before_its_new_name() {
     let (from, to) = ((InodeId::ROOT, &b"f"[..]), (InodeId::ROOT, &b"g"[..]));
     client.rename(&root(), from, to, RenameMode::Replace).await.unwrap();
     assert_eq!(stored(), count * PART);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_earlier_write_does_not_remove_a_capability() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client_with(Caching::Full).await;
+    let (file, _) = begin(&cluster, &client).await;
+    let (name, value) = (b"security.capability", Bytes::from_static(b"value"));
+    client.setxattr(&root(), file.inode(), name, value.clone(), XattrMode::Either).await.unwrap();
+    client.flush(&file).await.unwrap();
+    assert_eq!(client.getxattr(&root(), file.inode(), name).await, Ok(value));
 }
 
 #[tokio::test(start_paused = true)]
