@@ -319,8 +319,10 @@ pub enum DecodeError {
 
 /// Encodes the format number and a value.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![NAMESPACE_FORMAT])
-        .expect("all types of this crate can be encoded")
+    // Enough for the record of an inode, so that it does not grow step by step.
+    let mut bytes = Vec::with_capacity(128);
+    bytes.push(NAMESPACE_FORMAT);
+    postcard::to_extend(value, bytes).expect("all types of this crate can be encoded")
 }
 
 /// Decodes the result of [`encode`]. Rejects trailing bytes.
