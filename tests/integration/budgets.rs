@@ -107,8 +107,11 @@ fn calls_cost_what_the_page_says() {
     let own = |number: usize| new.join(format!("f{number}"));
     // The first file reserves inode numbers.
     std::fs::write(new.join("first"), "").unwrap();
-    for (row, size) in [("create and write in a new directory", 100), ("the same, 20 KiB", 20_000)]
-    {
+    for (row, size) in [
+        ("create and write in a new directory", 100),
+        ("the same, 20 KiB", 20_000),
+        ("the same, 300 KiB", 300_000),
+    ] {
         measure_journaled(&cluster, row, |number| {
             std::fs::write(own(number + size), vec![1; size]).unwrap()
         });

@@ -1,12 +1,13 @@
 //! A mount makes changes in its new directories itself, and in existing ones that it changes often.
 
 use std::fs::{self, File};
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::Path;
 use std::time::Instant;
 
 use ministry_tests::{Cluster, Plan, tree};
-use rustix::fs::{XattrFlags, setxattr};
+use rustix::fs::{FallocateFlags, XattrFlags, fallocate, setxattr};
 
 use crate::budgets::sum;
 use crate::operator::get;
@@ -45,12 +46,14 @@ fn what_was_synced_outlives_a_killed_mount_and_the_rest_is_a_prefix() {
     let (mut cluster, [here, there]) = cluster();
     let top = here.join("new");
     fs::create_dir(&top).unwrap();
+    // Every third one is staged.
+    let content = |number| tree::bytes(number, if number % 3 == 0 { 30_000 } else { 10 });
     for number in 0..100 {
-        fs::write(top.join(format!("{number:03}")), number.to_string()).unwrap();
+        fs::write(top.join(format!("{number:03}")), content(number)).unwrap();
     }
     File::open(&top).unwrap().sync_all().unwrap();
     for number in 100..400 {
-        fs::write(top.join(format!("{number:03}")), number.to_string()).unwrap();
+        fs::write(top.join(format!("{number:03}")), content(number)).unwrap();
     }
     cluster.mount_process(0).kill();
     let began = Instant::now();
@@ -63,9 +66,48 @@ fn what_was_synced_outlives_a_killed_mount_and_the_rest_is_a_prefix() {
     assert!(names.len() >= 100, "synced files are lost: {}", names.len());
     let prefix: Vec<String> = (0..names.len()).map(|number| format!("{number:03}")).collect();
     assert_eq!(names, prefix);
-    for name in &names[..names.len() - 1] {
-        let path = there.join("new").join(name);
-        assert!(fs::metadata(&path).unwrap().size() > 0, "{name} is empty, and later files exist");
+    for (number, name) in (0..).zip(&names) {
+        let found = fs::read(there.join("new").join(name)).unwrap();
+        let may_be_empty = Some(name) == names.last();
+        assert!(found == content(number) || (may_be_empty && found.is_empty()), "{name} differs");
+    }
+}
+
+#[test]
+fn a_staged_file_is_changed_like_any_other_file() {
+    type Change = fn(&File);
+    let changes: [Change; 8] = [
+        |file| file.set_len(100).unwrap(),
+        |file| file.set_len(7_000).unwrap(),
+        |file| file.set_len(500_000).unwrap(),
+        |file| file.write_all_at(b"overwritten", 5).unwrap(),
+        |file| file.write_all_at(b"behind a hole", 90_000).unwrap(),
+        |file| file.write_all_at(&[7; 300_000], 20_000).unwrap(),
+        |file| fallocate(file, FallocateFlags::ZERO_RANGE, 10, 9_000).unwrap(),
+        |file| file.sync_all().unwrap(),
+    ];
+    let (cluster, [here, there]) = cluster();
+    let tops = [here.join("new"), cluster.scratch().join("new")];
+    tops.iter().for_each(|top| fs::create_dir(top).unwrap());
+    // The first files make the mount ask whether the cluster has room.
+    for round in 0..3 {
+        for (number, change) in changes.iter().enumerate() {
+            let [found, expected] = tops.each_ref().map(|top| {
+                let path = top.join(format!("{round}-{number}"));
+                let mut file = File::create_new(&path).unwrap();
+                for part in tree::bytes(round, 20_000).chunks(3_000) {
+                    file.write_all(part).unwrap();
+                }
+                change(&file);
+                file.write_all(b"end").unwrap();
+                fs::read(path).unwrap()
+            });
+            assert!(found == expected, "change {number}");
+        }
+    }
+    for entry in fs::read_dir(&tops[1]).unwrap().map(Result::unwrap) {
+        let found = fs::read(there.join("new").join(entry.file_name())).unwrap();
+        assert!(found == fs::read(entry.path()).unwrap(), "{entry:?}");
     }
 }
 

@@ -172,6 +172,7 @@ impl Client {
         let lock_leases = Arc::new(LockLeases::new(cache != Caching::None));
         let sessions = Sessions::new(
             Arc::clone(&ministries),
+            Arc::clone(&data),
             Arc::clone(&open_files),
             Arc::clone(&locks),
             leases,

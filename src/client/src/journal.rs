@@ -25,7 +25,6 @@
 //! `fsync` of a directory.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Namespace, Overlay, QueryRefusal, Rehearsed, access_is_due};
@@ -45,16 +44,19 @@ use tokio::time::Instant;
 use crate::record_cache::RecordCache;
 pub(crate) use existing::Wanted;
 use pacing::Pacing;
+pub(crate) use sending::Batch;
+use staging::Staging;
+pub(crate) use staging::Upload;
 
 mod existing;
 mod pacing;
+mod sending;
+mod staging;
 
 /// How long a change waits for others, so that they are sent together.
 const GATHER: Duration = Duration::from_millis(20);
 /// Maximum number of changes in one request.
 const STEPS_AT_ONCE: usize = 256;
-/// Maximum size of one request, well below the largest command.
-const BYTES_AT_ONCE: usize = 256 << 10;
 /// Maximum number of changes that wait. Further changes wait until some are sent.
 const STEPS_MAX: usize = 1 << 12;
 /// How far changes here can be ahead of the minister's clock, to be newer than those of the minister.
@@ -110,6 +112,7 @@ struct Inner {
     /// Inodes with a request under way, and whether the reply counts.
     requested: HashMap<InodeId, bool>,
     pacing: Pacing,
+    staging: Staging,
     /// Number of calls that are giving directories back. Until they end, nothing is changed here.
     closing: usize,
     /// Others may have used the directories without the last changes. The minister knows.
@@ -352,7 +355,8 @@ impl Journal {
         if let Some(file) = are_here.iter().find(|inode| inner.names.contains(inode)) {
             return Here::GiveBack(vec![*file]);
         }
-        if inodes.iter().any(|inode| inner.is_truncating(*inode)) {
+        let is_truncating = inodes.iter().any(|inode| inner.is_truncating(*inode));
+        if is_truncating || inner.staging.delays(operation) {
             self.urgent.notify_one();
             return Here::Wait;
         }
@@ -700,100 +704,6 @@ impl Journal {
             inner.is_doubtful = true;
             self.due.notify_one();
         }
-    }
-
-    /// Waits until there are changes to send, and a moment longer for others.
-    pub async fn due(&self) {
-        loop {
-            let due = self.due.notified();
-            {
-                let inner = self.inner.lock();
-                if inner.is_doubtful || inner.steps.len() >= STEPS_AT_ONCE {
-                    return;
-                }
-                if !inner.steps.is_empty() {
-                    break;
-                }
-            }
-            due.await;
-        }
-        // Either ends the wait.
-        let _ = tokio::time::timeout(GATHER, self.urgent.notified()).await;
-    }
-
-    /// Returns the next changes to send.
-    pub fn next_steps(&self) -> Vec<JournalStep> {
-        let inner = self.inner.lock();
-        let mut bytes = 0;
-        let steps =
-            inner.steps.iter().map(|(step, _)| step).take(STEPS_AT_ONCE).take_while(|step| {
-                let is_first = bytes == 0;
-                bytes += step.bytes();
-                is_first || bytes <= BYTES_AT_ONCE
-            });
-        steps.cloned().collect()
-    }
-
-    /// Returns the call under whose id the next `count` changes are sent, and logs that for the others.
-    pub fn origin(&self, count: usize) -> Origin {
-        let inner = self.inner.lock();
-        let mut origins = inner.steps.iter().take(count).map(|(_, origin)| *origin);
-        let first = origins.find(|origin| origin.id.is_some()).unwrap_or_default();
-        origins.for_each(|origin| origin.continues_as(first));
-        first
-    }
-
-    /// Records that the first changes are in the log.
-    pub fn sent(&self, count: usize, time: Timestamp, cache: &RecordCache) {
-        let mut inner = self.inner.lock();
-        // They may have been lost meanwhile, with the session.
-        let count = count.min(inner.steps.len());
-        inner.steps.drain(..count);
-        inner.ended += count as u64;
-        inner.set_clock(time);
-        if !inner.steps.is_empty() {
-            self.due.notify_one();
-        }
-        self.end_doubt(&mut inner, cache);
-        self.progress.notify_waiters();
-    }
-
-    /// Gives everything back after a doubt, if nothing is to be sent.
-    fn end_doubt(&self, inner: &mut Inner, cache: &RecordCache) {
-        if inner.is_doubtful && inner.steps.is_empty() {
-            let all = inner.here.iter().copied().collect();
-            self.leave(inner, &all, cache);
-            inner.is_doubtful = false;
-        }
-    }
-
-    /// As [`Journal::sent`], if there are no changes to send.
-    pub fn nothing_to_send(&self, cache: &RecordCache) {
-        self.end_doubt(&mut self.inner.lock(), cache);
-        self.progress.notify_waiters();
-    }
-
-    /// Drops all changes that were not sent, because the minister does not accept them. Returns how many
-    /// there were, and the inodes that were here. Increments `losses` if there were any, before another call
-    /// can see that nothing is here any more.
-    pub fn lose(&self, cache: &RecordCache, losses: &AtomicU64) -> (usize, Vec<InodeId>) {
-        let mut inner = self.inner.lock();
-        let count = inner.steps.len();
-        losses.fetch_add(u64::from(count > 0), Ordering::AcqRel);
-        inner.steps.clear();
-        inner.ended += count as u64;
-        inner.losses += u64::from(count > 0);
-        let all: BTreeSet<InodeId> = inner.here.iter().copied().collect();
-        self.leave(&mut inner, &all, cache);
-        inner.is_doubtful = false;
-        self.progress.notify_waiters();
-        (count, all.into_iter().collect())
-    }
-
-    /// Nobody sends changes any more.
-    pub fn end(&self) {
-        self.inner.lock().has_ended = true;
-        self.progress.notify_waiters();
     }
 
     /// Returns whether this client has nothing for itself and nothing to send.

@@ -36,6 +36,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::Caching;
 use crate::data_cache::DataCache;
+use crate::file_data::FileData;
 use crate::journal::{Journal, Wanted};
 use crate::locks::{LockBook, LockLeases};
 use crate::open_files::OpenTable;
@@ -204,6 +205,7 @@ pub(crate) struct Caches {
 /// All sessions of this client.
 pub(crate) struct Sessions {
     ministries: Arc<Ministries>,
+    data: Arc<dyn FileData>,
     open_files: Arc<OpenTable>,
     locks: Arc<LockBook>,
     leases: Arc<SessionLeases>,
@@ -226,6 +228,7 @@ pub(crate) struct Sessions {
 impl Sessions {
     pub fn new(
         ministries: Arc<Ministries>,
+        data: Arc<dyn FileData>,
         open_files: Arc<OpenTable>,
         locks: Arc<LockBook>,
         leases: Arc<SessionLeases>,
@@ -236,6 +239,7 @@ impl Sessions {
         let (unlogged, table) = (UnloggedWrites::default(), Mutex::default());
         Arc::new(Sessions {
             ministries,
+            data,
             open_files,
             locks,
             leases,
@@ -474,13 +478,14 @@ impl Sessions {
                         Arc::clone(&self.lock_leases),
                         Arc::clone(&self.ministries),
                     );
-                    let journal = journal_sender::send_journal(
-                        Arc::downgrade(self),
-                        Arc::downgrade(session),
-                        Arc::clone(&session.journal),
-                        Arc::clone(&self.ministries),
-                    );
-                    let (recalls, journal) = (tokio::spawn(recalls), tokio::spawn(journal));
+                    let journal = journal_sender::JournalSender {
+                        sessions: Arc::downgrade(self),
+                        session: Arc::downgrade(session),
+                        journal: Arc::clone(&session.journal),
+                        ministries: Arc::clone(&self.ministries),
+                        data: Arc::clone(&self.data),
+                    };
+                    let (recalls, journal) = (tokio::spawn(recalls), tokio::spawn(journal.run()));
                     let tasks = [tokio::spawn(keeper.run()), recalls, journal];
                     return Ok(tasks.map(AbortOnDropHandle::new));
                 }

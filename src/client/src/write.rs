@@ -7,6 +7,7 @@
 //! in-sync replica has a write, the client reports its end and allocation to the minister
 //! ([`Operation::ReportWrite`]). The write returns only then, so that later reads of all clients
 //! see it. If the client has the file for itself, it may return earlier ([`crate::write_behind`]).
+//! A new file in an own directory is *staged* instead of moved out: its content goes to storage with the journal.
 //!
 //! # Invariants
 //!
@@ -25,16 +26,19 @@
 //! inline. The next move, or the removal of the file, removes what it wrote to the chunks.
 
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ministry_types::limits::{CHUNK_BYTES, FILE_BYTES_MAX, INLINE_BYTES_MAX};
+use ministry_types::limits::{
+    CHUNK_BYTES, FILE_BYTES_MAX, INLINE_BYTES_MAX, OPERATION_TIMEOUT, STAGED_FILE_BYTES_MAX,
+};
 use ministry_types::operations::{
     AccessTimes, Operation, Outcome, SetAttributes, WriteAt, move_out_mark,
 };
 use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId, Layout};
 use ministry_wire::minister::AppendTurn;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::Client;
 use crate::calls::{ClientInner, unexpected};
@@ -153,7 +157,10 @@ impl Client {
         if is_placed {
             handle.file().pattern.lock().note(&bytes);
         }
-        if !within && core.keep(handle, offset, &data).await? {
+        let is_kept = !within
+            && (core.stage(handle, offset, &data).await?
+                || core.keep(handle, offset, &data).await?);
+        if is_kept {
             metrics::counter!("ministry_client_bytes_total", "direction" => "write")
                 .increment(written);
             return Ok(written);
@@ -201,6 +208,51 @@ impl Client {
 }
 
 impl ClientInner {
+    /// Adds a write to the journal, if a new file in an own directory outgrows its inode by it. `false`: it is an
+    /// ordinary write.
+    async fn stage(
+        self: &Arc<ClientInner>,
+        handle: &FileHandle,
+        offset: Option<u64>,
+        data: &Bytes,
+    ) -> Result<bool, FsError> {
+        let file = handle.file();
+        let is_possible = |known: Attributes| {
+            let size = known.size.max(offset.unwrap_or(known.size) + data.len() as u64);
+            let sizes = INLINE_BYTES_MAX as u64 + 1..=STAGED_FILE_BYTES_MAX as u64;
+            known.layout == Layout::Inline && sizes.contains(&size)
+        };
+        if !file.known().is_some_and(is_possible) || !self.may_keep(handle) {
+            return Ok(false);
+        }
+        let Some(session) = self.open_session_of(file.inode) else { return Ok(false) };
+        let stage = || {
+            // Locked during the change: an `fsync` that begins later finds the staged file.
+            let is_new = file.is_new.lock();
+            let is_allowed = *is_new == Some(true) && self.sessions.is_reliable(&session);
+            is_allowed.then(|| session.journal.stage(&handle.caller, file.inode, offset, data))
+        };
+        let began = Instant::now();
+        loop {
+            match stage() {
+                Some(Here::Done(attributes)) => break file.learn(&attributes),
+                Some(Here::Wait) if began.elapsed() >= OPERATION_TIMEOUT => {
+                    return Err(FsError::TimedOut);
+                }
+                Some(Here::Wait) => session.journal.progress().await,
+                _ => return Ok(false),
+            }
+        }
+        if self.sessions.is_reliable(&session) {
+            return Ok(true);
+        }
+        // This process was stopped meanwhile, and others may have used the directory.
+        match timeout(OPERATION_TIMEOUT, session.journal.flush()).await {
+            Ok(true) => Ok(true),
+            _ => Err(FsError::TimedOut),
+        }
+    }
+
     pub(crate) async fn write(&self, write: Write<'_>) -> Result<Attributes, FsError> {
         let mut backoff = Backoff::new();
         let mut known = write.file.known();
@@ -344,7 +396,12 @@ impl ClientInner {
         if content.is_empty() {
             return Ok(ControlFlow::Continue(moved(0)));
         }
-        self.change(caller, Operation::AnnounceMove { inode }).await?;
+        match self.change(caller, Operation::AnnounceMove { inode }).await? {
+            Outcome::Attributes(of) if of.layout == Layout::Inline => {}
+            // If it was staged, its mark is lower than that of this move, which would remove its content.
+            Outcome::Attributes(moved) => return Ok(ControlFlow::Break(moved)),
+            other => return Err(Some(unexpected("announce_move", &other))),
+        }
         let allocated = self.data.write(place, 0, content).await.map_err(as_fs_error)?;
         let operation = moved(allocated.iter().map(|(_, bytes)| bytes).sum());
         if let Some(attributes) = self.move_out_unsynced(caller, &operation) {
@@ -474,6 +531,12 @@ impl ClientInner {
         let inode = handle.inode();
         let mut backoff = Backoff::new();
         let mut guess = handle.file().known();
+        if let Some(session) = self.open_session_of(inode)
+            && session.journal.unstage(inode).await
+        {
+            // So storage and the log are synced at the same time. An error comes again below.
+            guess = self.attributes(&handle.caller, inode).await.ok();
+        }
         let mut is_guess_settled = false;
         loop {
             let late_data = self.late_data.load(Ordering::Relaxed);

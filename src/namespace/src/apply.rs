@@ -377,6 +377,10 @@ impl Work<'_> {
             }
             Operation::RenewMark { inode } => self.renew_mark(*inode),
             Operation::AnnounceMove { inode } => self.announce_move(*inode),
+            // See `carry_out_step`.
+            Operation::AnnounceStaged { .. }
+            | Operation::WriteStaged { .. }
+            | Operation::WriteStored { .. } => Err(FsError::Invalid.into()),
             Operation::ReserveNumbers { .. } => self.reserve_numbers(session),
             Operation::Access { inode } => {
                 let time = self.time;

@@ -5,7 +5,8 @@
 //!
 //! # Invariants
 //!
-//! The content record of an inline file has the size of the file. Each change of a chunked file's
+//! The content record of an inline file has the size of the file. Only [`crate::staging`] makes it larger than the
+//! limit; such a file is moved to chunks before the next write. Each change of a chunked file's
 //! size adds a truncate mark. The mark is at the new end if the file shrinks, and at the old end if
 //! it grows: data behind the old end that was never reported must not appear. A file with
 //! unconfirmed truncate marks has an entry in an index. `allocated_bytes` is the sum of the file's
@@ -18,7 +19,9 @@ use ministry_types::limits::{
     BLOCK_BYTES, CHUNK_BYTES, FILE_BYTES_MAX, INLINE_BYTES_MAX, TRUNCATE_MARKS_MAX,
 };
 use ministry_types::operations::{Outcome, WriteAt, move_out_mark};
-use ministry_types::{ChunkNumber, FsError, InodeId, Layout, SpaceChange, Timestamp, TruncateMark};
+use ministry_types::{
+    Attributes, ChunkNumber, FsError, InodeId, Layout, SpaceChange, Timestamp, TruncateMark,
+};
 
 use crate::attributes::check_has_bytes;
 use crate::permissions;
@@ -96,7 +99,7 @@ impl Work<'_> {
         Ok(Resized::Done)
     }
 
-    fn inline_content(&self, record: &InodeRecord) -> Ruled<Vec<u8>> {
+    pub(crate) fn inline_content(&self, record: &InodeRecord) -> Ruled<Vec<u8>> {
         let inode = record.attributes.inode;
         let content = self.records().content(inode)?;
         if content.len() as u64 != record.attributes.size {
@@ -250,7 +253,7 @@ impl Work<'_> {
         let (Ok(from), Ok(to)) = (usize::try_from(offset), usize::try_from(end)) else {
             return Err(FsError::FileTooLarge.into());
         };
-        if to > INLINE_BYTES_MAX {
+        if to > INLINE_BYTES_MAX || is_large_inline(&record.attributes) {
             return Ok(Outcome::NotInline { attributes: record.attributes });
         }
         let mut content = self.inline_content(&record)?;
@@ -301,7 +304,7 @@ impl Work<'_> {
     }
 
     /// Updates times and permission bits after a write, and writes the record.
-    fn after_write(&mut self, record: &mut InodeRecord) -> Ruled<()> {
+    pub(crate) fn after_write(&mut self, record: &mut InodeRecord) -> Ruled<()> {
         if permissions::strip_after_write(self.caller, record) {
             self.drop_capability(record)?;
         }
@@ -327,7 +330,7 @@ impl Work<'_> {
         let mut record = self.records().inode(inode)?;
         check_has_bytes(&record.attributes)?;
         if record.attributes.layout == Layout::Inline {
-            record.data_end = INLINE_BYTES_MAX as u64;
+            record.data_end = record.data_end.max(INLINE_BYTES_MAX as u64);
             self.write_inode(&record);
         }
         Ok(Outcome::Attributes(record.attributes))
@@ -343,7 +346,7 @@ impl Work<'_> {
         if of.layout != Layout::Inline || !unchanged {
             return Ok(Outcome::Conflict { attributes: record.attributes });
         }
-        let holds_content = moved.chunk_bytes >= INLINE_BYTES_MAX as u64;
+        let holds_content = moved.chunk_bytes >= of.size.max(INLINE_BYTES_MAX as u64);
         if !moved.chunk_bytes.is_power_of_two() || !holds_content {
             return Err(FsError::Invalid.into());
         }
@@ -432,6 +435,11 @@ impl Work<'_> {
         self.after_write(&mut record)?;
         Ok(Outcome::Attributes(record.attributes))
     }
+}
+
+/// Returns whether a file is inline although it exceeds the limit for that.
+pub(crate) fn is_large_inline(of: &Attributes) -> bool {
+    of.layout == Layout::Inline && of.size > INLINE_BYTES_MAX as u64
 }
 
 /// Returns the sequence of the next truncate mark.

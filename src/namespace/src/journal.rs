@@ -27,12 +27,14 @@ use ministry_types::{
 use crate::acl_attributes::AclKind;
 use crate::apply::Refused;
 use crate::command::encode;
+use crate::data::is_large_inline;
 use crate::keys;
 use crate::overlay::Overlay;
 use crate::records::{
     DentryRecord, InodeRecord, RangeRecord, Records, Ruled, SessionRecord, Work, read_value,
 };
 use crate::sessions::Turn;
+use crate::staging::stored_layout;
 use crate::{CommandReply, Namespace};
 
 /// Number of inode numbers that a session reserves at a time: enough for the blocks of 4,096 directories.
@@ -50,16 +52,25 @@ pub struct Rehearsed {
 }
 
 /// Returns a number that identifies an outcome. Leaves out what the ministry changes by itself: the access
-/// time, and the truncate marks that storage has confirmed.
+/// time, and the truncate marks that storage has confirmed. A staged file counts as stored.
 fn digest(outcome: &Outcome) -> u64 {
     let mut outcome = outcome.clone();
     if let Outcome::Attributes(of) | Outcome::Written { attributes: of, .. } = &mut outcome {
         of.atime = Timestamp::default();
+        if is_large_inline(of) {
+            of.layout = stored_layout(of);
+        }
         if let Layout::Chunked { truncates, .. } = &mut of.layout {
             truncates.drain(..truncates.len().saturating_sub(1));
         }
     }
     keys::first_cookie(&encode(&outcome))
+}
+
+/// Returns the step that announces a staged file. It changes nothing in a copy, and can be sent before earlier steps.
+pub fn announcement(inode: InodeId, time: Timestamp) -> JournalStep {
+    let (operation, digest) = (Operation::AnnounceStaged { inode }, digest(&Outcome::Done));
+    JournalStep { caller: Caller::root(), time, number: None, operation, digest }
 }
 
 impl Namespace {
@@ -91,7 +102,7 @@ impl Namespace {
     ) -> Result<Result<Rehearsed, FsError>, KvError> {
         let stamp = ChangeStamp { time, epoch: Epoch(0) };
         let attempt =
-            self.attempt(copy, caller, stamp, |work| work.carry_out(session, operation))?;
+            self.attempt(copy, caller, stamp, |work| work.carry_out_step(session, operation))?;
         let outcome = match attempt {
             Ok(outcome) => outcome,
             Err(Refused::Fs(error)) => return Ok(Err(error)),
@@ -333,7 +344,7 @@ impl Namespace {
 }
 
 impl Records<'_> {
-    fn is_reserved(&self, session: SessionId, number: InodeId) -> Result<bool, KvError> {
+    pub(crate) fn is_reserved(&self, session: SessionId, number: InodeId) -> Result<bool, KvError> {
         let reserved: Vec<(InodeId, InodeId)> =
             self.read(&self.keys.reserved(session))?.unwrap_or_default();
         Ok(reserved.iter().any(|(first, end)| (*first..*end).contains(&number)))
@@ -350,8 +361,22 @@ impl Work<'_> {
             }
             self.number = Some(number);
         }
-        let outcome = self.carry_out(session, &step.operation)?;
+        let outcome = self.carry_out_step(session, &step.operation)?;
         if digest(&outcome) == step.digest { Ok(()) } else { Err(FsError::Damaged.into()) }
+    }
+
+    /// Carries out an operation of a journal. Some operations are possible only there.
+    fn carry_out_step(&mut self, session: SessionId, operation: &Operation) -> Ruled<Outcome> {
+        match *operation {
+            Operation::AnnounceStaged { inode } => self.announce_staged(session, inode),
+            Operation::WriteStaged { inode, offset, ref data } => {
+                self.write_staged(session, inode, offset, data)
+            }
+            Operation::WriteStored { inode, offset, length } => {
+                self.write_stored(session, inode, offset, length)
+            }
+            _ => self.carry_out(session, operation),
+        }
     }
 
     /// Reserves inode numbers for a session.

@@ -22,6 +22,7 @@ const SLOT: u8 = 0x06;
 const AWAITED: u8 = 0x07;
 const OBJECT_COUNT: u8 = 0x08;
 const RESERVED: u8 = 0x09;
+const STAGED: u8 = 0x0a;
 const INODE: u8 = 0x10;
 const CONTENT: u8 = 0x11;
 const DENTRY: u8 = 0x12;
@@ -212,6 +213,16 @@ impl Keys {
         let from = self.awaited(session, InodeId(0));
         // The largest number is never assigned, so it can be the excluded end.
         (from, self.awaited(session, InodeId(u64::MAX)))
+    }
+
+    /// A file whose content a session has announced.
+    pub(crate) fn staged(self, session: SessionId, inode: InodeId) -> Vec<u8> {
+        self.key(STAGED, &[&session.0, &inode.0.to_be_bytes()])
+    }
+
+    /// All files whose content a session has announced.
+    pub(crate) fn staged_all(self, session: SessionId) -> (Vec<u8>, Vec<u8>) {
+        (self.staged(session, InodeId(0)), self.staged(session, InodeId(u64::MAX)))
     }
 
     pub(crate) fn inode(self, inode: InodeId) -> Vec<u8> {

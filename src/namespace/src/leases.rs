@@ -96,6 +96,7 @@ impl Namespace {
             | Operation::LeaseLocks { .. }
             | Operation::ReturnLocks { .. }
             | Operation::Settle { .. }
+            | Operation::AnnounceStaged { .. }
             | Operation::ReserveNumbers { .. } => {}
             Operation::Link { inode, .. } => objects.push(*inode),
             Operation::Unlink { .. }
@@ -116,6 +117,8 @@ impl Namespace {
             | Operation::SpaceInline { .. }
             | Operation::RenewMark { .. }
             | Operation::AnnounceMove { .. }
+            | Operation::WriteStaged { .. }
+            | Operation::WriteStored { .. }
             | Operation::Access { .. } => objects.push(operation.routing_inode()),
         }
         Ok(Affected { names, objects })

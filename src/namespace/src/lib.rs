@@ -42,6 +42,7 @@ mod records;
 mod remove;
 mod rename;
 mod sessions;
+mod staging;
 mod transfer;
 mod xattrs;
 
@@ -49,13 +50,14 @@ mod xattrs;
 mod tests;
 
 pub use command::{Command, CommandReply, DecodeError};
-pub use journal::Rehearsed;
+pub use journal::{Rehearsed, announcement};
 pub use leases::{Affected, Covered, Recorder};
 pub use lock_lease::LeasedLocks;
 pub use locks::{FileLocks, LockCount};
 pub use overlay::Overlay;
 pub use pending_work::{PendingPurge, PendingTruncate, Ranges};
 pub use query::QueryRefusal;
+pub use staging::StagedContent;
 pub use unlogged::{
     Replay, ReplayNumber, Retold, Unlogged, UnloggedResult, UnloggedView, WriteCommand,
     access_is_due,

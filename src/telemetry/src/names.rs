@@ -256,6 +256,8 @@ metrics_table! {
         "Changes that the client has made in its own directories.";
     "ministry_client_journal_lost_total" Counter Count Stable []
         "Such changes that were lost before they were sent.";
+    "ministry_client_staged_files_total" Counter Count Stable ["to"]
+        "Staged files, by where their content went: to storage, or to the log because storage did not accept it.";
     "ministry_client_open_files" Gauge Count Stable []
         "Open files of the client.";
     "ministry_client_locks" Gauge Count Stable []

@@ -26,6 +26,14 @@ pub const FILE_BYTES_MAX: u64 = 17_592_186_040_320;
 ///
 /// When met: the content moves to storage nodes; no error.
 pub const INLINE_BYTES_MAX: usize = 4096;
+/// A new file in a client's own directory is staged up to this size: its writes and `close` do not wait for storage.
+///
+/// When met: the write waits for storage; no error.
+pub const STAGED_FILE_BYTES_MAX: usize = 256 << 10;
+/// Size of the staged files of a client in one ministry from which on it stages no further file.
+///
+/// When met: the write waits until they are at storage; no error.
+pub const STAGED_BYTES_MAX: usize = 8 << 20;
 /// Bytes of an extended attribute's name (`XATTR_NAME_MAX`).
 ///
 /// When met: `ERANGE`.

@@ -383,6 +383,33 @@ pub enum Operation {
         /// All locks that are held now. `None`: the client has not used the lease.
         held: Option<Vec<OwnedLock>>,
     },
+    /// Only in a journal: announces that storage may get the content of a staged file. The file need not exist yet.
+    /// If no write to it follows, the content is removed after the end of the session. Returns [`Outcome::Done`].
+    AnnounceStaged {
+        /// The file. The session has reserved its number.
+        inode: InodeId,
+    },
+    /// Only in a journal: writes to a new inline file that exceeds the limit for inline files afterwards. Returns
+    /// [`Outcome::Written`], or [`Outcome::NotInline`] if the write leaves a hole, or the file would be too small or
+    /// larger than [`crate::limits::STAGED_FILE_BYTES_MAX`].
+    WriteStaged {
+        /// The file.
+        inode: InodeId,
+        /// Position of the write.
+        offset: u64,
+        /// The bytes.
+        data: Bytes,
+    },
+    /// Only in a journal: replaces [`Operation::WriteStaged`] when storage has the content of the file. The file is in
+    /// chunks afterwards. Returns [`Outcome::Written`].
+    WriteStored {
+        /// The file.
+        inode: InodeId,
+        /// Position of the write.
+        offset: u64,
+        /// Number of written bytes.
+        length: u64,
+    },
 }
 
 /// A change that a client has made itself, in a directory that only it uses. The ministry repeats it
@@ -405,7 +432,9 @@ impl JournalStep {
     /// Returns the approximate size in bytes.
     pub fn bytes(&self) -> usize {
         let content = match &self.operation {
-            Operation::Put { data, .. } | Operation::WriteInline { data, .. } => data.len(),
+            Operation::Put { data, .. }
+            | Operation::WriteInline { data, .. }
+            | Operation::WriteStaged { data, .. } => data.len(),
             Operation::SetXattr { value, .. } => value.len(),
             Operation::Create { target, .. } => target.len(),
             Operation::ReportWrite { allocated, .. } => allocated.len() * 16,
@@ -705,6 +734,9 @@ impl Operation {
             | Operation::SpaceInline { inode, .. }
             | Operation::RenewMark { inode }
             | Operation::AnnounceMove { inode }
+            | Operation::AnnounceStaged { inode }
+            | Operation::WriteStaged { inode, .. }
+            | Operation::WriteStored { inode, .. }
             | Operation::ReserveNumbers { inode }
             | Operation::Access { inode } => *inode,
         }
@@ -785,6 +817,9 @@ impl Operation {
             Operation::SpaceInline { .. } => "space_inline",
             Operation::RenewMark { .. } => "renew_mark",
             Operation::AnnounceMove { .. } => "announce_move",
+            Operation::AnnounceStaged { .. } => "announce_staged",
+            Operation::WriteStaged { .. } => "write_staged",
+            Operation::WriteStored { .. } => "write_stored",
             Operation::ReserveNumbers { .. } => "reserve_numbers",
             Operation::Access { .. } => "access",
         }

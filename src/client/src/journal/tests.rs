@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use futures::FutureExt;
 use ministry_namespace::{Command, CommandReply};
@@ -10,6 +11,8 @@ use ministry_wire::minister::{OwnReply, ReignId};
 
 use super::existing::Requested;
 use super::*;
+
+mod staging;
 
 const SESSION: SessionId = SessionId([1; 16]);
 const MINISTRY: MinistryId = MinistryId(1);
@@ -84,15 +87,15 @@ impl Bench {
 
     /// Sends the next changes, as the task of the session does.
     fn send(&mut self) -> usize {
-        let steps = self.journal.next_steps();
+        let Batch { steps, announcements } = self.journal.next_batch();
         self.sequence += 1;
         let (epoch, session, slot, sequence) = (Epoch(1), SESSION, 1, self.sequence);
         let count = steps.len();
         let journal = Command::Journal { epoch, session, slot, sequence, steps };
         let done = Ok(Outcome::Journaled { done: count as u32, error: None });
         assert_eq!(self.apply(&journal), CommandReply::Change(done));
-        self.journal.sent(count, Timestamp(2000), &self.cache);
-        count
+        self.journal.sent(count - announcements, Timestamp(2000), &self.cache);
+        count - announcements
     }
 }
 
@@ -338,5 +341,5 @@ async fn times_follow_a_minister_whose_clock_is_behind_the_last_one() {
     bench.create(bench.directory, "ahead", FileKind::Regular);
     bench.send();
     bench.create(bench.directory, "now", FileKind::Regular);
-    assert!(bench.journal.next_steps()[0].time < Timestamp(2_000_000_000));
+    assert!(bench.journal.next_batch().steps[0].time < Timestamp(2_000_000_000));
 }

@@ -1,46 +1,69 @@
-//! The task of a session that sends the changes in own directories.
+//! The task of a session that sends the changes in own directories, and the content of staged files.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use futures::{StreamExt, stream};
 use ministry_transport::trace;
+use ministry_types::limits::CHUNK_BYTES;
 use ministry_wire::minister::{JournalRequest, RequestId};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Session, Sessions};
-use crate::journal::Journal;
+use crate::file_data::{FileData, Place};
+use crate::journal::{Batch, Journal, Upload};
 use crate::retry::{Attempt, Backoff, Refused};
 use crate::routing::Ministries;
+use crate::slots::TakenSlot;
 
-/// Marks a journal as ended when its task ends.
-struct Sender(Arc<Journal>);
+/// How long the journal waits for storage. Longer than a failover there, and short enough for a recall: two such
+/// waits must end before the minister gives up.
+const UPLOAD_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How much longer a write goes on without anybody waiting for it.
+const LATE_MAX: Duration = Duration::from_secs(5);
+/// Number of files that are written to storage at the same time.
+const UPLOADS_AT_ONCE: usize = 32;
 
-impl Drop for Sender {
+/// Task that sends the journal of one session. It ends with the session.
+pub(super) struct JournalSender {
+    pub sessions: Weak<Sessions>,
+    pub session: Weak<Session>,
+    pub journal: Arc<Journal>,
+    pub ministries: Arc<Ministries>,
+    pub data: Arc<dyn FileData>,
+}
+
+impl Drop for JournalSender {
     fn drop(&mut self) {
-        self.0.end();
+        self.journal.end();
     }
 }
 
-/// Sends the changes of a journal to the minister. Ends with the session.
-pub(super) async fn send_journal(
-    sessions: Weak<Sessions>,
-    session: Weak<Session>,
-    journal: Arc<Journal>,
-    ministries: Arc<Ministries>,
-) {
-    let Sender(journal) = &Sender(journal);
-    let slots =
-        session.upgrade().filter(|here| here.journal.is_on()).map(|here| Arc::clone(&here.slots));
-    let Some(slots) = slots else { return };
-    // For the whole session: other changes can wait for the journal, and hold all other slots.
-    let mut slot = slots.take().await;
-    loop {
-        journal.due().await;
-        let Some(here) = session.upgrade() else { return };
-        let steps = journal.next_steps();
+impl JournalSender {
+    pub async fn run(self) {
+        let session = self.session.upgrade().filter(|_| self.journal.is_on());
+        let Some(slots) = session.map(|here| Arc::clone(&here.slots)) else { return };
+        // For the whole session: other changes can wait for the journal, and hold all other slots.
+        let mut slot = slots.take().await;
+        loop {
+            self.journal.due().await;
+            if self.send(&mut slot).await.is_none() || self.upload().await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Sends the next steps. `None`: the session has ended.
+    async fn send(&self, slot: &mut TakenSlot) -> Option<()> {
+        let JournalSender { journal, ministries, .. } = self;
+        let here = self.session.upgrade()?;
+        let Batch { steps, announcements } = journal.next_batch();
         if steps.is_empty() {
             journal.nothing_to_send(&here.cache);
-            continue;
+            return Some(());
         }
-        let origin = journal.origin(steps.len());
+        let origin = journal.origin(steps.len() - announcements);
         slot.next_change();
         let ministry = here.ministry;
         let id = RequestId { session: here.id, slot: slot.number(), sequence: slot.sequence() };
@@ -55,12 +78,10 @@ pub(super) async fn send_journal(
             match trace::scope(origin, attempt).await {
                 Attempt::Done(reply) => break reply,
                 Attempt::NotDone(refused) => {
-                    let (Some(sessions), Some(here)) = (sessions.upgrade(), session.upgrade())
-                    else {
-                        return;
-                    };
+                    let (sessions, here) = (self.sessions.upgrade()?, self.session.upgrade()?);
                     if refused == Refused::Stale || ministries.is_end(ministry, refused) {
-                        return sessions.lost(&here);
+                        sessions.lost(&here);
+                        return None;
                     }
                     if let Refused::ReclaimFirst(reign) = refused {
                         sessions.reclaim_if_due(&here, reign).await;
@@ -71,11 +92,59 @@ pub(super) async fn send_journal(
                 Attempt::Unknown(doubt) => ministries.after_doubt(doubt, &mut backoff).await,
             }
         };
-        let (Some(sessions), Some(here)) = (sessions.upgrade(), session.upgrade()) else { return };
+        let (sessions, here) = (self.sessions.upgrade()?, self.session.upgrade()?);
         ministries.saw(ministry, reply.index);
-        journal.sent(reply.done as usize, reply.time, &here.cache);
+        journal.sent((reply.done as usize).saturating_sub(announcements), reply.time, &here.cache);
         if let Some(error) = reply.error {
             sessions.lose_journal(&here, &format!("the minister rejects a change: {error}"));
         }
+        Some(())
     }
+
+    /// Writes the content of the announced files to storage. `None`: the session has ended.
+    async fn upload(&self) -> Option<()> {
+        let uploads = self.journal.uploads();
+        let (count, until) = (uploads.len(), Instant::now() + UPLOAD_TIMEOUT);
+        if count == 0 {
+            return Some(());
+        }
+        let (sender, mut results) = mpsc::channel(count);
+        // A write that is dropped would close a connection that other calls use. Ends by itself.
+        tokio::spawn(write_all(Arc::clone(&self.data), uploads, until, sender));
+        let mut stored = Vec::new();
+        while let Ok(Some(upload)) = timeout_at(until, results.recv()).await {
+            stored.push(upload);
+        }
+        let missing = count - stored.len();
+        if missing > 0 {
+            tracing::warn!(
+                missing,
+                "storage is slow or rejects new files; the ministry stores them"
+            );
+        }
+        self.journal.stored(&stored, missing > 0, &self.session.upgrade()?.cache);
+        Some(())
+    }
+}
+
+/// Writes files to storage, and sends back those that it has. Begins no write after `until`.
+async fn write_all(
+    data: Arc<dyn FileData>,
+    uploads: Vec<Upload>,
+    until: Instant,
+    stored: mpsc::Sender<Upload>,
+) {
+    let write = async |upload: Upload| {
+        if Instant::now() >= until {
+            return;
+        }
+        let (inode, truncates, deadline) = (upload.inode, vec![upload.mark], until + LATE_MAX);
+        let place = Place { inode, chunk_bytes: CHUNK_BYTES, truncates, deadline };
+        match data.write(&place, 0, upload.data.clone()).await {
+            // The receiver is gone if it is too late.
+            Ok(_) => drop(stored.try_send(upload)),
+            Err(failure) => tracing::info!(%inode, %failure, "a staged file is not at storage"),
+        }
+    };
+    stream::iter(uploads).for_each_concurrent(UPLOADS_AT_ONCE, write).await;
 }
