@@ -21,7 +21,8 @@ use crate::network::{Link, address};
 use crate::operator::Operator;
 use crate::shelf::{self, Shelf};
 use crate::trace;
-use crate::world::NODES;
+use crate::trees;
+use crate::world::node_count;
 
 /// Parallel tasks of one client that make changes.
 const WORKERS: usize = 2;
@@ -62,7 +63,7 @@ pub async fn connect_by(
         let config = ClientConfig {
             security: Arc::clone(&security),
             connector: Arc::new(link.clone()),
-            addresses: (0..NODES).map(address).collect(),
+            addresses: (0..node_count()).map(address).collect(),
             rng: SmallRng::seed_from_u64(rng.next_u64()),
             clock: Arc::clone(&clock),
             cache,
@@ -143,7 +144,10 @@ pub async fn work(
     shared.with(|history| history.write_later[number] = cache == Caching::Full);
     let clock = Arc::new(WorldClock { drift: rng.random_range(-DRIFT_MAX..=DRIFT_MAX) });
     let client = connect_by(link.clone(), security.clone(), &mut rng, clock.clone(), cache).await;
-    let writer = connect_by(link, security, &mut rng, clock, Caching::Full).await;
+    let mut connect = async || {
+        connect_by(link.clone(), security.clone(), &mut rng, clock.clone(), Caching::Full).await
+    };
+    let (writer, unpacker) = (connect().await, connect().await);
     if rng.random_bool(0.2) {
         // A few records, so that leases are given up all the time.
         client.set_cache_size(3_000);
@@ -180,6 +184,9 @@ pub async fn work(
     tasks.push(tokio::spawn(reader));
     let writer = shelf::write(number, shared.clone(), writer, SmallRng::from_rng(&mut rng));
     let reader = shelf::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
+    tasks.extend([tokio::spawn(writer), tokio::spawn(reader)]);
+    let writer = trees::write(number, shared.clone(), unpacker, SmallRng::from_rng(&mut rng));
+    let reader = trees::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
     tasks.extend([tokio::spawn(writer), tokio::spawn(reader)]);
     for owner in 0..locks::OWNERS {
         let rng = SmallRng::from_rng(&mut rng);
@@ -598,5 +605,6 @@ async fn inspect_all(shared: &Shared, client: &Client) -> Result<(), FsError> {
         }
     }
     shelf::check(shared, client).await?;
+    trees::inspect(shared, client).await?;
     files::inspect(shared, client).await
 }

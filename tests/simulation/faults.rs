@@ -12,10 +12,10 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 
 use crate::history::Shared;
-use crate::network::{HostId, Weather};
+use crate::network::{HostId, VERY_LATE, Weather};
 use crate::pages::PAGE_BYTES;
 use crate::trace;
-use crate::world::{NODES, World};
+use crate::world::{World, node_count};
 
 /// Others may no longer wait for a client that is paused for so long, in milliseconds: a session's lifetime, less
 /// the interval of its renewals.
@@ -26,9 +26,6 @@ const FAULTS: usize = 20;
 
 /// Number of bits that flip in a run that has this fault.
 const BIT_FLIPS: usize = 12;
-
-/// The bits of all nodes.
-const ALL_NODES: u8 = (1 << NODES) - 1;
 
 /// Marks the lines of the plan in a trace.
 pub const PLANNED: &str = "planned at";
@@ -97,6 +94,8 @@ pub enum Fault {
     SlowDisk(Whom, u64, u64),
     /// Syncs of a node's file data fail. The duration begins when its process ends.
     FailedDisk(Whom, u64),
+    /// The disk of a node has only so many bytes left for file data.
+    FullDisk(Whom, u64, u64),
     /// The wall clock of a node jumps by so many milliseconds.
     ClockJump(Whom, i64),
     /// A node loses all its disks, and joins as a new node. The operator removes the old one.
@@ -134,6 +133,8 @@ pub struct Faults {
     pub bitten: BTreeMap<&'static str, u64>,
     /// Planned faults that found no victim.
     pub missed: Vec<String>,
+    /// The run must go on until this time, because messages of a client are kept back.
+    pub late_until: u64,
 }
 
 enum End {
@@ -141,6 +142,7 @@ enum End {
     Heal(Vec<(HostId, HostId)>),
     Calm,
     SpeedUp(usize),
+    MakeRoom(usize),
 }
 
 impl Faults {
@@ -164,16 +166,25 @@ impl Faults {
         ];
         // Each new minister gives sessions their whole time again, so only a long absence ends one.
         let (client, time) = (rng.random_range(0..clients.len()), rng.random_range(10_000..15_000));
-        let nodes = if rng.random_bool(0.5) { ALL_NODES } else { rng.random_range(1..ALL_NODES) };
+        let nodes =
+            if rng.random_bool(0.5) { all_nodes() } else { rng.random_range(1..all_nodes()) };
         match rng.random_range(0..3) {
             0 => wanted.push(Fault::PauseClient(client, time)),
             1 => wanted.push(Fault::CutOffClient(client, nodes, draw_way(&mut rng), time)),
+            // Rare, because the run takes twice as long.
+            _ if rng.random_bool(0.3) => {
+                wanted.push(Fault::CutOffClient(client, all_nodes(), Way::Out, VERY_LATE + 500));
+            }
             _ => {}
+        }
+        if rng.random_bool(0.25) {
+            let (room, time) = (rng.random_range(0..100_000), rng.random_range(2_000..10_000));
+            wanted.push(Fault::FullDisk(draw_whom(&mut rng), room, time));
         }
         // Only one node loses data for good, because a write needs only two replicas.
         match rng.random_range(0..4) {
             0 => wanted.push(Fault::Wipe(draw_whom(&mut rng), rng.random_range(300..4_000))),
-            1 => wanted.extend([Fault::BitFlip(rng.random_range(0..NODES)); BIT_FLIPS]),
+            1 => wanted.extend([Fault::BitFlip(rng.random_range(0..node_count())); BIT_FLIPS]),
             _ => {}
         }
         for _ in 0..rng.random_range(2..6) {
@@ -204,6 +215,7 @@ impl Faults {
             shared,
             bitten: BTreeMap::new(),
             missed: Vec::new(),
+            late_until: 0,
         }
     }
 
@@ -252,7 +264,7 @@ impl Faults {
         ends.into_iter().for_each(|(_, end)| self.end(world, end));
         world.end_pauses();
         assert!(self.cuts.is_empty() && self.storms == 0, "what began has ended");
-        assert!((0..NODES).all(|node| world.is_up(node)), "every node is on");
+        assert!((0..node_count()).all(|node| world.is_up(node)), "every node is on");
     }
 
     fn bit(&mut self, name: &'static str) -> bool {
@@ -281,7 +293,7 @@ impl Faults {
             }
             Fault::Blackout(time) => {
                 trace::note(format_args!("{fault:?}"));
-                for node in 0..NODES {
+                for node in 0..node_count() {
                     if world.is_up(node) {
                         let at = now + time + self.rng.random_range(0..500);
                         self.crash(world, node, at);
@@ -310,7 +322,7 @@ impl Faults {
             }
             Fault::CutOff(whom, way, time) => {
                 let Some(node) = self.find(world, whom) else { return false };
-                let others = (0..NODES).chain(self.clients.iter().copied());
+                let others = (0..node_count()).chain(self.clients.iter().copied());
                 let pairs = way.between(node, others.filter(|other| *other != node));
                 trace::note(format_args!("{fault:?}: node {node}"));
                 self.cut(world, pairs, now + time);
@@ -345,7 +357,8 @@ impl Faults {
             }
             Fault::Split(parts, time) => {
                 let part = |node: usize| parts >> node & 1;
-                let all = (0..NODES).flat_map(|from| (0..NODES).map(move |to| (from, to)));
+                let all =
+                    (0..node_count()).flat_map(|from| (0..node_count()).map(move |to| (from, to)));
                 let pairs: Vec<_> = all.filter(|(from, to)| part(*from) != part(*to)).collect();
                 trace::note(format_args!("{fault:?}"));
                 self.cut(world, pairs, now + time);
@@ -363,11 +376,14 @@ impl Faults {
             }
             Fault::CutOffClient(client, nodes, way, time) => {
                 trace::note(format_args!("{fault:?}"));
-                let nodes = (0..NODES).filter(|node| nodes >> node & 1 == 1);
+                let nodes = (0..node_count()).filter(|node| nodes >> node & 1 == 1);
                 self.cut(world, way.between(self.clients[client], nodes), now + time);
                 if time >= GIVEN_UP_AFTER {
                     // It goes on writing until its lease has expired.
                     self.shared.with(|history| history.stopped(client, now + time));
+                }
+                if time > VERY_LATE {
+                    self.late_until = now + time;
                 }
                 self.bit("cut-off of a client")
             }
@@ -384,6 +400,14 @@ impl Faults {
                 world.fail_disk(node);
                 self.failing.insert(node, time);
                 true
+            }
+            Fault::FullDisk(whom, room, time) => {
+                let Some(node) = self.find(world, whom) else { return false };
+                trace::note(format_args!("{fault:?}: node {node}"));
+                world.fill_disk(node, Some(room));
+                self.shared.with(|history| history.files.full_until = Some(now + time));
+                self.until(now + time, End::MakeRoom(node));
+                self.bit("full disk")
             }
             Fault::ClockJump(whom, milliseconds) => {
                 let Some(node) = self.find(world, whom) else { return false };
@@ -456,12 +480,14 @@ impl Faults {
                 Whom::Node(wanted) => wanted == *number,
             }
         };
-        (0..NODES).find(holds)
+        (0..node_count()).find(holds)
     }
 
     /// Returns the masters of all files that are being written.
     fn masters(&self, world: &World) -> BTreeSet<NodeId> {
-        let Some(map) = (0..NODES).find_map(|node| world.map(node)) else { return BTreeSet::new() };
+        let Some(map) = (0..node_count()).find_map(|node| world.map(node)) else {
+            return BTreeSet::new();
+        };
         let master = |pg| Some(map.pgs.get(pg)?.master);
         self.shared.with(|history| history.files.being_written().filter_map(master).collect())
     }
@@ -495,6 +521,7 @@ impl Faults {
                 }
             }
             End::SpeedUp(node) => world.slow_disk(node, None),
+            End::MakeRoom(node) => world.fill_disk(node, None),
             End::Calm => {
                 self.storms -= 1;
                 if self.storms == 0 {
@@ -506,12 +533,17 @@ impl Faults {
     }
 }
 
+/// Returns the bits of all nodes.
+fn all_nodes() -> u8 {
+    (1 << node_count()) - 1
+}
+
 fn draw_whom(rng: &mut SmallRng) -> Whom {
     match rng.random_range(0..4) {
         0 => Whom::Minister(rng.random_range(0..4)),
         1 => Whom::President,
         2 => Whom::Master,
-        _ => Whom::Node(rng.random_range(0..NODES)),
+        _ => Whom::Node(rng.random_range(0..node_count())),
     }
 }
 
@@ -521,18 +553,18 @@ fn draw_way(rng: &mut SmallRng) -> Way {
 
 /// Draws a fault that ends about when others begin to act on it.
 fn draw_brief(rng: &mut SmallRng, clients: usize) -> Fault {
-    let (whom, time) = (Whom::Node(rng.random_range(0..NODES)), rng.random_range(50..700));
+    let (whom, time) = (Whom::Node(rng.random_range(0..node_count())), rng.random_range(50..700));
     match rng.random_range(0..12) {
         0 => Fault::Crash(whom, time),
         1..4 => Fault::Pause(whom, time),
         4..6 => Fault::PauseClient(rng.random_range(0..clients), time),
         6..9 => Fault::CutOff(whom, draw_way(rng), time),
         9 => {
-            let (client, nodes) = (rng.random_range(0..clients), rng.random_range(1..=ALL_NODES));
+            let (client, nodes) = (rng.random_range(0..clients), rng.random_range(1..=all_nodes()));
             Fault::CutOffClient(client, nodes, draw_way(rng), time)
         }
         10 => Fault::ClockJump(draw_whom(rng), rng.random_range(-3_600_000..3_600_000)),
-        _ => Fault::Split(rng.random_range(1..ALL_NODES), time),
+        _ => Fault::Split(rng.random_range(1..all_nodes()), time),
     }
 }
 
@@ -550,7 +582,7 @@ fn draw(rng: &mut SmallRng, clients: usize) -> Fault {
         67..80 => Fault::CutOff(draw_whom(rng), draw_way(rng), rng.random_range(500..10_000)),
         80..85 => Fault::Rift(rng.random_range(500..8_000)),
         85..90 => Fault::LostQuorum(rng.random_range(500..8_000)),
-        90..95 => Fault::Split(rng.random_range(1..ALL_NODES), rng.random_range(500..8_000)),
+        90..95 => Fault::Split(rng.random_range(1..all_nodes()), rng.random_range(500..8_000)),
         _ => Fault::Storm(rng.random_range(1_000..6_000)),
     }
 }

@@ -146,6 +146,8 @@ impl Open<'_> {
             Ok(()) => self.shared.with(|history| history.files.synced(&view)),
             Err(FsError::TimedOut) => {}
             Err(FsError::Damaged) if self.shared.with(may_have_lost) => {}
+            Err(FsError::NoSpace)
+                if self.shared.with(|history| history.files.full_until.is_some()) => {}
             Err(error) => trace::breach(format_args!("a sync was answered: {error}")),
         }
         synced
@@ -324,6 +326,9 @@ async fn replace(slot: usize, open: Open<'_>, rng: &mut SmallRng) -> Option<(usi
         match removed {
             Ok(()) => {}
             Err(FsError::TimedOut) => name.push('+'),
+            Err(FsError::NoSpace) if shared.with(|history| history.files.full_until.is_some()) => {
+                name.push('+');
+            }
             Err(FsError::Damaged | FsError::NotFound | FsError::Stale)
                 if shared.with(|history| history.may_have_lost(slot % CLIENTS)) =>
             {

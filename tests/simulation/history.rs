@@ -21,6 +21,7 @@ use crate::pages::Files;
 use crate::run::CLIENTS;
 use crate::shelf::Shelf;
 use crate::trace;
+use crate::trees::Tree;
 
 /// A name in one of the directories.
 pub type Name = (Directory, String);
@@ -115,6 +116,8 @@ pub struct History {
     pub lock_periods: Vec<Range<u64>>,
     /// The directory in which clients make changes without the minister.
     pub shelf: Shelf,
+    /// The directories that clients fill with new files.
+    pub trees: Vec<Tree>,
     /// The files with data on the storage nodes.
     pub files: Files,
     /// Those of them that are in use, by writer.

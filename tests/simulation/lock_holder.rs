@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::{WorldClock, connect_by};
-use crate::world::{NODES, World};
+use crate::world::{NODES_MIN, World, node_count};
 use crate::{SEED, number, trace};
 
 /// Timeout in milliseconds for the start of the cluster, and for the lock to change its holder.
@@ -136,7 +136,7 @@ fn step_until(world: &mut World, what: &str, done: impl Fn(&World) -> bool) {
 
 /// Returns the node that is minister, if there is one.
 fn minister(world: &World) -> Option<usize> {
-    (0..NODES).find(|node| {
+    (0..node_count()).find(|node| {
         let status = world.status(*node);
         status
             .is_some_and(|status| matches!(status.ministries.get(&MinistryId::ROOT), Some(Some(_))))
@@ -148,8 +148,8 @@ fn a_holder_out_of_contact(clock: Arc<dyn LeaseClock>) {
         return;
     }
     trace::set_tick(0);
-    let mut world = World::new(1, None);
-    (0..NODES).for_each(|node| world.start_node(node));
+    let mut world = World::new(1, NODES_MIN, None);
+    (0..node_count()).for_each(|node| world.start_node(node));
     step_until(&mut world, "the cluster comes up", |world| minister(world).is_some());
     let node = minister(&world).expect("there is one");
     let (id, scene) = (world.id(node), Scene::new(Mutex::new(Stage::Begun)));

@@ -36,6 +36,7 @@ mod run;
 mod scenarios;
 mod shelf;
 mod trace;
+mod trees;
 mod world;
 
 use std::collections::BTreeMap;
@@ -86,12 +87,16 @@ const WANTED: &[&str] = &[
     "cut-off of a client",
     "existing objects given",
     "failed sync",
+    "file changes without space",
     "file holes",
     "file pages lost",
     "file pages read",
     "file pages written",
     "file syncs",
     "file truncations",
+    "files staged for storage",
+    "files staged for the log",
+    "full disk",
     "late messages of clients",
     "leads handed over",
     "leases evicted",
@@ -102,11 +107,13 @@ const WANTED: &[&str] = &[
     "locks held",
     "lost quorum",
     "members of ministries replaced",
+    "messages of clients a minute late",
     "one-way cut-off",
     "placement groups moved",
     "reads of regions",
     "replies lost",
     "rift",
+    "runs with seven nodes",
     "sessions lost",
     "slow disk",
     "snapshots installed",

@@ -37,6 +37,8 @@ pub type HostId = usize;
 const PORT: u16 = 7000;
 /// Unacknowledged data breaks the connection after this time (as with `TCP_USER_TIMEOUT`).
 const UNACKNOWLEDGED_MAX: u64 = 15_000;
+/// A delay in milliseconds that ends a minute after the session of a client that is cut off.
+pub const VERY_LATE: u64 = 65_000;
 /// A dead peer is detected after this time (as with `SO_KEEPALIVE`).
 const SILENCE_MAX: u64 = 20_000;
 
@@ -74,6 +76,8 @@ pub struct Seen {
     pub held: u64,
     /// Messages of clients that arrived after more than the lifetime of a session.
     pub late: u64,
+    /// Those of them that arrived [`VERY_LATE`].
+    pub very_late: u64,
 }
 
 enum Parcel {
@@ -329,7 +333,9 @@ impl Hub {
         };
         let cut = self.cut.contains(&(from_host, to_host)) && from_host != to_host;
         if cut || !self.hosts[to_host].up {
-            if now - first.sent > UNACKNOWLEDGED_MAX {
+            // What a client has sent may be in the queue of a router when its kernel gives up.
+            let is_queued = cut && !self.hosts[from_host].is_node;
+            if now - first.sent > UNACKNOWLEDGED_MAX && !is_queued {
                 ends[to].coming.clear();
                 Hub::fail(&mut ends[1 - to], io::ErrorKind::TimedOut, &mut self.awake);
                 return false;
@@ -344,6 +350,7 @@ impl Hub {
         let is_late = u128::from(now - sent) > SESSION_TIMEOUT.as_millis();
         if is_late && !self.hosts[from_host].is_node && matches!(parcel, Parcel::Bytes(_)) {
             self.seen.late += 1;
+            self.seen.very_late += u64::from(now - sent >= VERY_LATE);
         }
         self.take_in(id, to, parcel);
         true

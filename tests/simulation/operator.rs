@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use crate::history::Shared;
 use crate::network::{Link, address};
 use crate::trace;
-use crate::world::NODES;
+use crate::world::node_count;
 
 /// Pause before the operator asks again.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -43,7 +43,7 @@ pub async fn work(
             sleep(Duration::from_millis(rng.random_range(500..3_000))).await;
             let node = *nodes.choose(&mut rng).expect("there are nodes");
             if rng.random_ratio(1, 3) {
-                operator.set_replicas(rng.random_range(3..=NODES)).await;
+                operator.set_replicas(rng.random_range(3..=5)).await;
             }
             operator.drain(node, true).await;
             sleep(Duration::from_millis(rng.random_range(2_000..12_000))).await;
@@ -67,7 +67,7 @@ pub async fn work(
 /// Verifies and repairs all file data.
 pub async fn scrub(shared: Shared, link: Link, security: Arc<Security>, _: SmallRng) {
     let operator = Operator::new(link, security);
-    for node in 0..NODES {
+    for node in 0..node_count() {
         let mut start = true;
         loop {
             let request =
@@ -114,7 +114,7 @@ impl Operator {
     where
         F: Future<Output = Result<Result<T, AdminError>, RpcError>>,
     {
-        for node in 0..NODES {
+        for node in 0..node_count() {
             if let Some(Ok(_)) = self.ask(node, &request).await {
                 return true;
             }
@@ -124,7 +124,7 @@ impl Operator {
 
     /// Returns the cluster map of the president. Other nodes may be far behind.
     async fn map(&self) -> Option<ClusterMap> {
-        for node in 0..NODES {
+        for node in 0..node_count() {
             let status =
                 self.ask(node, |admin, context| async move { admin.status(context).await }).await;
             if let Some(status) = status.filter(|status| status.president == Some(status.node)) {

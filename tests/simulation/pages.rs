@@ -15,6 +15,8 @@
 //! sector. Truncations never are, because the minister has logged them. If a client that writes data later is
 //! stopped, others may not see its last changes until it runs again.
 //!
+//! If a disk fills up suddenly, storage may reject data that a client has kept. Its next `fsync` says so (decision 0018).
+//!
 //! If the last node that was in sync is wiped, all changes since the next one left may be undone.
 //!
 //! A flipped bit is never served, unless all nodes lose power before it is found: recovery takes it for an unsynced
@@ -138,6 +140,8 @@ pub struct PageCounts {
     pub read: u64,
     /// Acknowledged syncs.
     pub syncs: u64,
+    /// Changes that failed because a disk was full.
+    pub without_space: u64,
     /// Acknowledged truncations.
     pub cuts: u64,
     /// Acknowledged holes and zeroed ranges.
@@ -163,6 +167,8 @@ pub struct Files {
     stops: BTreeMap<usize, u64>,
     /// Whether any bit has flipped.
     pub has_flips: bool,
+    /// Up to when a disk was full.
+    pub full_until: Option<u64>,
 }
 
 /// Returns the record that fills a written page.
@@ -239,6 +245,11 @@ impl Files {
         self.losses.insert(pg, trace::tick());
     }
 
+    /// Returns whether that has happened since this time.
+    pub fn was_lost_since(&self, pg: PgId, since: u64) -> bool {
+        self.losses.get(&pg).is_some_and(|lost| *lost >= since)
+    }
+
     /// Records that a group goes on with a member that was last in sync at this time.
     pub fn resumed(&mut self, pg: PgId, in_sync_until: u64) {
         let files = self.all.iter_mut().filter(|file| file.pg == pg);
@@ -294,6 +305,11 @@ impl Files {
         match result {
             Ok(()) => {}
             Err(FsError::TimedOut) => return false,
+            // A part of it may be done.
+            Err(FsError::NoSpace) if self.full_until.is_some() => {
+                self.counts.without_space += 1;
+                return false;
+            }
             // Changes in an own directory are lost with the session, possibly with the creation of the file.
             Err(FsError::Damaged | FsError::NotFound | FsError::Stale)
                 if self.was_stopped(file) && self.all[file].may_be_own() =>
@@ -399,7 +415,7 @@ impl Files {
 
     fn may_be_lost(&self, file: usize, known: &Known) -> bool {
         let loss = self.losses.get(&self.all[file].pg).copied();
-        loss.max(self.stopped(file)).is_some_and(|time| time >= known.since)
+        loss.max(self.stopped(file)).max(self.full_until).is_some_and(|time| time >= known.since)
     }
 }
 

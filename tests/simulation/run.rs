@@ -23,7 +23,7 @@ use crate::network::{HostId, Link};
 use crate::operator;
 use crate::scenarios::Scenario;
 use crate::trace;
-use crate::world::{Mutant, NODES, World};
+use crate::world::{Mutant, NODES_MIN, World, node_count};
 
 /// Number of clients.
 pub const CLIENTS: usize = 3;
@@ -94,11 +94,12 @@ pub struct Run {
 /// Runs a seed in this thread, with random faults or with the given scenario. `left_out`: see [`Faults::plan`].
 pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Scenario>) -> Report {
     trace::begin();
-    trace::note(format_args!("seed {seed}"));
+    let nodes = NODES_MIN + if scenario.is_some() { 0 } else { [0, 0, 1, 0, 2][seed as usize % 5] };
+    trace::note(format_args!("seed {seed}, {nodes} nodes"));
     let shared = Shared::default();
     shared.with(|history| history.files.forgets_syncs = mutant == Some(Mutant::ForgetSync));
     let mut run = Run {
-        world: World::new(seed, mutant),
+        world: World::new(seed, nodes, mutant),
         shared,
         damaged: BTreeSet::new(),
         faults: None,
@@ -132,7 +133,7 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
 impl Run {
     /// Starts all nodes and waits until the root ministry is served.
     pub fn come_up(&mut self) -> bool {
-        for node in 0..NODES {
+        for node in 0..node_count() {
             self.world.start_node(node);
         }
         self.until("the cluster comes up", COMES_UP, |run| run.is_served())
@@ -169,7 +170,7 @@ impl Run {
     /// Runs all phases. Returns `false` if one did not complete.
     fn all(&mut self, seed: u64, left_out: u64) -> bool {
         let Some(hosts) = self.begin_work() else { return false };
-        let nodes: Vec<NodeId> = (0..NODES).map(|number| self.world.id(number)).collect();
+        let nodes: Vec<NodeId> = (0..node_count()).map(|number| self.world.id(number)).collect();
         let shared = self.shared.clone();
         shared.works(true);
         self.world.start_guest("operator", Subject::Operator, |link, who, rng| {
@@ -199,7 +200,8 @@ impl Run {
                 break;
             }
         }
-        self.end_work()
+        let late_until = self.faults.as_ref().map_or(0, |faults| faults.late_until);
+        self.steps(late_until.saturating_sub(self.world.tick())) && self.end_work()
     }
 
     /// Ends all faults. The cluster must recover by itself and serve.
@@ -297,7 +299,7 @@ impl Run {
     /// Checks the invariants that must always hold.
     fn look(&mut self) {
         self.world.look();
-        for number in 0..NODES {
+        for number in 0..node_count() {
             let id = self.world.id(number);
             let status = self.world.status(number);
             let presides = status.as_ref().is_some_and(|status| status.president);
@@ -381,12 +383,13 @@ impl Run {
             let status = self.world.status(number);
             status.is_some_and(|status| status.ministries.values().any(Option::is_some))
         };
-        (0..NODES).any(serves)
+        (0..node_count()).any(serves)
     }
 
     /// Returns whether all nodes know one president, and the ministers of the latest epochs serve.
     fn is_governed(&self) -> bool {
-        let statuses: Vec<_> = (0..NODES).filter_map(|node| self.world.status(node)).collect();
+        let statuses: Vec<_> =
+            (0..node_count()).filter_map(|node| self.world.status(node)).collect();
         let presidents: Vec<_> = statuses.iter().filter(|status| status.president).collect();
         let [president] = presidents[..] else { return false };
         let known = statuses.iter().all(|status| status.known_president == Some(president.node));
@@ -394,7 +397,7 @@ impl Run {
             let newest = Some(self.world.replicas.newest_reign(id.0));
             statuses.iter().filter(|status| status.ministries.get(id) == Some(&newest)).count() == 1
         };
-        statuses.len() == NODES && known && self.map.ministries.keys().all(is_served)
+        statuses.len() == node_count() && known && self.map.ministries.keys().all(is_served)
     }
 
     /// Returns whether all members of each group have applied the same entries. Their states are
@@ -407,7 +410,7 @@ impl Run {
                 .collect();
             states.len() == 1 && !states.contains(&None)
         };
-        agree(0, (0..NODES).collect())
+        agree(0, (0..node_count()).collect())
             && self.map.ministries.iter().all(|(id, ministry)| {
                 agree(
                     id.0,
@@ -417,6 +420,7 @@ impl Run {
     }
 
     fn coverage(&self) -> BTreeMap<String, u64> {
+        const STAGED: &str = "ministry_client_staged_files_total";
         let seen = self.world.network.seen();
         let (counts, pages) = self.shared.with(|history| (history.counts, history.files.counts));
         let mut coverage: BTreeMap<String, u64> = [
@@ -425,6 +429,8 @@ impl Run {
             ("sendings held by a partition", seen.held),
             ("sendings stalled", seen.stalled),
             ("late messages of clients", seen.late),
+            ("messages of clients a minute late", seen.very_late),
+            ("runs with seven nodes", u64::from(node_count() == 7)),
             ("ministries", self.map.ministries.len() as u64),
             ("states compared", self.world.replicas.compared()),
             ("changes done", counts.done),
@@ -434,6 +440,7 @@ impl Run {
             ("file pages read", pages.read),
             ("file pages lost", pages.losses),
             ("file pages read with a flipped bit", pages.flips_served),
+            ("file changes without space", pages.without_space),
             ("file syncs", pages.syncs),
             ("file truncations", pages.cuts),
             ("file holes", pages.holes),
@@ -449,6 +456,8 @@ impl Run {
                 "changes in journals lost",
                 self.counters.sum("ministry_client_journal_lost_total", ""),
             ),
+            ("files staged for storage", self.counters.sum(STAGED, "storage")),
+            ("files staged for the log", self.counters.sum(STAGED, "log")),
             ("reads of regions", self.counters.sum("ministry_client_region_reads_total", "")),
             ("rests of ministries", self.counters.sum("ministry_raft_rests_total", "")),
             ("leases given up", self.counters.sum("ministry_client_evictions_total", "")),

@@ -16,7 +16,7 @@ use crate::network::Link;
 use crate::operator::Operator;
 use crate::run::Run;
 use crate::trace;
-use crate::world::NODES;
+use crate::world::node_count;
 
 /// Maximum time until a minister without a quorum is replaced.
 const REPLACED: u64 = 4_000;
@@ -88,7 +88,7 @@ fn serving(run: &Run) -> BTreeSet<usize> {
         status
             .is_some_and(|status| matches!(status.ministries.get(&MinistryId::ROOT), Some(Some(_))))
     };
-    (0..NODES).filter(serves).collect()
+    (0..node_count()).filter(serves).collect()
 }
 
 fn lost_quorum(run: &mut Run) -> bool {
@@ -109,7 +109,7 @@ fn lost_quorum(run: &mut Run) -> bool {
 }
 
 fn slow_orders(run: &mut Run) -> bool {
-    (0..NODES).for_each(|node| run.world.slow_disk(node, Some(SLOW_SYNC)));
+    (0..node_count()).for_each(|node| run.world.slow_disk(node, Some(SLOW_SYNC)));
     if !run.come_up() {
         return false;
     }
@@ -149,7 +149,7 @@ fn governed(run: &Run) -> usize {
 }
 
 fn newest_map(run: &Run) -> MapVersion {
-    let maps = (0..NODES).filter_map(|node| run.world.map(node));
+    let maps = (0..node_count()).filter_map(|node| run.world.map(node));
     maps.map(|map| map.version).max().unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! Hosts in virtual time: five nodes and some clients, each on its own machine.
+//! Hosts in virtual time: five to seven nodes and some clients, each on its own machine.
 //!
 //! Every host has its own runtime with a clock that only the simulation advances. Each
 //! [`World::step`] takes a millisecond: the network delivers what is due, then every host runs
@@ -10,6 +10,7 @@
 //!
 //! The seed determines the whole run.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -21,11 +22,11 @@ use ministry_roles::clock::Clock;
 use ministry_roles::node::{Node, NodeStatus};
 use ministry_roles::storekeeper::Threads;
 use ministry_roles::{Founding, Parts};
-use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, MemoryDisk};
+use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, Disk, MemoryDisk};
 use ministry_transport::{PeerIdentity, Security, Subject};
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::kv::MemoryKv;
-use ministry_types::limits::LEASED_INODES_MAX;
+use ministry_types::limits::{DISK_RESERVE_PART, LEASED_INODES_MAX};
 use ministry_types::settings::{RecoverySettings, Seconds};
 use ministry_types::{ClientId, ClusterId, Incarnation, NodeId, ObjectId, Timestamp, TruncateMark};
 use parking_lot::Mutex;
@@ -38,12 +39,21 @@ use crate::network::{HostId, Link, Network, address};
 use crate::replicas::{Replicas, WatchedKv};
 use crate::trace;
 
-/// Number of nodes: all five are electors, and two are idle.
-pub const NODES: usize = 5;
+/// Number of nodes in a scenario, and the lowest in a random run: all five are electors, and two are idle.
+pub const NODES_MIN: usize = 5;
 /// A start time in 2026, for realistic timestamps.
 const EPOCH_SECONDS: i64 = 1_770_000_000;
 /// A small log, so that it is compacted and snapshots are sent within a short run.
 const COMPACTION: Compaction = Compaction { entries: 300, commands: 500, keep: 150 };
+
+thread_local! {
+    static NODES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Returns the number of nodes in the world of this thread.
+pub fn node_count() -> usize {
+    NODES.get()
+}
 
 /// The wall clock of a host.
 struct HostClock {
@@ -128,7 +138,8 @@ impl Mutant {
 
 impl World {
     /// Creates the world of a seed. Its nodes are powered off.
-    pub fn new(seed: u64, mutant: Option<Mutant>) -> World {
+    pub fn new(seed: u64, nodes: usize, mutant: Option<Mutant>) -> World {
+        NODES.set(nodes);
         let mut rng = SmallRng::seed_from_u64(seed);
         let network = Network::new(rng.next_u64());
         let mut cluster = ClusterId::default();
@@ -144,7 +155,7 @@ impl World {
             mutant,
         };
         let skewed = world.rng.random_bool(0.3);
-        for number in 0..NODES {
+        for number in 0..node_count() {
             world.add_host(format!("node-{number}"), true);
             let mut id = NodeId::default();
             world.rng.fill_bytes(&mut id.0);
@@ -193,6 +204,15 @@ impl World {
     pub fn fail_disk(&mut self, number: usize) {
         self.machines[number].is_failing = true;
         self.machines[number].disk.fail_syncs_after(0);
+    }
+
+    /// Leaves so many bytes of a node's disk for file data. `None`: the disk is huge again.
+    pub fn fill_disk(&self, number: usize, room: Option<u64>) {
+        let disk = &self.machines[number].disk;
+        let usage = disk.usage().expect("a disk in memory knows its usage");
+        let for_files = room.map(|room| usage.total - usage.available + room);
+        disk.keep_reserve();
+        disk.set_capacity(for_files.map(|bytes| bytes + bytes / (DISK_RESERVE_PART - 1)));
     }
 
     /// Returns whether the syncs of a node fail.
@@ -301,7 +321,7 @@ impl World {
         let founding = (number == 0 && !machine.founded).then(|| Founding {
             cluster,
             authority: "no certificates in here".to_owned(),
-            initial_nodes: NODES as u32,
+            initial_nodes: node_count() as u32,
         });
         Parts {
             me: machine.id,
@@ -320,7 +340,7 @@ impl World {
             // So that some ministers evict leases.
             leased_inodes_max: if seed.is_multiple_of(5) { 64 } else { LEASED_INODES_MAX },
             founding,
-            seeds: (0..NODES).filter(|other| *other != number).map(address).collect(),
+            seeds: (0..node_count()).filter(|other| *other != number).map(address).collect(),
             device: name,
             fatal: machine.fatal.clone(),
         }
@@ -429,7 +449,7 @@ impl World {
 
     /// Returns the newest cluster map that a running node has.
     pub fn newest_map(&self) -> Option<Arc<ClusterMap>> {
-        (0..NODES).filter_map(|node| self.map(node)).max_by_key(|map| map.version)
+        (0..node_count()).filter_map(|node| self.map(node)).max_by_key(|map| map.version)
     }
 
     /// Returns the disk with the file data of a node.
@@ -472,7 +492,7 @@ impl World {
 
     /// Checks that only nodes with a failing disk give up, and that no cluster map goes back.
     pub fn look(&mut self) {
-        for number in 0..NODES {
+        for number in 0..node_count() {
             let machine = &self.machines[number];
             if let Some(reason) = machine.fatal.reason().filter(|_| !machine.is_failing) {
                 trace::breach(format_args!("{} gave up: {reason}", self.hosts[number].name));

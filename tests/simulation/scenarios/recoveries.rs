@@ -15,7 +15,7 @@ use crate::network::Link;
 use crate::operator::Operator;
 use crate::run::Run;
 use crate::trace;
-use crate::world::NODES;
+use crate::world::node_count;
 
 /// Timeout of one step of a repair, in milliseconds.
 const STEP: u64 = 30_000;
@@ -50,7 +50,7 @@ fn damage(run: &mut Run, of_minister: bool, crashes: bool) -> bool {
     run.until("the damage is found", STEP, |run| root(run).diverged.is_some())
         && (!crashes || (run.steps(delay) && restart(run, node)))
         && run.until("the state is replaced", STEP, |run| {
-            let mut states = (0..NODES).filter_map(|node| run.world.state(node));
+            let mut states = (0..node_count()).filter_map(|node| run.world.state(node));
             root(run).diverged.is_none() && !states.any(|state| state.is_damaged(ROOT))
         })
 }
@@ -79,7 +79,8 @@ pub fn dying_presidents(run: &mut Run) -> bool {
         Operator::new(link, security).drain(id, true).await;
     });
     let president = |run: &Run| {
-        (0..NODES).find(|node| run.world.status(*node).is_some_and(|status| status.president))
+        (0..node_count())
+            .find(|node| run.world.status(*node).is_some_and(|status| status.president))
     };
     let mut done = progress(run);
     while done.contains(&false) {
