@@ -30,7 +30,7 @@ pub const INLINE_BYTES_MAX: usize = 4096;
 ///
 /// When met: the write waits for storage; no error.
 pub const STAGED_FILE_BYTES_MAX: usize = 256 << 10;
-/// Size of the staged files of a client in one ministry from which on it stages no further file.
+/// Bytes of the staged writes of a client in one ministry.
 ///
 /// When met: the write waits until they are at storage; no error.
 pub const STAGED_BYTES_MAX: usize = 8 << 20;

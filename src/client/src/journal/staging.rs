@@ -46,7 +46,8 @@ pub(super) struct Staging {
 
 #[derive(Debug, Default)]
 struct StagedFile {
-    size: u64,
+    /// Bytes of its staged writes, which may overlap.
+    bytes: usize,
     is_announced: bool,
     /// It was written to since its content was last taken for storage.
     has_changed: bool,
@@ -63,9 +64,11 @@ pub(crate) struct Upload {
 }
 
 impl Staging {
-    fn is_full(&self) -> bool {
-        let bytes: u64 = self.files.values().map(|file| file.size).sum();
-        self.files.len() >= FILES_MAX || bytes >= STAGED_BYTES_MAX as u64
+    /// Returns whether a write to this file must wait.
+    fn is_full(&self, inode: InodeId) -> bool {
+        let bytes: usize = self.files.values().map(|file| file.bytes).sum();
+        bytes >= STAGED_BYTES_MAX
+            || (self.files.len() >= FILES_MAX && !self.files.contains_key(&inode))
     }
 
     /// Returns whether a step cannot be sent yet.
@@ -128,15 +131,14 @@ impl Journal {
         data: &Bytes,
     ) -> Result<Here<Attributes>, KvError> {
         let is_paused = inner.staging.paused_until.is_some_and(|until| Instant::now() < until);
-        let is_full = match inner.staging.files.get(&inode) {
-            Some(file) if file.is_final => return Ok(Here::Elsewhere),
-            Some(_) => false,
-            None if is_paused || !self.rules.may_stage(&inner.copy, inode)? => {
-                return Ok(Here::Elsewhere);
-            }
-            None => inner.staging.is_full(),
+        let is_possible = match inner.staging.files.get(&inode) {
+            Some(file) => !file.is_final,
+            None => !is_paused && self.rules.may_stage(&inner.copy, inode)?,
         };
-        if is_full || inner.steps.len() >= STEPS_MAX {
+        if !is_possible {
+            return Ok(Here::Elsewhere);
+        }
+        if inner.staging.is_full(inode) || inner.steps.len() >= STEPS_MAX {
             self.urgent.notify_one();
             return Ok(Here::Wait);
         }
@@ -150,7 +152,8 @@ impl Journal {
             return Ok(Here::Elsewhere);
         };
         let file = inner.staging.files.entry(inode).or_default();
-        (file.size, file.has_changed) = (attributes.size, true);
+        file.bytes += data.len();
+        file.has_changed = true;
         Ok(Here::Done(attributes))
     }
 
@@ -178,11 +181,15 @@ impl Journal {
         }
     }
 
-    /// Returns the content of the announced files. The caller must report the results to [`Journal::stored`].
+    /// Returns the content of the announced files, if no change can be sent before. The caller must report the results
+    /// to [`Journal::stored`].
     pub fn uploads(&self) -> Vec<Upload> {
         let mut inner = self.inner.lock();
-        let Inner { staging, copy, .. } = &mut *inner;
+        let Inner { staging, copy, steps, .. } = &mut *inner;
         let mut uploads = Vec::new();
+        if !steps.front().is_some_and(|(step, _)| staging.holds_back(step)) {
+            return uploads;
+        }
         staging.files.retain(|&inode, file| {
             if !file.is_announced {
                 return true;

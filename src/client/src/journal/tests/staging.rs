@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ministry_types::Layout;
-use ministry_types::limits::STAGED_FILE_BYTES_MAX;
+use ministry_types::limits::{STAGED_BYTES_MAX, STAGED_FILE_BYTES_MAX};
 use ministry_types::operations::{SetAttributes, move_out_mark};
 
 use super::*;
@@ -108,6 +108,27 @@ async fn other_changes_of_the_content_wait_while_a_file_is_staged() {
     }
     assert_eq!(bench.stage(inode, Some(9_101), &[1]), Here::Elsewhere, "it leaves a hole");
     assert_eq!(bench.stage(inode, None, &vec![1; STAGED_FILE_BYTES_MAX]), Here::Elsewhere);
+}
+
+#[tokio::test(start_paused = true)]
+async fn earlier_changes_do_not_wait_for_storage() {
+    let mut bench = Bench::new();
+    for number in 0..STEPS_AT_ONCE {
+        bench.create(bench.directory, &number.to_string(), FileKind::Regular);
+    }
+    bench.staged_file("file");
+    assert_eq!((bench.send(), bench.journal.uploads().len()), (STEPS_AT_ONCE, 0));
+    assert_eq!((bench.send(), bench.journal.uploads().len()), (2, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn overwrites_of_a_staged_file_are_bounded() {
+    let bench = Bench::new();
+    let (file, data) = (bench.staged_file("file"), vec![1; STAGED_FILE_BYTES_MAX]);
+    for _ in 0..STAGED_BYTES_MAX / data.len() {
+        assert!(matches!(bench.stage(file, Some(0), &data), Here::Done(_)));
+    }
+    assert_eq!(bench.stage(file, Some(0), &data), Here::Wait);
 }
 
 #[tokio::test(start_paused = true)]
