@@ -249,7 +249,7 @@ impl Writer<'_> {
                 let count = BLOCKS_AT_ONCE.min(end - first);
                 let (data, trust) = best(&replicas.objects, first, count as usize)?;
                 let number = |wanted| trust.iter().filter(|trust| **trust == wanted).count() as u64;
-                damaged += number(BlockTrust::Damaged);
+                damaged += number(BlockTrust::Damaged) + number(BlockTrust::Spoiled);
                 unverified += number(BlockTrust::Unverified);
                 let length = (count * BLOCK).min(of.size - first * BLOCK) as usize;
                 write_data(file, &data[..length], &trust, first).context("cannot write it")?;

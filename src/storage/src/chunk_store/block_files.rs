@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! While the process runs, every block matches its checksum, unless the disk damaged it. After a
+//! While the process runs, every block matches its checksum, unless the disk damaged it or it was spoiled. After a
 //! partial write, each block has old or new data, and the checksum of what it has.
 
 mod space;
@@ -22,7 +22,8 @@ use parking_lot::Mutex;
 use super::ChunkError;
 use super::checksums::{
     BLOCK, HEADER_BYTES, HEADER_USED, HOLE, Header, HeaderError, SUM_BYTES, crc_padded,
-    decode_sums, encode_sums, fits, is_zero, parts, sum_offset, written_down, wrong_sum,
+    decode_sums, encode_sums, fits, is_spoiled, is_zero, parts, spoil_mark, sum_offset,
+    written_down, wrong_sum,
 };
 use super::intents::REGION_BYTES;
 use crate::disk::{Disk, DiskFile, SpaceReservation};
@@ -187,11 +188,16 @@ impl BlockFiles {
         Ok((is_hole && is_zero(copy)) || (data == copy && (0..u32::BITS).any(is_near)))
     }
 
-    /// Gives a block the checksum of another replica, or another one if its data fits that.
+    /// Gives a block the checksum of another replica, and data that does not fit it. A wrong checksum alone is not
+    /// enough, because recovery would correct it.
     pub(super) fn spoil(&mut self, block: u64, sum: u32) -> Result<(), ChunkError> {
-        let data = self.unverified(block)?;
+        let mark = spoil_mark(&self.path, block);
+        let data = mark.repeat(BLOCK_BYTES / mark.len());
         self.counts.lock().blocks.clear();
-        self.write_sums(block, &[if fits(&data, sum).is_some() { wrong_sum(&data) } else { sum }])
+        self.write_sums(block, &[if fits(&data, sum).is_some() { wrong_sum(&data) } else { sum }])?;
+        let written = self.data.write_at(&data, block * BLOCK);
+        self.data_bytes = self.data_size()?;
+        written.map_err(|failure| self.data_failed("write")(failure.error))
     }
 
     /// Writes `data` at `offset`, if the disk has space for the holes that it fills. Returns the
@@ -429,12 +435,13 @@ impl BlockFiles {
             let mut data = Vec::new();
             self.read_data(&mut data, at * BLOCK, (to - at) * BLOCK)?;
             let mut blocks = data.chunks(BLOCK_BYTES);
-            let new: Vec<u32> = old
-                .iter()
-                .map(|old| {
+            let new: Vec<u32> = (at..)
+                .zip(&old)
+                .map(|(number, old)| {
                     let block = blocks.next().unwrap_or(&[]);
                     match fits(block, *old) {
                         Some(_) => *old,
+                        None if is_spoiled(block, &self.path, number) => *old,
                         None if is_zero(block) => HOLE,
                         None => written_down(crc_padded(block)),
                     }

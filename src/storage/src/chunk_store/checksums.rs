@@ -17,6 +17,8 @@ pub(super) const SUM_BYTES: u64 = 4;
 /// Stored for a hole.
 pub(super) const HOLE: u32 = 0;
 
+/// The unit that a disk writes as a whole when it loses power.
+const SECTOR_BYTES: usize = 512;
 const MAGIC: &[u8; 8] = b"MINSUMS\0";
 /// Magic, format, truncate sequence, and their checksum.
 const COPY_BYTES: usize = 24;
@@ -38,6 +40,19 @@ pub(super) fn zero_sum() -> u32 {
 /// Returns a stored checksum that a block does not fit, also after a flipped bit.
 pub(super) fn wrong_sum(block: &[u8]) -> u32 {
     written_down(crc_padded(block) ^ 0x5555_5555)
+}
+
+/// Returns what replaces the data of a spoiled block, again and again. It depends on the place, so that a file that
+/// contains a copy of such a block is not taken for spoiled. `path`: that of the object.
+pub(super) fn spoil_mark(path: &str, block: u64) -> [u8; 16] {
+    let place = ministry_types::placement::mix(u64::from(crc32c::crc32c(path.as_bytes())) ^ block);
+    (u128::from(u64::from_be_bytes(*b"SPOILED ")) << 64 | u128::from(place)).to_be_bytes()
+}
+
+/// Returns whether any sector of a block is spoiled. A write that replaces the block can be torn.
+pub(super) fn is_spoiled(data: &[u8], path: &str, block: u64) -> bool {
+    let mark = spoil_mark(path, block);
+    data.chunks(SECTOR_BYTES).any(|sector| sector.starts_with(&mark))
 }
 
 /// Returns the CRC-32C of a block if it matches the stored checksum. `block` may be short at the

@@ -282,7 +282,7 @@ impl ChunkStore {
         })
     }
 
-    /// Makes a block damaged, because it may be outdated and no member has a good copy. Its data stays. It gets the
+    /// Makes a block damaged, because it may be outdated and no member has a good copy. Its data is replaced. It gets the
     /// checksum of the master, which can confirm a copy later.
     pub fn spoil(&self, id: ObjectId, block: u64, checksum: u32) -> Result<(), ChunkError> {
         self.watched(|| {

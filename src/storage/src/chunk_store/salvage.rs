@@ -22,7 +22,8 @@ use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 
 use super::checksums::{
-    BLOCK, HEADER_BYTES, HOLE, Header, SUM_BYTES, decode_sums, fits, is_zero, sum_offset,
+    BLOCK, HEADER_BYTES, HOLE, Header, SUM_BYTES, decode_sums, fits, is_spoiled, is_zero,
+    sum_offset,
 };
 use super::object::object_path;
 
@@ -31,6 +32,8 @@ use super::object::object_path;
 pub enum BlockTrust {
     /// The block has no data and reads as zeros.
     Hole,
+    /// The node has discarded its copy, because it may have been outdated. It reads as zeros.
+    Spoiled,
     /// The data does not match the checksum.
     Damaged,
     /// There is data and no checksum.
@@ -42,6 +45,8 @@ pub enum BlockTrust {
 /// An object of a node that does not run.
 #[derive(Debug)]
 pub struct SalvagedObject {
+    /// Its path below the folder of the store.
+    path: String,
     data: File,
     /// `None`: the file is lost or its header is damaged.
     sums: Option<File>,
@@ -70,7 +75,12 @@ impl SalvagedObject {
         });
         let cut = |(_, header): &(File, Header)| cut_due(header.truncate_sequence, truncates);
         let cut = sums.as_ref().and_then(cut).map(|mark| mark.size);
-        Ok(Some(SalvagedObject { data, sums: sums.map(|(sums, _)| sums), cut }))
+        Ok(Some(SalvagedObject {
+            path: object_path(object),
+            data,
+            sums: sums.map(|(sums, _)| sums),
+            cut,
+        }))
     }
 
     /// Returns the first block from `block` on that may have data. `None`: there is none.
@@ -96,6 +106,10 @@ impl SalvagedObject {
             let number = first + at as u64;
             trust.push(match sum {
                 _ if self.is_cut(number) => BlockTrust::Hole,
+                _ if is_spoiled(block, &self.path, number) => {
+                    block.fill(0);
+                    BlockTrust::Spoiled
+                }
                 HOLE if is_zero(block) => BlockTrust::Hole,
                 HOLE => BlockTrust::Unverified,
                 sum if fits(block, sum).is_some() => BlockTrust::Good,

@@ -195,3 +195,21 @@ fn a_discarded_object_is_gone_and_can_be_written_again() {
     store.discard(OTHER).unwrap();
     assert_eq!(listed(&store), [OBJECT]);
 }
+
+/// Recovery recomputes the checksums of this region, because it was written to.
+#[test]
+fn a_spoiled_block_stays_damaged_after_a_loss_of_power_until_it_is_written() {
+    let disk = MemoryDisk::default();
+    let store = open(&disk);
+    let (old, new) = (pattern(BLOCK_BYTES, 1), pattern(BLOCK_BYTES, 2));
+    store.write(OBJECT, 0, &old, None, &[]).unwrap();
+    store.spoil(OBJECT, 0, crc32c::crc32c(&new)).unwrap();
+    store.sync(OBJECT).unwrap();
+    disk.crash(None);
+    let store = open(&disk);
+    assert_eq!(store.read(OBJECT, 0, 1, &[]), Err(ChunkError::Damaged { block: 0 }));
+    store.write(OBJECT, 0, &old, None, &[]).unwrap();
+    store.sync(OBJECT).unwrap();
+    disk.crash(None);
+    assert_eq!(read(&open(&disk), 0, BLOCK_BYTES), old);
+}
