@@ -111,6 +111,16 @@ async fn other_changes_of_the_content_wait_while_a_file_is_staged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_announced_files_go_to_storage() {
+    let mut bench = Bench::new();
+    let announced = bench.staged_file("announced");
+    bench.send();
+    bench.staged_file("later");
+    let uploads: Vec<InodeId> = bench.journal.uploads().iter().map(|upload| upload.inode).collect();
+    assert_eq!(uploads, [announced]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn earlier_changes_do_not_wait_for_storage() {
     let mut bench = Bench::new();
     for number in 0..STEPS_AT_ONCE {
