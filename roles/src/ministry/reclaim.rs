@@ -207,6 +207,7 @@ mod tests {
             sequence: time as u64,
             caller: Caller::root(),
             stamp: Some(ChangeStamp { time: Timestamp(time), epoch: Epoch(1) }),
+            reported_to: Epoch(0),
             operation: Operation::Settle { inode: FILE, data_only: false },
         }
     }

@@ -196,13 +196,15 @@ impl UnloggedTable {
         }))
     }
 
-    /// Applies a write that an earlier minister had acknowledged. `rewritten`: other such writes
-    /// were applied to the file before. `None`: a change of the file is in progress.
+    /// Applies a write that an earlier minister had acknowledged. `last_known`: its stamp with the epoch of the last
+    /// minister that had it. `rewritten`: other such writes were applied to the file before. `None`: a change of the
+    /// file is in progress.
     pub fn write_again(
         &self,
         namespace: Namespace,
         state: &dyn KvRead,
         write: &WriteCommand<'_>,
+        last_known: ChangeStamp,
         rewritten: bool,
     ) -> Result<Option<ReplayOutcome>, KvError> {
         let inode = write.operation.routing_inode();
@@ -213,7 +215,7 @@ impl UnloggedTable {
         let retold = {
             let look_up = |inode| inner.unlogged.get(&inode).cloned();
             let view = UnloggedView::new(namespace, state, &look_up);
-            namespace.retold(&view, write.session, inode, write.stamp)?
+            namespace.retold(&view, write.session, inode, last_known)?
         };
         match retold {
             // The newer write was applied without this one.

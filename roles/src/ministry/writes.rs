@@ -455,7 +455,7 @@ impl Replica {
         session: SessionId,
         write: &UnloggedWrite,
     ) -> Result<Option<Retold>, Refusal> {
-        let Some(stamp) = write.stamp else { return Ok(None) };
+        let Some(stamp) = write.last_known() else { return Ok(None) };
         let (namespace, inode) = (self.machine.namespace(), write.operation.routing_inode());
         let retold = self.look(reign_state, |view| namespace.retold(view, session, inode, stamp));
         retold.map(Some).map_err(|error| self.unreadable(&error))
@@ -471,12 +471,13 @@ impl Replica {
         late: Option<ClientId>,
         write: UnloggedWrite,
     ) -> Result<bool, Refusal> {
-        let UnloggedWrite { slot, sequence, caller, stamp, operation } = write;
+        let stamps = write.stamp.zip(write.last_known());
+        let UnloggedWrite { slot, sequence, caller, operation, .. } = write;
         if !operation.may_stay_unlogged() {
             return Ok(true);
         }
         let inode = operation.routing_inode();
-        let Some(stamp) = stamp else {
+        let Some((stamp, last_known)) = stamps else {
             let id = RequestId { session, slot, sequence };
             return self.write_unanswered(epoch, reign_state, id, caller, operation).await;
         };
@@ -486,7 +487,8 @@ impl Replica {
             WriteCommand { caller: &caller, stamp, session, number: None, operation: &operation };
         let attempt = || {
             let (namespace, reader) = (*self.machine.namespace(), self.machine.reader());
-            let rewrote = reign_state.unlogged.write_again(namespace, reader, &again, rewritten);
+            let rewrote =
+                reign_state.unlogged.write_again(namespace, reader, &again, last_known, rewritten);
             rewrote.map_err(|error| self.unreadable(&error))
         };
         match self.when_free(reign_state, attempt).await?.1 {

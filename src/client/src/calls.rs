@@ -21,7 +21,9 @@ use ministry_transport::Peers;
 use ministry_transport::trace::{self, Stage};
 use ministry_types::limits::{OPERATION_TIMEOUT, SETTLE_INTERVAL};
 use ministry_types::operations::{Answer, Operation, Outcome, Query};
-use ministry_types::{Attributes, Caller, ChangeStamp, FsError, InodeId, MinistryId, SessionId};
+use ministry_types::{
+    Attributes, Caller, ChangeStamp, Epoch, FsError, InodeId, MinistryId, SessionId,
+};
 use ministry_wire::minister::{
     AppendTurn, CacheState, ChangeReply, ChangeRequest, QueryRequest, RequestId, UnloggedWrite,
 };
@@ -668,7 +670,14 @@ fn unlogged_write(
     operation: Operation,
 ) -> UnloggedWrite {
     let RequestId { slot, sequence, .. } = id;
-    UnloggedWrite { slot, sequence, caller: caller.clone(), stamp, operation }
+    UnloggedWrite {
+        slot,
+        sequence,
+        caller: caller.clone(),
+        stamp,
+        reported_to: Epoch(0),
+        operation,
+    }
 }
 
 /// Returns whether programs expect that their earlier changes are in the log before this one, also those in

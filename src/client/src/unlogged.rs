@@ -226,9 +226,7 @@ impl UnloggedWrites {
                 files.insert(write.operation.routing_inode());
                 continue;
             }
-            if let Some(stamp) = &mut write.stamp {
-                stamp.epoch = reign.epoch;
-            }
+            write.reported_to = reign.epoch;
             kept.writes.insert((RECLAIMED_WRITES, order), write);
         }
         files
@@ -285,6 +283,7 @@ mod tests {
             sequence: number,
             caller: Caller::root(),
             stamp: Some(ChangeStamp { time: Timestamp(number as i64), epoch: Epoch(1) }),
+            reported_to: Epoch(0),
             operation: placed(&operation, 7),
         }
     }
@@ -330,8 +329,9 @@ mod tests {
         assert_eq!(lost, [InodeId(5)].into());
         let told = writes.begin_reclaim(MINISTRY, SESSION, reign(3)).unwrap();
         assert_eq!(sequences(&told), [3]);
-        let known_to = told.writes.first().unwrap().stamp.unwrap().epoch;
-        assert_eq!(known_to, Epoch(2), "the last minister that had it");
+        let write = told.writes.first().unwrap();
+        assert_eq!(write.last_known().unwrap().epoch, Epoch(2), "the last minister that had it");
+        assert_eq!(write.stamp.unwrap().epoch, Epoch(1), "the minister that acknowledged it");
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub struct ChangeStamp {
     /// Time by the minister's clock, later than every earlier write to the same file. It identifies
     /// the write within the file.
     pub time: Timestamp,
-    /// Epoch of the last minister that had the write.
+    /// Epoch of that minister.
     pub epoch: Epoch,
 }
 

@@ -194,8 +194,20 @@ pub struct UnloggedWrite {
     /// Time and epoch from the acknowledgement; `None` if there was none. Such a write is sent too,
     /// because other programs on the client's machine may have seen it.
     pub stamp: Option<ChangeStamp>,
+    /// Epoch of the last minister that has accepted the write in a reclaim, or 0.
+    pub reported_to: Epoch,
     /// The write. If it was acknowledged, its offset is fixed.
     pub operation: Operation,
+}
+
+impl UnloggedWrite {
+    /// Returns the time of an acknowledged write, with the epoch of the last minister that had it.
+    ///
+    /// The file must not get this epoch. That minister may have failed before it had the writes of the other clients,
+    /// and they would count as applied.
+    pub fn last_known(&self) -> Option<ChangeStamp> {
+        self.stamp.map(|stamp| ChangeStamp { epoch: stamp.epoch.max(self.reported_to), ..stamp })
+    }
 }
 
 /// The unlogged writes of a client, which a new minister needs before other requests.

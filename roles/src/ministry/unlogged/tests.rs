@@ -82,11 +82,25 @@ impl World {
 
     /// Reports a write that an earlier minister acknowledged at `time`.
     fn write_again(&self, session: SessionId, time: i64, operation: &Operation) -> ReplayOutcome {
+        self.write_reported(session, time, REIGN.epoch, operation)
+    }
+
+    /// The same for a write that the minister of another epoch has accepted since.
+    fn write_reported(
+        &self,
+        session: SessionId,
+        time: i64,
+        epoch: Epoch,
+        operation: &Operation,
+    ) -> ReplayOutcome {
         let stamp = ChangeStamp { time: Timestamp(time), epoch: REIGN.epoch };
+        let last_known = ChangeStamp { epoch, ..stamp };
         let again =
             WriteCommand { caller: &Caller::root(), stamp, session, number: None, operation };
-        let rewrote =
-            self.unlogged.write_again(self.namespace, &self.state, &again, false).unwrap();
+        let rewrote = self
+            .unlogged
+            .write_again(self.namespace, &self.state, &again, last_known, false)
+            .unwrap();
         rewrote.expect("no change is under way")
     }
 
@@ -148,6 +162,17 @@ fn what_is_told_twice_is_done_once() {
     assert_eq!(world.write_again(ONE, 500, &write), ReplayOutcome::Done);
     let found = world.namespace.attributes(&world.state, world.file).unwrap().unwrap();
     assert_eq!(found.size, 4);
+}
+
+/// The minister of epoch 2 has failed after the first of the two reports.
+#[test]
+fn a_write_that_a_failed_successor_has_accepted_does_not_hide_later_writes() {
+    let world = World::new();
+    world.write_reported(ONE, 500, Epoch(2), &append(world.file, "one"));
+    world.write_again(TWO, 501, &append(world.file, "two"));
+    world.settle();
+    let found = world.namespace.attributes(&world.state, world.file).unwrap().unwrap();
+    assert_eq!(found.size, 6);
 }
 
 #[test]
