@@ -18,11 +18,13 @@ const AHEAD_MAX: u64 = 64 << 20;
 const RUNS_MAX: usize = 64;
 /// Number of writes for which a request is worth its message.
 const WRITES_PER_REQUEST: u32 = 4;
-/// Requests in a row that may serve fewer. Then the client asks for none for [`PAUSE_MAX`].
+/// Requests in a row that may serve fewer. Then the client pauses, at least for [`PAUSE_AFTER_POOR`].
 const POOR_REQUESTS_MAX: u32 = 8;
 /// Pause before the client asks again for bytes that others use. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Short, because a wrong prediction of another client also causes poor requests, and that one soon corrects it.
+const PAUSE_AFTER_POOR: Duration = Duration::from_millis(10);
 
 /// What a client may do with some bytes of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +96,8 @@ impl WritePattern {
                 let is_poor = self.writes < WRITES_PER_REQUEST;
                 self.poor_requests = if is_poor { self.poor_requests + 1 } else { 0 };
                 if self.poor_requests > POOR_REQUESTS_MAX {
-                    (self.poor_requests, self.pause, self.span) = (0, PAUSE_MAX, None);
+                    (self.poor_requests, self.span) = (0, None);
+                    self.pause = self.pause.max(PAUSE_AFTER_POOR);
                     return None;
                 }
             }
