@@ -2,7 +2,8 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::FileExt;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::time::{Duration, Instant};
 
 use crate::budgets::sum;
@@ -146,4 +147,51 @@ fn a_mount_that_stood_still_does_not_write_over_newer_data() {
         fs::remove_file(there.join("log")).unwrap();
     }
     panic!("the mount was never stopped in time");
+}
+
+/// Writes a page with `io_submit`, and returns the result or the negative error number.
+fn write_asynchronously(file: &File, offset: i64) -> i64 {
+    const PWRITE: u16 = 1;
+    #[repr(align(4096))]
+    struct Page([u8; 4096]);
+    let page = Page([1; 4096]);
+    // SAFETY: zeros are a valid request. The page and the request live until the write has ended.
+    unsafe {
+        let mut request: libc::iocb = std::mem::zeroed();
+        (request.aio_lio_opcode, request.aio_fildes) = (PWRITE, file.as_raw_fd() as u32);
+        (request.aio_buf, request.aio_nbytes, request.aio_offset) =
+            (page.0.as_ptr() as u64, 4096, offset);
+        let (mut context, mut event) = (0_u64, [0_i64; 4]);
+        assert_eq!(libc::syscall(libc::SYS_io_setup, 1, &raw mut context), 0);
+        assert_eq!(
+            libc::syscall(libc::SYS_io_submit, context, 1_i64, [&raw mut request].as_ptr()),
+            1
+        );
+        let no_timeout = std::ptr::null::<libc::timespec>();
+        let ended = libc::syscall(
+            libc::SYS_io_getevents,
+            context,
+            1_i64,
+            1_i64,
+            event.as_mut_ptr(),
+            no_timeout,
+        );
+        assert_eq!((ended, libc::syscall(libc::SYS_io_destroy, context)), (1, 0));
+        event[2]
+    }
+}
+
+#[test]
+fn a_failed_asynchronous_write_does_not_remove_what_another_mount_has_appended() {
+    let (_cluster, [here, there]) = cluster();
+    fs::write(here.join("log"), record(0)).unwrap();
+    let file =
+        File::options().write(true).custom_flags(libc::O_DIRECT).open(here.join("log")).unwrap();
+    File::options().append(true).open(there.join("log")).unwrap().write_all(&record(1)).unwrap();
+    assert_eq!(write_asynchronously(&file, 1 << 62), -i64::from(libc::EFBIG));
+    assert!(fs::read(there.join("log")).unwrap() == [record(0), record(1)].concat());
+
+    assert!(file.write_at(&[1], 1 << 62).is_err());
+    file.set_len(10).unwrap();
+    assert_eq!(fs::read(there.join("log")).unwrap().len(), 10, "the program itself has asked");
 }

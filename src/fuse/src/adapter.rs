@@ -9,6 +9,7 @@
 //! A file that the client has opened is closed again, even if it got no handle number.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use fuser::{FileAttr, FileHandle as Number, FopenFlags, WriteFlags};
@@ -18,6 +19,7 @@ use ministry_types::{Attributes, Caller, FsError, InodeId, limits};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::caller_thread;
 use crate::convert::{self, Opening, SetFields, StatusFlags};
 use crate::directory::{self, Page, Position};
 use crate::failure::{Failure, MountFailure};
@@ -100,12 +102,18 @@ impl Adapter {
 
     pub(crate) async fn set_attributes(
         &self,
-        caller: &Caller,
+        who: Requester,
         inode: InodeId,
         fields: SetFields,
         number: Option<Number>,
     ) -> Result<Attributes, Failure> {
+        let caller = &who.caller();
         let open = number.and_then(|number| self.files.get(number).ok());
+        if let Some(open) = open.as_ref().filter(|_| fields.size.is_some())
+            && undoes_write(open, who).await
+        {
+            return Ok(self.client.getattr(caller, inode).await?);
+        }
         let writable = open.as_ref().is_some_and(|open| open.file.flags().write);
         let set = convert::set_attributes(fields, writable);
         Ok(match open {
@@ -152,7 +160,7 @@ impl Adapter {
     ///
     /// The kernel sends concurrent writes within the size of a file
     /// (`FOPEN_PARALLEL_DIRECT_WRITES`), and the client orders those that overlap. The kernel still
-    /// serializes writes that append or extend the file, and all writes while it has a shared
+    /// serializes calls that append or extend the file, and all writes while it has a shared
     /// mapping.
     fn register(&self, file: FileHandle, synchronous: bool) -> Result<Opened, Failure> {
         // From the reply to the open: if a file is opened by a file handle or by a name below
@@ -165,8 +173,9 @@ impl Adapter {
         if keep_pages {
             flags |= FopenFlags::FOPEN_KEEP_CACHE;
         }
+        let (has_failed_write, regions) = Default::default();
         let number =
-            self.files.insert(OpenFile { file, synchronous, regions: Default::default() })?;
+            self.files.insert(OpenFile { file, synchronous, has_failed_write, regions })?;
         Ok(Opened { number, flags })
     }
 
@@ -208,13 +217,14 @@ impl Adapter {
         };
         let file = open.file.clone().on_behalf_of(caller).appending(status.append);
         let file = file.writing_through(status.synchronous || status.direct);
+        let failed = |_: &FsError| open.has_failed_write.store(true, Ordering::Relaxed);
         let written = if flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
             self.client.write_back(&file, offset, data).await?
         } else {
-            self.client.write(&file, offset, data).await?
+            self.client.write(&file, offset, data).await.inspect_err(failed)?
         };
         if status.synchronous {
-            self.client.fsync(&file, false).await?;
+            self.client.fsync(&file, false).await.inspect_err(failed)?;
         }
         Ok(u32::try_from(written).unwrap_or(u32::MAX))
     }
@@ -410,6 +420,16 @@ impl Adapter {
         let parent = self.client.getattr(opener, page.parent).await?;
         Ok((page, own, parent))
     }
+}
+
+/// Returns whether a change of the size comes from the kernel itself. If an asynchronous write behind the end fails, the
+/// kernel truncates the file to the size that it knew. That would remove what other mounts have appended since.
+async fn undoes_write(open: &OpenFile, who: Requester) -> bool {
+    if !open.has_failed_write.swap(false, Ordering::Relaxed) {
+        return false;
+    }
+    let is_in_write = move || caller_thread::is_not_truncating(who.thread());
+    tokio::task::spawn_blocking(is_in_write).await.unwrap_or(false)
 }
 
 /// A query for one page of a directory.

@@ -47,8 +47,18 @@ pub(crate) fn is_renaming(thread: u32) -> bool {
         libc::SYS_renameat,
         libc::SYS_renameat2,
     ];
-    let number = system_call(thread).and_then(|text| text.split(' ').next()?.parse().ok());
-    number.is_some_and(|number| CALLS.contains(&number))
+    call_number(thread).is_some_and(|number| CALLS.contains(&number))
+}
+
+/// Returns whether a thread is known to be in another call than `ftruncate`. Blocks as [`lock_call`].
+pub(crate) fn is_not_truncating(thread: u32) -> bool {
+    // Also `ftruncate` and `ftruncate64` of 32-bit programs on x86 and Arm.
+    const CALLS: [libc::c_long; 3] = [libc::SYS_ftruncate, 93, 194];
+    call_number(thread).is_some_and(|number| !CALLS.contains(&number))
+}
+
+fn call_number(thread: u32) -> Option<libc::c_long> {
+    system_call(thread)?.split(' ').next()?.parse().ok()
 }
 
 fn system_call(thread: u32) -> Option<String> {

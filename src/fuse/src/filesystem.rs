@@ -130,7 +130,7 @@ impl Filesystem for MinistryFilesystem {
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let fields = SetFields { mode, uid, gid, size, atime, mtime };
         let work = move |adapter: Arc<Adapter>| async move {
-            let attributes = adapter.set_attributes(&who.caller(), inode, fields, fh).await?;
+            let attributes = adapter.set_attributes(who, inode, fields, fh).await?;
             Ok(adapter.show(&attributes))
         };
         self.serve(call, reply, work, |reply, shown| {

@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use fuser::FileHandle as Number;
 use ministry_client::{FileHandle, Region};
@@ -24,6 +25,8 @@ pub(crate) struct OpenFile {
     pub(crate) file: FileHandle,
     /// Whether its changes must be durable at once (`O_SYNC`, `O_DSYNC`).
     pub(crate) synchronous: bool,
+    /// Whether a write through it has failed since the last change of the size through it.
+    pub(crate) has_failed_write: AtomicBool,
     /// The regions that were announced through it.
     pub(crate) regions: Mutex<Vec<Region>>,
 }
