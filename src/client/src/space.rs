@@ -209,7 +209,9 @@ impl ClientInner {
     async fn fallocate(&self, handle: &FileHandle, change: &Change<'_>) -> Result<(), FsError> {
         let inode = handle.inode();
         let mut backoff = Backoff::new();
-        let mut known = handle.file().known();
+        // The range would be cut at this size. Nothing would notice that others have appended since.
+        let ends_early = |known: &Attributes| change.keep_size && change.bytes.end > known.size;
+        let mut known = handle.file().known().filter(|known| !ends_early(known));
         let mut tries = 0;
         loop {
             tries += 1;

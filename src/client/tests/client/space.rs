@@ -180,3 +180,14 @@ async fn two_clients_in_turn_see_what_local_files_would_show() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hole_covers_what_another_client_has_appended() {
+    let cluster = Cluster::start();
+    let ((client, _), (other, _)) = (cluster.client().await, cluster.client().await);
+    let (file, others) = (open(&client, b"f").await, open(&other, b"f").await);
+    client.write(&file, 0, vec![1; 8_192].into()).await.unwrap();
+    other.write(&others, 8_192, vec![2; 8_192].into()).await.unwrap();
+    client.fallocate(&file, 0, 16_384, SpaceChange::Punch, true).await.unwrap();
+    assert_eq!(content(&other, &others).await, vec![0; 16_384]);
+}
