@@ -217,6 +217,8 @@ impl Replica {
             Handover::Take { .. } => Vec::new(),
         };
         let reign_state = self.reign_state();
+        // Until all clients have reported, nobody knows whether one of them has the directory for itself.
+        self.opened(&reign_state).await.map_err(|_| NodeRefusal::NotServing(self.ministry))?;
         let change = self.begin_change(&reign_state, given, Author::Any).await;
         let mut change = change.map_err(|_| NodeRefusal::NotServing(self.ministry))?;
         let command = match step {

@@ -156,9 +156,12 @@ impl Replica {
                 // The client may not have received the recall yet.
                 return Err(busy());
             }
+            if !self.sessions.end_lapsed(session, SESSION_TIMEOUT, Instant::now()) {
+                // It has sent its journal meanwhile, and was renewed.
+                return Err(busy());
+            }
             tracing::info!(ministry = %self.ministry, %session,
                 "session expired: the client did not give back what it had for itself");
-            self.sessions.end(session);
             self.forget_expired(reign_state, session);
         }
         self.end_session(epoch, session).await

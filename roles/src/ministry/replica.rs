@@ -362,9 +362,10 @@ impl Replica {
         if self.sessions.is_of_another(session, client) {
             return Err(Refusal::UnknownSession);
         }
-        // A client that opens a session has no writes in it, even if the log has the session
-        // because the previous minister's reply was lost.
-        reign_state.reclaim.forget(session);
+        // This may be a delayed copy, from a client that has used the session since.
+        if !reign_state.reclaim.was_heard(session) {
+            return Err(Refusal::ReclaimFirst { reign: reign_state.reign });
+        }
         self.opened(&reign_state).await?;
         // Added before it is logged: if the outcome is never known, the session expires.
         if !self.sessions.add(session, client, Instant::now()) {

@@ -7,15 +7,19 @@
 //!
 //! A session that may be in the log is tracked here, live or ending, until its end is logged.
 //! Otherwise its locks and open files would remain for the rest of the reign. Only the client that
-//! opened a session can open, use or end it.
+//! opened a session can open, use or end it. A session that has ended here is not opened again: its client would not
+//! learn that its locks are gone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ministry_types::limits::{REPORTED_OPEN_FILES_MAX, SESSIONS_PER_MINISTRY_MAX};
 use ministry_types::{ClientId, InodeId, SessionId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+/// Number of ended sessions that are remembered.
+const ENDED_MAX: usize = 4096;
 
 #[derive(Debug)]
 struct Standing {
@@ -38,6 +42,8 @@ struct Inner {
     living: BTreeMap<SessionId, Standing>,
     /// No longer served, but their end is not logged yet.
     ending: BTreeMap<SessionId, ClientId>,
+    /// The last sessions that have ended, also in earlier reigns of this node.
+    ended: VecDeque<SessionId>,
     /// Clients cannot reach the minister, so no session expires.
     out_of_reach: bool,
     /// When that last ended.
@@ -50,7 +56,9 @@ impl Sessions {
         let fresh = known.into_iter().map(|(id, client)| {
             (id, Standing { client, heard: now, renewed: now, open: Vec::new() })
         });
-        *self.inner.lock() = Inner { living: fresh.collect(), ..Inner::default() };
+        let mut inner = self.inner.lock();
+        let ended = std::mem::take(&mut inner.ended);
+        *inner = Inner { living: fresh.collect(), ended, ..Inner::default() };
     }
 
     /// Returns whether a session belongs to another client.
@@ -58,14 +66,14 @@ impl Sessions {
         self.inner.lock().is_of_another(session, client)
     }
 
-    /// Adds a session that is about to be opened. `false`: it belongs to another client.
+    /// Adds a session that is about to be opened. `false`: it belongs to another client, or has ended.
     #[must_use]
     pub fn add(&self, session: SessionId, client: ClientId, now: Instant) -> bool {
         let mut inner = self.inner.lock();
-        if inner.is_of_another(session, client) {
+        let has_ended = inner.ending.contains_key(&session) || inner.ended.contains(&session);
+        if has_ended || inner.is_of_another(session, client) {
             return false;
         }
-        inner.ending.remove(&session);
         inner
             .living
             .insert(session, Standing { client, heard: now, renewed: now, open: Vec::new() });
@@ -77,6 +85,10 @@ impl Sessions {
         let mut inner = self.inner.lock();
         inner.living.remove(&session);
         inner.ending.remove(&session);
+        if inner.ended.len() >= ENDED_MAX {
+            inner.ended.pop_front();
+        }
+        inner.ended.push_back(session);
     }
 
     /// Renews the session of a request. `false`: it is unknown or belongs to another client.
@@ -164,12 +176,18 @@ impl Sessions {
         silent.into_iter().map(|(session, _)| session).collect()
     }
 
-    /// Expires a session before its time.
-    pub fn end(&self, session: SessionId) {
+    /// Expires a session whose client still sends requests. `false`: it was renewed within `timeout`, so its client
+    /// may rely on it.
+    #[must_use]
+    pub fn end_lapsed(&self, session: SessionId, timeout: Duration, now: Instant) -> bool {
         let mut inner = self.inner.lock();
+        if inner.living.get(&session).is_some_and(|standing| now < standing.renewed + timeout) {
+            return false;
+        }
         if let Some(standing) = inner.living.remove(&session) {
             inner.ending.insert(session, standing.client);
         }
+        true
     }
 
     /// Returns the sessions whose end must be logged, until [`Sessions::remove`].
@@ -229,14 +247,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_session_that_is_opened_anew_does_not_end() {
+    async fn a_delayed_request_does_not_open_a_session_that_has_ended() {
         let (sessions, begin) = (Sessions::default(), Instant::now());
         let (session, owner) = (SessionId([1; 16]), ClientId([1; 16]));
-        assert!(sessions.add(session, owner, begin));
+        assert!(sessions.add(session, owner, begin) && sessions.add(session, owner, begin));
         sessions.end_silent(Duration::ZERO, begin + Duration::from_secs(1));
-        assert!(sessions.add(session, owner, begin));
-        assert!(sessions.heard(session, owner, begin));
-        assert_eq!(sessions.ending(), []);
+        assert!(!sessions.add(session, owner, begin));
+        assert_eq!(sessions.ending(), [session]);
+        sessions.remove(session);
+        sessions.begin([], begin);
+        assert!(!sessions.add(session, owner, begin), "also in the next reign");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_session_does_not_end_while_its_client_relies_on_it() {
+        let (sessions, begin) = (Sessions::default(), Instant::now());
+        let (session, timeout) = (SessionId([1; 16]), Duration::from_secs(5));
+        assert!(sessions.add(session, ClientId([1; 16]), begin));
+        assert!(sessions.renew(session, begin + timeout));
+        assert!(!sessions.end_lapsed(session, timeout, begin + timeout + timeout / 2));
+        assert!(sessions.end_lapsed(session, timeout, begin + 2 * timeout));
+        assert_eq!(sessions.ending(), [session]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -282,7 +282,7 @@ impl ClientInner {
         let slot = session.slots.take().await;
         let id = RequestId { session: session.id, slot: slot.number(), sequence: slot.sequence() };
         let mut doubtful = false;
-        let _under_way = operation.may_stay_unlogged().then(|| {
+        let under_way = operation.may_stay_unlogged().then(|| {
             let write = unlogged_write(id, caller, None, operation.clone());
             self.sessions.unlogged.begin(ministry, session.id, write)
         });
@@ -340,6 +340,8 @@ impl ClientInner {
                     }
                     self.after_refusal(session, refused, backoff).await;
                     if self.ministries.is_end(ministry, refused) {
+                        doubtful |=
+                            under_way.as_ref().is_some_and(unlogged::UnderWay::was_reported);
                         return if doubtful { ChangeAttempt::Lost } else { ChangeAttempt::NotDone };
                     }
                 }

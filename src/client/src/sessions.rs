@@ -445,6 +445,10 @@ impl Sessions {
         backoff: &mut Backoff,
     ) -> Result<[AbortOnDropHandle<()>; 3], Refused> {
         let (ministry, id) = (session.ministry, session.id);
+        if !self.find(ministry).is_some_and(|present| Arc::ptr_eq(&present, session)) {
+            // It has ended while this caller waited for another one that was opening it.
+            return Err(Refused::UnknownSession);
+        }
         loop {
             let sent = self.leases.now();
             let attempt = self.ministries.attempt(ministry, |client, context| async move {
@@ -473,6 +477,7 @@ impl Sessions {
                         session.write_rights.begin_reign(reply.reign);
                     }
                     let recalls = recalls::receive_recalls(
+                        Arc::downgrade(self),
                         Arc::downgrade(session),
                         Arc::clone(&self.behind),
                         Arc::clone(&self.lock_leases),
@@ -492,7 +497,13 @@ impl Sessions {
                 Attempt::NotDone(refused) if self.ministries.is_end(ministry, refused) => {
                     return Err(refused);
                 }
-                Attempt::NotDone(refused) => self.ministries.after_refusal(refused, backoff).await,
+                Attempt::NotDone(refused) => {
+                    if let Refused::ReclaimFirst(reign) = refused {
+                        // An earlier minister has opened it, and its reply was lost.
+                        self.reclaim_if_due(session, reign).await;
+                    }
+                    self.ministries.after_refusal(refused, backoff).await;
+                }
                 Attempt::Unknown(doubt) => self.ministries.after_doubt(doubt, backoff).await,
             }
         }

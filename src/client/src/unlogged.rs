@@ -41,6 +41,8 @@ struct Kept {
     bytes: usize,
     /// Writes that are not answered yet.
     under_way: BTreeMap<(SessionId, u32), UnloggedWrite>,
+    /// Those of them that a reclaim has contained.
+    reported: BTreeSet<(SessionId, u32)>,
 }
 
 /// Number of a write in its reign, and its order among those of earlier reigns, which share a
@@ -63,10 +65,19 @@ pub(crate) struct UnderWay<'a> {
     place: (SessionId, u32),
 }
 
+impl UnderWay<'_> {
+    /// Returns whether a reclaim has contained the write. Then it may be applied, although each request was refused.
+    pub fn was_reported(&self) -> bool {
+        let ministries = self.writes.ministries.lock();
+        ministries.get(&self.ministry).is_some_and(|kept| kept.reported.contains(&self.place))
+    }
+}
+
 impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
         if let Some(kept) = self.writes.ministries.lock().get_mut(&self.ministry) {
             kept.under_way.remove(&self.place);
+            kept.reported.remove(&self.place);
         }
     }
 }
@@ -197,6 +208,7 @@ impl UnloggedWrites {
         kept.tellings += 1;
         // Without those of ended sessions, because no caller waits for their replies.
         let of = (session, 0)..=(session, u32::MAX);
+        kept.reported.extend(kept.under_way.range(of.clone()).map(|(place, _)| *place));
         let under_way = kept.under_way.range(of).map(|(_, write)| write);
         let writes = kept.writes.values().chain(under_way).cloned().collect();
         Some(Telling { writes, number: kept.tellings })

@@ -17,7 +17,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use ministry_wire::minister::{RecallsRequest, ReignId};
 
-use super::Session;
+use super::{Session, Sessions};
 use crate::locks::LockLeases;
 use crate::retry::{Attempt, Backoff};
 use crate::routing::Ministries;
@@ -28,6 +28,7 @@ const RECALLS_WAIT: Duration = Duration::from_millis(1500);
 
 /// Receives the leases that the minister takes back, and confirms them. Ends with the session.
 pub(super) async fn receive_recalls(
+    sessions: Weak<Sessions>,
     session: Weak<Session>,
     behind: Arc<WriteBehind>,
     lock_leases: Arc<LockLeases>,
@@ -99,15 +100,19 @@ pub(super) async fn receive_recalls(
                     }
                 };
                 if given.is_err() {
-                    return;
+                    break;
                 }
                 (reign, done) = (reply.reign, reply.last);
                 backoff = Backoff::new();
             }
-            // The keeper opens the next session, or tells the new minister what it needs.
-            Attempt::NotDone(refused) if ministries.is_end(ministry, refused) => return,
+            Attempt::NotDone(refused) if ministries.is_end(ministry, refused) => break,
+            // The keeper tells a new minister what it needs.
             Attempt::NotDone(refused) => ministries.after_refusal(refused, &mut backoff).await,
             Attempt::Unknown(doubt) => ministries.after_doubt(doubt, &mut backoff).await,
         }
+    }
+    // If the end is not logged, the next minister would go on with the session, and nobody would confirm its recalls.
+    if let Some((sessions, session)) = sessions.upgrade().zip(session.upgrade()) {
+        sessions.lost(&session);
     }
 }

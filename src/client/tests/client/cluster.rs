@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -118,6 +118,8 @@ struct Inner {
     faults: Mutex<VecDeque<Fault>>,
     lost_replies: Mutex<BTreeMap<Call, usize>>,
     answers_unlogged: AtomicBool,
+    denies_recalls: AtomicBool,
+    requests_for_recalls: AtomicUsize,
     clock: Mutex<i64>,
     servers: Mutex<Vec<AbortOnDropHandle<()>>>,
     clients: Mutex<u64>,
@@ -151,6 +153,8 @@ impl Cluster {
             faults: Mutex::default(),
             lost_replies: Mutex::default(),
             answers_unlogged: AtomicBool::new(false),
+            denies_recalls: AtomicBool::new(false),
+            requests_for_recalls: AtomicUsize::new(0),
             clock: Mutex::new(1_000),
             servers: Mutex::default(),
             clients: Mutex::default(),
@@ -368,6 +372,16 @@ impl Cluster {
         for (ministry, session) in open {
             self.command(ministry, |epoch| Command::EndSession { epoch, session });
         }
+    }
+
+    /// Answers the next request for recalls as if its session had expired.
+    pub fn deny_next_recalls(&self) {
+        self.inner.denies_recalls.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the number of requests for recalls.
+    pub fn requests_for_recalls(&self) -> usize {
+        self.inner.requests_for_recalls.load(Ordering::Relaxed)
     }
 
     /// Sets whether ministers ignore renewals of sessions.
@@ -801,6 +815,10 @@ impl Ministry for Node {
     /// These ministers grant no leases.
     async fn recalls(self, _: Context, request: RecallsRequest) -> Result<RecallsReply, Refusal> {
         self.replica(request.ministry)?;
+        self.cluster.inner.requests_for_recalls.fetch_add(1, Ordering::Relaxed);
+        if self.cluster.inner.denies_recalls.swap(false, Ordering::Relaxed) {
+            return Err(Refusal::UnknownSession);
+        }
         tokio::time::sleep(request.wait).await;
         Ok(RecallsReply {
             reign: request.reign,

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_client::{Client, FileHandle, LockRequest, NewObject, OpenFlags, WaitFor};
+use ministry_client::{Caching, Client, FileHandle, LockRequest, NewObject, OpenFlags, WaitFor};
 use ministry_types::limits::{ATTEMPT_TIMEOUT, INLINE_BYTES_MAX};
 use ministry_types::locks::{LockKind, LockMode, LockOwner, LockRange};
-use ministry_types::{InodeId, MinistryId};
+use ministry_types::{FsError, InodeId, MinistryId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{Call, Cluster, node, root};
+use crate::cluster::{Call, Cluster, Fault, node, root};
 
 const ROOT: InodeId = InodeId::ROOT;
 
@@ -146,4 +146,31 @@ async fn a_file_can_grow_after_a_move_out_of_its_inode_was_lost() {
         assert!(bytes[..content].iter().all(|byte| *byte == 1));
         assert!(bytes[content..].iter().all(|byte| *byte == 2));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_append_that_a_reclaim_has_contained_is_not_repeated_in_the_next_session() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let file = open(&client).await.appending(true);
+    cluster.inject(&[[Fault::Busy; 8].as_slice(), &[Fault::SessionEnds]].concat());
+    let (appended, ()) = tokio::join!(client.write(&file, 0, Bytes::from_static(b"data")), async {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        replace_minister(&cluster);
+    });
+    assert_eq!(cluster.reclaims(MinistryId::ROOT), [1], "that minister may have applied it");
+    assert_eq!(appended, Err(FsError::TimedOut));
+}
+
+#[tokio::test(start_paused = true)]
+async fn recalls_are_received_after_a_minister_has_denied_a_session_that_goes_on() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client_with(Caching::Full).await;
+    cluster.deny_next_recalls();
+    client.getattr(&root(), ROOT).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    client.getattr(&root(), ROOT).await.unwrap();
+    let before = cluster.requests_for_recalls();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert!(cluster.requests_for_recalls() > before);
 }
