@@ -11,10 +11,13 @@ use bytes::Bytes;
 use ministry_namespace::{PendingPurge, PendingTruncate};
 use ministry_transport::data_stream::DataStreams;
 use ministry_types::government::ClusterMap;
-use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, UNWRITTEN_BYTES_PER_FILE_MAX};
 use ministry_types::pools::PoolId;
 use ministry_types::{ChunkNumber, InodeId, ObjectId, PgId, TruncateMark};
 use ministry_wire::data::{DataAction, DataError, DataRequest};
+
+/// How far behind the reported data a client that has died may have written: kept data, or a write of a mount.
+const UNREPORTED_BYTES_MAX: u64 = 2 * UNWRITTEN_BYTES_PER_FILE_MAX as u64;
 
 /// Returns one chunk of the file for each placement group that may have any.
 fn groups(
@@ -46,7 +49,9 @@ impl ChunkCleanup {
     /// Purges the inode at all storage nodes that may have it. Returns whether all have done so.
     pub async fn purge(&self, purge: &PendingPurge) -> bool {
         let (inode, chunk_bytes) = (purge.inode, purge.chunk_bytes);
-        let Some(groups) = groups(&self.map, inode, chunk_bytes, purge.data_end) else {
+        let Some(groups) =
+            groups(&self.map, inode, chunk_bytes, purge.data_end + UNREPORTED_BYTES_MAX)
+        else {
             return false;
         };
         for pg in groups.into_keys() {
