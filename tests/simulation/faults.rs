@@ -71,6 +71,8 @@ impl Way {
 pub enum Fault {
     /// A node crashes and restarts.
     Crash(Whom, u64),
+    /// The minister crashes while this client is cut off. So does its successor, which waits for that client's reclaim.
+    Successions(usize, u64),
     /// All nodes lose power at once.
     Blackout(u64),
     /// A node is paused.
@@ -120,6 +122,8 @@ struct Planned {
 /// The faults of a run.
 pub struct Faults {
     planned: Vec<Planned>,
+    /// Faults that a fault has planned in this step.
+    following: Vec<Planned>,
     /// End times of active faults.
     ends: Vec<(u64, End)>,
     cuts: BTreeMap<(HostId, HostId), u32>,
@@ -181,6 +185,10 @@ impl Faults {
             let (room, time) = (rng.random_range(0..100_000), rng.random_range(2_000..10_000));
             wanted.push(Fault::FullDisk(draw_whom(&mut rng), room, time));
         }
+        if rng.random_bool(0.5) {
+            let client = rng.random_range(0..clients.len());
+            wanted.push(Fault::Successions(client, rng.random_range(1_500..3_000)));
+        }
         // Only one node loses data for good, because a write needs only two replicas.
         match rng.random_range(0..4) {
             0 => wanted.push(Fault::Wipe(draw_whom(&mut rng), rng.random_range(300..4_000))),
@@ -206,6 +214,7 @@ impl Faults {
         }
         Faults {
             planned,
+            following: Vec::new(),
             ends: Vec::new(),
             cuts: BTreeMap::new(),
             storms: 0,
@@ -241,6 +250,7 @@ impl Faults {
                 waiting.push(planned);
             }
         }
+        waiting.append(&mut self.following);
         self.planned = waiting;
     }
 
@@ -290,6 +300,16 @@ impl Faults {
                     Whom::Master => "crash of a master",
                     Whom::Node(_) => "crash of a node",
                 })
+            }
+            Fault::Successions(client, time) => {
+                let Some(node) = self.find(world, Whom::Minister(0)) else { return false };
+                trace::note(format_args!("{fault:?}"));
+                self.crash(world, node, now + time / 4);
+                let pairs = Way::Both.between(self.clients[client], 0..node_count());
+                self.cut(world, pairs, now + time);
+                let fault = Fault::Crash(Whom::Minister(0), time / 4);
+                self.following.push(Planned { at: now + time / 2, fault });
+                self.bit("two successions")
             }
             Fault::Blackout(time) => {
                 trace::note(format_args!("{fault:?}"));

@@ -140,7 +140,8 @@ impl Open<'_> {
             let files = &history.files;
             (files.view(self.file, 0..files.all[self.file].pages()), files.forgets_syncs)
         });
-        let synced = if forgets { Ok(()) } else { self.client.fsync(self.handle, false).await };
+        let data_only = trace::tick().is_multiple_of(2);
+        let synced = if forgets { Ok(()) } else { self.client.fsync(self.handle, data_only).await };
         trace::note(format_args!("sync of {}: {synced:?}", self.handle.inode()));
         match synced {
             Ok(()) => self.shared.with(|history| history.files.synced(&view)),
@@ -208,6 +209,9 @@ pub async fn write(slot: usize, shared: Shared, client: Client, mut rng: SmallRn
         let open = Open { shared: &shared, client: &client, file, handle: &handle };
         if rng.random_bool(0.25) {
             burst(open, &mut rng).await;
+        }
+        if rng.random_bool(0.1) {
+            commit(open, &mut rng).await;
         }
         if rng.random_bool(0.04) || !round(open, &mut rng).await {
             match replace(slot, open, &mut rng).await {
@@ -286,6 +290,20 @@ async fn burst(open: Open<'_>, rng: &mut SmallRng) {
     for step in 0..rng.random_range(BURST) {
         let page = if is_in_order { (first + step) % pages } else { rng.random_range(0..pages) };
         if !open.write(page..page + 1).await {
+            return;
+        }
+    }
+}
+
+/// Overwrites single pages with a sync after each, as a database does. Sometimes it fills the holes of the file first.
+async fn commit(open: Open<'_>, rng: &mut SmallRng) {
+    let pages = open.shared.with(|history| history.files.all[open.file].pages());
+    if rng.random_bool(0.3) && !open.write(0..pages).await {
+        return;
+    }
+    for _ in 0..rng.random_range(BURST) {
+        let page = rng.random_range(0..pages);
+        if !open.write(page..page + 1).await || open.sync(None).await.is_err() {
             return;
         }
     }

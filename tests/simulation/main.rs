@@ -119,7 +119,9 @@ const WANTED: &[&str] = &[
     "snapshots installed",
     "split",
     "storage nodes brought up to date",
+    "two successions",
     "wiped node",
+    "writes with their sync",
 ];
 /// Number of seeds within which a deliberate bug must be detected.
 const MUTANT_SEEDS: u64 = 10;

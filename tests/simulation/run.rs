@@ -458,6 +458,10 @@ impl Run {
             ),
             ("files staged for storage", self.counters.sum(STAGED, "storage")),
             ("files staged for the log", self.counters.sum(STAGED, "log")),
+            (
+                "writes with their sync",
+                self.counters.sum("ministry_client_synced_writes_total", ""),
+            ),
             ("reads of regions", self.counters.sum("ministry_client_region_reads_total", "")),
             ("rests of ministries", self.counters.sum("ministry_raft_rests_total", "")),
             ("leases given up", self.counters.sum("ministry_client_evictions_total", "")),

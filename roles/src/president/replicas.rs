@@ -161,6 +161,12 @@ impl<'a> Planner<'a> {
             }
         }
         reasons.extend(self.separate(group, &mut in_sync, &mut present));
+        let unfit = self.view.report(group.master).and_then(|report| report.storage.unfit.get(&pg));
+        if let Some(node) = unfit.filter(|node| present.contains(node) && present.len() > 1) {
+            in_sync.remove(node);
+            present.remove(node);
+            reasons.push(format!("node {} cannot read its copy of a file", node.short()));
+        }
         let master = match in_sync.contains_key(&group.master) {
             true => group.master,
             // Without one, the others are not known yet.

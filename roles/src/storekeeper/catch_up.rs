@@ -156,7 +156,7 @@ impl Return<'_> {
         }
         // One group's connection is enough: the whole disk is synced.
         let (pg, since) = self.needed()?;
-        self.send(pg, since, DataAction::Flush).await?;
+        self.send(pg, since, DataAction::Flush { ticket: None }).await?;
         for pg in &pgs {
             self.shared.groups.offer(*pg, self.node);
         }

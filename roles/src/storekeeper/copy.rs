@@ -58,7 +58,7 @@ pub(super) async fn fetch(
     let same_blocks = offset % BLOCK_BYTES as u64 == source.offset % BLOCK_BYTES as u64;
     let checksums = if same_blocks { sums } else { checksums(*offset, &payload) };
     let (offset, chunk, chunk_bytes) = (*offset, *chunk, *chunk_bytes);
-    let action = DataAction::Write { offset, chunk, chunk_bytes, checksums };
+    let action = DataAction::Write { offset, chunk, chunk_bytes, checksums, sync: false };
     Ok(Some(Fetched { action, payload, room }))
 }
 

@@ -54,6 +54,8 @@ struct State {
     joining: BTreeMap<(PgId, NodeId), Joining>,
     /// Objects of which a joining member has refused a change, because it knows newer truncations.
     refused: BTreeSet<(PgId, NodeId, InodeId)>,
+    /// In-sync members that keep a takeover from ending, with the epoch in which this node became master.
+    unfit: BTreeMap<PgId, (Epoch, NodeId)>,
     /// Members with a task that brings them up to date.
     returning: BTreeMap<NodeId, Arc<Progress>>,
 }
@@ -124,7 +126,10 @@ impl Groups {
 
     /// Records that the group is taken over.
     pub(super) fn serve(&self, pg: PgId, since: Epoch) {
-        self.change(|state| state.serving.insert(pg, since));
+        self.change(|state| {
+            state.unfit.remove(&pg);
+            state.serving.insert(pg, since);
+        });
     }
 
     /// The takeover has ended, successfully or not.
@@ -276,13 +281,18 @@ impl Shared {
 
     /// Waits until the need for a member differs from `known`, apart from the epoch.
     pub(super) async fn need_changed(&self, pg: PgId, since: Epoch, node: NodeId, known: Need) {
-        let (mut map, mut groups) = (self.map.clone(), self.groups.watch());
-        map.borrow_and_update();
         let same = |now: Need| match (now, known) {
             (Need::Yes { to, .. }, Need::Yes { to: before, .. }) => to == before,
             _ => now == known,
         };
-        while same(self.need(pg, since, node)) {
+        self.wait_while(|| same(self.need(pg, since, node))).await;
+    }
+
+    /// Waits while a condition on the map and on the groups holds.
+    async fn wait_while(&self, condition: impl Fn() -> bool) {
+        let (mut map, mut groups) = (self.map.clone(), self.groups.watch());
+        map.borrow_and_update();
+        while condition() {
             tokio::select! {
                 changed = map.changed() => {
                     if changed.is_err() {
@@ -296,7 +306,7 @@ impl Shared {
 
     /// A joining member has refused a change that the others have, because it knows newer truncations.
     /// The object is compared again. Later than in the first stage, the member has failed. Returns when
-    /// the change can be acknowledged without it.
+    /// the change can be acknowledged without it. Fails if the member is in sync by then.
     pub(super) async fn refused(
         &self,
         object: ObjectId,
@@ -311,16 +321,20 @@ impl Shared {
             }
             stage.is_some_and(|stage| stage != Stage::Levelling)
         });
-        if !is_late {
-            return Ok(());
+        if is_late {
+            self.fail_joining(pg, node, "it has refused a change");
+            self.wait_while(|| {
+                matches!(self.need(pg, since, node), Need::Yes { is_joining: true, .. })
+            })
+            .await;
         }
-        self.fail_joining(pg, node, "it has refused a change");
-        loop {
-            match self.need(pg, since, node) {
-                Need::No => return Ok(()),
-                Need::Replaced(current) => return Err(DataError::WrongEpoch { current }),
-                need @ Need::Yes { .. } => self.need_changed(pg, since, node, need).await,
+        match self.need(pg, since, node) {
+            Need::Replaced(current) if is_late => Err(DataError::WrongEpoch { current }),
+            // The president had accepted the offer before.
+            Need::Yes { is_joining: false, .. } => {
+                Err(DataError::Waiting(format!("node {} lacks the change", node.short())))
             }
+            _ => Ok(()),
         }
     }
 
@@ -351,6 +365,22 @@ impl Shared {
         for pg in failed {
             self.fail_joining(pg, node, "it was restarted");
         }
+    }
+
+    /// Asks the president to remove a member from the in-sync set, because it cannot be made equal to the others. A group
+    /// that serves its other files keeps the member, if it needs it for changes.
+    pub(super) fn exclude(&self, pg: PgId, since: Epoch, node: NodeId) {
+        let others = self.in_sync_slaves(pg, since).len().saturating_sub(1);
+        if !self.groups.serves(pg, since) || self.enough_copies(pg, others).is_ok() {
+            self.groups.state.lock().unfit.insert(pg, (since, node));
+        }
+    }
+
+    /// Returns the members of [`Shared::exclude`], for the president.
+    pub(super) fn unfit(&self) -> BTreeMap<PgId, NodeId> {
+        let mut state = self.groups.state.lock();
+        state.unfit.retain(|pg, (since, _)| self.is_master_since(*pg, *since));
+        state.unfit.iter().map(|(pg, (_, node))| (*pg, *node)).collect()
     }
 
     /// Returns the offers for the president.

@@ -25,7 +25,7 @@ use super::loans::confirm;
 use super::range_locks::Place;
 use super::replication::{Delivery, Missing, Share, forward};
 use super::senders::Caller;
-use super::syncs::sync;
+use super::syncs::{asks_for_sync, flush, sync, sync_with_write};
 use super::unfinished::record_of;
 use super::validation::{Role, check_role, claim};
 use super::{ANSWER_WITHIN, Shared, catch_up, copy, repair, replica_reads, takeover};
@@ -177,7 +177,7 @@ impl Job {
         metrics::histogram!("ministry_storekeeper_request_seconds", "action" => action)
             .record(begun.elapsed().as_secs_f64());
         match done {
-            Ok((DataOutcome::Written { .. }, _)) => {
+            Ok((DataOutcome::Written { .. } | DataOutcome::Synced, _)) => {
                 self.count_bytes("in", self.payload.len());
                 self.caller
                     .activity
@@ -246,8 +246,8 @@ async fn carry_out(
         (DataAction::Fetch { offset, length }, _) => {
             return shared.local.fetch(request, *offset, *length).await;
         }
-        (DataAction::Flush, _) => {
-            return shared.local.flush().await.map(|()| no_payload(DataOutcome::Done));
+        (DataAction::Flush { ticket }, _) => {
+            return flush(shared, *ticket, until).await.map(no_payload);
         }
         (DataAction::ReadReplica { offset, length }, _) => {
             return replica_reads::read(shared, request, *offset, *length).await;
@@ -271,7 +271,8 @@ async fn carry_out(
             if matches!(request.action, DataAction::Restore { .. } | DataAction::Spoil { .. }) {
                 shared.effects.forget(request.object());
             }
-            return change_here(shared, request, payload).await.map(no_payload);
+            let (outcome, is_synced) = change_here(shared, request, payload).await?;
+            return Ok(no_payload(if is_synced { DataOutcome::Synced } else { outcome }));
         }
     };
     // After the read: then the data was current when it was read.
@@ -286,7 +287,7 @@ async fn read(shared: &Arc<Shared>, request: &DataRequest, role: Role) -> Done {
         match (shared.local.read(request).await, role) {
             (Err(DataError::Damaged { block }), Role::Master(since)) if repaired != Some(block) => {
                 repaired = Some(block);
-                repair::for_client(shared, since, request.object(), block).await?;
+                repair::for_client(shared, since, request, block).await?;
             }
             (done, _) => return done,
         }
@@ -334,17 +335,17 @@ async fn repeated(
     shared.local.allocated(request).await.map(Some)
 }
 
-/// Applies a change here, and remembers it.
+/// Applies a change here, and remembers it. Also returns whether it is synced.
 async fn change_here(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     request: &DataRequest,
     payload: &Bytes,
-) -> Result<DataOutcome, DataError> {
+) -> Result<(DataOutcome, bool), DataError> {
     let outcome = shared.local.change(request, payload).await?;
     if let Some(change) = request.change {
         shared.effects.note(request.object(), change);
     }
-    Ok(outcome)
+    Ok((outcome, sync_with_write(shared, request).await))
 }
 
 /// Applies a change here and at the other members at the same time.
@@ -359,6 +360,9 @@ async fn change_all(
     let record = record_of(request, payload.len());
     let change = shared.changes.order(request.pg, record, shared.standing(request.pg));
     missing.expect(shares.iter().map(Share::node));
+    // Taken before the write, as for a separate sync. Other members may lack earlier writes.
+    let must_sync =
+        asks_for_sync(request).then(|| shared.members_for_sync(request.pg).ok()).flatten();
     let here = change_here(shared, request, payload);
     let there = shares.iter().map(async |share| {
         let delivery = Delivery { shared, node: share.node(), since, number: change.number() };
@@ -366,9 +370,13 @@ async fn change_all(
     });
     let (here, there) = tokio::join!(here, join_all(there));
     if here.is_ok() {
-        let lacking = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(false)));
+        let lacking = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(None)));
         for (share, _) in lacking {
-            shared.refused(request.object(), share.node(), since).await?;
+            if let Err(error) = shared.refused(request.object(), share.node(), since).await {
+                drop(change);
+                shared.groups.wake();
+                return Err(error);
+            }
         }
     }
     let is_refused = |error: &DataError| {
@@ -377,13 +385,13 @@ async fn change_all(
             DataError::StaleTruncate { .. } | DataError::Purged | DataError::ChecksumMismatch
         )
     };
-    let lacks_it = |there: &Result<bool, DataError>| match there {
-        Ok(has_it) => !has_it,
+    let lacks_it = |there: &Result<Option<DataOutcome>, DataError>| match there {
+        Ok(outcome) => outcome.is_none(),
         Err(error) => is_refused(error),
     };
     let all_refused = here.as_ref().is_err_and(is_refused) && there.iter().all(lacks_it);
     if (here.is_ok() && there.iter().all(Result::is_ok)) || all_refused {
-        let have = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(true)));
+        let have = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(Some(_))));
         let have: Vec<NodeId> = have.map(|(share, _)| share.node()).collect();
         change.complete(shared.is_missed(request.pg, &have), shared.standing(request.pg));
     } else {
@@ -392,12 +400,26 @@ async fn change_all(
     }
     if let Err(DataError::Damaged { block }) = here {
         // The change covers a part of the block.
-        repair::for_client(shared, since, request.object(), block).await?;
+        repair::for_client(shared, since, request, block).await?;
     }
-    let outcome = here.map_err(retried)?;
-    let copies: Vec<bool> = there.into_iter().collect::<Result<_, _>>().map_err(retried)?;
-    shared.enough_copies(request.pg, copies.into_iter().filter(|has_it| *has_it).count())?;
-    Ok(outcome)
+    // Before this node's own refusal: its sender would believe that all members have the newer truncations.
+    let mut errors = there.iter().filter_map(|there| there.as_ref().err());
+    if let Some(error) =
+        errors.find(|error| !is_refused(error)).filter(|_| here.as_ref().is_err_and(is_refused))
+    {
+        return Err(retried(error.clone()));
+    }
+    let (outcome, is_synced) = here.map_err(retried)?;
+    let copies: Vec<_> = there.into_iter().collect::<Result<_, _>>().map_err(retried)?;
+    shared.enough_copies(request.pg, copies.iter().flatten().count())?;
+    let has_synced = |node: &NodeId| {
+        shares
+            .iter()
+            .zip(&copies)
+            .any(|(share, copy)| share.node() == *node && *copy == Some(DataOutcome::Synced))
+    };
+    let are_synced = is_synced && must_sync.is_some_and(|members| members.iter().all(has_synced));
+    Ok(if are_synced { DataOutcome::Synced } else { outcome })
 }
 
 /// A damaged block is repaired, so the sender must repeat a change of a part of it.

@@ -68,9 +68,22 @@ pub(super) enum Failure {
     /// A member knows that the file was removed.
     #[error("the file was removed")]
     Removed,
+    /// A node cannot use its files of the object, for this reason.
+    #[error("node {}: {}", .0.short(), .1)]
+    Unusable(NodeId, DataError),
     /// The reason.
     #[error("{0}")]
     Failed(String),
+}
+
+impl Failure {
+    /// Converts an error of a node.
+    fn at(node: NodeId, error: DataError) -> Failure {
+        match error {
+            DataError::Damaged { .. } | DataError::Disk(_) => Failure::Unusable(node, error),
+            error => error.into(),
+        }
+    }
 }
 
 impl From<DataError> for Failure {
@@ -247,8 +260,10 @@ impl Levelling<'_> {
             Purpose::Interrupted(truncates) => truncates.as_slice(),
             Purpose::CatchUp | Purpose::Scrub => &[],
         };
-        let Some(mine) = local.digests(object, bytes.clone(), truncates).await? else {
-            // The file was removed.
+        let mine = local.digests(object, bytes.clone(), truncates).await;
+        let Some(mine) = mine.map_err(|error| Failure::at(self.shared.me, error))? else {
+            // The file was removed. This node may know that from another of its placement groups.
+            local.purge(object).await?;
             for node in members {
                 self.send(*node, DataAction::Purge, Bytes::new(), number).await?;
             }
@@ -308,7 +323,8 @@ impl Levelling<'_> {
     async fn mend(&self, bytes: &Range<u64>, mine: &[Digest]) -> Result<u64, Failure> {
         let mut repaired = 0;
         for block in damaged(bytes, mine) {
-            let is_repaired = repair::block(self.shared, self.since, self.object, block).await?;
+            let is_repaired =
+                repair::block(self.shared, self.since, self.object, block, &[]).await?;
             if !is_repaired && matches!(self.purpose, Purpose::Scrub) {
                 let text = format!("block {block} is damaged at every member that is in sync");
                 return Err(Failure::Failed(text));
@@ -387,7 +403,9 @@ impl Levelling<'_> {
         let request =
             DataRequest { truncates, ..DataRequest::new(self.object, self.since, action) };
         let delivery = Delivery { shared: self.shared, node, since: self.since, number };
-        Ok(deliver(&delivery, request, &payload, |_| {}).await?)
+        deliver(&delivery, request, &payload, |_| {})
+            .await
+            .map_err(|error| Failure::at(node, error))
     }
 }
 

@@ -19,9 +19,10 @@ use bytes::Bytes;
 use ministry_storage::{ChunkError, ChunkStore, Digest, Searched};
 use ministry_transport::trace::{self, Stage};
 use ministry_types::government::ClusterMap;
+use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::{Incarnation, InodeId, ObjectId, PgId, TruncateMark, UncertainRegions};
-use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest};
+use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, checksums};
 
 use super::Shared;
 use super::disk_health::DiskHealth;
@@ -125,7 +126,7 @@ impl Local {
         let (inode, object) = (request.inode, request.object());
         let truncates = request.truncates.clone();
         match &request.action {
-            DataAction::Write { offset, chunk, chunk_bytes, checksums } => {
+            DataAction::Write { offset, chunk, chunk_bytes, checksums, .. } => {
                 let (offset, chunk, chunk_bytes) = (*offset, *chunk, *chunk_bytes);
                 let (checksums, payload) = (checksums.clone(), payload.clone());
                 let write = move |store: &ChunkStore| {
@@ -191,7 +192,7 @@ impl Local {
             | DataAction::Fetch { .. }
             | DataAction::ReadReplica { .. }
             | DataAction::Vouch { .. }
-            | DataAction::Flush => {
+            | DataAction::Flush { .. } => {
                 unreachable!("only changes are applied, and a copy is a write by now")
             }
         }
@@ -286,6 +287,11 @@ impl Local {
         let permits = if truncates.is_empty() { &self.work } else { &self.syncs };
         let (changes, standing) = (Arc::clone(&shared.changes), shared.standing(request.pg));
         let compare = move |store: &ChunkStore| {
+            let is_returning = matches!(align, Some(Alignment::Exactly(_))) && !standing.is_in_sync;
+            if is_returning && matches!(store.describe(object), Err(ChunkError::Damaged { .. })) {
+                changes.align(object, standing);
+                store.drop_checksums(object)?;
+            }
             truncate(store, object, &truncates)?;
             let found = store.describe(object)?;
             let known = found.map_or(0, |object| object.truncate_sequence);
@@ -383,10 +389,18 @@ impl Local {
         offset: u64,
         length: u32,
     ) -> Result<(DataOutcome, Bytes), DataError> {
-        let object = request.object();
-        let read = move |store: &ChunkStore| store.read_as_is(object, offset, length as usize);
-        let out = self.run(&self.work, Some(object.inode), read).await?;
-        Ok((DataOutcome::Data { checksums: out.checksums }, out.data))
+        let (object, truncates) = (request.object(), request.truncates.clone());
+        let read = move |store: &ChunkStore| {
+            let seen = store.describe(object)?.map_or(0, |found| found.truncate_sequence);
+            Ok((cut_due(seen, &truncates), store.read_as_is(object, offset, length as usize)?))
+        };
+        let (cut, out) = self.run(&self.work, Some(object.inode), read).await?;
+        let Some(cut) = cut.filter(|cut| cut.size < offset + u64::from(length)) else {
+            return Ok((DataOutcome::Data { checksums: out.checksums }, out.data));
+        };
+        let mut data = out.data.to_vec();
+        data[cut.size.saturating_sub(offset) as usize..].fill(0);
+        Ok((DataOutcome::Data { checksums: checksums(offset, &data) }, data.into()))
     }
 
     /// Reads whole blocks for another member.

@@ -260,6 +260,7 @@ impl Storekeeper {
         StorageReport {
             offers: self.shared.offers(),
             silent: self.shared.silent.lock().clone(),
+            unfit: self.shared.unfit(),
             disk_stalled: self.shared.local.health.stalled(),
             disk_slow: self.shared.local.health.slow(),
             catching_up: self.shared.groups.catching_up(),

@@ -15,19 +15,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{Epoch, ObjectId};
+use ministry_types::{Epoch, ObjectId, TruncateMark};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, checksums};
 
 use super::Shared;
 use super::replication::{Delivery, deliver};
 
 /// Replaces a damaged block by the copy of another member. Returns `false` if no member has a good
-/// one.
+/// one. `truncates`: those that a read has made only here.
 pub(super) async fn block(
     shared: &Arc<Shared>,
     since: Epoch,
     object: ObjectId,
     block: u64,
+    truncates: &[TruncateMark],
 ) -> Result<bool, DataError> {
     let offset = block * BLOCK_BYTES as u64;
     let in_sync = shared.in_sync_slaves(object.pg, since);
@@ -35,7 +36,10 @@ pub(super) async fn block(
     members.sort_by_key(|node| !in_sync.contains(node));
     for node in members {
         let action = DataAction::Fetch { offset, length: BLOCK_BYTES as u32 };
-        let request = DataRequest::new(object, since, action);
+        let request = DataRequest {
+            truncates: truncates.to_vec(),
+            ..DataRequest::new(object, since, action)
+        };
         let delivery = Delivery { shared, node, since, number: 0 };
         let copy = match deliver(&delivery, request, &Bytes::new(), |_| {}).await {
             Ok(Some((DataOutcome::Data { checksums: sums }, copy)))
@@ -67,11 +71,12 @@ pub(super) async fn block(
 pub(super) async fn for_client(
     shared: &Arc<Shared>,
     since: Epoch,
-    object: ObjectId,
+    request: &DataRequest,
     damaged: u64,
 ) -> Result<(), DataError> {
+    let object = request.object();
     let is_whole = shared.map().pgs.get(object.pg).is_none_or(PlacementGroup::is_whole);
-    match block(shared, since, object, damaged).await? {
+    match block(shared, since, object, damaged, &request.truncates).await? {
         true => Ok(()),
         false if is_whole => Err(DataError::Damaged { block: damaged }),
         false => Err(DataError::Waiting(format!(
@@ -99,7 +104,7 @@ pub(super) async fn before_change(
         if let Err(DataError::Damaged { block }) =
             shared.local.read_as_is(object, first..first + size).await
         {
-            for_client(shared, since, object, block).await?;
+            for_client(shared, since, request, block).await?;
         }
     }
     Ok(())

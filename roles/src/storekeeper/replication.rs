@@ -247,7 +247,11 @@ pub(super) async fn deliver(
         };
         let attempt = match answer {
             Ok((Ok(DataOutcome::Syncing { ticket, stalled }), _)) => {
-                request.action = DataAction::Sync { ticket: Some(ticket) };
+                if let DataAction::Sync { ticket: next } | DataAction::Flush { ticket: next } =
+                    &mut request.action
+                {
+                    *next = Some(ticket);
+                }
                 note(Attempt::Syncing(stalled));
                 // No pause: the member has waited before its reply.
                 continue;
@@ -297,15 +301,15 @@ async fn send(
     sent.await.map(|(reply, bytes)| (reply.result, bytes)).map_err(|error| error.to_string())
 }
 
-/// Sends a change or a sync to a member until it replies. Returns whether the member has it; if not,
-/// it is no longer needed.
+/// Sends a change or a sync to a member until it replies. `None`: the member does not have it,
+/// and is no longer needed.
 pub(super) async fn forward(
     delivery: &Delivery<'_>,
     share: &Share,
     request: &DataRequest,
     payload: &Bytes,
     missing: &Missing,
-) -> Result<bool, DataError> {
+) -> Result<Option<DataOutcome>, DataError> {
     let node = delivery.node;
     let mut request = request.clone();
     if let DataAction::Sync { ticket } = &mut request.action {
@@ -325,7 +329,7 @@ pub(super) async fn forward(
     let delivered = deliver(delivery, request, payload, note).await?;
     share.answered(true);
     missing.done(node);
-    Ok(delivered.is_some())
+    Ok(delivered.map(|(outcome, _)| outcome))
 }
 
 /// Returns whether the payload matches the checksums in the request.

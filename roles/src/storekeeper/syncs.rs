@@ -22,8 +22,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use ministry_transport::trace::{self, Stage};
 use ministry_types::{Epoch, InodeId, ObjectId, PgId};
-use ministry_wire::data::{DataError, DataOutcome, DataRequest, SyncTicket};
-use tokio::time::{Instant, timeout_at};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, SyncTicket};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::group_commit::GroupCommit;
 use super::replication::{Delivery, Missing, forward};
@@ -33,12 +33,16 @@ use super::{ANSWER_WITHIN, Shared};
 /// machine's memory to a slow disk takes some minutes.
 const DISK_SYNC_MAX: Duration = Duration::from_secs(600);
 
+/// How long a write waits for its sync. Meanwhile it keeps other requests away from its bytes.
+const WITH_WRITE_MAX: Duration = Duration::from_millis(200);
+
 /// Syncs in progress.
 #[derive(Default)]
 pub(super) struct Syncs {
     /// The key includes the epoch since which this node is master.
     of_members: GroupCommit<(PgId, Epoch, InodeId), Missing>,
     of_disk: GroupCommit<ObjectId, Since>,
+    of_whole_disk: GroupCommit<(), ()>,
 }
 
 /// Start time of a sync.
@@ -80,6 +84,30 @@ pub(super) async fn sync(
     }
 }
 
+/// Syncs the whole disk of this node. Returns a ticket if that takes longer than `until`.
+pub(super) async fn flush(
+    shared: &Arc<Shared>,
+    ticket: Option<SyncTicket>,
+    until: Instant,
+) -> Result<DataOutcome, DataError> {
+    let incarnation = shared.streams.incarnation();
+    let known = ticket.filter(|ticket| ticket.incarnation == incarnation);
+    let mut joined = shared.syncs.of_whole_disk.join((), known.map(|ticket| ticket.number));
+    if joined.must_run {
+        let shared = Arc::clone(shared);
+        Arc::clone(&shared).spawn(async move {
+            shared.syncs.of_whole_disk.run((), |_| shared.local.flush()).await;
+        });
+    }
+    match timeout_at(until, joined.ended()).await {
+        Ok(result) => result.map(|()| DataOutcome::Done),
+        Err(_) => Ok(DataOutcome::Syncing {
+            ticket: SyncTicket { incarnation, number: joined.ticket },
+            stalled: None,
+        }),
+    }
+}
+
 async fn sync_members(
     shared: &Arc<Shared>,
     request: &DataRequest,
@@ -98,8 +126,20 @@ async fn sync_members(
     });
     let (here, there) = tokio::join!(sync_disk(shared, request), join_all(there));
     here?;
-    let synced = there.into_iter().collect::<Result<Vec<bool>, DataError>>()?;
-    shared.enough_copies(request.pg, synced.into_iter().filter(|is_synced| *is_synced).count())
+    let synced = there.into_iter().collect::<Result<Vec<_>, DataError>>()?;
+    shared.enough_copies(request.pg, synced.iter().flatten().count())
+}
+
+/// Returns whether a request is a write that should be synced before its reply.
+pub(super) fn asks_for_sync(request: &DataRequest) -> bool {
+    matches!(request.action, DataAction::Write { sync: true, .. })
+}
+
+/// Syncs the object of a write on the disk of this node, if the write asks for that. Returns whether it is synced. A
+/// sync that is slow or fails is left to the sender's next request.
+pub(super) async fn sync_with_write(shared: &Arc<Shared>, request: &DataRequest) -> bool {
+    asks_for_sync(request)
+        && timeout(WITH_WRITE_MAX, sync_disk(shared, request)).await == Ok(Ok(()))
 }
 
 /// Syncs an object on the disk of this node.

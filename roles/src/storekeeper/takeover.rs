@@ -19,7 +19,8 @@
 //! # Failure modes
 //!
 //! If fewer than half of the other members answer, the group waits. If an in-sync member fails, the
-//! takeover goes on when the president has removed it from the set.
+//! takeover goes on when the president has removed it from the set. The master asks for that if a member, or the master
+//! itself, cannot use the files of an object. Else one file would stop the whole group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -71,6 +72,9 @@ pub(super) async fn take_over(shared: &Arc<Shared>, pg: PgId, since: Epoch) {
             Err((inode, failure)) => {
                 tracing::warn!(%pg, %inode, reason = %failure,
                     "the members could not be made equal; retrying");
+                if let Failure::Unusable(node, _) = failure {
+                    shared.exclude(pg, since, node);
+                }
                 tokio::time::sleep(TRY_AGAIN).await;
                 return;
             }

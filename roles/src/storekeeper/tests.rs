@@ -426,6 +426,7 @@ async fn forwarded_requests_are_taken_from_the_master_of_the_group_only() {
             chunk: 0,
             chunk_bytes: CHUNK,
             checksums: checksums(0, &payload),
+            sync: false,
         },
     };
     let address = cluster.map.borrow().address(slave).unwrap();
@@ -461,7 +462,13 @@ async fn damage_on_the_way_is_noticed_and_writes_nothing() {
     let payload = bytes(1, 5_000);
     let mut wrong = checksums(0, &payload);
     wrong[1] ^= 1;
-    let action = DataAction::Write { offset: 0, chunk: 0, chunk_bytes: CHUNK, checksums: wrong };
+    let action = DataAction::Write {
+        offset: 0,
+        chunk: 0,
+        chunk_bytes: CHUNK,
+        checksums: wrong,
+        sync: false,
+    };
     let question = DataQuestion { pg: PgId(0), inode, truncates: Vec::new(), action };
     let router = cluster.router(Subject::Client(ClientId([1; 16])));
     let deadline = Instant::now() + Duration::from_secs(1);

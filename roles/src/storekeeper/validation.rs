@@ -87,7 +87,7 @@ pub(super) fn validate_request(
         return Err(invalid("only writes have a payload"));
     }
     match &request.action {
-        DataAction::Write { offset, chunk, chunk_bytes, checksums } => {
+        DataAction::Write { offset, chunk, chunk_bytes, checksums, .. } => {
             check_chunk(map, request, *chunk, *chunk_bytes)?;
             check_within(*offset, payload as u64, *chunk, *chunk_bytes)?;
             if checksums.len() != blocks_touched(*offset, payload as u64) {
@@ -146,7 +146,7 @@ pub(super) fn validate_request(
         DataAction::Lend | DataAction::Settle => Ok(()),
         DataAction::List { .. }
         | DataAction::Review
-        | DataAction::Flush
+        | DataAction::Flush { .. }
         | DataAction::Compare { .. }
         | DataAction::Fetch { .. }
         | DataAction::Restore { .. }
@@ -155,7 +155,7 @@ pub(super) fn validate_request(
         {
             Err(invalid("only a master can send this request, to another member"))
         }
-        DataAction::List { .. } | DataAction::Review | DataAction::Flush => Ok(()),
+        DataAction::List { .. } | DataAction::Review | DataAction::Flush { .. } => Ok(()),
         DataAction::Compare { blocks: 0, .. } => Ok(()),
         DataAction::Compare { offset, blocks, .. } => {
             check_blocks(*offset, u64::from(*blocks) * BLOCK_BYTES as u64)
@@ -263,7 +263,7 @@ pub(super) fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         | DataAction::List { .. }
         | DataAction::Review
         | DataAction::Fetch { .. }
-        | DataAction::Flush => return None,
+        | DataAction::Flush { .. } => return None,
     };
     Some(Claim { bytes, shared, cut })
 }

@@ -52,6 +52,17 @@ struct Piece {
     chunk: ChunkNumber,
 }
 
+impl Piece {
+    /// Returns the request for this piece of data that begins at the offset `first`.
+    fn write(self, first: u64, data: &Bytes, chunk_bytes: u64, sync: bool) -> (DataAction, Bytes) {
+        let Piece { offset, length, chunk } = self;
+        let start = (offset - first) as usize;
+        let payload = data.slice(start..start + length);
+        let checksums = checksums(offset, &payload);
+        (DataAction::Write { offset, chunk, chunk_bytes, checksums, sync }, payload)
+    }
+}
+
 /// Splits a range of a file into pieces that fit a frame.
 fn pieces(offset: u64, length: u64, chunk_bytes: u64) -> impl Iterator<Item = Piece> {
     pieces_of(offset, length, chunk_bytes, DATA_FRAME_BYTES_MAX as u64)
@@ -108,19 +119,35 @@ impl DataPath {
         deadline: Instant,
     ) -> Result<Vec<(ChunkNumber, u64)>, DataFailure> {
         check(offset, data.len() as u64, chunk_bytes)?;
-        let write = |piece: Piece| {
-            let start = (piece.offset - offset) as usize;
-            let payload = data.slice(start..start + piece.length);
-            let action = DataAction::Write {
-                offset: piece.offset,
-                chunk: piece.chunk,
-                chunk_bytes,
-                checksums: checksums(piece.offset, &payload),
-            };
-            (action, payload)
-        };
+        let write = |piece: Piece| piece.write(offset, &data, chunk_bytes, false);
         let pieces = pieces_of(offset, data.len() as u64, chunk_bytes, WRITE_PIECE_BYTES);
         self.change(inode, pieces, write, truncates, deadline).await
+    }
+
+    /// Writes data, and lets the members sync its chunks in the same request. Returns whether all have done that.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`DataPath::write`].
+    pub async fn write_and_sync(
+        &self,
+        inode: InodeId,
+        offset: u64,
+        data: Bytes,
+        chunk_bytes: u64,
+        truncates: &[TruncateMark],
+        deadline: Instant,
+    ) -> Result<bool, DataFailure> {
+        check(offset, data.len() as u64, chunk_bytes)?;
+        let write = async |piece: Piece| {
+            let (action, payload) = piece.write(offset, &data, chunk_bytes, true);
+            let answer = self.ask(inode, piece.chunk, truncates, action, &payload, deadline);
+            Ok(answer.await?.0 == DataOutcome::Synced)
+        };
+        let pieces = pieces_of(offset, data.len() as u64, chunk_bytes, WRITE_PIECE_BYTES);
+        let mut are_synced = true;
+        all(pieces.map(write), PIECES_AT_ONCE, |is_synced| are_synced &= is_synced).await?;
+        Ok(are_synced)
     }
 
     /// Changes the space of a range. Returns the allocated bytes of each chunk that was changed.

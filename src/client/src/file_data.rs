@@ -43,6 +43,14 @@ pub trait FileData: Send + Sync + 'static {
         data: Bytes,
     ) -> BoxFuture<'a, Result<Vec<(ChunkNumber, u64)>, DataFailure>>;
 
+    /// Writes data, and syncs its chunks unless a disk is slow. Returns whether they are synced.
+    fn write_and_sync<'a>(
+        &'a self,
+        place: &'a Place,
+        offset: u64,
+        data: Bytes,
+    ) -> BoxFuture<'a, Result<bool, DataFailure>>;
+
     /// Reads exactly `length` bytes. Holes are zeros.
     fn read<'a>(
         &'a self,
@@ -103,6 +111,17 @@ impl FileData for DataPath {
     ) -> BoxFuture<'a, Result<Vec<(ChunkNumber, u64)>, DataFailure>> {
         let Place { inode, chunk_bytes, truncates, deadline } = place;
         DataPath::write(self, *inode, offset, data, *chunk_bytes, truncates, *deadline).boxed()
+    }
+
+    fn write_and_sync<'a>(
+        &'a self,
+        place: &'a Place,
+        offset: u64,
+        data: Bytes,
+    ) -> BoxFuture<'a, Result<bool, DataFailure>> {
+        let Place { inode, chunk_bytes, truncates, deadline } = place;
+        DataPath::write_and_sync(self, *inode, offset, data, *chunk_bytes, truncates, *deadline)
+            .boxed()
     }
 
     fn read<'a>(

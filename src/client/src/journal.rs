@@ -124,6 +124,8 @@ struct Inner {
     /// Files in chunks with a new truncation, and the number of changes until it is in the log. Storage must
     /// not see it before: if it were lost, the file could not be read.
     truncated: BTreeMap<InodeId, u64>,
+    /// Number of changes until the log has the last report that changed more than times.
+    grown: u64,
     /// Removed files that are not open, and the number of changes until the minister knows that.
     removed: BTreeMap<InodeId, u64>,
     /// Number of times that inodes have left.
@@ -177,6 +179,14 @@ impl Inner {
             self.truncated.remove(&inode);
         }
         !is_logged
+    }
+
+    /// Returns whether there are changes to send, and all of them only set the times of overwritten files.
+    fn has_only_overwrites(&self) -> bool {
+        let is_report = |(step, _): &(JournalStep, Origin)| {
+            matches!(step.operation, Operation::ReportWrite { .. })
+        };
+        self.grown <= self.ended && !self.steps.is_empty() && self.steps.iter().all(is_report)
     }
 
     /// Returns whether the copy has all records about an inode, and certainly nobody else has used it.
@@ -360,8 +370,12 @@ impl Journal {
             self.urgent.notify_one();
             return Here::Wait;
         }
-        if matches!(operation, Operation::Settle { .. }) {
-            return Here::Flush;
+        if let Operation::Settle { inode, data_only } = *operation {
+            let attributes = self.rules.attributes(&inner.copy, inode).ok().flatten();
+            return match attributes.filter(|_| data_only && inner.has_only_overwrites()) {
+                Some(attributes) => Here::Done(Ok(Outcome::Attributes(attributes))),
+                None => Here::Flush,
+            };
         }
         if inner.steps.len() >= STEPS_MAX {
             self.urgent.notify_one();
@@ -442,11 +456,13 @@ impl Journal {
         }
         inner.steps.push_back((step, trace::current()));
         let after = self.rules.attributes(&inner.copy, inode)?;
-        if let (Some(before), Some(after)) = (before, after)
-            && before.layout.is_chunked()
-            && before.layout.truncate_sequence() < after.layout.truncate_sequence()
-        {
-            inner.truncated.insert(inode, inner.until());
+        if let Some((before, after)) = before.zip(after).filter(|(of, _)| of.layout.is_chunked()) {
+            if before.layout.truncate_sequence() < after.layout.truncate_sequence() {
+                inner.truncated.insert(inode, inner.until());
+            }
+            if (Attributes { mtime: after.mtime, ctime: after.ctime, ..before }) != after {
+                inner.grown = inner.until();
+            }
         }
         match inner.steps.len() {
             1 => self.due.notify_one(),

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use ministry_types::limits::{
     CHUNK_BYTES, FILE_BYTES_MAX, INLINE_BYTES_MAX, OPERATION_TIMEOUT, STAGED_FILE_BYTES_MAX,
 };
@@ -49,11 +50,14 @@ use crate::open_files::{FileHandle, OpenFile};
 use crate::progress::Progress;
 use crate::reports::Report;
 use crate::retry::Backoff;
-use crate::write_behind::Term;
+use crate::write_behind::{Term, Unsynced};
 use crate::write_rights::needed;
 
 /// Number of attempts without a wait: for moving out, extending, and a conflicting truncation.
 const TRIES_WITHOUT_WAIT: u32 = 4;
+
+/// Number of chunks up to which an `fsync` syncs only those with unsynced data.
+const SINGLE_SYNCS_MAX: usize = 16;
 
 /// The minister's reply to a change of size while too many truncations wait briefly for storage.
 const TOO_MANY_CUTS: FsError = FsError::Overloaded;
@@ -200,8 +204,8 @@ impl Client {
     pub async fn fsync(&self, handle: &FileHandle, data_only: bool) -> Result<(), FsError> {
         let (core, progress) = (&self.core, Progress::default());
         *handle.file().is_new.lock() = Some(false);
-        core.behind.settle(handle.inode()).await;
-        let sync = |deadline| core.sync(handle, data_only, deadline, &progress);
+        let kept = core.behind.report(handle.inode()).await;
+        let sync = |deadline| core.sync(handle, data_only, kept, deadline, &progress);
         core.long_operation("fsync", &progress, sync).await?;
         handle.check_losses()
     }
@@ -520,11 +524,12 @@ impl ClientInner {
     }
 
     /// Syncs the minister's log and the storage nodes at the same time, using the cached
-    /// attributes.
+    /// attributes. `kept`: the number of the newest write that storage may not have yet.
     async fn sync(
         &self,
         handle: &FileHandle,
         data_only: bool,
+        kept: u64,
         deadline: Instant,
         progress: &Progress,
     ) -> Result<(), FsError> {
@@ -541,10 +546,15 @@ impl ClientInner {
         loop {
             let late_data = self.late_data.load(Ordering::Relaxed);
             let settled = self.change(&handle.caller, Operation::Settle { inode, data_only });
-            let (settled, synced) = match &guess {
-                Some(known) => tokio::join!(settled, self.sync_chunks(known, deadline, progress)),
-                None => (settled.await, Ok(true)),
+            let synced = async {
+                if !is_guess_settled {
+                    self.behind.until_written(inode, kept).await;
+                    progress.note();
+                }
+                let Some(known) = &guess else { return Ok(true) };
+                self.sync_chunks(known, deadline, progress).await
             };
+            let (settled, synced) = tokio::join!(settled, synced);
             let attributes = match settled? {
                 Outcome::Attributes(attributes) => self.learned(attributes),
                 other => return Err(unexpected("settle", &other)),
@@ -576,11 +586,26 @@ impl ClientInner {
         progress: &Progress,
     ) -> Result<bool, FsError> {
         let Layout::Chunked { chunk_bytes, truncates } = &known.layout else { return Ok(true) };
-        let chunks = 0..known.size.div_ceil(*chunk_bytes);
         let (inode, chunk_bytes) = (known.inode, *chunk_bytes);
         let place = Place { inode, chunk_bytes, truncates: truncates.clone(), deadline };
-        match self.data.sync(&place, chunks, progress).await.map_err(as_fs_error) {
-            Ok(()) => Ok(true),
+        let unsynced = self.unsynced(inode);
+        let ranges = match &unsynced {
+            Some(Unsynced { chunks: Some(chunks), .. }) if chunks.len() <= SINGLE_SYNCS_MAX => {
+                chunks.iter().map(|chunk| *chunk..chunk + 1).collect()
+            }
+            _ => {
+                let size = unsynced.as_ref().map_or(0, |unsynced| unsynced.size).max(known.size);
+                Vec::from_iter(Some(0..size.div_ceil(chunk_bytes)))
+            }
+        };
+        let syncs = ranges.into_iter().map(|chunks| self.data.sync(&place, chunks, progress));
+        match try_join_all(syncs).await.map_err(as_fs_error) {
+            Ok(_) => {
+                if let Some(synced) = &unsynced {
+                    self.behind.synced(inode, synced);
+                }
+                Ok(true)
+            }
             Err(Some(error)) => Err(error),
             Err(None) => Ok(false),
         }

@@ -13,7 +13,7 @@
 //! ([`WriteBehind::before_read`]). Calls that change the file in another way also keep new data out until they
 //! end ([`WriteBehind::pause`]).
 //!
-//! `fsync` and `close` return when the data is at storage.
+//! `fsync` and `close` return when the data is at storage. `syncing` has the rules for `fsync`.
 //!
 //! # Failure modes
 //!
@@ -48,8 +48,11 @@ use crate::retry::Backoff;
 use crate::write::Write;
 use crate::write_rights::needed;
 use extents::Extents;
+use syncing::SyncState;
+pub(crate) use syncing::Unsynced;
 
 mod extents;
+mod syncing;
 
 /// How long data waits for more.
 const DELAY: Duration = Duration::from_millis(20);
@@ -141,6 +144,7 @@ struct Kept {
     is_urgent: bool,
     /// Storage has rejected data. Further writes wait for its answer.
     has_failed: bool,
+    sync: SyncState,
 }
 
 impl Kept {
@@ -174,6 +178,16 @@ struct Sending {
     data: Vec<(u64, Bytes)>,
     bytes: usize,
     newest: u64,
+    /// An `fsync` waits for it.
+    is_for_sync: bool,
+}
+
+/// The result of writing kept data.
+#[derive(Debug)]
+struct Sent {
+    attributes: Attributes,
+    /// Storage has synced the chunks of the data.
+    is_synced: bool,
 }
 
 /// Keeps new data of a file out until it is dropped.
@@ -212,13 +226,16 @@ impl WriteBehind {
         self.is_on
     }
 
-    /// Allows to keep data of a file, after a write with this result. `alone`: since before that write, the client
-    /// has had the file for itself.
-    pub fn begin(&self, attributes: &Attributes, alone: AloneSince) {
+    /// Allows to keep data of a file, after a write. `alone`: since before that write, the client has had the file for
+    /// itself. `known` returns the newest attributes, if data can be kept with them.
+    pub fn begin(&self, alone: AloneSince, known: impl FnOnce() -> Option<Attributes>) {
         let mut inner = self.inner.lock();
-        if inner.pauses.contains_key(&attributes.inode) {
+        // Read while this is locked: the change of another thread has either ended, or still has its pause.
+        let Some(attributes) = known().filter(|of| !inner.pauses.contains_key(&of.inode)) else {
             return;
-        }
+        };
+        // A number of its own, which identifies the record.
+        inner.newest += 1;
         let (now, newest) = (Instant::now(), inner.newest);
         inner.files.entry(attributes.inode).or_insert_with(|| Kept {
             alone,
@@ -238,6 +255,7 @@ impl WriteBehind {
             was_passed: false,
             is_urgent: false,
             has_failed: false,
+            sync: SyncState::new(&attributes.layout, newest),
         });
         // Forgets it when it is idle.
         self.due.notify_one();
@@ -336,28 +354,40 @@ impl WriteBehind {
     ///
     /// Cancel safe.
     pub async fn settle(&self, inode: InodeId) {
-        if !self.is_on {
-            return;
+        if let Some(until) = self.hurry(inode, false) {
+            self.until_written(inode, until).await;
         }
-        let until = {
-            let mut inner = self.inner.lock();
-            match inner.files.get_mut(&inode) {
-                Some(file) if file.written < file.newest => {
-                    file.is_urgent = true;
-                    file.newest
-                }
-                _ => return,
-            }
-        };
-        let _waiting = trace::waiting(Stage::WriteBehind);
+    }
+
+    /// Waits until storage has the writes to a file up to a number, or has rejected them.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn until_written(&self, inode: InodeId, number: u64) {
+        self.wait_for(inode, |file| file.written >= number).await;
+    }
+
+    /// Makes the data of a file due. Returns the number of its newest write, if storage does not have that.
+    fn hurry(&self, inode: InodeId, is_for_sync: bool) -> Option<u64> {
+        let mut inner = self.is_on.then(|| self.inner.lock())?;
+        let file = inner.files.get_mut(&inode).filter(|file| file.written < file.newest)?;
+        file.is_urgent = true;
+        file.sync.is_wanted |= is_for_sync && file.data.bytes() > 0;
         self.due.notify_one();
+        Some(file.newest)
+    }
+
+    /// Waits until a condition holds, or the file is forgotten.
+    async fn wait_for(&self, inode: InodeId, condition: impl Fn(&Kept) -> bool) {
         loop {
             let progress = self.progress.notified();
             tokio::pin!(progress);
             progress.as_mut().enable();
-            if self.inner.lock().files.get(&inode).is_none_or(|file| file.written >= until) {
+            if self.inner.lock().files.get(&inode).is_none_or(&condition) {
                 return;
             }
+            let _waiting = trace::waiting(Stage::WriteBehind);
             progress.await;
         }
     }
@@ -435,22 +465,25 @@ impl WriteBehind {
             let data = file.data.take();
             let places = data.iter().map(|(offset, part)| *offset..offset + part.len() as u64);
             file.sending_places = places.collect();
-            due.push(Sending { handle, origin: file.origin, term, ctime, data, bytes, newest });
+            let (origin, is_for_sync) = (file.origin, std::mem::take(&mut file.sync.is_wanted));
+            due.push(Sending { handle, origin, term, ctime, data, bytes, newest, is_for_sync });
             true
         });
         (due, wake)
     }
 
     /// Records that data was written or rejected.
-    fn sent(&self, sending: &Sending, result: &Result<Attributes, FsError>) {
+    fn sent(&self, sending: &Sending, result: &Result<Sent, FsError>) {
         let mut inner = self.inner.lock();
         inner.bytes -= sending.bytes;
         if let Some(file) = inner.files.get_mut(&sending.handle.inode()) {
             file.sending = 0;
+            let is_synced = result.as_ref().is_ok_and(|sent| sent.is_synced);
+            file.sync.written(&file.sending_places, sending.newest, is_synced);
             file.sending_places.clear();
             file.written = sending.newest;
             match result {
-                Ok(attributes) => {
+                Ok(Sent { attributes, .. }) => {
                     (file.ctime, file.written_size) = (attributes.ctime, attributes.size)
                 }
                 Err(_) => file.has_failed = true,
@@ -517,7 +550,10 @@ impl ClientInner {
 
     /// Returns whether writes through a handle can be kept at all.
     pub fn may_keep(self: &Arc<ClientInner>, handle: &FileHandle) -> bool {
-        let must_wait = handle.flags.write_through || handle.may_have_set_ids();
+        // Kept data relies on the locks of all open files, because it does not belong to one of them.
+        let must_wait = handle.flags.write_through
+            || handle.may_have_set_ids()
+            || self.locks.has_lost(handle.inode());
         // Asked for each write, so that a disk that fills up is reported by the write itself.
         self.behind.is_on() && !must_wait && self.has_room()
     }
@@ -565,13 +601,11 @@ impl ClientInner {
         if !may_keep || !self.has_room() {
             return;
         }
-        // Without a wait from here on, so that all of this is of one moment.
-        let Some(known) = known() else { return };
         let present = self.alone_since(inode, bytes);
         if let Some(alone) = present {
             // Since before the write, so that the client knows the size of the file.
             if present == handle.file().began_write() {
-                self.behind.begin(&known, alone);
+                self.behind.begin(alone, known);
             }
             return;
         }
@@ -604,7 +638,7 @@ impl ClientInner {
     }
 
     /// Writes kept data. If the term of this client ends, goes on unless others have changed the file.
-    async fn write_kept(&self, sending: &Sending) -> Result<Attributes, FsError> {
+    async fn write_kept(&self, sending: &Sending) -> Result<Sent, FsError> {
         let write = async |deadline| {
             let file = sending.handle.file();
             let _locked = file.write_lock.whole().await;
@@ -618,7 +652,8 @@ impl ClientInner {
                 }
             }
         };
-        self.operation("write_behind", write).await
+        let locks = LockScope { inode: sending.handle.inode(), handle: None };
+        self.operation("write_behind", |deadline| self.locks.guard(locks, write(deadline))).await
     }
 
     /// Returns the present term, when there is one. If it is another one, first gets the file for this client alone
@@ -665,18 +700,18 @@ impl ClientInner {
         term: Term,
         ctime: &Mutex<Timestamp>,
         deadline: Instant,
-    ) -> Result<Attributes, FsError> {
+    ) -> Result<Sent, FsError> {
+        if let Some(sent) = self.overwrite_and_sync(sending, ctime, deadline).await? {
+            return Ok(sent);
+        }
         let (file, caller) = (sending.handle.file(), &sending.handle.caller);
         let write = async |(offset, data): (u64, Bytes)| {
             let locks = LockScope { inode: file.inode, handle: None };
-            let (offset, within, term) = (Some(offset), false, Some(term));
-            let write = Write { file, caller, offset, data, within, locks, term, deadline };
+            let (offset, within) = (Some(offset), false);
+            let write =
+                Write { file, caller, offset, data, within, locks, term: Some(term), deadline };
             let attributes = self.write(write).await?;
-            // Else others may have changed the file before this reply.
-            if self.newest_term(file.inode) == term {
-                let mut ctime = ctime.lock();
-                *ctime = attributes.ctime.max(*ctime);
-            }
+            self.note_own_change(term, &attributes, ctime);
             Ok::<_, FsError>(attributes)
         };
         let mut parts = sending.data.clone();
@@ -691,7 +726,16 @@ impl ClientInner {
             }
         }
         let ctime = *ctime.lock();
-        Ok(Attributes { ctime, ..written? })
+        Ok(Sent { attributes: Attributes { ctime, ..written? }, is_synced: false })
+    }
+
+    /// Updates `ctime` with the reply to a write of a term.
+    fn note_own_change(&self, term: Term, reply: &Attributes, ctime: &Mutex<Timestamp>) {
+        // Else others may have changed the file before this reply.
+        if self.newest_term(reply.inode) == Some(term) {
+            let mut ctime = ctime.lock();
+            *ctime = reply.ctime.max(*ctime);
+        }
     }
 
     fn lost(&self, sending: &Sending, error: &FsError) {

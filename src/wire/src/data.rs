@@ -144,6 +144,8 @@ pub enum DataAction {
         chunk_bytes: u64,
         /// CRC-32C of each part of the payload, split at multiples of 4 KiB of the file.
         checksums: Vec<u32>,
+        /// Also does the work of [`DataAction::Sync`], if that is quick. The reply is then [`DataOutcome::Synced`].
+        sync: bool,
     },
     /// Reads bytes, which lie within one chunk, into the payload of the reply.
     Read {
@@ -230,7 +232,8 @@ pub enum DataAction {
         /// The new truncate sequence.
         align: Option<Alignment>,
     },
-    /// From a master whose own blocks are damaged: reads whole blocks, with any truncate sequence.
+    /// From a master whose own blocks are damaged: reads whole blocks, with any truncate sequence. Bytes that the
+    /// truncations in `truncates` will remove are zeros.
     Fetch {
         /// Offset in the file, a multiple of the block size.
         offset: u64,
@@ -250,7 +253,10 @@ pub enum DataAction {
         end: Option<u64>,
     },
     /// From a master: makes everything durable that the member has.
-    Flush,
+    Flush {
+        /// As for [`DataAction::Sync`].
+        ticket: Option<SyncTicket>,
+    },
     /// As [`DataAction::Read`], at a slave. The reply has all changes that were complete before, and may have some
     /// that are not. So it is only for a client whose lease shows that nobody writes.
     ReadReplica {
@@ -360,7 +366,7 @@ impl DataAction {
             DataAction::Fetch { .. } => "fetch",
             DataAction::Restore { .. } => "restore",
             DataAction::Spoil { .. } => "spoil",
-            DataAction::Flush => "flush",
+            DataAction::Flush { .. } => "flush",
             DataAction::ReadReplica { .. } => "read_replica",
             DataAction::Vouch { .. } => "vouch",
         }
@@ -387,7 +393,7 @@ impl DataAction {
             | DataAction::Fetch { .. }
             | DataAction::ReadReplica { .. }
             | DataAction::Vouch { .. }
-            | DataAction::Flush => false,
+            | DataAction::Flush { .. } => false,
         }
     }
 
@@ -414,6 +420,8 @@ pub enum DataOutcome {
         /// Allocated bytes of the chunk.
         allocated_bytes: u64,
     },
+    /// Every in-sync member has the write on its disk, with all acknowledged data of the inode.
+    Synced,
     /// The payload has the bytes; holes are zeros.
     Data {
         /// CRC-32C of each part of the payload, split at multiples of 4 KiB of the file.
@@ -679,6 +687,7 @@ mod tests {
             chunk: 0,
             chunk_bytes: 1 << 26,
             checksums: checksums(100, &payload),
+            sync: false,
         };
         let header = DataRequest {
             id: 9,

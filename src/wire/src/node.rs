@@ -4,7 +4,7 @@
 //! [`Node::register`] at the president. The president detects failures by missing replies of the
 //! process, because the kernel acknowledges TCP even for a stopped process.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::government::NodeProfile;
@@ -163,6 +163,8 @@ pub struct StorageReport {
     pub offers: Vec<Offer>,
     /// Members that do not answer the node, although it waits for them.
     pub silent: BTreeSet<NodeId>,
+    /// In-sync members that cannot use the files of an object, in the groups of which the node is master.
+    pub unfit: BTreeMap<PgId, NodeId>,
     /// Set if the disk hangs: how long nothing has ended there, although something is running.
     pub disk_stalled: Option<Duration>,
     /// Set if the disk is slow: for how long it has been.

@@ -174,3 +174,51 @@ async fn members_return_to_a_master_with_damaged_blocks_and_repair_only_what_is_
         "{lost:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_sync_of_a_returning_member_is_not_begun_again() {
+    let cluster = Cluster::new(3);
+    let members = cluster.members(0);
+    let gate = &cluster.gates[&members[2]];
+    gate.shut(String::new(), slow_disk::Hang::Syncs);
+    cluster.order(0, members[0], &members[..2]);
+    while gate.waiting() == 0 {
+        sleep(Duration::from_millis(5)).await;
+    }
+    sleep(3 * crate::storekeeper::ANSWER_WITHIN).await;
+    let waiting = gate.waiting();
+    gate.open();
+    assert!(waiting <= 2, "one for the master, and one for the maintenance: {waiting}");
+    cluster.govern();
+    cluster.until_whole().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_fails_if_the_member_that_has_refused_it_is_in_sync_by_then() {
+    let cluster = Cluster::new(3);
+    let members = cluster.members(0);
+    cluster.order(0, members[0], &members[..2]);
+    let keeper = Arc::clone(&cluster.network.nodes.lock()[&members[0]]);
+    while keeper.report().offers.is_empty() {
+        sleep(Duration::from_millis(5)).await;
+    }
+    let since = cluster.map.borrow().pgs.groups[0].master_since;
+    let object = ObjectId { inode: cluster.inode_in(0), pg: PgId(0) };
+    let refused = tokio::time::timeout_at(soon(), keeper.shared.refused(object, members[2], since));
+    // The president has read the offer before it was withdrawn.
+    let (refused, ()) =
+        tokio::join!(biased; refused, async { cluster.order(0, members[0], &members) });
+    assert!(matches!(refused, Ok(Err(DataError::Waiting(_)))), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_does_not_bring_back_bytes_that_only_the_master_has_truncated() {
+    let cluster = Cluster::new(3);
+    let (client, inode) = (cluster.client(1), cluster.inode_in(0));
+    client.write(inode, 0, bytes(1, 20_000), CHUNK, &[], soon()).await.unwrap();
+    damage(&cluster, 0, inode, 5_000);
+    let mut expected = bytes(1, 20_000)[..6_000].to_vec();
+    expected.resize(20_000, 0);
+    let read = client.read(inode, 0, 20_000, CHUNK, &[mark(1, 6_000)], soon()).await;
+    assert!(read.unwrap() == expected);
+}

@@ -84,6 +84,22 @@ async fn a_slow_sync_is_made_once_for_all_who_ask_and_holds_up_nobody_else() {
     assert_eq!(gate.passed(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_counts_as_synced_only_if_every_member_has_synced_it() {
+    let cluster = Cluster::new(3);
+    let (client, inode) = (cluster.client(1), cluster.inode_in(0));
+    let write = || client.write_and_sync(inode, 0, bytes(1, 20_000), CHUNK, &[], soon());
+    // A busy machine can make a sync slow.
+    assert!(write().await.unwrap() || write().await.unwrap() || write().await.unwrap());
+    for member in cluster.members(0) {
+        let gate = &cluster.gates[&member];
+        gate.shut(file_name(inode), Hang::Syncs);
+        let is_synced = write().await;
+        gate.open();
+        assert_eq!(is_synced, Ok(false));
+    }
+}
+
 /// Advances the paused clock, which does not advance by itself while disk threads are blocked.
 async fn pass(seconds: u64) {
     for _ in 0..seconds * 4 {

@@ -64,7 +64,13 @@ async fn a_write_that_is_repeated_at_the_next_master_has_its_effect_once() {
     let write = async |cluster: &Cluster, to: NodeId, epoch, number, seed| {
         let payload = bytes(seed, 5_000);
         let sums = checksums(0, &payload);
-        let action = DataAction::Write { offset: 0, chunk: 0, chunk_bytes: CHUNK, checksums: sums };
+        let action = DataAction::Write {
+            offset: 0,
+            chunk: 0,
+            chunk_bytes: CHUNK,
+            checksums: sums,
+            sync: false,
+        };
         let change = Some(ChangeId { sender: streams.incarnation(), slot: 0, number });
         let object = ObjectId { inode, pg: PgId(0) };
         let request = DataRequest { change, ..DataRequest::new(object, epoch, action) };
@@ -132,4 +138,66 @@ async fn a_replaced_master_does_not_answer_reads_with_old_data() {
     assert!(matches!(read, Err(DataFailure::TimedOut(_))), "{read:?}");
     news.send_replace(Arc::clone(&cluster.map.borrow()));
     assert_eq!(reader.read(inode, 0, 100, CHUNK, &[], soon()).await, Ok(bytes(2, 100)));
+}
+
+/// Only the master has the truncations, from a read. The minister drops its marks if it hears that they are outdated.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_master_does_not_confirm_truncations_that_its_slaves_lack() {
+    let cluster = Cluster::new(4);
+    let [master, next, third]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
+    let (client, inode, marks) =
+        (cluster.client(1), cluster.inode_in(0), [mark(1, 0), mark(2, 9_000)]);
+    client.write(inode, 0, bytes(1, 9_000), CHUNK, &[], soon()).await.unwrap();
+    client.read(inode, 0, 1, CHUNK, &marks, soon()).await.unwrap();
+    cluster.network.cut(master, next);
+    cluster.network.cut(master, third);
+    let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
+    let question = DataQuestion { pg: PgId(0), inode, truncates: vec![marks[0]], action };
+    let other = (1..=4).map(node).find(|id| !cluster.members(0).contains(id)).unwrap();
+    let (minister, nothing) = (cluster.router(Subject::Node(other)), Bytes::new());
+    let (answer, ()) = tokio::join!(minister.ask(&question, &nothing, soon()), async {
+        sleep(Duration::from_millis(200)).await;
+        cluster.order(0, next, &[next, third]);
+    });
+    answer.unwrap();
+    assert_eq!(
+        client.read(inode, 0, 9_000, CHUNK, &marks[1..], soon()).await.unwrap(),
+        vec![0; 9_000]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_cannot_open_an_object_leaves_the_in_sync_set_and_returns_with_a_copy() {
+    for member in [0, 2] {
+        let cluster = Cluster::new(3);
+        let (client, inode, id) =
+            (cluster.client(1), cluster.inode_in(0), cluster.members(0)[member]);
+        let mut expected = bytes(1, 3 << 20).to_vec();
+        client
+            .write(inode, 0, expected.clone().into(), CHUNK, &[mark(1, 0)], soon())
+            .await
+            .unwrap();
+        let (store, object) = (&cluster.stores[&id], ObjectId { inode, pg: PgId(0) });
+        (0..3).for_each(|_| store.maintain().unwrap());
+        let sums = ministry_storage::chunk_store::data_path(object).replace(".data", ".sum");
+        (0..48).for_each(|at| assert!(cluster.disks[&id].damage(&sums, at, 0xff)));
+        // Closes its files.
+        for other in (1..200).map(|number| InodeId(inode.0 + number)) {
+            store.describe(ObjectId { inode: other, ..object }).unwrap();
+        }
+        assert!(store.describe(object).is_err());
+        cluster.govern();
+        let until = soon();
+        // The damaged master itself answers with an error.
+        while let Err(failure) =
+            client.write(inode, 0, bytes(2, 4_096), CHUNK, &[mark(1, 0)], until).await
+        {
+            assert!(member == 0 && Instant::now() < until, "{failure}");
+            sleep(Duration::from_millis(50)).await;
+        }
+        expected[..4_096].copy_from_slice(&bytes(2, 4_096));
+        cluster.until_whole().await;
+        assert!(store.read(object, 0, 1 << 20, &[mark(1, 0)]).unwrap().data == expected[..1 << 20]);
+        cluster.assert_members_equal();
+    }
 }

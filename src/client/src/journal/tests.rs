@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicU64;
 use futures::FutureExt;
 use ministry_namespace::{Command, CommandReply};
 use ministry_types::kv::{Kv, MemoryKv};
-use ministry_types::operations::{RenameMode, WriteAt, XattrMode};
+use ministry_types::operations::{RenameMode, SetAttributes, WriteAt, XattrMode};
 use ministry_types::{ClientId, Epoch, NodeId};
 
 use ministry_wire::minister::{OwnReply, ReignId};
@@ -342,4 +342,35 @@ async fn times_follow_a_minister_whose_clock_is_behind_the_last_one() {
     bench.send();
     bench.create(bench.directory, "now", FileKind::Regular);
     assert!(bench.journal.next_batch().steps[0].time < Timestamp(2_000_000_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_fdatasync_waits_for_the_log_unless_only_the_times_of_overwrites_are_missing() {
+    let mut bench = Bench::new();
+    let inode = bench.create(bench.directory, "file", FileKind::Regular);
+    let set = SetAttributes { size: Some(8192), ..SetAttributes::default() };
+    let Ok(Outcome::Attributes(of)) = bench.here(&Operation::SetAttributes { inode, set }) else {
+        panic!("the file is here")
+    };
+    bench.send();
+    let truncate_sequence = of.layout.truncate_sequence();
+    let report = |bench: &Bench, end, bytes| {
+        let (offset, allocated, turn) = (0, vec![(0, bytes)], 0);
+        let report =
+            Operation::ReportWrite { inode, truncate_sequence, offset, end, allocated, turn };
+        assert!(matches!(bench.here(&report), Ok(Outcome::Written { .. })));
+    };
+    let waits = |bench: &Bench, data_only| {
+        bench.journal.change(&Caller::root(), &Operation::Settle { inode, data_only })
+            == Here::Flush
+    };
+    for (end, allocated) in [(4096, 4096), (9000, 4096)] {
+        report(&bench, end, allocated);
+        assert!(waits(&bench, true), "the allocation or the size has changed");
+        bench.send();
+    }
+    report(&bench, 4096, 4096);
+    assert!(!waits(&bench, true) && waits(&bench, false));
+    bench.create(bench.directory, "other", FileKind::Regular);
+    assert!(waits(&bench, true), "earlier changes of names come first");
 }

@@ -166,6 +166,11 @@ impl LockBook {
         }
     }
 
+    /// Returns whether an open file of an inode has lost its locks.
+    pub(crate) fn has_lost(&self, inode: InodeId) -> bool {
+        !self.is_empty() && self.inner.lock().lost.values().any(|lost| *lost == inode)
+    }
+
     /// Returns whether the locks that a call relies on are held.
     pub(super) fn standing(&self, scope: LockScope) -> Standing {
         if self.is_empty() {

@@ -357,3 +357,19 @@ async fn lock_requests_that_get_no_answer_leave_slots_for_other_changes() {
     client.unlink(&root(), ROOT, b"f").await.unwrap();
     assert!(began.elapsed() < Duration::from_millis(100));
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_data_is_kept_beside_an_open_file_whose_locks_are_lost() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client_with(Caching::Full).await;
+    let (locked, free) = (open(&client).await, open(&client).await);
+    lock(&client, &wish(&locked, 1, WaitFor::Nothing)).await.unwrap();
+    cluster.end_sessions();
+    client.getattr(&root(), locked.inode()).await.unwrap();
+    for byte in 1..20 {
+        client.write(&free, 0, large(byte)).await.unwrap();
+    }
+    assert_eq!(client.write(&locked, 0, large(20)).await, Err(FsError::LocksLost));
+    assert_eq!(client.flush(&free).await, Ok(()));
+    assert_eq!(cluster.storage().bytes(free.inode()), large(19));
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -57,8 +57,8 @@ impl Storage {
     /// Returns the path of one client to the storage.
     pub fn path(&self) -> MemoryPath {
         let gate = Arc::new(Semaphore::new(1 << 20));
-        let (held_back, writes) = Default::default();
-        MemoryPath { storage: self.clone(), gate, held_back, writes }
+        let (held_back, writes, synced_chunks, has_slow_disks) = Default::default();
+        MemoryPath { storage: self.clone(), gate, held_back, writes, synced_chunks, has_slow_disks }
     }
 
     fn with<T>(
@@ -95,6 +95,8 @@ pub struct MemoryPath {
     gate: Arc<Semaphore>,
     held_back: Arc<AtomicUsize>,
     writes: Arc<AtomicUsize>,
+    synced_chunks: Arc<Mutex<Vec<ChunkNumber>>>,
+    has_slow_disks: Arc<AtomicBool>,
 }
 
 impl MemoryPath {
@@ -111,6 +113,16 @@ impl MemoryPath {
     /// Returns the number of writes.
     pub fn writes(&self) -> usize {
         self.writes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the chunks of the separate syncs since the last call.
+    pub fn take_synced_chunks(&self) -> Vec<ChunkNumber> {
+        std::mem::take(&mut self.synced_chunks.lock())
+    }
+
+    /// From now on, no write is synced with its request.
+    pub fn slow_down_disks(&self) {
+        self.has_slow_disks.store(true, Ordering::Relaxed);
     }
 
     async fn pass(&self) {
@@ -144,6 +156,23 @@ impl FileData for MemoryPath {
         .boxed()
     }
 
+    fn write_and_sync<'a>(
+        &'a self,
+        place: &'a Place,
+        offset: u64,
+        data: Bytes,
+    ) -> BoxFuture<'a, Result<bool, DataFailure>> {
+        async move {
+            self.write(place, offset, data).await?;
+            let syncs = !self.has_slow_disks.load(Ordering::Relaxed);
+            if syncs {
+                self.storage.with(place, |stored| stored.synced = stored.bytes.clone())?;
+            }
+            Ok(syncs)
+        }
+        .boxed()
+    }
+
     fn read<'a>(
         &'a self,
         place: &'a Place,
@@ -166,9 +195,10 @@ impl FileData for MemoryPath {
     fn sync<'a>(
         &'a self,
         place: &'a Place,
-        _chunks: Range<ChunkNumber>,
+        chunks: Range<ChunkNumber>,
         _progress: &'a Progress,
     ) -> BoxFuture<'a, Result<(), DataFailure>> {
+        self.synced_chunks.lock().extend(chunks);
         async move { self.storage.with(place, |stored| stored.synced = stored.bytes.clone()) }
             .boxed()
     }

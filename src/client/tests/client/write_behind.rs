@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_client::{Caching, Client, FileHandle, OpenFlags};
+use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::operations::{RenameMode, SetAttributes, XattrMode};
 use ministry_types::{FsError, InodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use crate::cluster::{Cluster, root};
+use crate::cluster::{Cluster, Fault, root};
 
 const PART: usize = 5_000;
 
@@ -175,4 +176,84 @@ async fn data_of_a_machine_that_slept_is_written_unless_others_have_changed_the_
             }
         }
     }
+}
+
+/// Overwrites the first part with this byte, and syncs the file. Returns whether storage has it on its disks.
+async fn commit(cluster: &Cluster, client: &Client, file: &FileHandle, byte: u8) -> bool {
+    client.write(file, 0, vec![byte; PART].into()).await.unwrap();
+    client.fsync(file, false).await.unwrap();
+    cluster.storage().synced(file.inode())[..PART] == [byte; PART]
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overwrite_is_synced_with_its_write_unless_a_disk_is_slow() {
+    let cluster = Cluster::start();
+    let (client, path) = cluster.client_with(Caching::Full).await;
+    let (file, _) = begin(&cluster, &client).await;
+    client.fsync(&file, false).await.unwrap();
+    assert_eq!(path.take_synced_chunks(), [0]);
+    let (writes, settles) = (path.writes(), cluster.applied("settle"));
+    assert!(commit(&cluster, &client, &file, 101).await);
+    assert_eq!((path.writes() - writes, path.take_synced_chunks()), (1, vec![]));
+    assert_eq!(cluster.applied("settle") - settles, 1, "the times are logged too");
+    path.slow_down_disks();
+    assert!(commit(&cluster, &client, &file, 102).await);
+    assert_eq!(path.take_synced_chunks(), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_fsync_waits_for_storage_although_the_minister_has_the_write() {
+    let cluster = Cluster::start();
+    let (client, path) = cluster.client_with(Caching::Full).await;
+    let (file, _) = begin(&cluster, &client).await;
+    client.fsync(&file, false).await.unwrap();
+    let settles = cluster.applied("settle");
+    path.shut();
+    let mut committed = std::pin::pin!(commit(&cluster, &client, &file, 101));
+    assert!(tokio::time::timeout(Duration::from_millis(500), &mut committed).await.is_err());
+    assert_eq!(cluster.applied("settle") - settles, 1);
+    path.let_through(1);
+    assert!(committed.await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_fsync_that_outlasts_its_session_loses_nothing() {
+    let cluster = Cluster::start();
+    let (client, path) = cluster.client_with(Caching::Full).await;
+    let (file, _) = begin(&cluster, &client).await;
+    client.fsync(&file, false).await.unwrap();
+    path.shut();
+    cluster.inject(&[Fault::Busy; 8]);
+    let mut committed = std::pin::pin!(commit(&cluster, &client, &file, 101));
+    assert!(tokio::time::timeout(Duration::from_millis(20), &mut committed).await.is_err());
+    assert!(cluster.faults_left() > 0, "the minister does not have the report");
+    cluster.sleep(Duration::from_secs(60));
+    cluster.end_sessions();
+    path.let_through(10);
+    assert!(committed.await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_fsync_syncs_the_chunks_that_were_written_since_the_last_one() {
+    let cluster = Cluster::start();
+    let (client, path) = cluster.client_with(Caching::Full).await;
+    let (file, _) = begin(&cluster, &client).await;
+    let write = async |offset| client.write(&file, offset, vec![1; PART].into()).await.unwrap();
+    let synced_chunks = async || {
+        client.fsync(&file, true).await.unwrap();
+        path.take_synced_chunks()
+    };
+    write(CHUNK_BYTES).await;
+    assert_eq!(synced_chunks().await, [0, 1], "earlier writes may be anywhere");
+    assert!(synced_chunks().await.is_empty());
+    write(CHUNK_BYTES + PART as u64).await;
+    assert_eq!(synced_chunks().await, [1]);
+    write(0).await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert_eq!(synced_chunks().await, [0]);
+    // Others may have written now.
+    cluster.end_sessions();
+    tokio::time::sleep(Duration::from_millis(900)).await;
+    client.getattr(&root(), file.inode()).await.unwrap();
+    assert_eq!(synced_chunks().await, [0, 1]);
 }

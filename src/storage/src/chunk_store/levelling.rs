@@ -17,7 +17,7 @@ use ministry_types::{InodeId, ObjectId, PgId, SpaceChange};
 use ring::digest::{SHA256, digest};
 
 use super::checksums::{BLOCK, HOLE};
-use super::object::folder_parts;
+use super::object::{folder_parts, object_path};
 use super::{ChunkError, ChunkStore, ReadOut, Regions, Sender, Written, check_range};
 
 /// The first 128 bits of the SHA-256 of a block, or [`HOLE_DIGEST`].
@@ -183,6 +183,20 @@ impl ChunkStore {
                 object.header_changed();
                 result
             })
+        })
+    }
+
+    /// Replaces a checksum file whose header is damaged by an empty one. All data then counts as damaged. The caller
+    /// compares all blocks of the object afterwards.
+    pub fn drop_checksums(&self, id: ObjectId) -> Result<(), ChunkError> {
+        self.watched(|| {
+            let object = self.objects.get(id);
+            // The whole object must be compared, also after an unclean stop.
+            let _intent = self.begin_write(id, Regions::WHOLE_FILE, false)?;
+            let mut state = object.state.write();
+            let path = format!("{}.sum", object_path(id));
+            self.disk.remove(&path).map_err(ChunkError::from_io("remove", &path))?;
+            self.load(&object, &mut state, true)
         })
     }
 

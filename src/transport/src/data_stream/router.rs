@@ -408,6 +408,7 @@ fn verify(
             | DataAction::Copy { .. },
             DataOutcome::Written { .. },
         )
+        | (DataAction::Write { sync: true, .. }, DataOutcome::Synced)
         | (DataAction::Sync { .. } | DataAction::Purge, DataOutcome::Done)
         | (DataAction::Sync { .. }, DataOutcome::Syncing { .. })
         | (DataAction::Seek { .. }, DataOutcome::Searched { .. }) => Ok(()),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ministry_types::Layout;
 use ministry_types::limits::{STAGED_BYTES_MAX, STAGED_FILE_BYTES_MAX};
-use ministry_types::operations::{SetAttributes, move_out_mark};
+use ministry_types::operations::move_out_mark;
 
 use super::*;
 
