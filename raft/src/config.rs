@@ -37,7 +37,7 @@ pub struct Timings {
     /// How long a ministry's leader may delay a new commit index when it has no entries to send.
     /// Must be less than a heartbeat, which carries the commit index too.
     pub commit_patience: Duration,
-    /// Time limit for the receiver to install a snapshot after its last block.
+    /// How long the receiver of a snapshot may be silent after the last block. The install itself may take longer.
     pub install: Duration,
 }
 
@@ -65,8 +65,7 @@ pub struct Compaction {
     /// The state is also flushed after this many commands, because an entry may have many commands,
     /// and a restarted node applies everything again that was not flushed.
     pub commands: u64,
-    /// Number of flushed entries kept in the log for members that lag. A new member needs all entries
-    /// since the beginning of its snapshot, which can take minutes.
+    /// Number of flushed entries kept in the log for members that lag. More are kept while a snapshot is sent.
     pub keep: u64,
 }
 

@@ -354,6 +354,7 @@ impl Inner {
             },
             transfers: Arc::clone(&self.transfers),
             silent: Arc::default(),
+            purge_pause: machine.purge_pause(),
         };
         let (unflushed, started) = (machine.unflushed(), machine.clone());
         let start = self.starts.fetch_add(1, Ordering::Relaxed);

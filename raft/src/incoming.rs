@@ -16,16 +16,14 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::convert;
 use crate::group::Group;
 use crate::refill::StateSource;
-use crate::snapshot_receiver::Receiver;
+use crate::snapshot_receiver::{Answer, Received, Receiver};
 use crate::state_machine_adapter::SnapshotData;
 use crate::type_config::{Peer, TypeConfig};
-
-type Answer = Result<RaftReply, RaftRefusal>;
 
 fn not_allowed(reason: impl ToString) -> RaftRefusal {
     RaftRefusal::NotAllowed(reason.to_string())
@@ -63,13 +61,21 @@ pub(crate) async fn handle(
             taken.map(|()| RaftReply::SnapshotTaken).map_err(RaftRefusal::SnapshotAgain)
         }
         RaftRequest::SnapshotFinish { vote, transfer, blocks, checksum } => {
-            let received = receiver.finish(from, transfer, blocks, checksum).await;
-            match received.map_err(RaftRefusal::SnapshotAgain) {
-                Ok(received) => {
-                    let data = SnapshotData::Received(received.finished);
-                    install(group, from, vote, received.applied, data).await
+            let begin = || {
+                let (group, received) =
+                    (group.clone(), receiver.finish(from, transfer, blocks, checksum)?);
+                Ok(async move {
+                    let Received { applied, finished } =
+                        received.await.map_err(RaftRefusal::SnapshotAgain)?;
+                    install(&group, from, vote, applied, SnapshotData::Received(finished)).await
+                })
+            };
+            match receiver.install_once((from, transfer), begin) {
+                Ok(installed) => {
+                    let installed = timeout(group.shared.settings.timings.call, installed).await;
+                    installed.unwrap_or(Ok(RaftReply::SnapshotTaken))
                 }
-                Err(refusal) => Err(refusal),
+                Err(reason) => Err(RaftRefusal::SnapshotAgain(reason)),
             }
         }
         RaftRequest::FetchState { transfer, number } => {

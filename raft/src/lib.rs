@@ -43,6 +43,7 @@ mod log_writer;
 mod monitor;
 mod network;
 mod proposer;
+mod purge_pause;
 mod refill;
 mod snapshot_receiver;
 mod snapshot_spool;

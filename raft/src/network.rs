@@ -33,11 +33,13 @@ use openraft::raft::{
 };
 use openraft::{EmptyNode, StorageError};
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use crate::commit_coalescing;
 use crate::config::Timings;
 use crate::convert;
 use crate::errors::NetworkError;
+use crate::purge_pause::PurgePause;
 use crate::state_machine::Blocks;
 use crate::state_machine_adapter::{SnapshotData, run_blocking};
 use crate::type_config::{Peer, TypeConfig, Vote};
@@ -84,6 +86,7 @@ pub(crate) struct Callers {
     pub transfers: Arc<AtomicU64>,
     /// Members that do not answer.
     pub silent: Arc<Silent>,
+    pub purge_pause: Arc<PurgePause>,
 }
 
 /// Calls one node for one group.
@@ -97,6 +100,7 @@ pub(crate) struct Caller {
     commit_patience: Duration,
     transfers: Arc<AtomicU64>,
     silent: Arc<Silent>,
+    purge_pause: Arc<PurgePause>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Callers {
@@ -113,6 +117,7 @@ impl RaftNetworkFactory<TypeConfig> for Callers {
             commit_patience: self.commit_patience,
             transfers: Arc::clone(&self.transfers),
             silent: Arc::clone(&self.silent),
+            purge_pause: Arc::clone(&self.purge_pause),
         }
     }
 }
@@ -196,6 +201,7 @@ impl Caller {
             RaftReply::SnapshotInstalled { vote } => return Ok(convert::raft_vote(&vote)),
             other => return Err(unexpected(&other).into()),
         }
+        let pause = self.purge_pause.begin();
         let (mut number, mut whole) = (0, 0);
         loop {
             let next: Option<Bytes>;
@@ -214,9 +220,24 @@ impl Caller {
         }
         let finish =
             RaftRequest::SnapshotFinish { vote, transfer, blocks: number, checksum: whole };
-        match call(finish, self.timings.install).await? {
-            RaftReply::SnapshotInstalled { vote } => Ok(convert::raft_vote(&vote)),
-            other => Err(unexpected(&other).into()),
+        let vote = self.finish_snapshot(finish).await?;
+        pause.complete();
+        Ok(vote)
+    }
+
+    /// Repeats the last request of a transfer until the member has installed the snapshot. Returns the member's vote.
+    async fn finish_snapshot(&self, finish: RaftRequest) -> Result<Vote, CallError> {
+        let mut answered = Instant::now();
+        loop {
+            match self.call(RPCTypes::InstallSnapshot, finish.clone(), self.timings.call * 4).await
+            {
+                Ok(RaftReply::SnapshotInstalled { vote }) => return Ok(convert::raft_vote(&vote)),
+                Ok(RaftReply::SnapshotTaken) => answered = Instant::now(),
+                Ok(other) => return Err(unexpected(&other)),
+                Err(error) if answered.elapsed() >= self.timings.install => return Err(error),
+                // The install goes on, and another transfer would begin it again.
+                Err(_) => sleep(self.timings.heartbeat).await,
+            }
         }
     }
 

@@ -2,13 +2,19 @@
 //!
 //! Each group has at most one transfer. A new one replaces it if its term is not lower. A damaged
 //! or out-of-order block ends the transfer, and the sender starts again.
+//!
+//! The install runs in a task of its own, because it takes as long as the state is large. The sender asks for its result
+//! repeatedly. No transfer begins meanwhile.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 use ministry_types::{GroupId, NodeId, limits};
-use ministry_wire::raft::{Applied, Vote};
+use ministry_wire::raft::{Applied, RaftRefusal, RaftReply, Vote};
 use parking_lot::Mutex;
+use tokio::task::AbortHandle;
 
 use crate::snapshot_spool::{FinishedSpool, SnapshotSpool, SpoolWriter};
 use crate::state_machine_adapter::run_blocking;
@@ -30,12 +36,24 @@ pub(crate) struct Received {
     pub finished: Box<dyn FinishedSpool>,
 }
 
+/// The reply to a request of another member.
+pub(crate) type Answer = Result<RaftReply, RaftRefusal>;
+
+/// The install of the last complete transfer.
+struct Install {
+    /// The sender, and its number of the transfer.
+    transfer: (NodeId, u64),
+    task: AbortHandle,
+    result: Shared<BoxFuture<'static, Answer>>,
+}
+
 /// Receives the snapshots of one group.
 pub(crate) struct Receiver {
     group: GroupId,
     spool: Arc<dyn SnapshotSpool>,
     blocking_threads: bool,
     transfer: Mutex<Option<Transfer>>,
+    install: Mutex<Option<Install>>,
 }
 
 /// Why the sender must start again.
@@ -43,7 +61,13 @@ pub(crate) type Again = String;
 
 impl Receiver {
     pub fn new(group: GroupId, spool: Arc<dyn SnapshotSpool>, blocking_threads: bool) -> Receiver {
-        Receiver { group, spool, blocking_threads, transfer: Mutex::new(None) }
+        Receiver {
+            group,
+            spool,
+            blocking_threads,
+            transfer: Mutex::new(None),
+            install: Mutex::new(None),
+        }
     }
 
     async fn run<T: Send + 'static>(
@@ -65,6 +89,9 @@ impl Receiver {
         let newer = |transfer: &Transfer| transfer.vote.term > vote.term;
         if self.transfer.lock().as_ref().is_some_and(newer) {
             return Err("a newer leader is sending a snapshot".to_owned());
+        }
+        if self.install.lock().as_ref().is_some_and(|install| !install.task.is_finished()) {
+            return Err("the last snapshot is being installed".to_owned());
         }
         let (spool, group, header) = (Arc::clone(&self.spool), self.group, applied.clone());
         let writer = self.run(move || spool.begin(group, &header)).await?;
@@ -118,21 +145,49 @@ impl Receiver {
         Ok(())
     }
 
-    /// Completes a transfer: verifies the snapshot and makes it durable.
-    pub async fn finish(
+    /// Completes a transfer, and verifies the snapshot. The result makes it durable.
+    pub fn finish(
         &self,
         from: NodeId,
         number: u64,
         blocks: u64,
         checksum: u32,
-    ) -> Result<Received, Again> {
+    ) -> Result<impl Future<Output = Result<Received, Again>> + use<>, Again> {
         let transfer = self.take(from, number)?;
         if (transfer.next, transfer.checksum) != (blocks, checksum) {
             return Err("checksum mismatch in the snapshot".to_owned());
         }
         let Transfer { applied, writer, .. } = transfer;
-        let finished = self.run(move || writer.finish()).await?;
-        Ok(Received { applied, finished })
+        let finished = run_blocking(self.blocking_threads, move || writer.finish());
+        Ok(async move {
+            let finished = finished.await.flatten().map_err(|error| error.to_string())?;
+            Ok(Received { applied, finished })
+        })
+    }
+
+    /// Returns the result of the install of a transfer. The first call runs what `begin` returns. That ends with the
+    /// group at the latest.
+    pub fn install_once<F>(
+        &self,
+        transfer: (NodeId, u64),
+        begin: impl FnOnce() -> Result<F, Again>,
+    ) -> Result<Shared<BoxFuture<'static, Answer>>, Again>
+    where
+        F: Future<Output = Answer> + Send + 'static,
+    {
+        let mut install = self.install.lock();
+        if let Some(install) = install.as_ref().filter(|install| install.transfer == transfer) {
+            return Ok(install.result.clone());
+        }
+        let running = tokio::spawn(begin()?);
+        let task = running.abort_handle();
+        let result = running.map(|ended| {
+            ended.unwrap_or_else(|error| Err(RaftRefusal::Stopped(error.to_string())))
+        });
+        Ok(install
+            .insert(Install { transfer, task, result: result.boxed().shared() })
+            .result
+            .clone())
     }
 }
 
@@ -165,13 +220,28 @@ mod tests {
         let (receiver, spool) = begun().await;
         send(&receiver, 0, b"one").await.unwrap();
         send(&receiver, 1, b"two").await.unwrap();
-        let received = receiver.finish(FROM, 7, 2, crc32c::crc32c(b"onetwo")).await.unwrap();
+        let received =
+            receiver.finish(FROM, 7, 2, crc32c::crc32c(b"onetwo")).unwrap().await.unwrap();
         received.finished.mark().unwrap();
         assert!(spool.marked(GROUP).unwrap().is_some());
 
         let (receiver, _) = begun().await;
         send(&receiver, 0, b"one").await.unwrap();
-        assert!(receiver.finish(FROM, 7, 1, 99).await.is_err());
+        assert!(receiver.finish(FROM, 7, 1, 99).is_err());
+    }
+
+    #[tokio::test]
+    async fn an_install_goes_on_between_requests_and_no_transfer_begins_meanwhile() {
+        let (receiver, _) = begun().await;
+        let (done, installed) = tokio::sync::oneshot::channel();
+        let install = async { installed.await.map_err(|_| RaftRefusal::JustStarted) };
+        drop(receiver.install_once((FROM, 7), || Ok(install)).unwrap());
+        assert!(receiver.begin(FROM, 8, vote(2), Applied::default()).await.is_err());
+        let never = || Err::<std::future::Ready<Answer>, _>("it has begun".to_owned());
+        let again = receiver.install_once((FROM, 7), never).unwrap();
+        done.send(RaftReply::SnapshotInstalled { vote: vote(2) }).unwrap();
+        assert!(matches!(again.await, Ok(RaftReply::SnapshotInstalled { .. })));
+        receiver.begin(FROM, 8, vote(2), Applied::default()).await.unwrap();
     }
 
     #[tokio::test]

@@ -24,6 +24,7 @@ use crate::convert;
 use crate::errors::StateError;
 use crate::fatal::Fatal;
 use crate::log_cache::entry_bytes;
+use crate::purge_pause::PurgePause;
 use crate::snapshot_spool::{FinishedSpool, SnapshotSpool};
 use crate::state_machine::{Blocks, Committed, Snapshot, StateMachine};
 use crate::type_config::{LogId, RaftStoredMembership, Replies, TypeConfig};
@@ -53,6 +54,7 @@ pub struct Machine {
     fatal: Fatal,
     /// Commands applied since the last flush or the last request for one.
     unflushed: Arc<AtomicU64>,
+    purge_pause: Arc<PurgePause>,
     /// Each clone and each running call has a sender.
     in_use: watch::Sender<()>,
 }
@@ -91,6 +93,7 @@ impl Machine {
             blocking_threads,
             fatal,
             unflushed,
+            purge_pause: Arc::default(),
             in_use: watch::Sender::new(()),
         }
     }
@@ -103,6 +106,11 @@ impl Machine {
     /// Returns the counter of unflushed commands. A caller that triggers a flush sets it to 0.
     pub(crate) fn unflushed(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.unflushed)
+    }
+
+    /// Returns what keeps the log while snapshots are sent.
+    pub(crate) fn purge_pause(&self) -> Arc<PurgePause> {
+        Arc::clone(&self.purge_pause)
     }
 
     /// Repeats an interrupted install, then flushes the state, because openraft treats the state
@@ -264,6 +272,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
             return Ok(());
         }
         self.apply_batch(batch, responders).await
+    }
+
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+        (force || !self.purge_pause.skips_compaction()).then(|| Builder { machine: self.clone() })
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {

@@ -540,6 +540,20 @@ async fn a_member_that_comes_late_gets_a_snapshot_and_the_rest_of_the_log() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_leader_keeps_the_entries_that_follow_a_slow_snapshot() {
+    let cluster = Cluster::appointed(small_log(), &[1, 2, 3, 4]).await;
+    cluster.propose(1, 0..1000).await;
+    cluster.switch.slow_down_snapshots(Duration::from_millis(100));
+    cluster.group(1).add_learner(id(4), false, SOON).await.unwrap();
+    cluster.propose(1, 1000..2000).await;
+    cluster.all_have(&[1, 2, 3, 4], 2000).await;
+    assert_eq!(cluster.nodes[&4].list.installs.load(Ordering::SeqCst), 1);
+    sleep(2 * SOON).await;
+    cluster.propose(1, 2000..2100).await;
+    assert!(cluster.group(1).status().purged.0 > 1900, "afterwards the log is purged again");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_install_that_was_interrupted_is_done_again_at_the_next_start() {
     let mut cluster = Cluster::appointed(small_log(), &[1, 2, 3, 4]).await;
     cluster.propose(1, 0..1000).await;

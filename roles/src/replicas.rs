@@ -99,6 +99,10 @@ impl Replicas {
     }
 
     /// Opens the replica of a ministry that this node is a member of.
+    ///
+    /// # Cancel safety
+    ///
+    /// Not cancel safe: a blocking thread may go on applying entries, beside the next call.
     async fn open(&self, id: MinistryId) -> Result<Arc<Replica>, StartError> {
         // Also before the lock, so that an appointment does not wait while another replica is installed.
         if let Some(replica) = self.get(id) {
@@ -126,10 +130,13 @@ impl Replicas {
 
     /// Accepts an appointment: opens the replica if necessary, and starts a task that stands for
     /// election. Does not wait for the election.
-    pub async fn appoint(&self, appointment: Appointment) -> Result<(), NodeRefusal> {
+    pub async fn appoint(self: &Arc<Self>, appointment: Appointment) -> Result<(), NodeRefusal> {
         let (id, epoch) = (appointment.ministry, appointment.epoch);
-        let failed = |error: StartError| NodeRefusal::Failed(error.to_string());
-        let replica = self.open(id).await.map_err(failed)?;
+        // In a task of its own, because this call is dropped when the president gives up.
+        let replicas = Arc::clone(self);
+        let opened = tokio::spawn(async move { replicas.open(id).await }).await;
+        let opened = opened.map_err(|error| NodeRefusal::Failed(error.to_string()))?;
+        let replica = opened.map_err(|error| NodeRefusal::Failed(error.to_string()))?;
         let newest = replica.observe_epoch(epoch);
         if newest > epoch {
             return Err(NodeRefusal::OutOfDate(newest));

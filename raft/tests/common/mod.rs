@@ -121,6 +121,8 @@ struct Lines {
     nodes: BTreeMap<NodeId, ministry_raft::Groups>,
     cut_off: BTreeSet<NodeId>,
     snapshots: usize,
+    /// Additional latency of the blocks of snapshots.
+    block_time: Duration,
     calls: usize,
 }
 
@@ -140,6 +142,10 @@ impl Switch {
         } else {
             lines.cut_off.remove(&node);
         }
+    }
+
+    pub fn slow_down_snapshots(&self, block_time: Duration) {
+        self.inner.lock().block_time = block_time;
     }
 
     pub fn calls(&self) -> usize {
@@ -175,7 +181,10 @@ impl RaftNetwork for Line {
         }
         let cut = lines.cut_off.contains(&to) || lines.cut_off.contains(&self.node);
         let target = lines.nodes.get(&to).filter(|_| !cut).cloned();
-        let (from, latency) = (self.node, self.switch.latency);
+        let (from, mut latency) = (self.node, self.switch.latency);
+        if matches!(request, RaftRequest::SnapshotBlock { .. }) {
+            latency += lines.block_time;
+        }
         async move {
             if !latency.is_zero() {
                 tokio::time::sleep(latency).await;

@@ -159,7 +159,7 @@ pub enum RaftRequest {
         /// The bytes.
         bytes: Bytes,
     },
-    /// Ends the transfer: the member verifies and installs the snapshot.
+    /// Ends the transfer: the member verifies and installs the snapshot. It is repeated until that is done.
     SnapshotFinish {
         /// The leader's vote.
         vote: Vote,
@@ -231,7 +231,8 @@ pub enum RaftReply {
     TransferStarted,
     /// To [`RaftRequest::TransferLeader`]: rejected, for this reason.
     TransferRejected(String),
-    /// To [`RaftRequest::SnapshotBegin`] and [`RaftRequest::SnapshotBlock`]: continue.
+    /// To [`RaftRequest::SnapshotBegin`] and [`RaftRequest::SnapshotBlock`]: continue. To
+    /// [`RaftRequest::SnapshotFinish`]: the install goes on, ask again.
     SnapshotTaken,
     /// To [`RaftRequest::SnapshotBegin`]: the member has already applied this state. To
     /// [`RaftRequest::SnapshotFinish`]: the snapshot is installed.

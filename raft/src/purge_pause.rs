@@ -1,0 +1,85 @@
+//! Keeps the log of a leader while it sends a snapshot.
+//!
+//! The receiver needs all entries after the snapshot. openraft would purge them during a long transfer, and then send
+//! another snapshot, for as long as the load lasts. It purges only after it has built a snapshot of its own, so
+//! [`crate::state_machine_adapter`] puts that off. etcd keeps its log in the same situation.
+//!
+//! # Invariants
+//!
+//! The log stays bounded, also if transfers fail again and again: see [`SKIPPED_MAX`].
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Maximum number of compactions in a row that are left out. By default that is a million entries.
+const SKIPPED_MAX: u32 = 100;
+/// How long the pause lasts after a complete transfer. Then the member reads the log, and openraft keeps it.
+const AFTER_TRANSFER: Duration = Duration::from_secs(5);
+
+/// The transfers of one group.
+#[derive(Debug, Default)]
+pub(crate) struct PurgePause {
+    inner: Mutex<Inner>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    transfers: usize,
+    completed: Option<Instant>,
+    skipped: u32,
+}
+
+/// A transfer that a member has accepted.
+pub(crate) struct Transfer<'a>(&'a PurgePause);
+
+impl PurgePause {
+    /// Keeps the log until the result is dropped.
+    pub fn begin(&self) -> Transfer<'_> {
+        self.inner.lock().transfers += 1;
+        Transfer(self)
+    }
+
+    /// Returns whether a compaction that is due must be left out.
+    pub fn skips_compaction(&self) -> bool {
+        let mut inner = self.inner.lock();
+        let is_needed =
+            inner.transfers > 0 || inner.completed.is_some_and(|at| at.elapsed() < AFTER_TRANSFER);
+        let skips = is_needed && inner.skipped < SKIPPED_MAX;
+        inner.skipped = if skips { inner.skipped + 1 } else { 0 };
+        skips
+    }
+}
+
+impl Transfer<'_> {
+    /// Records that the member has installed the snapshot.
+    pub fn complete(self) {
+        self.0.inner.lock().completed = Some(Instant::now());
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        self.0.inner.lock().transfers -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_log_is_kept_for_a_transfer_but_not_for_ever() {
+        let pause = PurgePause::default();
+        drop(pause.begin());
+        assert!(!pause.skips_compaction(), "it has failed");
+        let transfer = pause.begin();
+        assert!((0..SKIPPED_MAX).all(|_| pause.skips_compaction()));
+        assert!(!pause.skips_compaction());
+        transfer.complete();
+        assert!(pause.skips_compaction());
+        tokio::time::advance(AFTER_TRANSFER).await;
+        assert!(!pause.skips_compaction());
+    }
+}
