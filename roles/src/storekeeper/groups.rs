@@ -304,7 +304,7 @@ impl Shared {
         }
     }
 
-    /// A joining member has refused a change that the others have, because it knows newer truncations.
+    /// A joining member has refused a change that the others have, because it knows newer truncations or has a damaged copy.
     /// The object is compared again. Later than in the first stage, the member has failed. Returns when
     /// the change can be acknowledged without it. Fails if the member is in sync by then.
     pub(super) async fn refused(
@@ -379,7 +379,10 @@ impl Shared {
     /// Returns the members of [`Shared::exclude`], for the president.
     pub(super) fn unfit(&self) -> BTreeMap<PgId, NodeId> {
         let mut state = self.groups.state.lock();
-        state.unfit.retain(|pg, (since, _)| self.is_master_since(*pg, *since));
+        state.unfit.retain(|pg, (since, node)| {
+            self.is_master_since(*pg, *since)
+                && (*node == self.me || self.in_sync_slaves(*pg, *since).contains(node))
+        });
         state.unfit.iter().map(|(pg, (_, node))| (*pg, *node)).collect()
     }
 

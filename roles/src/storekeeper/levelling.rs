@@ -269,7 +269,7 @@ impl Levelling<'_> {
             }
             return Ok(Copied::Removed);
         };
-        let repaired = self.mend(bytes, &mine.digests).await?;
+        let repaired = self.mend(bytes, &mine.digests, truncates).await?;
         if repaired > 0 {
             return Ok(Copied::Again(repaired));
         }
@@ -320,11 +320,16 @@ impl Levelling<'_> {
     }
 
     /// Repairs the damaged blocks of this master. Returns the number of repaired bytes.
-    async fn mend(&self, bytes: &Range<u64>, mine: &[Digest]) -> Result<u64, Failure> {
+    async fn mend(
+        &self,
+        bytes: &Range<u64>,
+        mine: &[Digest],
+        truncates: &[TruncateMark],
+    ) -> Result<u64, Failure> {
         let mut repaired = 0;
         for block in damaged(bytes, mine) {
             let is_repaired =
-                repair::block(self.shared, self.since, self.object, block, &[]).await?;
+                repair::block(self.shared, self.since, self.object, block, truncates).await?;
             if !is_repaired && matches!(self.purpose, Purpose::Scrub) {
                 let text = format!("block {block} is damaged at every member that is in sync");
                 return Err(Failure::Failed(text));

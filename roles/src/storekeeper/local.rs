@@ -290,7 +290,7 @@ impl Local {
             let is_returning = matches!(align, Some(Alignment::Exactly(_))) && !standing.is_in_sync;
             if is_returning && matches!(store.describe(object), Err(ChunkError::Damaged { .. })) {
                 changes.align(object, standing);
-                store.drop_checksums(object)?;
+                store.empty_damaged(object)?;
             }
             truncate(store, object, &truncates)?;
             let found = store.describe(object)?;

@@ -22,7 +22,7 @@ use super::Shared;
 use super::replication::{Delivery, deliver};
 
 /// Replaces a damaged block by the copy of another member. Returns `false` if no member has a good
-/// one. `truncates`: those that a read has made only here.
+/// one. `truncates`: those that the members may not have made yet.
 pub(super) async fn block(
     shared: &Arc<Shared>,
     since: Epoch,

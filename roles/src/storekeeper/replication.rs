@@ -262,6 +262,14 @@ pub(super) async fn deliver(
             Ok((Err(DataError::StaleTruncate { .. } | DataError::Purged), _)) if is_joining => {
                 return Ok(None);
             }
+            // The same if its copy is damaged. Else a file that is written all the time would keep it out.
+            Ok((Err(DataError::Damaged { .. }), _))
+                if is_joining
+                    && (request.action.needs_id()
+                        || matches!(request.action, DataAction::Truncate { .. })) =>
+            {
+                return Ok(None);
+            }
             // That is an answer: the member can return without a copy of this block.
             Ok((Err(error @ DataError::Damaged { .. }), _))
                 if matches!(request.action, DataAction::Fetch { .. }) =>

@@ -196,7 +196,15 @@ async fn a_member_that_cannot_open_an_object_leaves_the_in_sync_set_and_returns_
             sleep(Duration::from_millis(50)).await;
         }
         expected[..4_096].copy_from_slice(&bytes(2, 4_096));
-        cluster.until_whole().await;
+        let go_on_writing = async {
+            loop {
+                client
+                    .write(inode, 0, bytes(2, 4_096), CHUNK, &[mark(1, 0)], soon())
+                    .await
+                    .unwrap();
+            }
+        };
+        tokio::select! { () = cluster.until_whole() => {}, () = go_on_writing => {} }
         assert!(store.read(object, 0, 1 << 20, &[mark(1, 0)]).unwrap().data == expected[..1 << 20]);
         cluster.assert_members_equal();
     }

@@ -186,14 +186,20 @@ impl ChunkStore {
         })
     }
 
-    /// Replaces a checksum file whose header is damaged by an empty one. All data then counts as damaged. The caller
-    /// compares all blocks of the object afterwards.
-    pub fn drop_checksums(&self, id: ObjectId) -> Result<(), ChunkError> {
+    /// Empties an object whose header is damaged. The caller compares all its blocks afterwards.
+    pub fn empty_damaged(&self, id: ObjectId) -> Result<(), ChunkError> {
         self.watched(|| {
             let object = self.objects.get(id);
             // The whole object must be compared, also after an unclean stop.
             let _intent = self.begin_write(id, Regions::WHOLE_FILE, false)?;
             let mut state = object.state.write();
+            // The data file stays, because the folder for a rescue may have a link to it.
+            let path = format!("{}.data", object_path(id));
+            if let Some(data) =
+                self.disk.open(&path, false).map_err(ChunkError::from_io("open", &path))?
+            {
+                data.set_size(0).map_err(ChunkError::from_io("truncate", &path))?;
+            }
             let path = format!("{}.sum", object_path(id));
             self.disk.remove(&path).map_err(ChunkError::from_io("remove", &path))?;
             self.load(&object, &mut state, true)
