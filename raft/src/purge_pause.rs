@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// Maximum number of compactions in a row that are left out. By default that is a million entries.
 const SKIPPED_MAX: u32 = 100;
-/// How long the pause lasts after a complete transfer. Then the member reads the log, and openraft keeps it.
+/// The pause lasts as long again as a complete transfer took, and this much longer. The member reads the log meanwhile.
 const AFTER_TRANSFER: Duration = Duration::from_secs(5);
 
 /// The transfers of one group.
@@ -27,25 +27,28 @@ pub(crate) struct PurgePause {
 #[derive(Debug, Default)]
 struct Inner {
     transfers: usize,
-    completed: Option<Instant>,
+    until: Option<Instant>,
     skipped: u32,
 }
 
 /// A transfer that a member has accepted.
-pub(crate) struct Transfer<'a>(&'a PurgePause);
+pub(crate) struct Transfer<'a> {
+    pause: &'a PurgePause,
+    began: Instant,
+}
 
 impl PurgePause {
     /// Keeps the log until the result is dropped.
     pub fn begin(&self) -> Transfer<'_> {
         self.inner.lock().transfers += 1;
-        Transfer(self)
+        Transfer { pause: self, began: Instant::now() }
     }
 
     /// Returns whether a compaction that is due must be left out.
     pub fn skips_compaction(&self) -> bool {
         let mut inner = self.inner.lock();
         let is_needed =
-            inner.transfers > 0 || inner.completed.is_some_and(|at| at.elapsed() < AFTER_TRANSFER);
+            inner.transfers > 0 || inner.until.is_some_and(|until| Instant::now() < until);
         let skips = is_needed && inner.skipped < SKIPPED_MAX;
         inner.skipped = if skips { inner.skipped + 1 } else { 0 };
         skips
@@ -55,13 +58,14 @@ impl PurgePause {
 impl Transfer<'_> {
     /// Records that the member has installed the snapshot.
     pub fn complete(self) {
-        self.0.inner.lock().completed = Some(Instant::now());
+        let mut inner = self.pause.inner.lock();
+        inner.until = inner.until.max(Some(Instant::now() + self.began.elapsed() + AFTER_TRANSFER));
     }
 }
 
 impl Drop for Transfer<'_> {
     fn drop(&mut self) {
-        self.0.inner.lock().transfers -= 1;
+        self.pause.inner.lock().transfers -= 1;
     }
 }
 

@@ -90,7 +90,8 @@ impl Receiver {
         if self.transfer.lock().as_ref().is_some_and(newer) {
             return Err("a newer leader is sending a snapshot".to_owned());
         }
-        if self.install.lock().as_ref().is_some_and(|install| !install.task.is_finished()) {
+        self.install.lock().take_if(|install| install.task.is_finished());
+        if self.install.lock().is_some() {
             return Err("the last snapshot is being installed".to_owned());
         }
         let (spool, group, header) = (Arc::clone(&self.spool), self.group, applied.clone());

@@ -270,6 +270,7 @@ impl Node {
 
     /// Shuts the node down: stops its services and groups, then flushes the state.
     pub async fn shut_down(mut self) {
+        self.replicas.close();
         self.tasks.shutdown().await;
         // First, so that others can be elected. A slow disk for file data must not delay that.
         self.replicas.clear();

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ministry_raft::{GroupKind, Groups, RaftError, StateError};
@@ -60,12 +61,21 @@ pub struct Replicas {
     replicas: Mutex<BTreeMap<MinistryId, OpenReplica>>,
     /// Held while a replica is opened or closed. Asynchronous, because both wait for the log.
     opening: tokio::sync::Mutex<()>,
+    /// The node shuts down.
+    is_closed: AtomicBool,
 }
 
 impl Replicas {
     /// Creates an empty set. [`Replicas::follow_map`] fills it.
     pub fn new(context: ReplicaContext, groups: Groups, kv: Arc<dyn Kv>) -> Replicas {
-        Replicas { context, groups, kv, replicas: Mutex::default(), opening: Default::default() }
+        Replicas {
+            context,
+            groups,
+            kv,
+            replicas: Mutex::default(),
+            opening: Default::default(),
+            is_closed: AtomicBool::new(false),
+        }
     }
 
     /// Returns the replica of a ministry, if this node is a member.
@@ -93,6 +103,12 @@ impl Replicas {
         replicas.iter().map(|(replica, standing)| replica.report(*standing)).collect()
     }
 
+    /// Opens no further replica. Must be called before the task of [`Replicas::follow_map`] is ended, because that may
+    /// leave a replica half open.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+    }
+
     /// Ends the tasks of all replicas. Their Raft groups keep running.
     pub fn clear(&self) {
         self.replicas.lock().clear();
@@ -111,6 +127,10 @@ impl Replicas {
         let _only_one = self.opening.lock().await;
         if let Some(replica) = self.get(id) {
             return Ok(replica);
+        }
+        if self.is_closed.load(Ordering::SeqCst) {
+            // An error would be reported as fatal.
+            return std::future::pending().await;
         }
         let machine = Arc::new(NamespaceMachine::open(id, Arc::clone(&self.kv))?);
         let state = Arc::clone(&machine);
