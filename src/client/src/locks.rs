@@ -340,10 +340,11 @@ impl ClientInner {
     ) -> Result<(), FsError> {
         let (inode, owner) = under_way.key;
         let operation = Operation::Unlock { inode, owner, range, waiting_too };
+        let since = under_way.now();
         match self.change_locks(caller, operation).await? {
             (_, Outcome::Unlocked { left }) => {
-                if !left && under_way.is_alone() {
-                    under_way.gave_back();
+                if !left {
+                    under_way.gave_back(since);
                 }
                 Ok(())
             }

@@ -22,14 +22,16 @@ pub(super) type Key = (InodeId, LockOwner);
 
 #[derive(Debug, Default)]
 struct Entry {
-    /// Open files through which it requested locks.
-    handles: BTreeSet<u64>,
+    /// Open files through which it requested locks, each with the number of its last event.
+    handles: BTreeMap<u64, u64>,
+    /// Number of requests and grants.
+    events: u64,
     /// Those of them that are closed, while their locks are still being released.
     closed: BTreeSet<u64>,
     /// Whether the program knows that it holds a lock.
     holds: bool,
-    /// Requests whose outcome is unknown.
-    open: BTreeSet<u64>,
+    /// Requests whose outcome is unknown, with their open files.
+    open: BTreeMap<u64, u64>,
     /// Session under which the newest lock was granted.
     session: Option<SessionId>,
     /// Number of unanswered requests, and of tasks that wait for their turn.
@@ -135,7 +137,8 @@ impl LockBook {
     /// Returns the owners that requested locks on a file through this handle.
     pub(super) fn owners_by_handle(&self, inode: InodeId, handle: u64) -> Vec<Key> {
         let inner = self.inner.lock();
-        let by_handle = inner.of_file(inode).filter(|(_, entry)| entry.handles.contains(&handle));
+        let by_handle =
+            inner.of_file(inode).filter(|(_, entry)| entry.handles.contains_key(&handle));
         by_handle.map(|(key, _)| *key).collect()
     }
 
@@ -151,7 +154,7 @@ impl LockBook {
         let before = lost.len();
         for ((inode, _), entry) in entries.iter_mut() {
             if entry.holds && entry.session == Some(session) {
-                let open = entry.handles.difference(&entry.closed);
+                let open = entry.handles.keys().filter(|handle| !entry.closed.contains(handle));
                 lost.extend(open.map(|handle| (*handle, *inode)));
                 entry.holds = false;
             }
@@ -190,7 +193,7 @@ impl LockBook {
             return Standing::Held;
         }
         let mut relied_on = inner.of_file(inode).filter(|(_, entry)| {
-            entry.holds && handle.is_none_or(|handle| entry.handles.contains(&handle))
+            entry.holds && handle.is_none_or(|handle| entry.handles.contains_key(&handle))
         });
         let lasts = |session: Option<SessionId>| session.is_some_and(|of| self.leases.lasts(of));
         let held = relied_on.all(|(_, entry)| lasts(entry.session));
@@ -210,7 +213,7 @@ impl LockBook {
         let mut inner = self.inner.lock();
         inner.lost.remove(&handle);
         let of_file = inner.entries.range_mut(owners_of(inode));
-        for (_, entry) in of_file.filter(|(_, entry)| entry.handles.contains(&handle)) {
+        for (_, entry) in of_file.filter(|(_, entry)| entry.handles.contains_key(&handle)) {
             entry.closed.insert(handle);
         }
         self.measure(&inner);
@@ -239,8 +242,9 @@ impl UnderWay {
     /// Records a request that is sent through this handle.
     pub(super) fn asks(&self, handle: u64, request: u64) {
         self.entry(|entry| {
-            entry.handles.insert(handle);
-            entry.open.insert(request);
+            entry.events += 1;
+            entry.handles.insert(handle, entry.events);
+            entry.open.insert(request, handle);
         });
     }
 
@@ -249,7 +253,10 @@ impl UnderWay {
     #[must_use]
     pub(super) fn granted(&self, request: u64, session: SessionId) -> bool {
         self.entry(|entry| {
-            entry.open.remove(&request);
+            entry.events += 1;
+            if let Some(handle) = entry.open.remove(&request) {
+                entry.handles.insert(handle, entry.events);
+            }
             let lives = self.book.leases.lives(session);
             if lives {
                 entry.holds = true;
@@ -277,16 +284,25 @@ impl UnderWay {
 
     /// Returns whether the owner requested locks through this handle.
     pub(super) fn asked_by(&self, handle: u64) -> bool {
-        self.entry(|entry| entry.handles.contains(&handle))
+        self.entry(|entry| entry.handles.contains_key(&handle))
     }
 
-    /// Records that all locks of the owner were released.
-    pub(super) fn gave_back(&self) {
+    /// Returns the present moment, for [`UnderWay::gave_back`].
+    pub(super) fn now(&self) -> u64 {
+        self.entry(|entry| entry.events)
+    }
+
+    /// Records that a release which began at a moment has left the owner no lock. Requests of other threads may have
+    /// got one since, so their open files stay.
+    pub(super) fn gave_back(&self, since: u64) {
         self.entry(|entry| {
-            entry.holds = false;
-            entry.handles.clear();
-            entry.closed.clear();
-            entry.open.clear();
+            let Entry { handles, closed, open, holds, .. } = entry;
+            if entry.under_way == 1 && entry.events == since {
+                open.clear();
+            }
+            handles.retain(|handle, event| *event > since || open.values().any(|of| of == handle));
+            closed.retain(|handle| handles.contains_key(handle));
+            *holds &= !handles.is_empty();
         });
     }
 }
@@ -341,6 +357,32 @@ mod tests {
     }
 
     #[test]
+    fn a_release_forgets_its_open_file_and_not_those_of_other_threads() {
+        for is_granted_first in [false, true] {
+            let (book, _) = book();
+            let owner = key(1, LockKind::Flock);
+            hold(&book, 1, SESSION);
+            let (asking, releasing) = (book.begin(owner), book.begin(owner));
+            asking.asks(2, 2);
+            let since = releasing.now();
+            let grant = move || assert!(asking.granted(2, SESSION));
+            if is_granted_first {
+                grant();
+                releasing.gave_back(since);
+            } else {
+                releasing.gave_back(since);
+                grant();
+            }
+            drop(releasing);
+            assert!(
+                book.owners_by_handle(INODE, 1).is_empty(),
+                "its last close would release the new lock"
+            );
+            assert_eq!(book.owners_by_handle(INODE, 2), [owner]);
+        }
+    }
+
+    #[test]
     fn an_owner_is_known_until_everything_is_given_back() {
         let (book, _) = book();
         let posix = key(7, LockKind::Posix);
@@ -353,7 +395,7 @@ mod tests {
         assert_eq!(book.owners_by_handle(INODE, 4), []);
         assert_eq!(book.owners_by_handle(InodeId(8), 3), []);
         let releasing = book.begin_known(posix).unwrap();
-        releasing.gave_back();
+        releasing.gave_back(releasing.now());
         drop(releasing);
         assert!(book.begin_known(posix).is_none() && book.owners(INODE, 7).is_empty());
         assert!(book.is_empty());
