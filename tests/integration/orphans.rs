@@ -174,3 +174,16 @@ fn a_removed_directory_stays_while_it_is_open() {
     cluster.wait_until_purged(inode, PURGED);
     assert_eq!(handle.metadata().unwrap().nlink(), 0);
 }
+
+#[test]
+fn a_removed_fifo_keeps_its_attributes_while_it_is_open() {
+    let mut cluster = Cluster::with_two_mounts();
+    let path = cluster.mount(0).join("fifo");
+    assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
+    let fifo = open(&path);
+    std::fs::remove_file(&path).unwrap();
+    std::thread::sleep(Duration::from_secs(3));
+    assert_eq!(fifo.metadata().unwrap().nlink(), 0);
+    drop(fifo);
+    healthy(&mut cluster);
+}

@@ -8,7 +8,8 @@
 //!
 //! An inode is in the table before its open request is sent. Once it was reported as "not open
 //! here", this client never opens it again. So a removed file is never purged while it is open, and
-//! never opened while it is being purged.
+//! never opened while it is being purged. Until that report it can still be opened, because a program may have looked
+//! its name up just before another file replaced it.
 //!
 //! The reply to a creation can be delayed until another client has removed the new file. So removed
 //! files that are unknown here are not reported before all earlier creations have ended ([`Creation`]).
@@ -333,6 +334,7 @@ impl OpenTable {
         if inner.open.len() >= OPEN_FILES_MAX && !inner.open.contains_key(&inode) {
             return Err(FsError::TooManyOpenFiles);
         }
+        let orphan = inner.to_confirm.remove(&inode);
         let entry = inner.open.entry(inode).or_insert_with(|| Entry {
             file: Arc::new(OpenFile {
                 inode,
@@ -348,7 +350,7 @@ impl OpenTable {
                 began: Mutex::default(),
             }),
             handles: 0,
-            orphan: false,
+            orphan,
         });
         entry.handles += 1;
         let file = Arc::clone(&entry.file);
@@ -419,10 +421,18 @@ impl OpenTable {
         self.confirmations.notify_waiters();
     }
 
-    /// Returns up to `limit` inodes to confirm as "not open here", if `wanted` accepts them.
+    /// Returns whether [`OpenTable::confirmations`] would return any inode.
+    pub fn has_confirmations(&self, wanted: impl Fn(InodeId) -> bool) -> bool {
+        self.inner.lock().to_confirm.iter().copied().any(wanted)
+    }
+
+    /// Returns up to `limit` inodes to confirm as "not open here", if `wanted` accepts them. They cannot be opened any more.
     pub fn confirmations(&self, limit: usize, wanted: impl Fn(InodeId) -> bool) -> Vec<InodeId> {
-        let inner = self.inner.lock();
-        inner.to_confirm.iter().copied().filter(|inode| wanted(*inode)).take(limit).collect()
+        let mut inner = self.inner.lock();
+        let closed = inner.to_confirm.iter().copied().filter(|inode| wanted(*inode));
+        let closed: Vec<InodeId> = closed.take(limit).collect();
+        closed.iter().for_each(|inode| inner.give_up(*inode));
+        closed
     }
 
     /// Records that these inodes were confirmed.
@@ -476,8 +486,12 @@ impl Table {
     fn confirm_unless_open(&mut self, inode: InodeId) {
         if let Some(entry) = self.open.get_mut(&inode) {
             entry.orphan = true;
-            return;
+        } else if self.to_confirm.len() < CONFIRMATIONS_MAX {
+            self.to_confirm.insert(inode);
         }
+    }
+
+    fn give_up(&mut self, inode: InodeId) {
         if self.given_up.insert(inode) {
             self.given_up_order.push_back(inode);
         }
@@ -486,9 +500,6 @@ impl Table {
         {
             self.given_up.remove(&oldest);
             self.to_confirm.remove(&oldest);
-        }
-        if self.to_confirm.len() < CONFIRMATIONS_MAX {
-            self.to_confirm.insert(inode);
         }
     }
 }
@@ -553,6 +564,10 @@ mod tests {
     fn what_was_said_to_be_closed_is_never_opened_again() {
         let table = Arc::new(OpenTable::default());
         table.orphaned(INODE);
+        let opened = table.begin(INODE).expect("nothing was said yet");
+        assert_eq!(to_confirm(&table), []);
+        drop(opened);
+        assert_eq!(to_confirm(&table), [INODE]);
         assert_eq!(table.begin(INODE).unwrap_err(), FsError::Stale);
         table.confirmed(&[INODE]);
         assert_eq!(table.begin(INODE).unwrap_err(), FsError::Stale);
@@ -610,6 +625,10 @@ mod tests {
     fn what_is_remembered_of_closed_orphans_is_bounded() {
         let table = Arc::new(OpenTable::default());
         for inode in 0..2 * GIVEN_UP_MAX as u64 {
+            table.orphaned(InodeId(inode + 1));
+            table.confirmed(&to_confirm(&table));
+        }
+        for inode in 0..2 * CONFIRMATIONS_MAX as u64 {
             table.orphaned(InodeId(inode + 1));
         }
         let inner = table.inner.lock();

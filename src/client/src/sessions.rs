@@ -18,8 +18,8 @@ mod reclaim;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -204,6 +204,7 @@ pub(crate) struct Caches {
 
 /// All sessions of this client.
 pub(crate) struct Sessions {
+    this: Weak<Sessions>,
     ministries: Arc<Ministries>,
     data: Arc<dyn FileData>,
     open_files: Arc<OpenTable>,
@@ -237,7 +238,8 @@ impl Sessions {
     ) -> Arc<Sessions> {
         let Caches { caching, data_cache, behind, lock_leases } = caches;
         let (unlogged, table) = (UnloggedWrites::default(), Mutex::default());
-        Arc::new(Sessions {
+        Arc::new_cyclic(|this| Sessions {
+            this: this.clone(),
             ministries,
             data,
             open_files,
@@ -324,6 +326,19 @@ impl Sessions {
             metrics::counter!("ministry_client_sessions_lost_total").increment(1);
             tracing::warn!(ministry = %session.ministry, session = %session.id,
                 "the session has ended; a new one will be opened");
+            self.replace_for_open_files(session.ministry);
+        }
+    }
+
+    /// Opens a session in the background if files of a ministry are open. Only a session keeps them after their removal.
+    fn replace_for_open_files(&self, ministry: MinistryId) {
+        let map = self.ministries.maps.newest();
+        let open = self.open_files.reported(|inode| map.ownership.owner(*inode) == Some(ministry));
+        if let Some(sessions) = self.this.upgrade().filter(|_| !open.is_empty()) {
+            // If this fails, the next call on such a file tries again.
+            tokio::spawn(async move {
+                timeout(OPERATION_TIMEOUT, sessions.get(ministry)).await.is_ok()
+            });
         }
     }
 

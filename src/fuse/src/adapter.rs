@@ -28,6 +28,7 @@ use crate::lookup_timeouts::LookupTimeouts;
 use crate::moved_directories::KnownDirectories;
 use crate::page_cache::PageCache;
 use crate::requester::Requester;
+use crate::special_files::SpecialFiles;
 use crate::view::View;
 
 /// Maximum number of entries that are requested with attributes: about what fits into the largest
@@ -61,6 +62,8 @@ pub(crate) struct Adapter {
     pub(crate) page_cache: PageCache,
     pub(crate) lookup_timeouts: LookupTimeouts,
     pub(crate) known_directories: KnownDirectories,
+    /// FIFOs and device nodes that the kernel may have open.
+    pub(crate) special_files: SpecialFiles,
     /// When a descriptor was last closed whose open file still had locks.
     pub(crate) closed_with_locks: Mutex<Option<Instant>>,
 }
@@ -75,6 +78,7 @@ impl Adapter {
             page_cache: PageCache::default(),
             lookup_timeouts: LookupTimeouts::default(),
             known_directories: KnownDirectories::default(),
+            special_files: SpecialFiles::default(),
             closed_with_locks: Mutex::default(),
         }
     }

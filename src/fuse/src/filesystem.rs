@@ -93,6 +93,7 @@ impl Filesystem for MinistryFilesystem {
 
     fn forget(&self, _req: &Request, ino: INodeNo, nlookup: u64) {
         self.adapter.known_directories.forget(self.inode(ino), nlookup);
+        self.adapter.special_files.forget(self.inode(ino), nlookup);
         self.adapter.page_cache.forget(self.inode(ino));
     }
 

@@ -50,6 +50,7 @@ mod page_cache;
 pub mod profile;
 mod requester;
 mod service;
+mod special_files;
 mod view;
 
 pub use mount::{Mount, MountError, Unmount, remount, unmount_path};

@@ -196,7 +196,9 @@ impl MinistryFilesystem {
         let work = |adapter| async move {
             let attributes = work(adapter).await?;
             show.page_cache.saw(&attributes);
-            Ok(show.view.entry(&attributes).ok_or(FsError::NotFound)?)
+            let shown = show.view.entry(&attributes).ok_or(FsError::NotFound)?;
+            show.special_files.replied(&show.client, &attributes);
+            Ok(shown)
         };
         self.serve(call, reply, work, |reply, shown| {
             reply.entry(&TIME_TO_LIVE, &shown, GENERATION);

@@ -51,8 +51,7 @@ impl Keeper {
             };
             if confirm {
                 tokio::time::sleep(CONFIRMATION_DELAY).await;
-                let Some(session) = self.session.upgrade() else { return };
-                if Instant::now() < due && self.closed_here(session.ministry).is_empty() {
+                if Instant::now() < due && !self.has_closed() {
                     continue;
                 }
             }
@@ -68,7 +67,7 @@ impl Keeper {
                 cached_since = now;
             }
             // The minister names a bounded number of removed files at a time.
-            let more = !self.closed_here(self.ministry).is_empty();
+            let more = self.has_closed();
             due = sent + if more { CONFIRMATION_DELAY } else { KEEP_ALIVE_INTERVAL };
         }
     }
@@ -145,6 +144,11 @@ impl Keeper {
                 Attempt::Unknown(doubt) => self.ministries.after_doubt(doubt, &mut backoff).await,
             }
         }
+    }
+
+    fn has_closed(&self) -> bool {
+        let map = self.ministries.maps.newest();
+        self.open_files.has_confirmations(|inode| map.ownership.owner(inode) == Some(self.ministry))
     }
 
     fn closed_here(&self, ministry: MinistryId) -> Vec<InodeId> {

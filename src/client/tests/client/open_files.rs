@@ -92,3 +92,29 @@ async fn a_handle_gives_only_the_rights_it_was_opened_with() {
     let opened = client.open(&stranger, made.inode, OpenFlags::READ_WRITE).await;
     assert_eq!(opened.unwrap_err(), FsError::PermissionDenied);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_file_can_be_opened_just_after_another_one_has_replaced_it() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let (old, _new) = (make(&client, b"a").await.inode(), make(&client, b"b").await);
+    client.rename(&root(), (ROOT, b"b"), (ROOT, b"a"), RenameMode::Replace).await.unwrap();
+    let file = client.open(&root(), old, OpenFlags::READ).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert!(cluster.exists(old));
+    client.close(file).await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(!cluster.exists(old));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_client_keeps_its_open_files_after_its_session_has_expired() {
+    let cluster = Cluster::start();
+    let ((one, _), (two, _)) = (cluster.client().await, cluster.client().await);
+    let file = make(&one, b"a").await;
+    cluster.end_sessions();
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    two.unlink(&root(), ROOT, b"a").await.unwrap();
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert!(cluster.exists(file.inode()));
+}
