@@ -243,9 +243,11 @@ impl Client {
             let _turn = Arc::clone(&under_way.order).lock_owned().await;
             let cancel = Operation::CancelLock { inode, request: number };
             let cancelled = core.change(&caller, cancel).await;
-            under_way.refused(number);
-            // Granted meanwhile, or perhaps still in progress: the program is not told.
-            if cancelled != Ok(Outcome::LockCancelled) && under_way.has_nothing() {
+            if cancelled == Ok(Outcome::LockCancelled) {
+                under_way.refused(number);
+            } else if under_way.has_nothing() {
+                // Granted meanwhile, or perhaps still in progress: the program is not told. If the owner has other locks
+                // or requests, the request stays open, so that `close` releases it.
                 let all = LockRange::WHOLE;
                 if let Err(error) = core.give_back(&caller, &under_way, all, true).await {
                     tracing::debug!(%inode, %error, "an interrupted lock was not released");

@@ -32,6 +32,7 @@ use rand::RngCore;
 use rand::rngs::SmallRng;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::Caching;
@@ -205,6 +206,8 @@ pub(crate) struct Caches {
 /// All sessions of this client.
 pub(crate) struct Sessions {
     this: Weak<Sessions>,
+    /// Cancelled when the client shuts down.
+    closed: CancellationToken,
     ministries: Arc<Ministries>,
     data: Arc<dyn FileData>,
     open_files: Arc<OpenTable>,
@@ -240,6 +243,7 @@ impl Sessions {
         let (unlogged, table) = (UnloggedWrites::default(), Mutex::default());
         Arc::new_cyclic(|this| Sessions {
             this: this.clone(),
+            closed: CancellationToken::new(),
             ministries,
             data,
             open_files,
@@ -337,7 +341,8 @@ impl Sessions {
         if let Some(sessions) = self.this.upgrade().filter(|_| !open.is_empty()) {
             // If this fails, the next call on such a file tries again.
             tokio::spawn(async move {
-                timeout(OPERATION_TIMEOUT, sessions.get(ministry)).await.is_ok()
+                let open = timeout(OPERATION_TIMEOUT, sessions.get(ministry));
+                sessions.closed.run_until_cancelled(open).await;
             });
         }
     }
@@ -414,6 +419,7 @@ impl Sessions {
 
     /// Closes all sessions, so that no server waits for this client.
     pub async fn close_all(&self) {
+        self.closed.cancel();
         let sessions = std::mem::take(&mut *self.table.lock());
         let closing = sessions.into_values().map(|session| async move {
             let (ministry, id) = (session.ministry, session.id);

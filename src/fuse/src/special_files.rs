@@ -3,20 +3,28 @@
 //! The kernel opens them without a request, so the client would take them for closed. After their removal, `fstat` of
 //! an open one would then fail. Shell scripts do that: `mkfifo p; exec 3<>p; rm p`.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::VecDeque;
 
 use ministry_client::{Client, Hold};
 use ministry_types::{Attributes, FileKind, InodeId};
 use parking_lot::Mutex;
 
-/// Maximum number of kept objects. Each counts as an open file of the client.
-const KEPT_MAX: usize = 1024;
+/// Maximum number of kept objects. If another mount removes them, this kernel may not notice that for long. So this is
+/// well below the number of removed objects that a minister asks about at a time.
+const KEPT_MAX: usize = 256;
 
-/// The kept objects, each with the kernel's count of lookups.
+/// The objects that were looked up last, the newest at the end.
 #[derive(Debug, Default)]
 pub(crate) struct SpecialFiles {
-    kept: Mutex<HashMap<InodeId, (u64, Hold)>>,
+    kept: Mutex<VecDeque<Kept>>,
+}
+
+#[derive(Debug)]
+struct Kept {
+    inode: InodeId,
+    /// The kernel's count of lookups.
+    lookups: u64,
+    _hold: Hold,
 }
 
 impl SpecialFiles {
@@ -25,22 +33,22 @@ impl SpecialFiles {
         if !matches!(of.kind, FileKind::Fifo | FileKind::CharDevice | FileKind::BlockDevice) {
             return;
         }
-        let mut kept = self.kept.lock();
-        if let Some((lookups, _)) = kept.get_mut(&of.inode) {
-            *lookups += 1;
-        } else if kept.len() < KEPT_MAX {
-            kept.extend(client.hold(of.inode).map(|hold| (of.inode, (1, hold))));
+        let (inode, mut kept) = (of.inode, self.kept.lock());
+        let known = kept.iter().position(|kept| kept.inode == inode).and_then(|at| kept.remove(at));
+        let newest = known.or_else(|| Some(Kept { inode, lookups: 0, _hold: client.hold(inode)? }));
+        kept.extend(newest.map(|kept| Kept { lookups: kept.lookups + 1, ..kept }));
+        if kept.len() > KEPT_MAX {
+            kept.pop_front();
         }
     }
 
     /// Records that the kernel has dropped so many lookups of an object.
     pub(crate) fn forget(&self, inode: InodeId, lookups: u64) {
-        if let Entry::Occupied(mut kept) = self.kept.lock().entry(inode) {
-            let (left, _) = kept.get_mut();
-            *left = left.saturating_sub(lookups);
-            if *left == 0 {
-                kept.remove();
+        self.kept.lock().retain_mut(|kept| {
+            if kept.inode == inode {
+                kept.lookups = kept.lookups.saturating_sub(lookups);
             }
-        }
+            kept.lookups > 0
+        });
     }
 }

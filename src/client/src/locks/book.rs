@@ -26,6 +26,8 @@ struct Entry {
     handles: BTreeMap<u64, u64>,
     /// Number of requests and grants.
     events: u64,
+    /// Number of the last grant among them.
+    granted: u64,
     /// Those of them that are closed, while their locks are still being released.
     closed: BTreeSet<u64>,
     /// Whether the program knows that it holds a lock.
@@ -259,7 +261,7 @@ impl UnderWay {
             }
             let lives = self.book.leases.lives(session);
             if lives {
-                entry.holds = true;
+                (entry.holds, entry.granted) = (true, entry.events);
                 entry.session = Some(session);
             }
             lives
@@ -302,7 +304,7 @@ impl UnderWay {
             }
             handles.retain(|handle, event| *event > since || open.values().any(|of| of == handle));
             closed.retain(|handle| handles.contains_key(handle));
-            *holds &= !handles.is_empty();
+            *holds &= entry.granted > since;
         });
     }
 }
