@@ -73,8 +73,8 @@ pub async fn write(number: usize, shared: Shared, client: Client, mut rng: Small
         match work.await {
             Ok(()) | Err(FsError::TimedOut) => {}
             Err(FsError::NoSpace) if shared.with(|history| history.files.full_until.is_some()) => {}
-            // Reports a loss, or follows one.
-            Err(FsError::Damaged | FsError::NotFound | FsError::Stale)
+            // Reports a loss, or follows one. A directory is not empty if the removal of its files was lost.
+            Err(FsError::Damaged | FsError::NotFound | FsError::Stale | FsError::NotEmpty)
                 if shared.with(|history| history.was_stopped[number]) => {}
             Err(error) => trace::breach(format_args!("a tree's writer was answered: {error}")),
         }
