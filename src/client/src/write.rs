@@ -43,6 +43,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::Client;
 use crate::calls::{ClientInner, unexpected};
+use crate::data_path::DataFailure;
 use crate::file_data::{Place, as_fs_error};
 use crate::journal::Here;
 use crate::locks::LockScope;
@@ -354,7 +355,7 @@ impl ClientInner {
                 Err(Some(error)) => return Err(error),
                 // Another client is moving the file, with newer content. Or one has moved it, and
                 // that write was lost together with the client and the minister: then storage
-                // accepts only a newer mark.
+                // accepts only a newer mark. Or storage has lost the content.
                 Err(None) => {
                     if refused_at.replace(found.ctime) == Some(found.ctime) {
                         self.change(caller, Operation::RenewMark { inode }).await?;
@@ -381,7 +382,7 @@ impl ClientInner {
     }
 
     /// Writes and syncs the content of a file that is moved out. Returns the change that completes the move, or the
-    /// attributes if it is complete. `None` in the error: see [`as_fs_error`].
+    /// attributes if it is complete. `None` in the error: the move must begin again.
     async fn write_out(
         &self,
         caller: &Caller,
@@ -406,13 +407,18 @@ impl ClientInner {
             Outcome::Attributes(moved) => return Ok(ControlFlow::Break(moved)),
             other => return Err(Some(unexpected("announce_move", &other))),
         }
-        let allocated = self.data.write(place, 0, content).await.map_err(as_fs_error)?;
+        let allocated = self.data.write(place, 0, content.clone()).await.map_err(as_fs_error)?;
         let operation = moved(allocated.iter().map(|(_, bytes)| bytes).sum());
         if let Some(attributes) = self.move_out_unsynced(caller, &operation) {
             return Ok(ControlFlow::Break(attributes));
         }
         self.data.sync(place, 0..1, &Progress::default()).await.map_err(as_fs_error)?;
-        Ok(ControlFlow::Continue(operation))
+        // The sync also succeeds if all replicas have lost power since the write. The move would then drop synced content.
+        match self.data.read(place, 0, content.len() as u64).await {
+            Ok(stored) if stored == content => Ok(ControlFlow::Continue(operation)),
+            Ok(_) | Err(DataFailure::Damaged(_)) => Err(None),
+            Err(failure) => Err(as_fs_error(failure)),
+        }
     }
 
     /// Completes a move without a sync, if nobody can have synced the content: the file is new and in a directory that

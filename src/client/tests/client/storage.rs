@@ -23,6 +23,8 @@ struct Stored {
     seen: u64,
     bytes: Vec<u8>,
     synced: Vec<u8>,
+    /// The unsynced bytes are lost just before the next sync.
+    loses_power: bool,
 }
 
 /// State that all clients of a test share.
@@ -40,6 +42,11 @@ impl Storage {
     /// Returns all stored bytes, including those beyond the end of the file.
     pub fn bytes(&self, inode: InodeId) -> Vec<u8> {
         self.files.lock().get(&inode).map_or(Vec::new(), |stored| stored.bytes.clone())
+    }
+
+    /// Lets all replicas of a file lose power just before its next sync.
+    pub fn lose_power_before_sync(&self, inode: InodeId) {
+        self.files.lock().entry(inode).or_default().loses_power = true;
     }
 
     /// Writes without a report to a minister.
@@ -199,8 +206,11 @@ impl FileData for MemoryPath {
         _progress: &'a Progress,
     ) -> BoxFuture<'a, Result<(), DataFailure>> {
         self.synced_chunks.lock().extend(chunks);
-        async move { self.storage.with(place, |stored| stored.synced = stored.bytes.clone()) }
-            .boxed()
+        let sync = |stored: &mut Stored| match std::mem::take(&mut stored.loses_power) {
+            true => stored.bytes = stored.synced.clone(),
+            false => stored.synced = stored.bytes.clone(),
+        };
+        async move { self.storage.with(place, sync) }.boxed()
     }
 
     fn space<'a>(

@@ -57,6 +57,18 @@ async fn a_small_file_lives_in_its_inode_and_moves_out_when_it_grows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn synced_content_survives_a_loss_of_power_while_it_is_moved_out() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let file = open(&client, OpenFlags::READ_WRITE).await;
+    write(&client, &file, 0, vec![1; 100]).await;
+    client.fsync(&file, false).await.unwrap();
+    cluster.storage().lose_power_before_sync(file.inode());
+    write(&client, &file, 100, vec![2; LARGE]).await;
+    assert_eq!(cluster.storage().synced(file.inode()), [1; 100]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_byte_reaches_storage_before_the_minister_has_given_the_right_to_write() {
     let cluster = Cluster::start();
     let (client, _) = cluster.client().await;
