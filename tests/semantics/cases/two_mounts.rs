@@ -7,10 +7,11 @@ use super::*;
 pub const SECTION: Section = Section {
     title: "Two mounts",
     intro: "After a call has returned, every later call on any mount of the cluster sees its \
-            effect, with two exceptions. One is a mapping that already exists. The other is the \
-            file size where the kernel uses the one that this mount saw last: it sets the offset \
-            of a descriptor after an append, and limits the length of `copy_file_range` (see \
-            limits-today.md; `two-31` shows how to avoid this).",
+            effect, except where the kernel answers without the mount (see limits-today.md). Its \
+            pages serve a mapping that already exists, `sendfile` and `splice`. The file size that \
+            it saw last sets the offset of a descriptor after an append. That size also limits \
+            `copy_file_range`, `sendfile`, `splice` and asynchronous reads; `two-31` shows how to \
+            avoid this. It resolves `..` by the last name of a directory that it saw.",
     cases: CASES,
 };
 
@@ -315,8 +316,8 @@ const CASES: &[Case] = &[
     ),
     case(
         "two-19",
-        "Records of up to 1 MiB that both mounts append to one file at the same time neither \
-         overlap nor tear, in small and in large files. The kernel splits a larger record.",
+        "Records in up to 256 pages of memory that both mounts append to one file at the same time \
+         neither overlap nor tear, in small and in large files. The kernel splits a larger record.",
         |s| {
             for (name, size, count) in [("small", 20, 60), ("large", 3000, 60)] {
                 s.root.put(name, "");
