@@ -6,7 +6,7 @@ use ministry_types::format::GOVERNMENT_FORMAT;
 use ministry_types::government::{Divergence, MinistryCondition, NodeCondition, NodeProfile};
 use ministry_types::placement::GroupChange;
 use ministry_types::pools::{PoolId, Replication};
-use ministry_types::{ClusterId, Epoch, Incarnation, InodeId, MinistryId, NodeId, Timestamp};
+use ministry_types::{ClusterId, Epoch, Incarnation, InodeId, MinistryId, NodeId, PgId, Timestamp};
 use ministry_wire::hello::{Role, Subject};
 use serde::{Deserialize, Serialize};
 
@@ -117,6 +117,8 @@ pub enum Order {
     ChangeGroups {
         /// The changes.
         changes: Vec<GroupChange>,
+        /// The groups whose new master may lack acknowledged changes.
+        losses: BTreeSet<PgId>,
     },
     /// Moves the data and roles of a node to others, or ends that.
     SetNodeDraining {
@@ -292,8 +294,8 @@ pub(super) fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Deco
         Some((&GOVERNMENT_FORMAT, rest)) => {
             postcard::from_bytes(rest).map_err(|error| DecodeError(error.to_string()))
         }
-        // Later formats added collections at the end of the state. Other records ignore their lengths.
-        Some((3..=5, rest)) => decode(&[&[GOVERNMENT_FORMAT], rest, &[0; 5]].concat()),
+        // Later formats added collections at the end of records. Other records ignore their lengths.
+        Some((3..=6, rest)) => decode(&[&[GOVERNMENT_FORMAT], rest, &[0; 6]].concat()),
         Some((format, _)) => Err(DecodeError(format!(
             "format {format} is unknown; it was written by a newer version of ministryd"
         ))),

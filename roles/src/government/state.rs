@@ -127,6 +127,8 @@ pub struct Government {
     retired: BTreeSet<NodeId>,
     /// The epoch in which each member that is away has left the in-sync set of its group.
     departures: BTreeMap<PgId, BTreeMap<NodeId, Epoch>>,
+    /// See [`ClusterMap::losses`].
+    losses: BTreeMap<PgId, Epoch>,
 }
 
 impl Government {
@@ -261,6 +263,7 @@ impl Government {
             ministries: ministries.collect(),
             ownership: self.ownership.clone(),
             pgs: self.pgs.clone(),
+            losses: self.losses.clone(),
             pools: self.pools.clone(),
             initial_nodes: self.initial_nodes,
         }
@@ -363,7 +366,7 @@ impl Government {
                 self.pgs = PgMap { groups };
                 OrderReply::Epoch(epoch)
             }
-            Order::ChangeGroups { changes } => self.change_groups(changes),
+            Order::ChangeGroups { changes, losses } => self.change_groups(changes, losses),
             Order::SetNodeDraining { node, draining } => match self.nodes.get_mut(node) {
                 Some(known) if known.draining != *draining => {
                     known.draining = *draining;
@@ -468,7 +471,7 @@ impl Government {
         }
     }
 
-    fn change_groups(&mut self, changes: &[GroupChange]) -> OrderReply {
+    fn change_groups(&mut self, changes: &[GroupChange], losses: &BTreeSet<PgId>) -> OrderReply {
         let epoch = self.last_epoch.next();
         let mut count = 0;
         for change in changes {
@@ -484,6 +487,9 @@ impl Government {
             departures.retain(|node, _| group.away.contains_key(node));
             if !departures.is_empty() {
                 self.departures.insert(change.pg, departures);
+            }
+            if losses.contains(&change.pg) {
+                self.losses.insert(change.pg, epoch);
             }
             count += 1;
         }
@@ -786,7 +792,7 @@ mod tests {
         let state = Government { revoked: ["ab".to_owned()].into(), ..Government::default() };
         let mut bytes = encode(&state);
         bytes[0] = 3;
-        bytes.truncate(bytes.len() - 5);
+        bytes.truncate(bytes.len() - 6);
         assert!(bytes.ends_with(b"ab"), "the revoked certificates were its last field");
         assert_eq!(decode::<Government>(&bytes).unwrap(), state);
     }

@@ -55,7 +55,9 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
         })
         .collect();
     let reason = mover.reasons.into_iter().collect::<Vec<_>>().join("; ");
-    (!changes.is_empty()).then_some(Decision { order: Order::ChangeGroups { changes }, reason })
+    let losses = Default::default();
+    (!changes.is_empty())
+        .then_some(Decision { order: Order::ChangeGroups { changes, losses }, reason })
 }
 
 /// Returns the nodes that should store data.

@@ -8,7 +8,7 @@
 //!
 //! Every new in-sync set has a member that answers and has all acknowledged changes. The exception
 //! is a group whose in-sync members were all restarted: each of them has all *synced* changes, and
-//! one of them begins anew.
+//! one of them begins anew. If it may lack others, the order says so, and the clients report that at their next `fsync`.
 //!
 //! # Failure modes
 //!
@@ -52,7 +52,9 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
         }
     }
     let reason = planner.reasons.into_iter().collect::<Vec<_>>().join("; ");
-    (!changes.is_empty()).then_some(Decision { order: Order::ChangeGroups { changes }, reason })
+    let losses = planner.losses;
+    (!changes.is_empty())
+        .then_some(Decision { order: Order::ChangeGroups { changes, losses }, reason })
 }
 
 /// Whether a process that was in sync still is.
@@ -75,6 +77,8 @@ struct Planner<'a> {
     masterships: BTreeMap<NodeId, usize>,
     offers: BTreeMap<PgId, Vec<Offer>>,
     reasons: BTreeSet<String>,
+    /// Groups whose new master may lack acknowledged changes.
+    losses: BTreeSet<PgId>,
 }
 
 impl<'a> Planner<'a> {
@@ -99,7 +103,7 @@ impl<'a> Planner<'a> {
                 offers.entry(offer.pg).or_default().push(*offer);
             }
         }
-        Planner { view, masterships, offers, reasons: BTreeSet::new() }
+        Planner { view, masterships, offers, reasons: BTreeSet::new(), losses: BTreeSet::new() }
     }
 
     fn standing(&self, node: NodeId, incarnation: Incarnation) -> Standing {
@@ -235,7 +239,14 @@ impl<'a> Planner<'a> {
         if !is_complete {
             return None;
         }
-        let master = self.successor(&restarted.keys().copied().collect())?;
+        let has_all = |node: &NodeId| {
+            self.view.report(*node).is_some_and(|report| !report.storage.may_lack_changes)
+        };
+        let complete = self.successor(&restarted.keys().copied().filter(has_all).collect());
+        let master = complete.or_else(|| self.successor(&restarted.keys().copied().collect()))?;
+        if complete.is_none() {
+            self.losses.insert(pg);
+        }
         *self.masterships.entry(master).or_default() += 1;
         let in_sync = restarted.into_iter().filter(|(node, _)| *node == master).collect();
         self.reasons.insert("all in-sync members were restarted".to_owned());
@@ -271,6 +282,9 @@ impl<'a> Planner<'a> {
             return None;
         }
         let (master, name) = (best.node, best.node.short());
+        if !has_all(&best) {
+            self.losses.insert(pg);
+        }
         self.reasons.insert(match group.in_sync.contains_key(&master) {
             true => "groups go on without their revoked members".to_owned(),
             false => format!("placement group {pg} has lost all in-sync members; node {name} may lack its last changes"),

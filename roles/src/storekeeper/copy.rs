@@ -83,7 +83,7 @@ async fn read(
         let truncates = source.truncates.clone();
         let question = DataQuestion { pg, inode: source.inode, truncates, action };
         let asked = shared.router.ask(&question, &Bytes::new(), until).await;
-        asked.map_err(as_error)?
+        asked.map(|answer| (answer.outcome, answer.payload)).map_err(as_error)?
     };
     match outcome {
         DataOutcome::Data { checksums } => Ok((checksums, bytes)),

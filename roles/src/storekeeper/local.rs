@@ -454,6 +454,11 @@ impl Local {
         (processes, self.store.uncertain())
     }
 
+    /// Returns whether changes of the previous process may be lost. Each unsynced change has an intent.
+    pub(super) fn may_lack_changes(&self) -> bool {
+        !self.store.uncertain().is_empty()
+    }
+
     /// Calls the chunk store's maintenance periodically. `uncertain` returns the regions that the next
     /// process must know.
     pub(super) async fn maintain(&self, uncertain: impl Fn() -> UncertainRegions) {

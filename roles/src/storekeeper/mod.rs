@@ -263,6 +263,7 @@ impl Storekeeper {
             unfit: self.shared.unfit(),
             disk_stalled: self.shared.local.health.stalled(),
             disk_slow: self.shared.local.health.slow(),
+            may_lack_changes: self.shared.local.may_lack_changes(),
             catching_up: self.shared.groups.catching_up(),
             copied_bytes: self.shared.copied_bytes.load(Ordering::Relaxed),
             epoch: map.pgs.groups.iter().map(|group| group.epoch).max().unwrap_or_default(),

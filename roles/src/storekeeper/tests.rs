@@ -74,7 +74,7 @@ async fn a_cut_reaches_every_member_and_older_senders_are_refused() {
     let marks = vec![mark(1, 5_000), mark(2, 10_000)];
     let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
     let question = DataQuestion { pg: PgId(2), inode, truncates: marks.clone(), action };
-    let (outcome, _) = minister.ask(&question, &Bytes::new(), soon()).await.unwrap();
+    let outcome = minister.ask(&question, &Bytes::new(), soon()).await.unwrap().outcome;
     assert_eq!(outcome, DataOutcome::Written { allocated_bytes: 8192 });
 
     let stale = client.write(inode, 0, bytes(2, 10), CHUNK, &marks[..1], soon()).await;
@@ -103,7 +103,7 @@ async fn a_purged_inode_is_gone_everywhere_and_stays_so() {
     let minister = cluster.router(Subject::Node(node(3)));
     for _ in 0..2 {
         let done = minister.ask(&purge, &Bytes::new(), soon()).await.unwrap();
-        assert_eq!(done.0, DataOutcome::Done);
+        assert_eq!(done.outcome, DataOutcome::Done);
     }
     assert!(cluster.stores.values().all(|store| store.is_purged(inode)));
     let late = client.write(inode, 0, bytes(2, 10), CHUNK, &[], soon()).await;

@@ -82,13 +82,15 @@ pub struct DataSetup {
     pub map_wanted: Arc<Notify>,
     /// Random number by which storage nodes distinguish this client from others.
     pub incarnation: u64,
+    open_files: Arc<OpenTable>,
 }
 
 impl DataSetup {
     /// Builds the production data path: streams to the masters of the placement groups.
     pub fn path(self) -> DataPath {
         let streams = DataStreams::new(self.dialer, self.incarnation);
-        DataPath::new(DataRouter::new(Arc::new(streams), self.map, self.map_wanted))
+        let router = DataRouter::new(Arc::new(streams), self.map, self.map_wanted);
+        DataPath::for_open_files(router, self.open_files)
     }
 }
 
@@ -147,7 +149,9 @@ impl Client {
         let peers = Peers::new(Arc::new(dialer));
         let first = first_map(&peers, &seeds).await?;
         let maps = Arc::new(MapCache::new(first, peers.clone(), revocations));
+        let open_files = Arc::new(OpenTable::default());
         let data = data(DataSetup {
+            open_files: Arc::clone(&open_files),
             dialer: Arc::clone(peers.dialer()),
             map: maps.watch(),
             map_wanted: maps.doubts(),
@@ -163,7 +167,6 @@ impl Client {
         });
         let pollers = pollers.map(|poller| AbortOnDropHandle::new(tokio::spawn(poller.run())));
         let mut tasks: Vec<AbortOnDropHandle<()>> = pollers.collect();
-        let open_files = Arc::new(OpenTable::default());
         let ministries = Arc::new(Ministries::new(maps, peers.clone(), Arc::clone(&rng)));
         let leases = SessionLeases::new(clock);
         let locks = Arc::new(LockBook::new(Arc::clone(&leases)));

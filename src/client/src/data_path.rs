@@ -18,17 +18,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
 pub use ministry_transport::data_stream::router::DataFailure;
-use ministry_transport::data_stream::router::{DataQuestion, DataRouter};
+use ministry_transport::data_stream::router::{DataAnswer, DataQuestion, DataRouter};
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX};
-use ministry_types::{ChunkNumber, InodeId, PgId, SpaceChange, TruncateMark};
+use ministry_types::{ChunkNumber, FsError, InodeId, PgId, SpaceChange, TruncateMark};
 use ministry_wire::data::{CopySource, DataAction, DataOutcome, checksums};
 use tokio::time::Instant;
 
+use crate::open_files::OpenTable;
 use crate::progress::Progress;
 
 /// Maximum number of concurrent pieces of a call: enough to keep a network and some disks busy.
@@ -42,6 +44,7 @@ const WRITE_PIECE_BYTES: u64 = 256 << 10;
 #[derive(Debug, Clone)]
 pub struct DataPath {
     router: DataRouter,
+    open_files: Arc<OpenTable>,
 }
 
 /// A part of a read or write, within a chunk and a frame.
@@ -101,7 +104,12 @@ fn check(offset: u64, length: u64, chunk_bytes: u64) -> Result<(), DataFailure> 
 impl DataPath {
     /// Creates a data path that finds storage nodes with this router.
     pub fn new(router: DataRouter) -> DataPath {
-        DataPath { router }
+        DataPath::for_open_files(router, Arc::default())
+    }
+
+    /// As [`DataPath::new`]. These files are told if a sync comes too late for their changes.
+    pub(crate) fn for_open_files(router: DataRouter, open_files: Arc<OpenTable>) -> DataPath {
+        DataPath { router, open_files }
     }
 
     /// Writes data. Returns the allocated bytes of each chunk that was written to.
@@ -318,7 +326,7 @@ impl DataPath {
                 let (truncates, action) = (truncates.to_vec(), DataAction::Sync { ticket });
                 let question = DataQuestion { pg, inode, truncates, action };
                 let until = progress.extended(deadline);
-                let answer = self.router.ask(&question, &Bytes::new(), until).await;
+                let answer = self.send(&question, &Bytes::new(), until).await;
                 match answer.map_err(|failure| failure.because_of(stalled.take()))?.0 {
                     DataOutcome::Done => return Ok(()),
                     DataOutcome::Syncing { ticket: given, stalled: why } => {
@@ -351,7 +359,7 @@ impl DataPath {
             let (offset, end) = (bytes.start, bytes.end);
             let action = DataAction::Seek { offset, end, chunk_bytes, hole };
             let question = DataQuestion { pg, inode, truncates: truncates.to_vec(), action };
-            match self.router.ask(&question, &Bytes::new(), deadline).await?.0 {
+            match self.send(&question, &Bytes::new(), deadline).await?.0 {
                 DataOutcome::Searched { at, found } => Ok((at.min(end), found)),
                 other => Err(unexpected(&other)),
             }
@@ -394,7 +402,40 @@ impl DataPath {
     ) -> Result<(DataOutcome, Bytes), DataFailure> {
         let pg = self.router.group_of(inode, chunk, deadline).await?;
         let question = DataQuestion { pg, inode, truncates: truncates.to_vec(), action };
-        self.router.ask(&question, payload, deadline).await
+        self.send(&question, payload, deadline).await
+    }
+
+    /// Sends a request, and records the write verifier of its reply.
+    async fn send(
+        &self,
+        question: &DataQuestion,
+        payload: &Bytes,
+        deadline: Instant,
+    ) -> Result<(DataOutcome, Bytes), DataFailure> {
+        let DataQuestion { pg, inode, ref action, .. } = *question;
+        let is_relevant = action.is_change() || matches!(action, DataAction::Sync { .. });
+        let file = is_relevant.then(|| self.open_files.find(inode)).flatten();
+        let file = file.map(|file| {
+            let covered = file.verifiers.lock().changes();
+            (file, covered)
+        });
+        let DataAnswer { outcome, payload, verifier } =
+            self.router.ask(question, payload, deadline).await?;
+        if let Some((file, covered)) = file {
+            // Held until the loss is recorded, so that a concurrent `fsync` finds one of both.
+            let mut verifiers = file.verifiers.lock();
+            match outcome {
+                DataOutcome::Written { .. } => verifiers.changed(pg, verifier),
+                DataOutcome::Synced | DataOutcome::Done
+                    if !verifiers.synced(pg, verifier, covered) =>
+                {
+                    tracing::error!(%inode, %pg, "unsynced data may be lost: all its replicas have failed");
+                    file.writes_lost(FsError::Damaged);
+                }
+                _ => {}
+            }
+        }
+        Ok((outcome, payload))
     }
 }
 

@@ -38,6 +38,7 @@
 //! | `data_cache`, `read_ahead` | file data under leases |
 //! | `write_rights` | the right to change file data at storage |
 //! | `write_behind` | written data that storage does not have yet |
+//! | `verifiers` | unsynced data that storage may have lost |
 //! | `leases` | who has leases on an object, for operators |
 //! | `reports` | batches of write reports to the minister |
 //! | `retry` | outcomes of an attempt, and backoff |
@@ -83,6 +84,7 @@ mod routing;
 mod sessions;
 mod slots;
 mod unlogged;
+mod verifiers;
 mod write_behind;
 mod write_lock;
 mod write_pattern;

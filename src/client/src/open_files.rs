@@ -30,6 +30,7 @@ use crate::locks::LockScope;
 use crate::read_ahead::ReadAhead;
 use crate::read_pacing::ReadPacing;
 use crate::reports::Reports;
+use crate::verifiers::Verifiers;
 use crate::write_behind::AloneSince;
 use crate::write_lock::WriteLock;
 use crate::write_pattern::WritePattern;
@@ -188,6 +189,8 @@ pub(crate) struct OpenFile {
     pub pattern: Mutex<WritePattern>,
     /// When this client asks for read leases on regions.
     pub read_pacing: Mutex<ReadPacing>,
+    /// Where storage has unsynced changes of this client.
+    pub verifiers: Mutex<Verifiers>,
     /// Reports of the writes in progress.
     reports: Mutex<Weak<Reports>>,
     newest: Mutex<Option<Attributes>>,
@@ -342,6 +345,7 @@ impl OpenTable {
                 is_new: Mutex::default(),
                 pattern: Mutex::default(),
                 read_pacing: Mutex::default(),
+                verifiers: Mutex::default(),
                 reports: Mutex::default(),
                 newest: Mutex::default(),
                 losses: AtomicU64::new(0),

@@ -4,7 +4,7 @@
 //! supports stops with an error.
 
 /// Version of the wire protocol. The handshake rejects all others.
-pub const WIRE_VERSION: u32 = 22;
+pub const WIRE_VERSION: u32 = 23;
 /// Format of a node's data folder, stored in its marker file.
 pub const DATA_FOLDER_FORMAT: u32 = 3;
 /// Format of one record of the log.
@@ -12,7 +12,7 @@ pub const LOG_RECORD_FORMAT: u8 = 2;
 /// Format of a ministry's state.
 pub const NAMESPACE_FORMAT: u8 = 8;
 /// Format of the cluster log's commands and state.
-pub const GOVERNMENT_FORMAT: u8 = 6;
+pub const GOVERNMENT_FORMAT: u8 = 7;
 /// Format of a snapshot.
 pub const SNAPSHOT_FORMAT: u8 = 1;
 /// Format of a chunk file's checksums.

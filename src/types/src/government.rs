@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::fencing::{Epoch, Era, LogIndex, MapVersion};
-use crate::ids::{ClusterId, InodeId, MinistryId, NodeId, StoresId};
+use crate::ids::{ClusterId, InodeId, MinistryId, NodeId, PgId, StoresId};
 use crate::inode::Timestamp;
 use crate::ownership::OwnershipMap;
 use crate::placement::PgMap;
@@ -122,6 +122,8 @@ pub struct ClusterMap {
     pub ownership: OwnershipMap,
     /// The nodes of each placement group.
     pub pgs: PgMap,
+    /// The epoch in which each group has last got a master that may lack acknowledged changes.
+    pub losses: BTreeMap<PgId, Epoch>,
     /// The replication of each pool.
     pub pools: Pools,
     /// Number of nodes needed before the first ministry is formed.
@@ -135,6 +137,12 @@ impl ClusterMap {
             self.nodes.values().map(|entry| entry.profile.address).collect();
         addresses.sort();
         addresses
+    }
+
+    /// Returns the write verifier of a group, as in NFS (RFC 1813). If it has changed between the acknowledgements of a write
+    /// and of a sync, the write may be lost.
+    pub fn verifier(&self, pg: PgId) -> Epoch {
+        self.losses.get(&pg).copied().unwrap_or_default()
     }
 
     /// Returns the address of a node.

@@ -169,6 +169,8 @@ pub struct StorageReport {
     pub disk_stalled: Option<Duration>,
     /// Set if the disk is slow: for how long it has been.
     pub disk_slow: Option<Duration>,
+    /// The previous process ended with unsynced changes, which may be lost.
+    pub may_lack_changes: bool,
     /// Members that the node is bringing up to date.
     pub catching_up: Vec<CatchUpReport>,
     /// File data that this process has copied to other members.

@@ -104,3 +104,21 @@ fn a_group_whose_last_replica_is_revoked_goes_on_with_the_member_that_left_last(
         assert_eq!(groups(&world)[0], (second, vec![second]));
     }
 }
+
+#[test]
+fn a_group_gets_a_new_verifier_only_if_no_restarted_member_has_all_changes() {
+    let (mut world, ..) = World::governed();
+    for i in 0..5 {
+        world.restart(i, 2);
+        let report = world.last_reports.get_mut(&node(i)).and_then(|last| last.report.as_mut());
+        report.expect("it answers").storage.may_lack_changes = i != 4;
+    }
+    world.settle();
+    let map = world.government.map();
+    for (pg, group) in map.pgs.iter() {
+        match group.members.contains(&node(4)) {
+            true => assert_eq!((group.master, map.verifier(pg)), (node(4), Epoch(0))),
+            false => assert_eq!(map.verifier(pg), group.master_since),
+        }
+    }
+}

@@ -272,7 +272,9 @@ impl Cluster {
         let in_sync = in_sync.iter().map(|node| (*node, self.incarnation(*node))).collect();
         let (members, from) = (group.members, group.epoch);
         let change = GroupChange { pg: PgId(pg), from, members, master, in_sync };
-        let reply = self.president.give(Order::ChangeGroups { changes: vec![change] });
+        let reply = self
+            .president
+            .give(Order::ChangeGroups { changes: vec![change], losses: Default::default() });
         assert!(matches!(reply, OrderReply::Epoch(_)), "{reply:?}");
         self.publish();
     }
@@ -528,7 +530,7 @@ impl President {
             let (pg, from, master) = (PgId(pg as u32), group.epoch, group.master);
             GroupChange { pg, from, members, master, in_sync }
         });
-        self.give(Order::ChangeGroups { changes: changes.collect() });
+        self.give(Order::ChangeGroups { changes: changes.collect(), losses: Default::default() });
     }
 
     /// Makes the decisions that are due. Returns whether there were any.

@@ -23,7 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_types::government::ClusterMap;
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{ChunkNumber, FsError, InodeId, NodeId, ObjectId, PgId, TruncateMark};
+use ministry_types::{ChunkNumber, Epoch, FsError, InodeId, NodeId, ObjectId, PgId, TruncateMark};
 use ministry_wire::data::{ChangeId, DataAction, DataError, DataOutcome, DataRequest, checksums};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -117,6 +117,17 @@ pub struct DataQuestion {
     pub action: DataAction,
 }
 
+/// The reply of a master.
+#[derive(Debug, Clone)]
+pub struct DataAnswer {
+    /// The result.
+    pub outcome: DataOutcome,
+    /// The data of a read.
+    pub payload: Bytes,
+    /// The write verifier of the group when the master answered ([`ClusterMap::verifier`]).
+    pub verifier: Epoch,
+}
+
 /// Routes data requests; see the module documentation. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct DataRouter {
@@ -192,7 +203,7 @@ impl DataRouter {
         question: &DataQuestion,
         payload: &Bytes,
         deadline: Instant,
-    ) -> Result<(DataOutcome, Bytes), DataFailure> {
+    ) -> Result<DataAnswer, DataFailure> {
         let mut map = self.map.clone();
         let mut pauses = PAUSES.iter();
         let mut pause = PAUSES[0];
@@ -210,7 +221,11 @@ impl DataRouter {
             }
             let passing = match self.try_once(&current, question, change, payload, deadline).await {
                 Ok(Ok((outcome, bytes))) => match verify(question, &outcome, &bytes) {
-                    Ok(()) => return Ok((outcome, bytes)),
+                    // A master with a newer verifier rejects the epoch of this map.
+                    Ok(()) => {
+                        let verifier = current.verifier(question.pg);
+                        return Ok(DataAnswer { outcome, payload: bytes, verifier });
+                    }
                     Err(reason) => {
                         damaged += 1;
                         if damaged >= DAMAGED_ANSWERS_MAX {
@@ -254,7 +269,7 @@ impl DataRouter {
     ) -> Result<Bytes, DataFailure> {
         match timeout_at(deadline, self.read_hedged(question)).await {
             Ok(Some(bytes)) => Ok(bytes),
-            _ => Ok(self.ask(question, &Bytes::new(), deadline).await?.1),
+            _ => Ok(self.ask(question, &Bytes::new(), deadline).await?.payload),
         }
     }
 
