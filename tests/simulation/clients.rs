@@ -14,6 +14,7 @@ use rand::{Rng, RngCore, SeedableRng};
 use std::sync::Arc;
 use tokio::time::sleep;
 
+use crate::appends;
 use crate::files;
 use crate::history::{Directory, History, Item, Listing, Name, REGISTER_WRITER, Shared};
 use crate::locks;
@@ -121,6 +122,7 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
         history.anchor = anchor;
     });
     files::prepare(&shared, &client, &mut rng).await;
+    appends::rotate(&shared, &client).await;
     let shelf = make(InodeId::ROOT, "shelf", NewObject::directory(0o755)).await;
     if rng.random_bool(0.5) {
         operator.create_ministry(shelf, "shelf").await;
@@ -182,6 +184,9 @@ pub async fn work(
     }
     let reader = files::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
     tasks.push(tokio::spawn(reader));
+    let appender =
+        appends::work(number, shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
+    tasks.push(tokio::spawn(appender));
     let writer = shelf::write(number, shared.clone(), writer, SmallRng::from_rng(&mut rng));
     let reader = shelf::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
     tasks.extend([tokio::spawn(writer), tokio::spawn(reader)]);
@@ -606,5 +611,6 @@ async fn inspect_all(shared: &Shared, client: &Client) -> Result<(), FsError> {
     }
     shelf::check(shared, client).await?;
     trees::inspect(shared, client).await?;
+    appends::inspect(shared, client).await?;
     files::inspect(shared, client).await
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ministry_storage::chunk_store::data_path;
-use ministry_types::{MinistryId, NodeId, ObjectId};
+use ministry_types::{MinistryId, NodeId};
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
@@ -450,19 +450,19 @@ impl Faults {
     /// Flips a bit of the data or of the checksums of a file. Returns `false` if the node does not have the one that
     /// was drawn.
     fn flip_bit(&mut self, world: &World, node: usize) -> bool {
-        let (number, object, page) = self.shared.with(|history| {
+        let (number, page, byte, object) = self.shared.with(|history| {
             let number = *history.slots.choose(&mut self.rng).expect("there are files");
             let file = &history.files.all[number];
-            (
-                number,
-                ObjectId { inode: file.inode, pg: file.pg },
-                self.rng.random_range(0..file.pages()),
-            )
+            let page = self.rng.random_range(0..file.pages());
+            let byte = self.rng.random_range(file.offset(page)..file.offset(page + 1));
+            (number, page, byte as usize, file.object(byte))
         });
         let (path, offset) = match self.rng.random_bool(0.8) {
-            true => (data_path(object), page * PAGE_BYTES + self.rng.random_range(0..PAGE_BYTES)),
-            // A block of header, then four bytes for each page.
-            false => (data_path(object).replace(".data", ".sum"), PAGE_BYTES + 4 * page),
+            true => (data_path(object), byte),
+            // A block of header, then four bytes for each block.
+            false => {
+                (data_path(object).replace(".data", ".sum"), PAGE_BYTES + byte / PAGE_BYTES * 4)
+            }
         };
         let mask = 1 << self.rng.random_range(0..8);
         let has_flipped = world.disk(node).damage(&path, offset as u64, mask);

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ministry_client::{Client, FileHandle, NewObject, OpenFlags};
+use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::operations::SetAttributes;
 use ministry_types::{Attributes, FsError, InodeId, Layout, ObjectId, SpaceChange};
 use rand::Rng;
@@ -23,7 +24,7 @@ use tokio::time::sleep;
 
 use crate::clients::me;
 use crate::history::{History, Shared};
-use crate::pages::{Change, Content, PAGE_BYTES};
+use crate::pages::{Change, Content, PAGE_BYTES, SECTOR_BYTES};
 use crate::run::CLIENTS;
 use crate::trace;
 use crate::world::World;
@@ -70,9 +71,17 @@ async fn create(
         client.create_and_open(&me(), parent, text, 0o644, flags, true).await?;
     let inode = attributes.inode;
     let (pages, writer) = (rng.random_range(PAGES), (slot != COMMON).then_some(slot % CLIENTS));
-    let pg = client.map().borrow().pgs.group_of(inode, 0).expect("the cluster has storage");
-    let file = shared
-        .with(|history| history.files.add((parent, name.to_owned()), (inode, pg), pages, writer));
+    let start = match rng.random_range(0..4) {
+        0 => (rng.random_range(1..8) * SECTOR_BYTES) as u64,
+        1 => CHUNK_BYTES - (pages / 2 * PAGE_BYTES) as u64,
+        _ => 0,
+    };
+    let groups = [0, (start + (pages * PAGE_BYTES) as u64) / CHUNK_BYTES].map(|chunk| {
+        client.map().borrow().pgs.group_of(inode, chunk).expect("the cluster has storage")
+    });
+    let file = shared.with(|history| {
+        history.files.add((parent, name.to_owned()), (inode, groups), (start, pages), writer)
+    });
     let open = Open { shared, client, file, handle: &handle };
     if !open.write(0..pages).await {
         return Err(FsError::TimedOut);
@@ -91,6 +100,10 @@ struct Open<'a> {
 }
 
 impl Open<'_> {
+    fn offset(&self, page: usize) -> u64 {
+        self.shared.with(|history| history.files.all[self.file].offset(page))
+    }
+
     fn ask(&self, pages: Range<usize>, content: Content) -> Change {
         self.shared.with(|history| history.files.ask(self.file, pages, content))
     }
@@ -100,17 +113,16 @@ impl Open<'_> {
     }
 
     async fn write(&self, pages: Range<usize>) -> bool {
-        let offset = (pages.start * PAGE_BYTES) as u64;
+        let offset = self.offset(pages.start);
         let change = self.ask(pages, Content::Records);
         let written = self.client.write(self.handle, offset, change.bytes()).await;
         self.answer(&change, written.map(drop))
     }
 
     async fn clear(&self, pages: Range<usize>, how: SpaceChange) -> bool {
-        let (offset, length) = (pages.start * PAGE_BYTES, pages.len() * PAGE_BYTES);
+        let (offset, length) = (self.offset(pages.start), pages.len() * PAGE_BYTES);
         let change = self.ask(pages, Content::Hole);
-        let cleared =
-            self.client.fallocate(self.handle, offset as u64, length as u64, how, true).await;
+        let cleared = self.client.fallocate(self.handle, offset, length as u64, how, true).await;
         self.answer(&change, cleared)
     }
 
@@ -120,7 +132,7 @@ impl Open<'_> {
         let change = self.ask(pages, Content::Cut);
         let mut result = Ok(());
         for size in &sizes[..1 + usize::from(extends)] {
-            let size = Some((size * PAGE_BYTES) as u64);
+            let size = Some(self.offset(*size));
             let set = SetAttributes { size, size_by_handle: true, ..SetAttributes::default() };
             let done = self.client.setattr_by(&me(), self.handle, set).await;
             result = result.and(done.map(drop));
@@ -136,6 +148,7 @@ impl Open<'_> {
             Some(client) => history.was_stopped[client],
             None => history.files.was_stopped(self.file),
         };
+        let had_loss = |history: &mut History| history.files.last_loss(self.file).is_some();
         let (view, forgets) = self.shared.with(|history| {
             let files = &history.files;
             (files.view(self.file, 0..files.all[self.file].pages()), files.forgets_syncs)
@@ -143,10 +156,14 @@ impl Open<'_> {
         let data_only = trace::tick().is_multiple_of(2);
         let synced = if forgets { Ok(()) } else { self.client.fsync(self.handle, data_only).await };
         trace::note(format_args!("sync of {}: {synced:?}", self.handle.inode()));
+        if synced.is_err() {
+            self.shared.with(|history| history.files.sync_failed(self.file));
+        }
         match synced {
             Ok(()) => self.shared.with(|history| history.files.synced(&view)),
             Err(FsError::TimedOut) => {}
-            Err(FsError::Damaged) if self.shared.with(may_have_lost) => {}
+            Err(FsError::Damaged)
+                if self.shared.with(may_have_lost) || self.shared.with(had_loss) => {}
             Err(FsError::NoSpace)
                 if self.shared.with(|history| history.files.full_until.is_some()) => {}
             Err(error) => trace::breach(format_args!("a sync was answered: {error}")),
@@ -155,11 +172,11 @@ impl Open<'_> {
     }
 
     async fn read(&self, pages: Range<usize>) -> Result<(), FsError> {
-        let (offset, length) = (pages.start * PAGE_BYTES, pages.len() * PAGE_BYTES);
+        let (offset, length) = (self.offset(pages.start), pages.len() * PAGE_BYTES);
         let view = self.shared.with(|history| history.files.view(self.file, pages));
         let may_be_damaged =
             || self.shared.with(|history| history.files.all[self.file].may_be_damaged);
-        let bytes = match self.client.read(self.handle, offset as u64, length).await {
+        let bytes = match self.client.read(self.handle, offset, length).await {
             Err(FsError::Damaged) if may_be_damaged() => return Ok(()),
             read => read?,
         };
@@ -249,7 +266,7 @@ pub async fn write_common(
     let open = Open { shared: &shared, client: &client, file, handle: &handle };
     let pages = shared.with(|history| history.files.all[file].pages());
     let mine = part * pages / parts..(part + 1) * pages / parts;
-    let bytes = (mine.start * PAGE_BYTES) as u64..(mine.end * PAGE_BYTES) as u64;
+    let bytes = open.offset(mine.start)..open.offset(mine.end);
     let _region = rng.random_bool(0.5).then(|| client.open_region(&handle, bytes));
     while !shared.is_stopping() {
         sleep(Duration::from_millis(rng.random_range(0..40))).await;
@@ -340,6 +357,7 @@ async fn replace(slot: usize, open: Open<'_>, rng: &mut SmallRng) -> Option<(usi
     });
     let mut removed = client.unlink(&me(), parent, name.as_bytes()).await;
     trace::note(format_args!("{name} is removed: {removed:?}"));
+    let mut may_be_reported = false;
     while !shared.is_stopping() {
         match removed {
             Ok(()) => {}
@@ -352,6 +370,8 @@ async fn replace(slot: usize, open: Open<'_>, rng: &mut SmallRng) -> Option<(usi
             {
                 name.push('+');
             }
+            // From the sync of the new file.
+            Err(FsError::Damaged) if may_be_reported => name.push('+'),
             Err(error) => trace::breach(format_args!("{name} cannot be replaced: {error}")),
         }
         let parent = match rng.random_bool(0.5) {
@@ -363,7 +383,10 @@ async fn replace(slot: usize, open: Open<'_>, rng: &mut SmallRng) -> Option<(usi
                 shared.with(|history| history.slots[slot] = new);
                 return Some((new, handle));
             }
-            Err(error) => removed = Err(error),
+            Err(error) => {
+                removed = Err(error);
+                may_be_reported = shared.with(|history| history.files.has_losses());
+            }
         }
     }
     None
@@ -461,17 +484,20 @@ pub fn compare_replicas(world: &World, files: &[Attributes]) {
     let Some(map) = world.map(0) else { return };
     for Attributes { inode, size, layout, .. } in files {
         let Layout::Chunked { truncates, .. } = layout else { continue };
-        let Some(pg) = map.pgs.group_of(*inode, 0) else { continue };
-        let object = ObjectId { inode: *inode, pg };
-        let nodes = map.pgs.get(pg).into_iter().flat_map(|group| &group.members);
-        let mut replicas = nodes.map(|id| {
-            let node = world.number(*id).expect("the members are nodes");
-            (node, world.stored(node, object, *size, truncates))
-        });
-        let Some((first, expected)) = replicas.next() else { continue };
-        for (node, found) in replicas {
-            if found != expected {
-                trace::breach(format_args!("inode {inode} differs on nodes {first} and {node}"));
+        // The rest is a hole.
+        let start = size.saturating_sub(((PAGES.end + 1) * PAGE_BYTES) as u64);
+        for bytes in [start..CHUNK_BYTES.min(*size), start.max(CHUNK_BYTES)..*size] {
+            let pg = map.pgs.group_of(*inode, bytes.start / CHUNK_BYTES);
+            let Some(pg) = pg.filter(|_| !bytes.is_empty()) else { continue };
+            let object = ObjectId { inode: *inode, pg };
+            let nodes = map.pgs.get(pg).into_iter().flat_map(|group| &group.members);
+            let mut replicas = nodes.map(|id| {
+                let node = world.number(*id).expect("the members are nodes");
+                (node, world.stored(node, object, bytes.clone(), truncates))
+            });
+            let Some((first, expected)) = replicas.next() else { continue };
+            if let Some((node, _)) = replicas.find(|(_, found)| *found != expected) {
+                trace::breach(format_args!("{object} differs on nodes {first} and {node}"));
             }
         }
     }

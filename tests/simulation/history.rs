@@ -17,6 +17,7 @@ use std::sync::Arc;
 use ministry_types::{Attributes, FileKind, FsError, InodeId, NodeId};
 use parking_lot::Mutex;
 
+use crate::appends::Logs;
 use crate::pages::Files;
 use crate::run::CLIENTS;
 use crate::shelf::Shelf;
@@ -120,6 +121,8 @@ pub struct History {
     pub trees: Vec<Tree>,
     /// The files with data on the storage nodes.
     pub files: Files,
+    /// The files to which all clients append.
+    pub logs: Logs,
     /// Those of them that are in use, by writer.
     pub slots: Vec<usize>,
     /// Those of them that were compared with the history at the end.

@@ -19,6 +19,7 @@
 //! A run succeeds if no invariant was violated and every planned fault took effect. A run in which
 //! a fault found no victim fails, because it proves nothing.
 
+mod appends;
 mod clients;
 mod clock;
 mod counters;
@@ -77,6 +78,7 @@ const PAIRS: u64 = 3;
 /// Events that must occur in at least one of the runs.
 const WANTED: &[&str] = &[
     "answers from caches",
+    "appends checked",
     "bit flip",
     "blackout",
     "blocks repaired",
@@ -93,6 +95,7 @@ const WANTED: &[&str] = &[
     "file pages read",
     "file pages written",
     "file syncs",
+    "file syncs failed",
     "file truncations",
     "files staged for storage",
     "files staged for the log",

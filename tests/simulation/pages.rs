@@ -3,7 +3,7 @@
 //! A page has one change at a time, whoever makes it. Every change of a file has a
 //! number, and the numbers grow. A written page contains its file, its own number and the number of
 //! the change in every record of 16 bytes, so that a mixed or misplaced page is detected. Bytes
-//! behind the end of a file count as zeros.
+//! behind the end of a file count as zeros. In some files the pages are not aligned to blocks, or lie around the border of two chunks.
 //!
 //! # Invariants
 //!
@@ -12,7 +12,7 @@
 //! later change of the page is acknowledged.
 //!
 //! If all nodes that were in sync lose power, changes after the last `fsync` may be undone, sector by
-//! sector. Truncations never are, because the minister has logged them. If a client that writes data later is
+//! sector. The next `fsync` of their writer then fails. Truncations are never undone, because the minister has logged them. If a client that writes data later is
 //! stopped, others may not see its last changes until it runs again.
 //!
 //! If a disk fills up suddenly, storage may reject data that a client has kept. Its next `fsync` says so (decision 0018).
@@ -26,14 +26,15 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use ministry_types::{FsError, InodeId, PgId};
+use ministry_types::limits::CHUNK_BYTES;
+use ministry_types::{FsError, InodeId, ObjectId, PgId};
 
 use crate::trace;
 
 /// Size of a page: the unit of all changes.
 pub const PAGE_BYTES: usize = 4096;
 /// The unit that a disk writes as a whole when it loses power.
-const SECTOR_BYTES: usize = 512;
+pub const SECTOR_BYTES: usize = 512;
 
 /// What a change leaves in its pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,6 +80,8 @@ struct Page {
     flipped_at: Option<u64>,
     /// Its newest change is under way, or its outcome is unknown.
     is_changing: bool,
+    /// The newest change that was acknowledged, until a sync has ended.
+    acknowledged: Option<Known>,
 }
 
 /// A file of the workload.
@@ -90,8 +93,10 @@ pub struct File {
     pub name: String,
     /// Its inode.
     pub inode: InodeId,
-    /// The placement group of its only chunk.
-    pub pg: PgId,
+    /// Offset of its first page.
+    start: u64,
+    /// The placement groups of its first two chunks. They are equal if the pages lie in the first.
+    groups: [PgId; 2],
     /// Whether its writer has begun to remove it.
     pub is_removed: bool,
     /// The first page of the last acknowledged change.
@@ -103,9 +108,26 @@ pub struct File {
     writer: Option<usize>,
     /// A bit has flipped while no other node was in sync.
     pub may_be_damaged: bool,
+    /// When a sync last failed. That may have reported the loss of any change which began before.
+    sync_failed_at: u64,
 }
 
 impl File {
+    /// Returns the offset of a page.
+    pub fn offset(&self, page: usize) -> u64 {
+        self.start + (page * PAGE_BYTES) as u64
+    }
+
+    /// Returns the object that stores a byte.
+    pub fn object(&self, offset: u64) -> ObjectId {
+        ObjectId { inode: self.inode, pg: self.groups[(offset / CHUNK_BYTES) as usize] }
+    }
+
+    /// Returns whether a read can see a part of a change: each page lies in two blocks.
+    fn is_unaligned(&self) -> bool {
+        !self.start.is_multiple_of(PAGE_BYTES as u64)
+    }
+
     /// Returns whether all changes of these pages are acknowledged.
     pub fn is_at_rest(&self, pages: Range<usize>) -> bool {
         self.pages[pages].iter().all(|page| !page.is_changing)
@@ -128,7 +150,14 @@ pub struct View {
     file: usize,
     first: usize,
     began: u64,
-    pages: Vec<(Known, u64)>,
+    pages: Vec<PageView>,
+}
+
+#[derive(Debug)]
+struct PageView {
+    known: Known,
+    synced: u64,
+    acknowledged: Option<Known>,
 }
 
 /// Numbers of checked events.
@@ -140,6 +169,8 @@ pub struct PageCounts {
     pub read: u64,
     /// Acknowledged syncs.
     pub syncs: u64,
+    /// Syncs that have failed.
+    pub failed_syncs: u64,
     /// Changes that failed because a disk was full.
     pub without_space: u64,
     /// Acknowledged truncations.
@@ -205,8 +236,8 @@ impl Files {
     pub fn add(
         &mut self,
         (parent, name): (InodeId, String),
-        (inode, pg): (InodeId, PgId),
-        pages: usize,
+        (inode, groups): (InodeId, [PgId; 2]),
+        (start, pages): (u64, usize),
         writer: Option<usize>,
     ) -> usize {
         let known = Known { since: trace::tick(), ..Known::default() };
@@ -217,13 +248,15 @@ impl Files {
             synced_at: None,
             flipped_at: None,
             is_changing: false,
+            acknowledged: None,
         };
         let pages = vec![page; pages];
         self.all.push(File {
             parent,
             name,
             inode,
-            pg,
+            start,
+            groups,
             is_removed: false,
             pages,
             newest_page: 0,
@@ -231,13 +264,14 @@ impl Files {
             under_way: 0,
             writer,
             may_be_damaged: false,
+            sync_failed_at: 0,
         });
         self.all.len() - 1
     }
 
     /// Returns the placement groups of the files that are being written.
     pub fn being_written(&self) -> impl Iterator<Item = PgId> {
-        self.all.iter().filter(|file| file.under_way > 0).map(|file| file.pg)
+        self.all.iter().filter(|file| file.under_way > 0).flat_map(|file| file.groups)
     }
 
     /// Records that a group has lost all nodes that were in sync, and with them unsynced data.
@@ -250,9 +284,19 @@ impl Files {
         self.losses.get(&pg).is_some_and(|lost| *lost >= since)
     }
 
+    /// Returns whether that has happened to any group.
+    pub fn has_losses(&self) -> bool {
+        !self.losses.is_empty()
+    }
+
+    /// Returns when that last happened to a group of a file.
+    pub fn last_loss(&self, file: usize) -> Option<u64> {
+        self.all[file].groups.iter().filter_map(|pg| self.losses.get(pg)).max().copied()
+    }
+
     /// Records that a group goes on with a member that was last in sync at this time.
     pub fn resumed(&mut self, pg: PgId, in_sync_until: u64) {
-        let files = self.all.iter_mut().filter(|file| file.pg == pg);
+        let files = self.all.iter_mut().filter(|file| file.groups.contains(&pg));
         for page in files.flat_map(|file| &mut file.pages) {
             if page.synced_at.is_none_or(|at| at >= in_sync_until) {
                 page.synced = 0;
@@ -324,7 +368,9 @@ impl Files {
         self.all[file].newest_page = pages.start;
         for page in pages.clone() {
             self.all[file].pages[page].is_changing = false;
-            self.learn(file, page, Known { number, since: began, is_torn: false });
+            let known = Known { number, since: began, is_torn: false };
+            self.all[file].pages[page].acknowledged = Some(known);
+            self.learn(file, page, known);
             // In its own directory, a client logs a truncation later.
             if content == Content::Cut && self.all[file].parent == InodeId::ROOT {
                 let page = &mut self.all[file].pages[page];
@@ -343,21 +389,40 @@ impl Files {
     pub fn view(&self, file: usize, pages: Range<usize>) -> View {
         let first = pages.start;
         let pages = &self.all[file].pages[pages];
-        let pages = pages.iter().map(|page| (page.known, page.synced)).collect();
-        View { file, first, began: trace::tick(), pages }
+        let view = |&Page { known, synced, acknowledged, .. }: &Page| PageView {
+            known,
+            synced,
+            acknowledged,
+        };
+        View { file, first, began: trace::tick(), pages: pages.iter().map(view).collect() }
     }
 
     /// Records an acknowledged sync of the pages that were viewed before it.
     pub fn synced(&mut self, view: &View) {
         self.counts.syncs += 1;
-        for (place, (known, _)) in view.pages.iter().enumerate() {
-            if !self.may_be_lost(view.file, known) {
-                let page = &mut self.all[view.file].pages[view.first + place];
-                if known.number > page.synced {
-                    (page.synced, page.synced_at) = (known.number, Some(trace::tick()));
-                }
+        let file = &self.all[view.file];
+        let excused_until = self.stopped(view.file).max(self.full_until).unwrap_or(0);
+        let excused_until = excused_until.max(file.sync_failed_at);
+        // The sync would have reported the loss of a change by its own client.
+        let is_vouched_for = |change: &Known| file.writer.is_some() && change.since > excused_until;
+        let certain = |page: &PageView| {
+            let known = Some(page.known).filter(|known| !self.may_be_lost(view.file, known));
+            let changes = known.into_iter().chain(page.acknowledged.filter(is_vouched_for));
+            changes.map(|change| change.number).max().unwrap_or(0)
+        };
+        let certain: Vec<u64> = view.pages.iter().map(certain).collect();
+        for (page, number) in self.all[view.file].pages[view.first..].iter_mut().zip(certain) {
+            page.acknowledged.take_if(|change| change.number <= number);
+            if number > page.synced {
+                (page.synced, page.synced_at) = (number, Some(trace::tick()));
             }
         }
+    }
+
+    /// Records a sync that has failed.
+    pub fn sync_failed(&mut self, file: usize) {
+        self.counts.failed_syncs += 1;
+        self.all[file].sync_failed_at = trace::tick();
     }
 
     /// Checks the bytes of a read of the pages that were viewed before it.
@@ -371,7 +436,7 @@ impl Files {
 
     fn check_page(&mut self, view: &View, place: usize, bytes: &[u8]) {
         let (file, number) = (view.file, view.first + place);
-        let (known, synced) = &view.pages[place];
+        let PageView { known, synced, .. } = &view.pages[place];
         let may_be_lost = self.may_be_lost(file, known);
         let page = &self.all[file].pages[number];
         let synced = page.synced.min(*synced);
@@ -382,15 +447,16 @@ impl Files {
         if sectors.is_empty() {
             sectors.push(Some(0));
         }
-        let last_loss = self.losses.get(&self.all[file].pg);
-        if sectors.contains(&None) && page.flipped_at.is_some_and(|at| Some(&at) <= last_loss) {
+        let last_loss = self.last_loss(file);
+        if sectors.contains(&None) && page.flipped_at.is_some_and(|at| Some(at) <= last_loss) {
             self.counts.flips_served += 1;
             return;
         }
         let is_torn = sectors.len() > 1;
         let explained = sectors.iter().map(|sector| page.explain((*sector)?, oldest));
         let seen = explained.min().flatten();
-        let Some(seen) = seen.filter(|_| !is_torn || may_be_lost || known.is_torn) else {
+        let may_be_torn = may_be_lost || known.is_torn || self.all[file].is_unaligned();
+        let Some(seen) = seen.filter(|_| !is_torn || may_be_torn) else {
             return trace::breach(format_args!(
                 "a {} of {} shows {sectors:?}: page {number}, known {}, synced {synced}, all {:?}",
                 if may_be_lost { "synced page" } else { "page" },
@@ -414,7 +480,7 @@ impl Files {
     }
 
     fn may_be_lost(&self, file: usize, known: &Known) -> bool {
-        let loss = self.losses.get(&self.all[file].pg).copied();
+        let loss = self.last_loss(file);
         loss.max(self.stopped(file)).max(self.full_until).is_some_and(|time| time >= known.since)
     }
 }

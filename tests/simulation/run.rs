@@ -442,6 +442,8 @@ impl Run {
             ("file pages read with a flipped bit", pages.flips_served),
             ("file changes without space", pages.without_space),
             ("file syncs", pages.syncs),
+            ("file syncs failed", pages.failed_syncs),
+            ("appends checked", self.shared.with(|history| history.logs.checked)),
             ("file truncations", pages.cuts),
             ("file holes", pages.holes),
             ("reigns", self.world.replicas.newest_reign(MinistryId::ROOT.0).0),

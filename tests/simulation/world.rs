@@ -467,11 +467,13 @@ impl World {
         &self,
         number: usize,
         object: ObjectId,
-        size: u64,
+        bytes: std::ops::Range<u64>,
         truncates: &[TruncateMark],
     ) -> Result<Bytes, ChunkError> {
         let chunks = self.machines[number].chunks.as_ref().expect("the node is running");
-        chunks.read(object, 0, size as usize, truncates).map(|out| out.data)
+        chunks
+            .read(object, bytes.start, (bytes.end - bytes.start) as usize, truncates)
+            .map(|out| out.data)
     }
 
     /// Returns whether this process of a node is still running.
