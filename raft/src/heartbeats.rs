@@ -147,12 +147,36 @@ impl Heartbeats {
         is_answered && applied == metrics.last_log_index && !is_changing(&metrics)
     }
 
-    /// Runs openraft's timer, which starts elections, while the leader is silent.
+    /// Stands for election when the lease of a silent leader has expired. openraft's timer makes all further attempts.
+    /// It would wait for a whole election timeout after the lease.
     async fn watch_leader(&self) {
+        // An elector that has followed no leader since its start may have granted a lease before.
+        let mut tried_after = *self.followed.lock();
         loop {
-            let (missed, now) = (*self.followed.lock() + self.timings.election_min, Instant::now());
+            let (followed, now) = (*self.followed.lock(), Instant::now());
+            let missed = followed + self.timings.election_min;
             self.raft.runtime_config().tick(missed <= now);
-            sleep_until(missed.max(now + self.timings.heartbeat)).await;
+            let mut next = missed.max(now + self.timings.heartbeat);
+            if missed <= now && followed != tried_after {
+                let turn = followed + self.timings.election_max + self.turn();
+                if turn <= now {
+                    tried_after = followed;
+                    // With a pre-vote, so a leader that others still hear stays.
+                    let _stopped = self.raft.trigger().elect(true).await.is_err();
+                } else {
+                    next = next.min(turn);
+                }
+            }
+            sleep_until(next).await;
         }
+    }
+
+    /// Returns how long this voter lets others stand first, so that the votes are not split.
+    fn turn(&self) -> Duration {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let voters = metrics.membership_config.membership().voter_ids();
+        let before = voters.filter(|id| *id < metrics.id && Some(*id) != metrics.current_leader);
+        self.timings.heartbeat / 5 + self.timings.heartbeat * before.count() as u32
     }
 }
