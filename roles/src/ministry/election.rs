@@ -14,12 +14,14 @@ use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Epoch, InodeId};
 use ministry_wire::minister::{Refusal, ReignId};
 use ministry_wire::node::Appointment;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::replica::{ReignState, Replica};
 
 /// Interval between two attempts.
 const TRY_AGAIN: Duration = Duration::from_millis(40);
+/// How long the request of a client waits for an appointed member. Less than the time of an attempt.
+const HOLD_MAX: Duration = Duration::from_secs(1);
 /// Time after which a member that has not begun its reign gives up. The president appoints anew.
 const GIVE_UP: Duration = Duration::from_secs(10);
 /// Additional time for a member that has begun its reign and collects the clients' reports.
@@ -90,6 +92,29 @@ impl Replica {
         }
     }
 
+    /// Waits until this node serves, if it is appointed, for at most [`HOLD_MAX`]. A client that is refused would
+    /// pause for longer than the election takes.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn await_reign(&self) {
+        let (began, mut map) = (self.began.notified(), self.context.map.clone());
+        if self.serves().is_some() {
+            return;
+        }
+        let is_of_another = map.wait_for(|map| {
+            map.ministries.get(&self.ministry).and_then(|entry| entry.minister)
+                != Some(self.context.me)
+        });
+        tokio::select! {
+            biased;
+            _ = is_of_another => {}
+            () = began => {}
+            () = sleep(HOLD_MAX) => {}
+        }
+    }
+
     /// Waits until a member that stands for election must give up.
     async fn overdue(&self, epoch: Epoch) {
         sleep(GIVE_UP).await;
@@ -102,6 +127,7 @@ impl Replica {
         let ministry = self.ministry;
         self.await_map(appointment.epoch).await;
         loop {
+            let next = Instant::now() + TRY_AGAIN;
             if !self.group.status().initialised
                 && let Err(error) = self.group.initialize(appointment.members.clone()).await
             {
@@ -114,14 +140,10 @@ impl Replica {
                 self.await_lead().await;
             }
             if self.group.status().is_leader {
-                match self.begin(appointment).await {
-                    Ok(()) => return,
-                    Err(error) => {
-                        tracing::debug!(%ministry, %error, "the reign could not begin yet")
-                    }
-                }
+                let Err(error) = self.begin(appointment).await else { return };
+                tracing::debug!(%ministry, %error, "the reign could not begin yet");
             }
-            sleep(TRY_AGAIN).await;
+            sleep_until(next).await;
         }
     }
 
@@ -207,6 +229,7 @@ impl Replica {
         ));
         self.sessions.begin(known, Instant::now());
         self.serving.store(epoch.0, Ordering::Release);
+        self.began.notify_waiters();
         let accession = Accession { replica: self, epoch, is_complete: false };
         self.reclaim_all(epoch).await?;
         accession.complete();

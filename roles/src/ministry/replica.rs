@@ -19,7 +19,7 @@ use ministry_types::{
 use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, Refusal, ReignId};
 use ministry_wire::node::{GroupReport, LeaderReport};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use super::append_turns::AppendTurns;
@@ -68,6 +68,8 @@ pub struct Replica {
     pub(super) sessions: Sessions,
     /// The epoch under which this node serves; 0: it does not.
     pub(super) serving: AtomicU64,
+    /// Signals that it has begun to serve.
+    pub(super) began: Notify,
     /// Epoch of the newest appointment known here, of any member.
     pub(super) newest: watch::Sender<Epoch>,
     /// Soft state of the reign.
@@ -135,6 +137,7 @@ impl Replica {
             context,
             sessions: Sessions::default(),
             serving: AtomicU64::new(0),
+            began: Notify::new(),
             newest: watch::Sender::new(Epoch(0)),
             reign_state: ArcSwap::new(reign_state),
             inventory: Mutex::default(),

@@ -54,8 +54,9 @@ impl MinistryService {
         }
     }
 
-    fn replica(&self, ministry: MinistryId) -> Result<Arc<Replica>, Refusal> {
-        self.shared.replicas.get(ministry).ok_or_else(|| {
+    /// Returns the replica of a ministry. Waits a moment if it is about to become minister.
+    async fn replica(&self, ministry: MinistryId) -> Result<Arc<Replica>, Refusal> {
+        let replica = self.shared.replicas.get(ministry).ok_or_else(|| {
             let map = self.shared.log.map();
             let map = map.borrow();
             let entry = map.ministries.get(&ministry);
@@ -64,7 +65,12 @@ impl MinistryService {
                 epoch: entry.map_or(Epoch(0), |entry| entry.epoch),
                 hint: entry.and_then(|entry| entry.minister),
             }
-        })
+        })?;
+        if replica.serves().is_none() {
+            // Boxed, because the future of each request contains this one.
+            Box::pin(replica.await_reign()).await;
+        }
+        Ok(replica)
     }
 }
 
@@ -117,7 +123,7 @@ impl Ministry for MinistryService {
         ministry: MinistryId,
         session: SessionId,
     ) -> Result<KeepAliveReply, Refusal> {
-        self.replica(ministry)?.open_session(session, self.client()).await
+        self.replica(ministry).await?.open_session(session, self.client()).await
     }
 
     async fn close_session(
@@ -126,7 +132,7 @@ impl Ministry for MinistryService {
         ministry: MinistryId,
         session: SessionId,
     ) -> Result<(), Refusal> {
-        self.replica(ministry)?.close_session(session, self.client()).await
+        self.replica(ministry).await?.close_session(session, self.client()).await
     }
 
     async fn keep_alive(
@@ -134,7 +140,7 @@ impl Ministry for MinistryService {
         _: Context,
         request: KeepAliveRequest,
     ) -> Result<KeepAliveReply, Refusal> {
-        self.replica(request.ministry)?.keep_alive(request, self.client()).await
+        self.replica(request.ministry).await?.keep_alive(request, self.client()).await
     }
 
     async fn change(self, _: Context, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
@@ -144,7 +150,7 @@ impl Ministry for MinistryService {
             self.activity.count(request.caller.uid, request.operation.routing_inode(), |load| {
                 load.changes += 1
             });
-            self.replica(request.ministry)?.change(request, self.client()).await
+            self.replica(request.ministry).await?.change(request, self.client()).await
         });
         counted(operation, |reply| reply.result.is_err(), served).await
     }
@@ -158,7 +164,7 @@ impl Ministry for MinistryService {
                     load.changes += 1
                 });
             }
-            self.replica(request.ministry)?.journal(request, self.client()).await
+            self.replica(request.ministry).await?.journal(request, self.client()).await
         });
         counted("journal", |reply| reply.error.is_some(), served).await
     }
@@ -169,7 +175,7 @@ impl Ministry for MinistryService {
             let _room = self.shared.admission.admit(answer_bytes(&request.query))?;
             self.activity
                 .count(request.caller.uid, request.query.routing_inode(), |load| load.queries += 1);
-            self.replica(request.ministry)?.query(request, self.client()).await
+            self.replica(request.ministry).await?.query(request, self.client()).await
         });
         counted(operation, |reply| reply.result.is_err(), served).await
     }
@@ -179,7 +185,7 @@ impl Ministry for MinistryService {
     }
 
     async fn reclaim(self, _: Context, request: ReclaimRequest) -> Result<ReclaimReply, Refusal> {
-        self.replica(request.ministry)?.reclaim(request, self.client()).await
+        self.replica(request.ministry).await?.reclaim(request, self.client()).await
     }
 
     async fn append_turn(
@@ -189,7 +195,7 @@ impl Ministry for MinistryService {
         session: SessionId,
         inode: InodeId,
     ) -> Result<Result<AppendTurn, FsError>, Refusal> {
-        self.replica(ministry)?.append_turn(session, inode, self.client()).await
+        self.replica(ministry).await?.append_turn(session, inode, self.client()).await
     }
 
     async fn end_turn(
@@ -200,11 +206,11 @@ impl Ministry for MinistryService {
         inode: InodeId,
         turn: u64,
     ) -> Result<(), Refusal> {
-        self.replica(ministry)?.end_turn(session, inode, turn, self.client()).await
+        self.replica(ministry).await?.end_turn(session, inode, turn, self.client()).await
     }
 
     async fn own(self, _: Context, request: OwnRequest) -> Result<OwnReply, Refusal> {
-        self.replica(request.ministry)?.own(request, self.client()).await
+        self.replica(request.ministry).await?.own(request, self.client()).await
     }
 
     async fn write_rights(
@@ -212,11 +218,11 @@ impl Ministry for MinistryService {
         _: Context,
         request: WriteRightsRequest,
     ) -> Result<WriteRightsReply, Refusal> {
-        self.replica(request.ministry)?.write_rights(request, self.client()).await
+        self.replica(request.ministry).await?.write_rights(request, self.client()).await
     }
 
     async fn recalls(self, _: Context, request: RecallsRequest) -> Result<RecallsReply, Refusal> {
-        self.replica(request.ministry)?.recalls(request, self.client()).await
+        self.replica(request.ministry).await?.recalls(request, self.client()).await
     }
 
     async fn leases(
@@ -224,7 +230,7 @@ impl Ministry for MinistryService {
         _: Context,
         request: LeasesRequest,
     ) -> Result<Option<ObjectLeases>, Refusal> {
-        self.replica(request.ministry)?.leases(request, self.client()).await
+        self.replica(request.ministry).await?.leases(request, self.client()).await
     }
 
     async fn await_lock(
@@ -232,6 +238,6 @@ impl Ministry for MinistryService {
         _: Context,
         request: AwaitLockRequest,
     ) -> Result<LockProgress, Refusal> {
-        self.replica(request.ministry)?.await_lock(request, self.client()).await
+        self.replica(request.ministry).await?.await_lock(request, self.client()).await
     }
 }

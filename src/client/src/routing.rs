@@ -180,8 +180,9 @@ impl Ministries {
     pub async fn after_doubt(&self, doubt: UnknownReason, backoff: &mut Backoff) {
         let _waiting = trace::waiting(Stage::Retry);
         metrics::counter!("ministry_client_retries_total", "reason" => doubt.word()).increment(1);
-        if doubt != UnknownReason::Moved {
-            self.pause(self.maps.newest().version.next(), backoff).await;
+        match doubt {
+            UnknownReason::Moved => *backoff = Backoff::new(),
+            _ => self.pause(self.maps.newest().version.next(), backoff).await,
         }
     }
 
@@ -190,8 +191,12 @@ impl Ministries {
         self.maps.doubt();
         let mut maps = self.maps.watch();
         let wait = backoff.wait(&self.rng);
-        // Both results are fine: the next attempt uses the newest map.
-        let _ = timeout(wait, maps.wait_for(|map| map.version >= version)).await;
+        let is_awaited = maps.borrow().version < version;
+        let has_come = timeout(wait, maps.wait_for(|map| map.version >= version)).await.is_ok();
+        if is_awaited && has_come {
+            // A new minister may get this map a moment later than the client.
+            *backoff = Backoff::new();
+        }
     }
 
     fn route(&self, ministry: MinistryId) -> Option<Route> {

@@ -44,8 +44,10 @@ impl Keeper {
                     let (Some(sessions), Some(session)) =
                         (self.sessions.upgrade(), self.session.upgrade()) else { return };
                     told = epoch;
-                    // If this fails, the reply to the next keep-alive leads here again.
-                    let _told = sessions.reclaim(&session, None).await.is_ok();
+                    if sessions.reclaim(&session, None).await.is_err() {
+                        // The new minister serves nobody until it has this reclaim. A keep-alive retries it.
+                        due = Instant::now();
+                    }
                     continue;
                 }
             };
