@@ -2,6 +2,7 @@
 //! cluster must recover each time.
 
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use ministry_tests::load::{Kind, Load};
@@ -137,4 +138,28 @@ fn an_unsynced_append_does_not_harm_synced_bytes_of_its_block() {
         tail.iter().filter(|byte| **byte == 0).count(),
         tail.len()
     );
+}
+
+#[test]
+fn fsync_reports_unsynced_data_after_a_crash_of_all_nodes_and_not_after_a_restart() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let file = std::fs::File::create_new(cluster.mount(0).join("file")).unwrap();
+    file.write_all_at(&[b's'; 1 << 20], 0).and_then(|()| file.sync_all()).unwrap();
+    // The read returns when storage has the data.
+    let write = || {
+        file.write_all_at(&[b'a'; 4096], 0).unwrap();
+        file.read_exact_at(&mut [0], 0).unwrap();
+    };
+    write();
+    (0..3).for_each(|node| cluster.stop_node(node));
+    cluster.start_all();
+    file.sync_all().expect("the nodes have synced everything at their end");
+
+    cluster.wait_until_healthy();
+    write();
+    cluster.kill_all(false);
+    cluster.start_all();
+    assert_eq!(file.sync_all().map_err(|error| error.raw_os_error()), Err(Some(libc::EIO)));
+    write();
+    file.sync_all().expect("a loss is reported once");
 }

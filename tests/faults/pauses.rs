@@ -5,7 +5,7 @@
 //! test. `MINISTRY_FAULT` selects faults by a part of their name.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ministry_tests::load::{Kind, Load};
 use ministry_tests::loop_disk::LoopDisk;
@@ -16,6 +16,8 @@ use crate::{GOING_ON, Seed};
 
 /// Duration of a fault.
 const LASTS: Duration = Duration::from_secs(2);
+/// Longer pauses are printed with the orders of the president.
+const GOAL: Duration = Duration::from_secs(1);
 /// Rounds after which a new cluster is started, because the load and its verification grow.
 const ROUNDS_PER_CLUSTER: u64 = 10;
 
@@ -84,12 +86,20 @@ fn measure(fault: Fault, rounds: u64, loop_disks: bool, seed: &mut Seed) -> Vec<
     for _ in 0..rounds {
         let running = load.start(cluster.mount(0));
         sleep(seed.millis(200..400));
+        let began = Instant::now();
         fault(&mut cluster);
         running.wait_until_all_go_on(GOING_ON);
         load = running.stop();
-        pauses.extend(
-            PLACES.iter().flat_map(|(_, name)| load.operations(name)).map(|one| one.took()).max(),
-        );
+        let of_place = |(_, name): &(Kind, &'static str)| {
+            load.operations(name).iter().map(|one| (one.took(), one.began, *name)).max()
+        };
+        let (pause, at, name) = PLACES.iter().filter_map(of_place).max().expect("the load ran");
+        if pause >= GOAL {
+            let after = at.saturating_duration_since(began);
+            println!("{name} waited for {pause:.2?}, from {after:.2?} after the fault began");
+            println!("{}", cluster.ctl(&["events"]).ok());
+        }
+        pauses.push(pause);
         cluster.wait_until_serving();
         cluster.wait_until_healthy();
         load.verify(cluster.mount(1));
