@@ -164,7 +164,8 @@ fn place(
         let text = format!("node {} is taking the placement group over", shared.me.short());
         return Err(DataError::Waiting(text));
     }
-    shared.requests.fetch_add(u64::from(request.forwarded.is_none()), Ordering::Relaxed);
+    let is_of_client = request.forwarded.is_none() && !request.action.is_urgent();
+    shared.requests.fetch_add(is_of_client.into(), Ordering::Relaxed);
     validate_request(&map, caller.peer(), request, payload)?;
     let claim = claim(request, payload);
     claim.map(|claim| shared.ranges.enter((request.pg, request.inode), claim)).transpose()

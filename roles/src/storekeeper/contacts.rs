@@ -5,6 +5,9 @@
 //! the in-sync sets of its groups, or replaces this node. A silent member that is being brought up to
 //! date is given up here.
 //!
+//! A master that has clients asks all its slaves, also those that it does not wait for. Otherwise each master would find a cut
+//! link only with its next write, and a program that writes to several of them would wait for one after the other.
+//!
 //! The report names all members that this node does not reach, or none. So the president can tell a
 //! member that is cut off from a master that is.
 //!
@@ -15,6 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ministry_types::NodeId;
@@ -26,21 +30,26 @@ use super::loans::ask_for_loans;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of looks without a reply after which a member counts as silent.
 const SILENT_LOOKS: u32 = 4;
+/// Number of looks after the last request of a client in which all slaves are asked.
+const BUSY_LOOKS: u32 = 50;
 
 /// Looks for silent members until the storekeeper stops.
 pub(super) async fn watch(shared: Arc<Shared>) {
     // The number of replies of each member, and the looks since the last one.
     let mut known = BTreeMap::<NodeId, (u64, u32)>::new();
+    let (mut requests, mut busy_looks) = (0, 0u32);
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
+        let before = std::mem::replace(&mut requests, shared.requests.load(Ordering::Relaxed));
+        busy_looks = if requests == before { busy_looks.saturating_sub(1) } else { BUSY_LOOKS };
         let joining = shared.groups.all_joining();
         let mut awaited: BTreeSet<NodeId> = joining.iter().map(|(_, node)| *node).collect();
         awaited.extend(shared.backlogs.awaited());
         for (pg, since) in shared.groups.all_taking() {
             awaited.extend(shared.in_sync_slaves(pg, since));
         }
-        if known.values().any(|(_, looks)| *looks > 0) {
-            // One member is late. The president must know which of the others this node reaches.
+        // If one member is late, the president must know which of the others this node reaches.
+        if busy_looks > 0 || known.values().any(|(_, looks)| *looks > 0) {
             awaited.extend(shared.fellow_members());
         }
         known.retain(|node, _| awaited.contains(node));
