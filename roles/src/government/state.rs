@@ -157,6 +157,11 @@ impl Government {
         self.nodes.iter().map(|(id, node)| (*id, &node.profile, node.condition))
     }
 
+    /// Returns what a node has reported about itself.
+    pub fn profile(&self, node: NodeId) -> Option<&NodeProfile> {
+        self.nodes.get(&node).map(|known| &known.profile)
+    }
+
     /// Returns whether the data and roles of a node are being moved to others.
     pub fn is_draining(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|known| known.draining)

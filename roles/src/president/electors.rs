@@ -9,7 +9,7 @@ use super::view::{Decision, View};
 use crate::government::Order;
 
 /// Raises the number of electors to the largest odd number that the answering nodes allow, at most
-/// [`ELECTORS_MAX`]. Otherwise replaces one that is gone for good or drained.
+/// [`ELECTORS_MAX`]. Otherwise replaces one that is gone for good or drained, or one whose failure domain has too many.
 ///
 /// An elector that is down still counts for the majority. It is never removed without replacement,
 /// unless it is drained. The next electors must have a majority that answers.
@@ -37,26 +37,35 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
     let is_gone = |node: &NodeId| {
         is_drained(node) || view.silence(*node) >= view.recovery.replace_elector_after.get()
     };
-    let new = || registered.iter().copied().filter(|node| !present.contains(node));
+    let outside: BTreeSet<NodeId> = registered.difference(&present).copied().collect();
+    let without = |node: NodeId| present.iter().copied().filter(move |other| *other != node);
+    let gone = || present.iter().copied().filter(is_gone);
     let (electors, why) = if view.government.electors().len() < target {
-        let missing = target.saturating_sub(present.len());
-        let why = format!("{} nodes answer", answering.len());
-        (present.iter().copied().chain(new().take(missing)).collect::<BTreeSet<_>>(), why)
-    } else {
-        let gone = || present.iter().copied().filter(is_gone);
-        let leaving = gone().find(is_drained).or_else(|| gone().next())?;
-        let others = present.iter().copied().filter(|node| *node != leaving);
-        let electors: BTreeSet<NodeId> = match new().next() {
-            Some(new) => others.chain([new]).collect(),
+        (fill(view, present.clone(), outside, target), format!("{} nodes answer", answering.len()))
+    } else if let Some(leaving) = gone().find(is_drained).or_else(|| gone().next()) {
+        let others = without(leaving).collect();
+        let electors = if !outside.is_empty() {
+            fill(view, others, outside, present.len())
+        } else if is_drained(&leaving) && target >= 3 {
             // One elector more leaves, so that their number stays odd.
-            None if is_drained(&leaving) && target >= 3 => {
-                let mut others: Vec<NodeId> = others.collect();
-                others.sort_by_key(|node| (!answering.contains(node), *node != view.me, *node));
-                others.into_iter().take(target).collect()
-            }
-            None => return None,
+            fill(view, BTreeSet::new(), others, target)
+        } else {
+            return None;
         };
         (electors, format!("node {} is drained or gone", leaving.short()))
+    } else {
+        let count = |node: &NodeId| in_domain(view, &present, *node);
+        let leaving = without(view.me).max_by_key(count)?;
+        let is_better = count(&leaving) >= outside.iter().map(count).min()? + 2;
+        if !is_better || !present.is_subset(&answering) {
+            return None;
+        }
+        let why = format!(
+            "the failure domain of node {} had {} electors",
+            leaving.short(),
+            count(&leaving)
+        );
+        (fill(view, without(leaving).collect(), outside, present.len()), why)
     };
     let answer = electors.iter().filter(|node| answering.contains(node)).count();
     if answer <= electors.len() / 2 || electors == *view.government.electors() {
@@ -69,4 +78,29 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
         view.government.electors().len(),
     );
     Some(Decision { order: Order::SetElectors { electors }, reason })
+}
+
+/// Adds candidates until there are `count` electors. Prefers nodes that answer, the president, and failure domains with
+/// few electors.
+fn fill(
+    view: &View<'_>,
+    mut electors: BTreeSet<NodeId>,
+    mut candidates: BTreeSet<NodeId>,
+    count: usize,
+) -> BTreeSet<NodeId> {
+    while electors.len() < count {
+        let rank = |node: &NodeId| {
+            (!view.answers(*node), *node != view.me, in_domain(view, &electors, *node))
+        };
+        let Some(best) = candidates.iter().copied().min_by_key(rank) else { break };
+        candidates.remove(&best);
+        electors.insert(best);
+    }
+    electors
+}
+
+/// Returns how many of these electors are in the failure domain of a node.
+fn in_domain(view: &View<'_>, electors: &BTreeSet<NodeId>, node: NodeId) -> usize {
+    let domain = |node| view.government.profile(node).map(|profile| &profile.failure_domain);
+    electors.iter().filter(|elector| domain(**elector) == domain(node)).count()
 }
