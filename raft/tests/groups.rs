@@ -659,6 +659,14 @@ fn trace(seed: u64) -> Vec<String> {
             cluster.restart(leader).await;
             cluster.all_have(&numbers, commands).await;
         }
+        // Only an election without a previous leader has random timeouts.
+        for number in numbers {
+            cluster.kill(number).await;
+        }
+        for number in numbers {
+            cluster.restart(number).await;
+        }
+        trace.push(format!("{} {:?}", cluster.leader(&numbers).await, started.elapsed()));
         trace
     })
 }
@@ -667,4 +675,18 @@ fn trace(seed: u64) -> Vec<String> {
 fn the_same_seed_gives_the_same_run() {
     assert_eq!(trace(7), trace(7));
     assert_ne!(trace(7), trace(8));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_is_elected_soon_after_the_lease_of_the_last_one() {
+    let (numbers, settings) = ([1, 2, 3, 4, 5], Settings::simulation(1));
+    let mut cluster = Cluster::with(GroupKind::Elected, &numbers, settings).await;
+    cluster.group(1).initialize(ids(&numbers)).await.unwrap();
+    let leader = cluster.leader(&numbers).await;
+    cluster.propose(leader, 0..10).await;
+    cluster.kill(leader).await;
+    let killed = Instant::now();
+    cluster.leader(&Vec::from_iter(numbers.into_iter().filter(|number| *number != leader))).await;
+    let limit = settings.timings.election_max + settings.timings.heartbeat;
+    assert!(killed.elapsed() <= limit, "{:?}", killed.elapsed());
 }

@@ -149,8 +149,11 @@ impl Node {
             Arc::clone(&chunks),
             log.map(),
             Arc::clone(&data),
-            threads,
-            parts.recovery.disk_hangs_after.get(),
+            crate::storekeeper::Environment {
+                threads,
+                recovery: parts.recovery,
+                clock: Arc::clone(&clock),
+            },
             Arc::new(move |reason: &str| fatal.report(reason)),
         ));
         let disk = Arc::new(DiskSpace::default());
@@ -182,8 +185,12 @@ impl Node {
             replicas: Arc::clone(&replicas),
             reporter,
         });
-        let status =
-            Arc::new(StatusSource { log: log.clone(), failure_detector: Arc::default(), usage });
+        let status = Arc::new(StatusSource {
+            recovery: parts.recovery,
+            log: log.clone(),
+            failure_detector: Arc::default(),
+            usage,
+        });
         let president = PresidentContext {
             log: log.clone(),
             calls: Arc::clone(&calls),

@@ -6,11 +6,13 @@ use ministry_raft::StateError;
 use ministry_types::LogIndex;
 use ministry_types::government::Event;
 use ministry_types::limits::HISTORY_MAX;
+use ministry_types::settings::RecoverySettings;
 use ministry_wire::admin::{ReceivedReport, Status};
 use tokio::time::Instant;
 
 use crate::cluster_log::ClusterLog;
 use crate::president::failure_detector::FailureDetector;
+use crate::president::{View, group_members};
 use crate::reporter::KnownUsage;
 
 /// The sources of the cluster's status.
@@ -18,19 +20,21 @@ pub struct StatusSource {
     pub log: ClusterLog,
     pub failure_detector: Arc<FailureDetector>,
     pub usage: KnownUsage,
+    pub recovery: RecoverySettings,
 }
 
 impl StatusSource {
     /// Returns the state of the cluster. Only the president has the reports of the nodes.
     pub fn status(&self) -> Status {
         let raft = self.log.group.status();
-        let reports = if raft.is_leader {
-            let last_reports = self.failure_detector.snapshot(Instant::now()).into_values();
-            let answered = last_reports.filter_map(|last| Some((last.report?, last.silence)));
-            answered.map(|(report, age)| ReceivedReport { report, age }).collect()
-        } else {
-            Vec::new()
+        let of_president = |view: &View<'_>| {
+            let reports = view.last_reports.values().filter_map(|last| {
+                Some(ReceivedReport { report: last.report.clone()?, age: last.silence })
+            });
+            (reports.collect(), group_members::queued(view))
         };
+        let (reports, queued_groups) =
+            if raft.is_leader { self.with_view(of_president) } else { Default::default() };
         Status {
             node: self.log.me,
             map: self.log.government().map(),
@@ -38,8 +42,21 @@ impl StatusSource {
             term: raft.term,
             applied: self.log.machine.applied_index(),
             reports,
+            queued_groups,
             usage: self.usage.get(),
         }
+    }
+
+    /// Calls a function with what the president knows, without its vacancies.
+    pub fn with_view<T>(&self, work: impl FnOnce(&View<'_>) -> T) -> T {
+        work(&View {
+            me: self.log.me,
+            government: &self.log.government(),
+            last_reports: &self.failure_detector.snapshot(Instant::now()),
+            vacancies: &Default::default(),
+            recovery: self.recovery,
+            now: self.log.clock.now(),
+        })
     }
 
     /// Returns a handle that does not keep the node running.

@@ -221,7 +221,10 @@ impl Replica {
         self.opened(&reign_state).await.map_err(|_| NodeRefusal::NotServing(self.ministry))?;
         let change = self.begin_change(&reign_state, given, Author::Any).await;
         let mut change = change.map_err(|_| NodeRefusal::NotServing(self.ministry))?;
+        let is_known = |to| self.context.map.borrow().ministries.contains_key(&to);
         let command = match step {
+            // A request that was delayed until the president had given the handover up.
+            Handover::Give { to, .. } if !is_known(to) => return Err(not_serving),
             Handover::Give { inode, to, generation, .. } => {
                 Command::GiveAway { epoch, inode, to, generation }
             }

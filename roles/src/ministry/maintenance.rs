@@ -109,7 +109,7 @@ impl Replica {
             self.forget_expired(&self.reign_state(), session);
         }
         // Writes that clients have reported but that are not applied yet must not be fenced off.
-        if self.reign_state().reclaim.opened().now_or_never().is_none() {
+        if !self.reign_state().reclaim.is_open() {
             return Ok(());
         }
         // Includes sessions of earlier rounds whose end could not be logged.

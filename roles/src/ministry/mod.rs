@@ -17,6 +17,7 @@
 mod append_turns;
 mod changes;
 mod chunk_cleanup;
+mod clerk_lag;
 mod digests;
 mod election;
 mod lease_requests;

@@ -173,6 +173,11 @@ impl Reclaim {
         self.open.send_replace(true);
     }
 
+    /// Returns whether all clients are served.
+    pub fn is_open(&self) -> bool {
+        *self.open.borrow()
+    }
+
     /// Waits until all clients are served.
     pub async fn opened(&self) {
         let mut open = self.open.subscribe();

@@ -11,7 +11,7 @@ use ministry_namespace::{Command, CommandReply};
 use ministry_raft::{Group, ProposeError, Proposed, RaftError, ReadError};
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::trace::{self, Stage};
-use ministry_types::government::ClusterMap;
+use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SESSION_TIMEOUT};
 use ministry_types::{
     ClientId, Epoch, InodeId, LogIndex, MapVersion, MinistryId, NodeId, SessionId,
@@ -23,6 +23,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use super::append_turns::AppendTurns;
+use super::clerk_lag::ClerkLag;
 use super::leases::LeaseTable;
 use super::reclaim::Reclaim;
 use super::sessions::Sessions;
@@ -75,6 +76,7 @@ pub struct Replica {
     /// Soft state of the reign.
     reign_state: ArcSwap<ReignState>,
     inventory: Mutex<Option<Inventory>>,
+    clerk_lag: Mutex<ClerkLag>,
 }
 
 /// The parts of a [`GroupReport`] that come from the state.
@@ -141,6 +143,7 @@ impl Replica {
             newest: watch::Sender::new(Epoch(0)),
             reign_state: ArcSwap::new(reign_state),
             inventory: Mutex::default(),
+            clerk_lag: Mutex::default(),
         })
     }
 
@@ -182,6 +185,11 @@ impl Replica {
         let status = self.group.status();
         let Inventory { ranges_known, ranges_left, objects, .. } =
             self.inventory(status.applied).unwrap_or_default();
+        let is_up = |node| {
+            let map = self.context.map.borrow();
+            map.nodes.get(&node).is_some_and(|entry| entry.condition == NodeCondition::Alive)
+        };
+        let lagging = self.clerk_lag.lock().update(&status, is_up);
         GroupReport {
             group: self.ministry.group(),
             last_log: status.last_log,
@@ -192,6 +200,7 @@ impl Replica {
             leader: status.is_leader.then(|| LeaderReport {
                 quorum_silence: self.group.quorum_silence(),
                 oldest_change: self.group.oldest_proposal(),
+                lagging,
             }),
             reign: self.reigned(),
             initialised: status.initialised,
@@ -306,6 +315,17 @@ impl Replica {
             return Err(Refusal::UnknownSession);
         }
         Ok((epoch, self.reign_state()))
+    }
+
+    /// Returns whether this node is the minister, and its reclaim is complete.
+    pub fn is_open(&self) -> bool {
+        self.serves().is_some() && self.reign_state.load().reclaim.is_open()
+    }
+
+    /// Waits until that is the case, unless the session is refused.
+    pub async fn await_open(&self, session: SessionId, client: ClientId) -> Result<(), Refusal> {
+        self.await_reign().await;
+        self.serving_for(session, client).await.map(drop)
     }
 
     /// Waits until the minister serves all clients.

@@ -1,9 +1,13 @@
 //! Metrics of the whole cluster, which only the president knows.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metrics::{Gauge, gauge};
+use ministry_types::NodeId;
+use ministry_wire::node::CatchUpReport;
 
+use super::group_members;
 use super::view::View;
 
 /// The gauges of a president. Dropping them sets them to 0.
@@ -50,8 +54,13 @@ impl Gauges {
         let parts = reports.flat_map(|report| &report.storage.catching_up);
         self.catch_up_left_bytes
             .set(parts.clone().filter_map(|part| part.bytes_left()).sum::<u64>() as f64);
-        self.catch_up_left
-            .set(parts.filter_map(|part| part.time_left()).max().unwrap_or(Duration::ZERO));
+        let mut nodes = BTreeMap::<NodeId, Vec<&CatchUpReport>>::new();
+        parts.for_each(|part| nodes.entry(part.node).or_default().push(part));
+        let queued = if nodes.is_empty() { BTreeMap::new() } else { group_members::queued(view) };
+        let left = nodes.iter().filter_map(|(node, parts)| {
+            CatchUpReport::time_left_of(parts, queued.get(node).copied().unwrap_or(0))
+        });
+        self.catch_up_left.set(left.max().unwrap_or(Duration::ZERO));
     }
 }
 

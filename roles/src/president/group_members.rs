@@ -36,9 +36,8 @@ const HEALED_AT_ONCE: usize = 8;
 
 /// Returns the changes of members that are due.
 pub fn plan(view: &View<'_>) -> Option<Decision> {
-    let candidates = candidates(view);
     let groups = &view.government.pgs().groups;
-    let mut mover = Mover { view, candidates, received: BTreeMap::new(), reasons: BTreeSet::new() };
+    let mut mover = Mover::new(view);
     for group in groups {
         for node in group.members.iter().filter(|node| !group.in_sync.contains_key(node)) {
             *mover.received.entry(*node).or_default() += 1;
@@ -58,6 +57,18 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
     let losses = Default::default();
     (!changes.is_empty())
         .then_some(Decision { order: Order::ChangeGroups { changes, losses }, reason })
+}
+
+/// Returns how many groups each node will receive after those that it is receiving now.
+pub fn queued(view: &View<'_>) -> BTreeMap<NodeId, u32> {
+    let (mover, mut queued) = (Mover::new(view), BTreeMap::new());
+    for (pg, group) in view.government.pgs().iter() {
+        for node in mover.wanted(pg, group).into_iter().filter(|node| !group.members.contains(node))
+        {
+            *queued.entry(node).or_default() += 1;
+        }
+    }
+    queued
 }
 
 /// Returns the nodes that should store data.
@@ -90,7 +101,16 @@ struct Mover<'a> {
     reasons: BTreeSet<String>,
 }
 
-impl Mover<'_> {
+impl<'a> Mover<'a> {
+    fn new(view: &'a View<'a>) -> Mover<'a> {
+        Mover {
+            view,
+            candidates: candidates(view),
+            received: BTreeMap::new(),
+            reasons: BTreeSet::new(),
+        }
+    }
+
     /// Returns the next members of a group, if they change now.
     fn next(
         &mut self,

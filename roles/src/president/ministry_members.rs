@@ -1,4 +1,4 @@
-//! Replaces members of ministries that are gone for good or drained.
+//! Replaces members of ministries that are gone for good, drained, or never catch up.
 //!
 //! 1. An order names the member that leaves and the node that joins ([`Order::ReplaceMember`]). The
 //!    node opens an empty replica.
@@ -22,6 +22,7 @@
 use std::collections::BTreeSet;
 
 use ministry_types::{MinistryId, NodeId};
+use ministry_wire::node::GroupReport;
 
 use super::group_members::has_room;
 use super::view::{Decision, View, first_cause, not_chosen};
@@ -90,8 +91,8 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
     }
     // The minister last, because another member must take over from it.
     let others = members.iter().copied().filter(|node| *node != minister);
-    let (leaving, why) =
-        others.chain([minister]).find_map(|node| Some((node, why_leave(view, node)?)))?;
+    let leaving = others.chain([minister]).find_map(|node| Some((node, why_leave(view, node)?)));
+    let (leaving, why) = leaving.or_else(|| lagging_clerk(view, report))?;
     let (joining, others) = choose(view, &members, leaving)?;
     if leaving == minister {
         return hand_over(view, id, ministry, why);
@@ -113,6 +114,17 @@ fn why_leave(view: &View<'_>, node: NodeId) -> Option<String> {
     }
 }
 
+/// Returns a clerk that answers and does not catch up, with the reason for its replacement.
+fn lagging_clerk(view: &View<'_>, minister: &GroupReport) -> Option<(NodeId, String)> {
+    let limit = view.recovery.replace_lagging_clerk_after.get();
+    let mut lags = minister.leader.as_ref()?.lagging.iter();
+    let (node, lag) = lags.find(|(node, lag)| **lag >= limit && view.answers(**node))?;
+    Some((
+        *node,
+        format!("clerk {} has lagged behind the log for {} s", node.short(), lag.as_secs()),
+    ))
+}
+
 /// Chooses the node that joins: in a failure domain of its own if possible, then one with few roles. Also
 /// returns why the others were not chosen.
 fn choose(
@@ -120,10 +132,7 @@ fn choose(
     members: &BTreeSet<NodeId>,
     leaving: NodeId,
 ) -> Option<(NodeId, String)> {
-    let domain = |node: NodeId| {
-        let mut nodes = view.government.nodes();
-        nodes.find(|(id, _, _)| *id == node).map(|(_, profile, _)| &profile.failure_domain)
-    };
+    let domain = |node| view.government.profile(node).map(|profile| &profile.failure_domain);
     let others = members.iter().filter(|node| **node != leaving);
     let taken: BTreeSet<_> = others.filter_map(|node| domain(*node)).collect();
     let roles = |node: NodeId| {

@@ -240,7 +240,7 @@ impl<'a> Planner<'a> {
             return None;
         }
         let has_all = |node: &NodeId| {
-            self.view.report(*node).is_some_and(|report| !report.storage.may_lack_changes)
+            self.view.report(*node).is_some_and(|report| !report.storage.unsynced.contains(pg))
         };
         let complete = self.successor(&restarted.keys().copied().filter(has_all).collect());
         let master = complete.or_else(|| self.successor(&restarted.keys().copied().collect()))?;
@@ -269,16 +269,24 @@ impl<'a> Planner<'a> {
         let equals = || members.iter().copied().filter(|node| age(node) == newest);
         let working =
             |node| self.view.report(node).filter(|report| report.storage.disk_stalled.is_none());
-        // A process that was not restarted also has the changes that were not synced.
-        let has_all =
-            |report: &&NodeReport| group.in_sync.get(&report.node) == Some(&report.incarnation);
-        let best = equals().filter_map(working).max_by_key(has_all)?;
+        // Only a process that was not restarted has the changes that were not synced.
+        let has_all = |report: &&NodeReport| {
+            let process = group.in_sync.get(&report.node);
+            process.is_some_and(|process| {
+                *process == report.incarnation || !report.storage.unsynced.contains(pg)
+            })
+        };
+        let is_running =
+            |report: &NodeReport| group.in_sync.get(&report.node) == Some(&report.incarnation);
+        let best = equals()
+            .filter_map(working)
+            .max_by_key(|report| (is_running(report), has_all(report)))?;
         let may_have_more = |node| {
             group.in_sync.contains_key(&node)
                 && working(node).is_none()
                 && self.view.useless_for(node) < GIVEN_UP_AFTER
         };
-        if !has_all(&best) && equals().any(may_have_more) {
+        if !is_running(best) && equals().any(may_have_more) {
             return None;
         }
         let (master, name) = (best.node, best.node.short());

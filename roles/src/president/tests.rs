@@ -2,6 +2,7 @@
 
 mod disks;
 mod groups;
+mod members;
 mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -177,6 +178,7 @@ fn group(
         leader: serving.map(|_| LeaderReport {
             quorum_silence: Some(Duration::from_millis(50)),
             oldest_change: Duration::from_millis(5),
+            lagging: BTreeMap::new(),
         }),
         reign,
         initialised: true,
@@ -353,10 +355,12 @@ fn a_minister_that_leads_in_vain_is_replaced_although_it_answers_and_has_the_lon
     let lost_quorum = LeaderReport {
         quorum_silence: Some(Duration::from_secs(2)),
         oldest_change: Duration::ZERO,
+        lagging: BTreeMap::new(),
     };
     let hanging_disk = LeaderReport {
         quorum_silence: Some(Duration::from_millis(80)),
         oldest_change: Duration::from_secs(6),
+        lagging: BTreeMap::new(),
     };
     for leader in [lost_quorum, hanging_disk] {
         let (mut world, minister, clerks, epoch) = World::governed();

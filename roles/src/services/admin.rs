@@ -16,7 +16,7 @@ use ministry_wire::admin::{
     Status,
 };
 use tarpc::context::Context;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::activity::Activities;
 use crate::cluster_log::{ClusterLog, OrderError};
@@ -73,15 +73,7 @@ impl AdminService {
         decide: impl FnOnce(&View<'_>) -> Result<T, String>,
     ) -> Result<T, AdminError> {
         self.check_president().await?;
-        decide(&View {
-            me: self.log.me,
-            government: &self.log.government(),
-            last_reports: &self.status.failure_detector.snapshot(Instant::now()),
-            vacancies: &Default::default(),
-            recovery: Default::default(),
-            now: self.log.clock.now(),
-        })
-        .map_err(refused)
+        self.status.with_view(decide).map_err(refused)
     }
 
     async fn order(&self, order: Order, reason: &str) -> Result<OrderReply, AdminError> {

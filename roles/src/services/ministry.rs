@@ -23,7 +23,7 @@ use crate::cluster_log::ClusterLog;
 use crate::ministry::Replica;
 use crate::replicas::Replicas;
 use crate::reporter::KnownUsage;
-use crate::services::admission::{Admission, answer_bytes, change_bytes};
+use crate::services::admission::{Admission, Admitted, answer_bytes, change_bytes};
 
 /// What the connections of all clients share.
 pub(super) struct Ministries {
@@ -31,6 +31,8 @@ pub(super) struct Ministries {
     pub replicas: Arc<Replicas>,
     pub usage: KnownUsage,
     pub admission: Admission,
+    /// For requests that wait for a new minister, so that they do not take the places of other ministries.
+    pub waiting: Admission,
 }
 
 #[derive(Clone)]
@@ -54,9 +56,8 @@ impl MinistryService {
         }
     }
 
-    /// Returns the replica of a ministry. Waits a moment if it is about to become minister.
-    async fn replica(&self, ministry: MinistryId) -> Result<Arc<Replica>, Refusal> {
-        let replica = self.shared.replicas.get(ministry).ok_or_else(|| {
+    fn find(&self, ministry: MinistryId) -> Result<Arc<Replica>, Refusal> {
+        self.shared.replicas.get(ministry).ok_or_else(|| {
             let map = self.shared.log.map();
             let map = map.borrow();
             let entry = map.ministries.get(&ministry);
@@ -65,12 +66,31 @@ impl MinistryService {
                 epoch: entry.map_or(Epoch(0), |entry| entry.epoch),
                 hint: entry.and_then(|entry| entry.minister),
             }
-        })?;
+        })
+    }
+
+    /// Returns the replica of a ministry. Waits a moment if it is about to become minister.
+    async fn replica(&self, ministry: MinistryId) -> Result<Arc<Replica>, Refusal> {
+        let replica = self.find(ministry)?;
         if replica.serves().is_none() {
             // Boxed, because the future of each request contains this one.
             Box::pin(replica.await_reign()).await;
         }
         Ok(replica)
+    }
+
+    /// Admits a request that needs this much memory, when the minister serves its session.
+    async fn admit(
+        &self,
+        (ministry, session): (MinistryId, SessionId),
+        bytes: usize,
+    ) -> Result<(Arc<Replica>, Admitted), Refusal> {
+        let replica = self.find(ministry)?;
+        if !replica.is_open() {
+            let _room = self.shared.waiting.admit(bytes)?;
+            Box::pin(replica.await_open(session, self.client())).await?;
+        }
+        Ok((replica, self.shared.admission.admit(bytes)?))
     }
 }
 
@@ -146,11 +166,13 @@ impl Ministry for MinistryService {
     async fn change(self, _: Context, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
         let operation = request.operation.word();
         let served = Box::pin(async {
-            let _room = self.shared.admission.admit(change_bytes(&request.operation))?;
+            let bytes = change_bytes(&request.operation);
+            let (replica, _room) =
+                self.admit((request.ministry, request.id.session), bytes).await?;
             self.activity.count(request.caller.uid, request.operation.routing_inode(), |load| {
                 load.changes += 1
             });
-            self.replica(request.ministry).await?.change(request, self.client()).await
+            replica.change(request, self.client()).await
         });
         counted(operation, |reply| reply.result.is_err(), served).await
     }
@@ -172,10 +194,11 @@ impl Ministry for MinistryService {
     async fn query(self, _: Context, request: QueryRequest) -> Result<QueryReply, Refusal> {
         let operation = request.query.word();
         let served = Box::pin(async {
-            let _room = self.shared.admission.admit(answer_bytes(&request.query))?;
+            let bytes = answer_bytes(&request.query);
+            let (replica, _room) = self.admit((request.ministry, request.session), bytes).await?;
             self.activity
                 .count(request.caller.uid, request.query.routing_inode(), |load| load.queries += 1);
-            self.replica(request.ministry).await?.query(request, self.client()).await
+            replica.query(request, self.client()).await
         });
         counted(operation, |reply| reply.result.is_err(), served).await
     }

@@ -51,6 +51,7 @@ impl ServiceRouter {
             replicas: Arc::clone(&calls.replicas),
             usage: status.usage.clone(),
             admission: admission::Admission::default(),
+            waiting: admission::Admission::default(),
         });
         ServiceRouter { groups, calls, status, storekeeper, ministries, activities: Arc::default() }
     }

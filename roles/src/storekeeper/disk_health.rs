@@ -1,22 +1,21 @@
 //! Watches the calls of the chunk store, to notice a disk that hangs or is slow.
 //!
-//! The node reports both to the president. Only reads and writes are timed, because a sync of much data
-//! may take minutes on a healthy disk.
+//! The node reports both to the president. Syncs have a longer limit and do not make a disk slow, because a sync
+//! of much data may take minutes on a healthy disk.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use ministry_types::settings::RecoverySettings;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Average time of reads and writes from which on a disk is slow.
-const SLOW_CALL: Duration = Duration::from_millis(500);
 /// Time over which the average is taken.
 const WINDOW: Duration = Duration::from_secs(10);
 
 /// The calls of one chunk store.
 pub(super) struct DiskHealth {
-    hangs_after: Duration,
+    limits: RecoverySettings,
     state: Mutex<State>,
 }
 
@@ -25,6 +24,8 @@ struct State {
     running: usize,
     /// When the last call ended, or the first one began after a pause.
     progress: Instant,
+    /// When each running sync began, oldest first.
+    syncs: Vec<Instant>,
     window: Window,
     /// Start of the first of the slow windows that end with the last complete one.
     slow_since: Option<Instant>,
@@ -40,8 +41,8 @@ struct Window {
 /// A running call, until it is dropped.
 pub(super) struct Call {
     health: Arc<DiskHealth>,
-    /// `None` for a sync.
-    began: Option<Instant>,
+    began: Instant,
+    is_sync: bool,
 }
 
 impl Window {
@@ -51,10 +52,16 @@ impl Window {
 }
 
 impl DiskHealth {
-    pub(super) fn new(hangs_after: Duration) -> Arc<DiskHealth> {
-        let state =
-            State { running: 0, progress: Instant::now(), window: Window::new(), slow_since: None };
-        Arc::new(DiskHealth { hangs_after, state: Mutex::new(state) })
+    pub(super) fn new(limits: RecoverySettings) -> Arc<DiskHealth> {
+        let now = Instant::now();
+        let state = State {
+            running: 0,
+            progress: now,
+            syncs: Vec::new(),
+            window: Window::new(),
+            slow_since: None,
+        };
+        Arc::new(DiskHealth { limits, state: Mutex::new(state) })
     }
 
     /// Records the start of a call.
@@ -63,16 +70,26 @@ impl DiskHealth {
         if state.running == 0 {
             state.progress = now;
         }
-        state.running += usize::from(!is_sync);
-        Call { health: Arc::clone(self), began: (!is_sync).then_some(now) }
+        match is_sync {
+            true => state.syncs.push(now),
+            false => state.running += 1,
+        }
+        Call { health: Arc::clone(self), began: now, is_sync }
     }
 
-    /// Returns how long the disk has been hanging: reads or writes are running, and no call has ended.
-    /// `None`: it works.
+    /// Returns the time after which a sync counts as hanging.
+    pub(super) fn sync_limit(&self) -> Duration {
+        self.limits.sync_hangs_after.get()
+    }
+
+    /// Returns how long the disk has been hanging: reads or writes are running and no call has ended, or one sync does
+    /// not end. `None`: it works.
     pub(super) fn stalled(&self) -> Option<Duration> {
         let state = self.state.lock();
+        let sync =
+            state.syncs.first().map(Instant::elapsed).filter(|time| *time >= self.sync_limit());
         let time = state.progress.elapsed();
-        (state.running > 0 && time >= self.hangs_after).then_some(time)
+        sync.max((state.running > 0 && time >= self.limits.disk_hangs_after.get()).then_some(time))
     }
 
     /// Returns how long the disk has been slow. `None`: it is fast or idle. Must be called regularly.
@@ -83,7 +100,8 @@ impl DiskHealth {
             let Window { calls, time, .. } = std::mem::replace(&mut state.window, Window::new());
             // The window is longer if nobody has asked, and the disk may have been idle for most of it.
             let since = state.slow_since.unwrap_or(state.window.since - WINDOW);
-            state.slow_since = (time > SLOW_CALL * calls).then_some(since);
+            let slow = Duration::from_millis(self.limits.slow_disk_milliseconds.into());
+            state.slow_since = (time > slow * calls).then_some(since);
         }
         state.slow_since.map(|since| state.window.since - since)
     }
@@ -93,10 +111,12 @@ impl Drop for Call {
     fn drop(&mut self) {
         let (mut state, now) = (self.health.state.lock(), Instant::now());
         state.progress = now;
-        if let Some(began) = self.began {
+        if !self.is_sync {
             state.running -= 1;
             state.window.calls = state.window.calls.saturating_add(1);
-            state.window.time += now - began;
+            state.window.time += now - self.began;
+        } else if let Ok(place) = state.syncs.binary_search(&self.began) {
+            state.syncs.remove(place);
         }
     }
 }
@@ -107,7 +127,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_disk_is_slow_while_its_reads_and_writes_are() {
-        let health = DiskHealth::new(Duration::from_secs(20));
+        let health = DiskHealth::new(RecoverySettings::default());
         let work = async |calls, millis, is_sync| {
             for _ in 0..calls {
                 let call = health.begin(is_sync);
@@ -122,5 +142,22 @@ mod tests {
         assert_eq!(work(100, 100, false).await, None, "it has recovered");
         assert_eq!(work(10, 1_000, false).await, Some(10));
         assert_eq!(work(2, 10_000, true).await, None, "syncs do not count");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_disk_hangs_if_a_sync_does_not_end_although_other_calls_do() {
+        let health = DiskHealth::new(RecoverySettings::default());
+        let after = async |seconds| {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            drop(health.begin(false));
+            health.stalled().map(|time| time.as_secs())
+        };
+        assert_eq!(after(1_000).await, None);
+        let long = health.begin(true);
+        assert_eq!(after(200).await, None);
+        drop(health.begin(true));
+        assert_eq!(after(400).await, Some(600), "a sync of a clean file proves nothing");
+        drop(long);
+        assert_eq!(after(0).await, None);
     }
 }

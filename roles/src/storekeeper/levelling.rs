@@ -191,6 +191,14 @@ impl Levelling<'_> {
                 if self.purpose.gives_way() && requests() != before {
                     tokio::time::sleep(begun.elapsed()).await;
                 }
+                // Without enough copies, `fsync` waits for this member.
+                let (shared, pg) = (self.shared, self.object.pg);
+                let is_urgent = || {
+                    shared.enough_copies(pg, shared.in_sync_slaves(pg, self.since).len()).is_err()
+                };
+                if matches!(self.purpose, Purpose::CatchUp) && !is_urgent() {
+                    self.shared.pacing.after(region.copied).await;
+                }
                 match region.next {
                     Some(next) => at = next.max(end),
                     None => break,

@@ -16,13 +16,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ministry_storage::chunk_store::ScrubState;
 use ministry_storage::{ChunkError, ChunkStore, Digest, Searched};
 use ministry_transport::trace::{self, Stage};
 use ministry_types::government::ClusterMap;
 use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::settings::RecoverySettings;
 use ministry_types::{Incarnation, InodeId, ObjectId, PgId, TruncateMark, UncertainRegions};
 use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, checksums};
+use ministry_wire::node::UnsyncedGroups;
 
 use super::Shared;
 use super::disk_health::DiskHealth;
@@ -78,6 +81,8 @@ pub(super) struct Local {
     work: Arc<Permits>,
     syncs: Arc<Permits>,
     pub(super) health: Arc<DiskHealth>,
+    /// Where changes of the previous process may be lost.
+    pub(super) unsynced: UnsyncedGroups,
     fatal: FatalHook,
     failed: AtomicBool,
 }
@@ -86,15 +91,19 @@ impl Local {
     pub(super) fn new(
         store: Arc<ChunkStore>,
         threads: Threads,
-        hangs_after: Duration,
+        limits: RecoverySettings,
         fatal: FatalHook,
     ) -> Local {
+        // Each unsynced change has an intent.
+        let UncertainRegions { objects, inodes } = store.uncertain();
+        let some = objects.iter().map(|(object, _)| object.pg).collect();
         Local {
+            unsynced: UnsyncedGroups { all: !inodes.is_empty(), some },
             store,
             threads,
             work: Permits::new(WORK_THREADS),
             syncs: Permits::new(SYNC_THREADS),
-            health: DiskHealth::new(hangs_after),
+            health: DiskHealth::new(limits),
             fatal,
             failed: AtomicBool::new(false),
         }
@@ -110,6 +119,20 @@ impl Local {
         let store = Arc::clone(&self.store);
         let usage = self.threads.call(move || store.usage()).await;
         matches!(usage, Some(Ok(usage)) if usage.available_for_files() < usage.total / 5)
+    }
+
+    /// Returns the stored progress of the periodic scrub.
+    pub(super) async fn scrub_state(&self) -> Option<ScrubState> {
+        self.run(&self.work, None, |store| Ok(store.scrub_state())).await.ok()?
+    }
+
+    /// Stores the progress of the periodic scrub. An error is only logged.
+    pub(super) async fn set_scrub_state(&self, state: ScrubState) {
+        if let Err(error) =
+            self.run(&self.work, None, move |store| store.set_scrub_state(state)).await
+        {
+            tracing::warn!(%error, "the progress of the scrub could not be stored");
+        }
     }
 
     /// Syncs an object.
@@ -452,11 +475,6 @@ impl Local {
         let mut processes = self.store.earlier_processes().to_vec();
         processes.push(self.store.process());
         (processes, self.store.uncertain())
-    }
-
-    /// Returns whether changes of the previous process may be lost. Each unsynced change has an intent.
-    pub(super) fn may_lack_changes(&self) -> bool {
-        !self.store.uncertain().is_empty()
     }
 
     /// Calls the chunk store's maintenance periodically. `uncertain` returns the regions that the next

@@ -68,6 +68,7 @@ mod local;
 mod master_tasks;
 mod memory;
 mod missed;
+mod pacing;
 mod permits;
 mod progress;
 mod range_locks;
@@ -84,7 +85,6 @@ mod validation;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use ministry_storage::ChunkStore;
 pub use ministry_transport::data_stream::ANSWER_WITHIN;
@@ -92,6 +92,7 @@ use ministry_transport::data_stream::DataStreams;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::{BoxedStream, PeerIdentity};
 use ministry_types::government::ClusterMap;
+use ministry_types::settings::RecoverySettings;
 use ministry_types::{Incarnation, NodeId};
 use ministry_wire::admin::{ScrubPart, ScrubReport};
 use ministry_wire::node::StorageReport;
@@ -101,12 +102,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::activity::Activity;
+use crate::clock::Clock;
 use effects::Effects;
 use groups::Groups;
 use loans::Loans;
 use local::Local;
 pub use local::{FatalHook, Threads};
 use memory::{Memory, MemoryBounds};
+use pacing::Pacing;
 use range_locks::RangeLocks;
 use replication::Backlogs;
 use scrub::Scrub;
@@ -120,6 +123,17 @@ const REGIONS_COPIED_AT_ONCE: usize = 4;
 /// Serves file data, see the module documentation. Dropping it ends all its tasks.
 pub struct Storekeeper {
     shared: Arc<Shared>,
+}
+
+/// What a storekeeper gets from its node, besides disk and network.
+#[derive(Clone)]
+pub struct Environment {
+    /// Where calls of the chunk store run.
+    pub threads: Threads,
+    /// Limits of the disk, of copies and of scrubs.
+    pub recovery: RecoverySettings,
+    /// The wall clock, for the schedule of scrubs.
+    pub clock: Arc<dyn Clock>,
 }
 
 /// State shared by all tasks.
@@ -138,6 +152,7 @@ struct Shared {
     scrub: Scrub,
     /// Limits the regions that are copied to other members at the same time.
     copying: Semaphore,
+    pacing: Pacing,
     /// Number of requests of clients, which have priority over work in the background.
     requests: AtomicU64,
     /// File data that was copied to other members.
@@ -157,19 +172,17 @@ struct Shared {
 impl Storekeeper {
     /// Creates a storekeeper. `map` is the node's copy of the cluster map. `streams` has all data
     /// connections of this process to other nodes. `fatal` is called at most once, when the chunk
-    /// store can no longer be used, and should end the process. A disk without progress for
-    /// `hangs_after` is reported as hanging. Must be called within a runtime.
+    /// store can no longer be used, and should end the process. Must be called within a runtime.
     pub fn new(
         me: NodeId,
         store: Arc<ChunkStore>,
         map: watch::Receiver<Arc<ClusterMap>>,
         streams: Arc<DataStreams>,
-        threads: Threads,
-        hangs_after: Duration,
+        environment: Environment,
         fatal: FatalHook,
     ) -> Storekeeper {
-        let local = Local::new(store, threads, hangs_after, fatal);
-        Storekeeper::with_memory(me, local, map, streams, MemoryBounds::default())
+        let local = Local::new(store, environment.threads, environment.recovery, fatal);
+        Storekeeper::with_memory(me, local, map, streams, environment, MemoryBounds::default())
     }
 
     /// Like [`Storekeeper::new`], with other memory limits.
@@ -178,6 +191,7 @@ impl Storekeeper {
         local: Local,
         map: watch::Receiver<Arc<ClusterMap>>,
         streams: Arc<DataStreams>,
+        environment: Environment,
         memory: MemoryBounds,
     ) -> Storekeeper {
         // The node follows the cluster log, so a hint that the map is outdated is not needed.
@@ -194,6 +208,7 @@ impl Storekeeper {
             silent: Mutex::default(),
             scrub: Scrub::default(),
             copying: Semaphore::new(REGIONS_COPIED_AT_ONCE),
+            pacing: Pacing::new(environment.recovery.copy_mib_per_second),
             requests: AtomicU64::new(0),
             copied_bytes: AtomicU64::new(0),
             router,
@@ -213,7 +228,7 @@ impl Storekeeper {
         shared.spawn(master_tasks::run(Arc::clone(&shared)));
         shared.spawn(contacts::watch(Arc::clone(&shared)));
         shared.spawn(leftovers::run(Arc::clone(&shared)));
-        shared.spawn(scrub::run(Arc::clone(&shared)));
+        shared.spawn(scrub::run(Arc::clone(&shared), environment));
         Storekeeper { shared }
     }
 
@@ -263,7 +278,7 @@ impl Storekeeper {
             unfit: self.shared.unfit(),
             disk_stalled: self.shared.local.health.stalled(),
             disk_slow: self.shared.local.health.slow(),
-            may_lack_changes: self.shared.local.may_lack_changes(),
+            unsynced: self.shared.local.unsynced.clone(),
             catching_up: self.shared.groups.catching_up(),
             copied_bytes: self.shared.copied_bytes.load(Ordering::Relaxed),
             epoch: map.pgs.groups.iter().map(|group| group.epoch).max().unwrap_or_default(),

@@ -11,14 +11,16 @@
 //!
 //! # Failure modes
 //!
-//! After any error, the client asks the master. A damaged block of a slave stays until a scrub repairs it.
+//! After any error, the client asks the master. A slave reports a damaged block to the master, which repairs it.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_types::Incarnation;
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 use ministry_wire::hello::PeerIdentity;
 
-use super::{ANSWER_WITHIN, Shared};
+use super::{ANSWER_WITHIN, Shared, scrub};
 
 /// Answers a read as a slave.
 pub(super) async fn read(
@@ -33,15 +35,19 @@ pub(super) async fn read(
     let (master, address) = master
         .filter(|_| before.is_in_sync)
         .ok_or(DataError::WrongEpoch { current: before.epoch })?;
-    let question = DataRequest {
-        action: DataAction::Vouch { offset, length },
-        change: None,
-        forwarded: None,
-        ..request.clone()
+    let ask = async |is_damaged| {
+        let action = DataAction::Vouch { offset, length, is_damaged };
+        let question = DataRequest { action, change: None, forwarded: None, ..request.clone() };
+        let vouched =
+            shared.streams.request(master, address, question, Bytes::new(), ANSWER_WITHIN);
+        vouched.await.map_err(|error| DataError::Waiting(error.to_string()))?.0.result
     };
-    let vouched = shared.streams.request(master, address, question, Bytes::new(), ANSWER_WITHIN);
-    vouched.await.map_err(|error| DataError::Waiting(error.to_string()))?.0.result?;
-    let found = shared.local.read_replica(request, offset, length).await?;
+    ask(false).await?;
+    let found = shared.local.read_replica(request, offset, length).await;
+    if let Err(DataError::Damaged { .. }) = found {
+        ask(true).await?;
+    }
+    let found = found?;
     // A node that has left the group may have removed the object.
     let after = shared.standing(request.pg);
     if after == before { Ok(found) } else { Err(DataError::WrongEpoch { current: after.epoch }) }
@@ -49,7 +55,7 @@ pub(super) async fn read(
 
 /// Answers the question of a slave. The request has its turn, and the caller confirms the loans afterwards.
 pub(super) fn vouch(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     peer: &PeerIdentity,
     request: &DataRequest,
 ) -> Result<DataOutcome, DataError> {
@@ -60,6 +66,9 @@ pub(super) fn vouch(
     }
     if shared.changes.has_given_up_of(request.object()) {
         return Err(DataError::Waiting("a change is not complete at all members yet".to_owned()));
+    }
+    if let DataAction::Vouch { offset, length, is_damaged: true } = request.action {
+        scrub::repair(shared, request.object(), offset..offset + u64::from(length));
     }
     Ok(DataOutcome::Done)
 }

@@ -4,29 +4,34 @@
 //! members ([`super::levelling`]). This reads every block of every replica. A damaged block is
 //! replaced by a good copy. Intact blocks should be equal; if they are not, that of the master counts.
 //!
+//! The time of the last scrub and the progress of the present one are on the disk, so both outlast a restart.
+//!
 //! # Failure modes
 //!
 //! If no member has a good copy, the block stays damaged, and its file is counted as failed. Objects
 //! that are written or removed meanwhile are skipped or verified as they are.
 
 use std::collections::BTreeSet;
+use std::future::ready;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ministry_storage::chunk_store::ScrubState;
 use ministry_types::{NodeId, ObjectId, PgId};
 use ministry_wire::admin::{ScrubPart, ScrubReport};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use super::Shared;
 use super::levelling::{ALL_BYTES, Failure, Levelling, Purpose};
 use super::progress::Progress;
+use super::{Environment, Shared};
 
-/// Time from the start of the process until the first scrub.
-const FIRST_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// Time from the end of a scrub until the next one.
-const INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Pause after the start of the process, until it is master again, and after a scrub.
+const PAUSE: Duration = Duration::from_secs(600);
+/// Maximum number of objects that are repaired for slaves at the same time. Further reports are dropped.
+const REPAIRS_MAX: usize = 4;
 /// Interval at which the metric of the age is updated.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -38,6 +43,8 @@ pub(super) struct Scrub {
     /// Of a part that an operator has named. It does not wait for the other one, which can take days.
     pub part: Tally,
     wanted: Notify,
+    /// Objects that are being repaired for slaves.
+    repairing: Mutex<BTreeSet<ObjectId>>,
 }
 
 impl Scrub {
@@ -81,31 +88,76 @@ impl Tally {
 }
 
 /// Scrubs periodically and on request, until the storekeeper stops.
-pub(super) async fn run(shared: Arc<Shared>) {
-    let last = Mutex::new(Instant::now());
+pub(super) async fn run(shared: Arc<Shared>, environment: Environment) {
+    let Environment { clock, recovery, .. } = environment;
+    let stored = shared.local.scrub_state().await;
+    let first = stored.unwrap_or(ScrubState { verified: clock.now(), running: None });
+    if stored.is_none() {
+        shared.local.set_scrub_state(first).await;
+    }
+    let state = Mutex::new(first);
+    let store = async |new: ScrubState| {
+        *state.lock() = new;
+        shared.local.set_scrub_state(new).await;
+    };
+    // In both directions, because the clock may have been far ahead.
+    let age = || Duration::from_nanos(clock.now().0.abs_diff(state.lock().verified.0));
     let scrubs = async {
-        let mut pause = FIRST_AFTER;
         loop {
-            while timeout(pause, shared.scrub.wanted.notified()).await.is_err() {
-                shared.scrub.start();
+            let is_requested = timeout(PAUSE, shared.scrub.wanted.notified()).await.is_ok();
+            let before = *state.lock();
+            let is_due = before.running.is_some() || age() >= recovery.scrub_every.get();
+            let begins =
+                is_requested || (is_due && has_its_groups(&shared) && shared.scrub.whole.begin());
+            if !begins {
+                continue;
             }
-            let begun = Instant::now();
-            let result = verify_groups_of(&shared, shared.me, &shared.scrub.whole).await;
-            if result.is_ok() {
-                *last.lock() = begun;
+            // An operator expects that all data is read from now on.
+            let (began, first) =
+                before.running.filter(|_| !is_requested).unwrap_or((clock.now(), 0));
+            // The progress stops at the first folder in which another node had one of the groups.
+            let skipped = Mutex::new(None);
+            let reached = |folder| {
+                let mut skipped = skipped.lock();
+                *skipped = skipped.or((!has_its_groups(&shared)).then_some(folder));
+                store(ScrubState { running: Some((began, skipped.unwrap_or(folder))), ..before })
+            };
+            let tally = &shared.scrub.whole;
+            let result = verify_groups_of(&shared, shared.me, first, reached, tally).await;
+            if result.is_ok() && skipped.lock().is_none() {
+                store(ScrubState { verified: began, running: None }).await;
             }
-            shared.scrub.whole.end(result);
-            pause = INTERVAL;
+            tally.end(result);
         }
     };
     // The age also grows during a scrub that does not end.
     let ages = async {
         loop {
-            metrics::gauge!("ministry_storekeeper_scrub_age_seconds").set(last.lock().elapsed());
+            metrics::gauge!("ministry_storekeeper_scrub_age_seconds").set(age());
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     };
     tokio::join!(scrubs, ages);
+}
+
+/// Returns whether this node is master of all groups that prefer it. Other masters do not scrub them in its place.
+fn has_its_groups(shared: &Shared) -> bool {
+    let map = shared.map();
+    let mut mine = map.pgs.groups.iter().filter(|group| group.members.first() == Some(&shared.me));
+    shared.loans.is_current() && mine.all(|group| shared.is_master(group))
+}
+
+/// Begins to repair bytes that a slave could not read.
+pub(super) fn repair(shared: &Arc<Shared>, object: ObjectId, bytes: Range<u64>) {
+    let mut repairing = shared.scrub.repairing.lock();
+    if repairing.len() >= REPAIRS_MAX || !repairing.insert(object) {
+        return;
+    }
+    let here = Arc::clone(shared);
+    shared.spawn(async move {
+        verify(&here, object, bytes, &Progress::new(0), &Tally::default()).await;
+        here.scrub.repairing.lock().remove(&object);
+    });
 }
 
 /// Starts a scrub of a part. `false`: another part is being scrubbed.
@@ -120,12 +172,14 @@ pub(super) fn start_part(shared: &Arc<Shared>, part: ScrubPart) -> bool {
 async fn verify_part(shared: Arc<Shared>, part: ScrubPart) {
     let tally = &shared.scrub.part;
     match part {
-        ScrubPart::Node(node) => tally.end(verify_groups_of(&shared, node, tally).await),
+        ScrubPart::Node(node) => {
+            tally.end(verify_groups_of(&shared, node, 0, |_| ready(()), tally).await)
+        }
         ScrubPart::Objects(objects) => {
             let progress = Progress::new(0);
             progress.expect(objects.len() as u64);
             for object in objects {
-                verify(&shared, object, &progress, tally).await;
+                verify(&shared, object, ALL_BYTES, &progress, tally).await;
                 progress.advance();
             }
             tally.end(Ok(()));
@@ -133,16 +187,19 @@ async fn verify_part(shared: Arc<Shared>, part: ScrubPart) {
     }
 }
 
-/// Verifies those groups of this master that have this member.
-async fn verify_groups_of(
+/// Verifies those groups of this master that have this member, from the folder `first` on. Calls `reached` before each folder.
+async fn verify_groups_of<F: Future<Output = ()>>(
     shared: &Arc<Shared>,
     member: NodeId,
+    first: u16,
+    reached: impl Fn(u16) -> F,
     tally: &Tally,
 ) -> Result<(), String> {
     let progress = Progress::new(0);
     progress.expect(shared.local.folders().await.map_err(|error| error.to_string())?);
-    let mut folder = Some(0);
+    let mut folder = Some(first);
     while let Some(from) = folder {
+        reached(from).await;
         // The roles may change between two folders.
         let map = shared.map();
         let groups = map.pgs.groups.iter().enumerate();
@@ -152,7 +209,7 @@ async fn verify_groups_of(
         let listed = shared.local.list(from, mine).await.map_err(|error| error.to_string())?;
         let Some((found, objects)) = listed else { break };
         for object in objects {
-            verify(shared, object, &progress, tally).await;
+            verify(shared, object, ALL_BYTES, &progress, tally).await;
         }
         progress.advance();
         folder = found.checked_add(1);
@@ -160,8 +217,14 @@ async fn verify_groups_of(
     Ok(())
 }
 
-/// Verifies an object at all in-sync members.
-async fn verify(shared: &Arc<Shared>, object: ObjectId, progress: &Progress, tally: &Tally) {
+/// Verifies bytes of an object at all in-sync members.
+async fn verify(
+    shared: &Arc<Shared>,
+    object: ObjectId,
+    bytes: Range<u64>,
+    progress: &Progress,
+    tally: &Tally,
+) {
     let map = shared.map();
     let Some(group) = map.pgs.get(object.pg) else { return };
     let since = group.master_since;
@@ -171,7 +234,7 @@ async fn verify(shared: &Arc<Shared>, object: ObjectId, progress: &Progress, tal
     let members = || shared.in_sync_slaves(object.pg, since);
     let purpose = Purpose::Scrub;
     let levelling = Levelling { shared, since, object, purpose, progress: Some(progress) };
-    let verified = levelling.run(std::slice::from_ref(&ALL_BYTES), members).await;
+    let verified = levelling.run(std::slice::from_ref(&bytes), members).await;
     let (mut report, done) = (tally.0.lock(), progress.report(shared.me));
     (report.bytes, report.permille) = (done.compared_bytes, done.permille);
     match verified {

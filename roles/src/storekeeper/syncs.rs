@@ -14,7 +14,7 @@
 //! # Failure modes
 //!
 //! A sync is reported as stalled, with the reason, if a member does not answer or a disk has been
-//! syncing one file for [`DISK_SYNC_MAX`].
+//! syncing one file for longer than the setting `sync_hangs_after`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,10 +28,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::group_commit::GroupCommit;
 use super::replication::{Delivery, Missing, forward};
 use super::{ANSWER_WITHIN, Shared};
-
-/// Time after which a disk that syncs one file is considered failed. Writing a quarter of a large
-/// machine's memory to a slow disk takes some minutes.
-const DISK_SYNC_MAX: Duration = Duration::from_secs(600);
 
 /// How long a write waits for its sync. Meanwhile it keeps other requests away from its bytes.
 const WITH_WRITE_MAX: Duration = Duration::from_millis(200);
@@ -165,7 +161,7 @@ fn stalled(shared: &Shared, key: (PgId, Epoch, InodeId)) -> Option<String> {
     let since = shared.syncs.of_disk.progress(object)?.0.elapsed();
     let text = if shared.local.has_failed() {
         "has failed".to_owned()
-    } else if since > DISK_SYNC_MAX {
+    } else if since > shared.local.health.sync_limit() {
         format!("has been syncing one file for {} s", since.as_secs())
     } else {
         return None;

@@ -8,6 +8,7 @@ mod space;
 #[path = "../../../tests/support/stalls.rs"]
 mod stalls;
 mod takeover;
+mod upkeep;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -97,7 +97,7 @@ pub(super) fn validate_request(
         }
         DataAction::Read { offset, length }
         | DataAction::ReadReplica { offset, length }
-        | DataAction::Vouch { offset, length } => {
+        | DataAction::Vouch { offset, length, .. } => {
             let length = u64::from(*length);
             let fits = (1..=DATA_FRAME_BYTES_MAX as u64).contains(&length);
             if !fits || offset.checked_add(length).is_none() {
@@ -242,7 +242,7 @@ pub(super) fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
     let cut = request.truncates.last().map_or(0, |mark| mark.sequence);
     let (bytes, shared) = match &request.action {
         DataAction::Write { offset, .. } => (*offset..offset + payload as u64, false),
-        DataAction::Read { offset, length } | DataAction::Vouch { offset, length } => {
+        DataAction::Read { offset, length } | DataAction::Vouch { offset, length, .. } => {
             (*offset..offset + u64::from(*length), true)
         }
         DataAction::Truncate { .. } | DataAction::Purge => (0..u64::MAX, false),

@@ -26,12 +26,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 pub use ministry_transport::data_stream::router::DataFailure;
 use ministry_transport::data_stream::router::{DataAnswer, DataQuestion, DataRouter};
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX};
-use ministry_types::{ChunkNumber, FsError, InodeId, PgId, SpaceChange, TruncateMark};
+use ministry_types::{ChunkNumber, InodeId, PgId, SpaceChange, TruncateMark};
 use ministry_wire::data::{CopySource, DataAction, DataOutcome, checksums};
 use tokio::time::Instant;
 
-use crate::open_files::OpenTable;
 use crate::progress::Progress;
+use crate::verifiers::OpenVerifiers;
 
 /// Maximum number of concurrent pieces of a call: enough to keep a network and some disks busy.
 const PIECES_AT_ONCE: usize = 16;
@@ -44,7 +44,7 @@ const WRITE_PIECE_BYTES: u64 = 256 << 10;
 #[derive(Debug, Clone)]
 pub struct DataPath {
     router: DataRouter,
-    open_files: Arc<OpenTable>,
+    open_files: Option<Arc<dyn OpenVerifiers>>,
 }
 
 /// A part of a read or write, within a chunk and a frame.
@@ -104,12 +104,15 @@ fn check(offset: u64, length: u64, chunk_bytes: u64) -> Result<(), DataFailure> 
 impl DataPath {
     /// Creates a data path that finds storage nodes with this router.
     pub fn new(router: DataRouter) -> DataPath {
-        DataPath::for_open_files(router, Arc::default())
+        DataPath { router, open_files: None }
     }
 
     /// As [`DataPath::new`]. These files are told if a sync comes too late for their changes.
-    pub(crate) fn for_open_files(router: DataRouter, open_files: Arc<OpenTable>) -> DataPath {
-        DataPath { router, open_files }
+    pub(crate) fn for_open_files(
+        router: DataRouter,
+        open_files: Arc<dyn OpenVerifiers>,
+    ) -> DataPath {
+        DataPath { router, open_files: Some(open_files) }
     }
 
     /// Writes data. Returns the allocated bytes of each chunk that was written to.
@@ -414,26 +417,19 @@ impl DataPath {
     ) -> Result<(DataOutcome, Bytes), DataFailure> {
         let DataQuestion { pg, inode, ref action, .. } = *question;
         let is_relevant = action.is_change() || matches!(action, DataAction::Sync { .. });
-        let file = is_relevant.then(|| self.open_files.find(inode)).flatten();
-        let file = file.map(|file| {
-            let covered = file.verifiers.lock().changes();
-            (file, covered)
-        });
+        let files = self.open_files.as_ref().filter(|_| is_relevant);
+        let file = files.and_then(|files| files.verifiers(inode));
+        let covered = file.as_ref().map_or(0, |file| file.lock().changes());
         let DataAnswer { outcome, payload, verifier } =
             self.router.ask(question, payload, deadline).await?;
-        if let Some((file, covered)) = file {
-            // Held until the loss is recorded, so that a concurrent `fsync` finds one of both.
-            let mut verifiers = file.verifiers.lock();
-            match outcome {
-                DataOutcome::Written { .. } => verifiers.changed(pg, verifier),
-                DataOutcome::Synced | DataOutcome::Done
-                    if !verifiers.synced(pg, verifier, covered) =>
-                {
-                    tracing::error!(%inode, %pg, "unsynced data may be lost: all its replicas have failed");
-                    file.writes_lost(FsError::Damaged);
-                }
-                _ => {}
+        match (file, &outcome) {
+            (Some(file), DataOutcome::Written { .. }) => file.lock().changed(pg, verifier),
+            (Some(file), DataOutcome::Synced | DataOutcome::Done)
+                if !file.lock().synced(pg, verifier, covered) =>
+            {
+                tracing::error!(%inode, %pg, "unsynced data may be lost: all its replicas have failed");
             }
+            _ => {}
         }
         Ok((outcome, payload))
     }

@@ -30,7 +30,7 @@ use crate::locks::LockScope;
 use crate::read_ahead::ReadAhead;
 use crate::read_pacing::ReadPacing;
 use crate::reports::Reports;
-use crate::verifiers::Verifiers;
+use crate::verifiers::{OpenVerifiers, Verifiers};
 use crate::write_behind::AloneSince;
 use crate::write_lock::WriteLock;
 use crate::write_pattern::WritePattern;
@@ -169,7 +169,7 @@ impl FileHandle {
     }
 
     fn report_losses(&self, reported: &AtomicU64) -> Result<(), FsError> {
-        let losses = self.file().losses.load(Ordering::Acquire);
+        let losses = self.file().losses();
         if reported.fetch_max(losses, Ordering::AcqRel) >= losses {
             return Ok(());
         }
@@ -190,7 +190,7 @@ pub(crate) struct OpenFile {
     /// When this client asks for read leases on regions.
     pub read_pacing: Mutex<ReadPacing>,
     /// Where storage has unsynced changes of this client.
-    pub verifiers: Mutex<Verifiers>,
+    verifiers: Arc<Mutex<Verifiers>>,
     /// Reports of the writes in progress.
     reports: Mutex<Weak<Reports>>,
     newest: Mutex<Option<Attributes>>,
@@ -218,6 +218,16 @@ impl OpenFile {
     pub fn writes_lost(&self, why: FsError) {
         *self.lost_by.lock() = Some(why);
         self.losses.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Returns how many times acknowledged writes were lost.
+    fn losses(&self) -> u64 {
+        // Held until the loss is counted, so that concurrent calls see it too.
+        let mut verifiers = self.verifiers.lock();
+        if verifiers.take_loss() {
+            self.writes_lost(FsError::Damaged);
+        }
+        self.losses.load(Ordering::Acquire)
     }
 
     /// Begins to write to storage. `alone`: the result of [`ClientInner::alone_since`](crate::calls::ClientInner).
@@ -345,7 +355,7 @@ impl OpenTable {
                 is_new: Mutex::default(),
                 pattern: Mutex::default(),
                 read_pacing: Mutex::default(),
-                verifiers: Mutex::default(),
+                verifiers: Arc::default(),
                 reports: Mutex::default(),
                 newest: Mutex::default(),
                 losses: AtomicU64::new(0),
@@ -361,7 +371,7 @@ impl OpenTable {
         inner.last_id += 1;
         let id = inner.last_id;
         metrics::gauge!("ministry_client_open_files").set(inner.open.len() as f64);
-        let losses_reported = AtomicU64::new(file.losses.load(Ordering::Acquire));
+        let losses_reported = AtomicU64::new(file.losses());
         let (losses_at_close, read_ahead) = Default::default();
         Ok(Opened {
             table: Arc::clone(self),
@@ -471,6 +481,12 @@ impl OpenTable {
         if orphan {
             self.confirm_soon();
         }
+    }
+}
+
+impl OpenVerifiers for OpenTable {
+    fn verifiers(&self, inode: InodeId) -> Option<Arc<Mutex<Verifiers>>> {
+        Some(Arc::clone(&self.inner.lock().open.get(&inode)?.file.verifiers))
     }
 }
 

@@ -13,8 +13,17 @@
 //! A loss is also reported if the disks had the data by chance. The records end when the file is closed.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
 
-use ministry_types::{Epoch, PgId};
+use ministry_types::{Epoch, InodeId, PgId};
+use parking_lot::Mutex;
+
+/// The files that are open in a client.
+pub(crate) trait OpenVerifiers: Debug + Send + Sync {
+    /// Returns the records of a file, if it is open.
+    fn verifiers(&self, inode: InodeId) -> Option<Arc<Mutex<Verifiers>>>;
+}
 
 /// The placement groups that have unsynced changes of one file.
 #[derive(Debug, Default)]
@@ -22,6 +31,8 @@ pub(crate) struct Verifiers {
     groups: BTreeMap<PgId, Unsynced>,
     /// Number of acknowledged changes.
     changes: u64,
+    /// A sync has come too late, and the file does not know that yet.
+    has_loss: bool,
 }
 
 #[derive(Debug)]
@@ -51,11 +62,17 @@ impl Verifiers {
     pub fn synced(&mut self, pg: PgId, verifier: Epoch, covered: u64) -> bool {
         let Some(unsynced) = self.groups.get_mut(&pg) else { return true };
         let is_complete = verifier <= unsynced.verifier;
+        self.has_loss |= !is_complete;
         unsynced.verifier = verifier.max(unsynced.verifier);
         if unsynced.newest <= covered {
             self.groups.remove(&pg);
         }
         is_complete
+    }
+
+    /// Returns whether changes may have been lost since the last call.
+    pub fn take_loss(&mut self) -> bool {
+        std::mem::take(&mut self.has_loss)
     }
 }
 
@@ -72,7 +89,8 @@ mod tests {
         file.changed(GROUP, Epoch(5));
         assert!(file.synced(PgId(4), Epoch(5), file.changes()), "another group");
         assert!(!file.synced(GROUP, Epoch(5), file.changes()));
-        assert!(file.synced(GROUP, Epoch(5), file.changes()));
+        assert!(file.take_loss());
+        assert!(file.synced(GROUP, Epoch(5), file.changes()) && !file.take_loss());
     }
 
     #[test]

@@ -506,6 +506,7 @@ pub(crate) async fn write_later(core: Weak<ClientInner>, behind: Arc<WriteBehind
         let (sendings, wake) = behind.next();
         for sending in sendings {
             let Some(core) = core.upgrade() else { return };
+            metrics::counter!("ministry_client_flushes_total").increment(1);
             // Ends at the latest after the time of an operation.
             tokio::spawn(async move {
                 let result = trace::scope(sending.origin, core.write_kept(&sending)).await;

@@ -73,8 +73,12 @@ fn catching_up(node: &CatchingUpOut) -> String {
         Some(seconds @ ..120) => format!(", {seconds} s left"),
         Some(seconds) => format!(", {} min left", seconds / 60),
     };
+    let later = match node.queued_placement_groups {
+        0 => String::new(),
+        queued => format!(", then {queued} more"),
+    };
     format!(
-        "{} ({placement_groups} PGs): {percent} %, {} at {rate}/s, {} copied{left}",
+        "{} ({placement_groups} PGs{later}): {percent} %, {} at {rate}/s, {} copied{left}",
         short(&node.node),
         bytes(*compared_bytes),
         bytes(*copied_bytes)
@@ -413,6 +417,11 @@ pub fn place(place: &WhereOut) -> String {
         _ => "none".to_owned(),
     };
     line("data", layout);
+    let mut leases = std::collections::BTreeMap::<&str, u32>::new();
+    place.leases.iter().for_each(|lease| *leases.entry(&lease.lease).or_default() += 1);
+    let leases: Vec<String> =
+        leases.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+    line("leases", if leases.is_empty() { "none".to_owned() } else { leases.join(", ") });
     if place.chunks.is_empty() {
         return page;
     }
@@ -503,6 +512,7 @@ mod tests {
             replicas: vec![replica("master"), replica("slave"), replica("slave")],
         };
         let page = place(&WhereOut {
+            leases: Vec::new(),
             path: "/data".into(),
             inode: 1 << 40,
             kind: "file".into(),

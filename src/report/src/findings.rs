@@ -8,7 +8,10 @@ use ministry_types::limits::{DATA_FRAME_BYTES_MAX, MINISTRY_MEMBERS};
 use ministry_types::placement::PlacementGroup;
 use ministry_wire::admin::{ReceivedReport, Status};
 
-use crate::status::{is_alive, ministries, pg_summary};
+use crate::status::{catching_up, is_alive, ministries, pg_summary};
+
+/// Lag of a clerk from which on it is reported.
+const LAG_SHOWN: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Number of nodes that must be able to store data, so that lost replicas are made anew.
 const STORING_NODES_MIN: usize = 3;
@@ -266,6 +269,20 @@ fn of_ministries(status: &Status, found: &mut Findings) {
             _ => {}
         }
     }
+    let groups = status.reports.iter().flat_map(|received| &received.report.groups);
+    for (group, leader) in groups.filter_map(|report| Some((report.group, report.leader.as_ref()?)))
+    {
+        for (node, lag) in
+            leader.lagging.iter().filter(|(node, lag)| **lag >= LAG_SHOWN && is_alive(map, **node))
+        {
+            found.add(
+                Urgency::Notice,
+                format!("clerk {} of ministry {group} lags by {} s", node.short(), lag.as_secs()),
+                "Check its disk and its link to the minister. Another node takes its place after 5 minutes by default, if there is one.",
+                Some("ministryctl ministries".to_owned()),
+            );
+        }
+    }
 }
 
 fn of_states(status: &Status, found: &mut Findings) {
@@ -361,13 +378,17 @@ fn of_placement(status: &Status, found: &mut Findings) {
             format!("{} of {} placement groups lack a replica", pgs.total - pgs.whole, pgs.total);
         let members: BTreeSet<NodeId> =
             map.pgs.groups.iter().flat_map(|group| group.members.iter().copied()).collect();
+        let wait = match catching_up(status).iter().filter_map(|node| node.seconds_left).max() {
+            Some(seconds) => format!("Wait for about {} min.", seconds.div_ceil(60).max(1)),
+            None => "Wait. The status shows how far it is.".to_owned(),
+        };
         let (urgency, next) = match members.iter().all(|node| is_alive(map, *node)) {
             true if map.pgs.groups.iter().all(PlacementGroup::is_whole)
                 && !can_move_data(status, None) =>
             {
                 (Urgency::Act, "Let new nodes join.")
             }
-            true => (Urgency::Heals, "Wait. The status shows how far it is."),
+            true => (Urgency::Heals, wait.as_str()),
             false if !awaited_nodes(map).is_empty() => {
                 (Urgency::Act, "Start the nodes that are down.")
             }

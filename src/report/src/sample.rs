@@ -115,6 +115,7 @@ pub fn sample(nodes: u8) -> Status {
         node: id(1),
         map,
         president: Some(id(1)),
+        queued_groups: Default::default(),
         term: Term(2),
         applied: LogIndex(14),
         reports: (1..nodes).map(received).collect(),

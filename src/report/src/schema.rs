@@ -57,6 +57,8 @@ pub struct CatchingUpOut {
     pub node: String,
     /// Its placement groups that are not up to date.
     pub placement_groups: u32,
+    /// Further groups that it receives afterwards. Only `seconds_left` includes them.
+    pub queued_placement_groups: u32,
     /// Bytes that were compared with their masters.
     pub compared_bytes: u64,
     /// Bytes that differed and were copied.
@@ -264,7 +266,7 @@ pub struct PgOut {
 }
 
 /// `where`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct WhereOut {
     /// The path inside the file system.
     pub path: String,
@@ -286,6 +288,8 @@ pub struct WhereOut {
     pub chunks_total: u64,
     /// The first chunks, as many as requested.
     pub chunks: Vec<ChunkOut>,
+    /// The leases that clients had on it before this command.
+    pub leases: Vec<LeaseOut>,
 }
 
 /// `doctor`.
@@ -577,8 +581,7 @@ mod tests {
         found.into_iter().collect::<Vec<_>>().join(" ")
     }
 
-    const CATCHING_UP: &str =
-        "compared_bytes copied_bytes node percent placement_groups seconds seconds_left";
+    const CATCHING_UP: &str = "compared_bytes copied_bytes node percent placement_groups queued_placement_groups seconds seconds_left";
     const MINISTRY: &str = "clerks condition epoch minister ministry path reason root serving";
     const NODE: &str = "address answered_ms_ago condition disk_available_bytes disk_total_bytes \
         draining elector failure_domain metrics_address node offers_metadata storage_weight version";
@@ -714,10 +717,11 @@ mod tests {
             chunk_bytes: None,
             chunks_total: 1,
             chunks: vec![ChunkOut { chunk: 0, pg: 0, replicas: vec![replica] }],
+            leases: Vec::new(),
         };
         let wanted = format!(
             "allocated_bytes chunk_bytes chunks chunks.chunk chunks.pg {} chunks_total inode kind \
-             layout {} path size_bytes",
+             layout leases {} path size_bytes",
             below("chunks.replicas", "address in_sync node role"),
             below("ministry", MINISTRY),
         );

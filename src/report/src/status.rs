@@ -88,7 +88,7 @@ pub(crate) fn pg_summary(map: &ClusterMap) -> PgSummaryOut {
 }
 
 /// Adds up what the masters of a node's placement groups report.
-fn catching_up(status: &Status) -> Vec<CatchingUpOut> {
+pub(crate) fn catching_up(status: &Status) -> Vec<CatchingUpOut> {
     let reports = status.reports.iter().flat_map(|received| &received.report.storage.catching_up);
     let mut nodes = BTreeMap::<NodeId, Vec<&CatchUpReport>>::new();
     for report in reports {
@@ -98,14 +98,16 @@ fn catching_up(status: &Status) -> Vec<CatchingUpOut> {
         let groups: u32 = parts.iter().map(|part| part.groups).sum();
         let done: u64 =
             parts.iter().map(|part| u64::from(part.permille) * u64::from(part.groups)).sum();
+        let queued = status.queued_groups.get(&node).copied().unwrap_or(0);
         CatchingUpOut {
             node: node.to_string(),
             placement_groups: groups,
+            queued_placement_groups: queued,
             compared_bytes: parts.iter().map(|part| part.compared_bytes).sum(),
             copied_bytes: parts.iter().map(|part| part.copied_bytes).sum(),
             percent: (done / u64::from(groups.max(1)) / 10) as u32,
             seconds: parts.iter().map(|part| part.elapsed.as_secs()).max().unwrap_or_default(),
-            seconds_left: parts.iter().filter_map(|part| Some(part.time_left()?.as_secs())).max(),
+            seconds_left: CatchUpReport::time_left_of(&parts, queued).map(|time| time.as_secs()),
         }
     };
     nodes.into_iter().map(sum).collect()
@@ -400,6 +402,8 @@ mod tests {
         assert_eq!((out.len(), out[0].placement_groups, out[0].percent), (1, 4, 40));
         assert_eq!((out[0].compared_bytes, out[0].seconds_left), (2 << 30, Some(360)));
         assert_eq!((out[0].copied_bytes, out[0].seconds), (2 << 20, 60));
+        state.queued_groups = [(part(1, 100, 40).node, 8)].into();
+        assert_eq!(status(&state).catching_up[0].seconds_left, Some(360 + 2 * 400));
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //! intents                            regions whose checksums may be outdated (see that module)
 //! tombstones                         inodes that were purged
 //! processes                          the processes that have opened the store
+//! scrub                              the progress of the periodic scrub
 //! ```
 //!
 //! The storekeeper calls this module from blocking threads. Calls for one object may be concurrent,
@@ -50,10 +51,13 @@ mod processes;
 mod record_log;
 mod recovery;
 mod salvage;
+mod scrub_state;
 mod space;
 #[cfg(test)]
 mod tests;
 mod tombstones;
+
+pub use scrub_state::ScrubState;
 
 use std::collections::BTreeSet;
 use std::io;

@@ -244,6 +244,8 @@ metrics_table! {
         "Inodes whose metadata left the cache because it was full.";
     "ministry_client_region_reads_total" Counter Count Stable []
         "Reads under a lease on a region, without the minister.";
+    "ministry_client_flushes_total" Counter Count Stable []
+        "Times that the client began to write the kept data of a file to storage.";
     "ministry_client_synced_writes_total" Counter Count Stable []
         "Times that storage synced kept data with its write, so that an fsync needed no further request.";
     "ministry_client_data_cache_total" Counter Count Stable ["result"]

@@ -106,12 +106,22 @@ impl Seconds {
 pub struct RecoverySettings {
     /// A member of a ministry that does not answer for this long is replaced.
     pub replace_clerk_after: Seconds,
+    /// A clerk that answers, but lacks an entry of the log for this long, is replaced.
+    pub replace_lagging_clerk_after: Seconds,
     /// An elector that does not answer for this long is replaced.
     pub replace_elector_after: Seconds,
     /// A node that does not answer, or whose disk hangs, for this long loses its placement groups.
     pub move_data_after: Seconds,
     /// A disk hangs if a read or write is running and nothing has ended for this long.
     pub disk_hangs_after: Seconds,
+    /// A disk also hangs if one sync takes this long.
+    pub sync_hangs_after: Seconds,
+    /// A disk is slow while its reads and writes take longer on average.
+    pub slow_disk_milliseconds: u32,
+    /// Limit of the file data that a node copies to members that are not in sync. 0: none.
+    pub copy_mib_per_second: u32,
+    /// Interval at which a node verifies the file data of its placement groups.
+    pub scrub_every: Seconds,
     /// A node whose disk has been slow for this long is drained.
     pub drain_slow_disk_after: Seconds,
     /// Interval at which the members of a ministry compare their states.
@@ -127,6 +137,11 @@ impl Default for RecoverySettings {
             replace_elector_after: Seconds(300),
             move_data_after: Seconds(600),
             disk_hangs_after: Seconds(20),
+            replace_lagging_clerk_after: Seconds(300),
+            sync_hangs_after: Seconds(600),
+            slow_disk_milliseconds: 500,
+            copy_mib_per_second: 0,
+            scrub_every: Seconds(7 * 24 * 3600),
             drain_slow_disk_after: Seconds(600),
             compare_states_every: Seconds(60),
             rejoin_when_damaged: true,
@@ -146,8 +161,12 @@ impl RecoverySettings {
         at_least("replace_clerk_after", self.replace_clerk_after, 5, restart)?;
         at_least("replace_elector_after", self.replace_elector_after, 5, restart)?;
         at_least("disk_hangs_after", self.disk_hangs_after, 5, "a busy disk can pause that long")?;
+        at_least("replace_lagging_clerk_after", self.replace_lagging_clerk_after, 5, restart)?;
+        at_least("scrub_every", self.scrub_every, 3600, "a scrub reads all data")?;
         at_least("move_data_after", self.move_data_after, hangs, first)?;
         at_least("drain_slow_disk_after", self.drain_slow_disk_after, hangs, first)?;
+        let longer = "a sync takes longer than a write ('recovery.disk_hangs_after')";
+        at_least("sync_hangs_after", self.sync_hangs_after, hangs, longer)?;
         at_least(
             "compare_states_every",
             self.compare_states_every,

@@ -65,6 +65,8 @@ pub struct Status {
     pub applied: LogIndex,
     /// The last reports of all nodes; empty unless the president answers.
     pub reports: Vec<ReceivedReport>,
+    /// Number of placement groups that each node has yet to receive and has not begun; empty unless the president answers.
+    pub queued_groups: std::collections::BTreeMap<NodeId, u32>,
     /// Disk space of the file system, if known.
     pub usage: Option<FsUsage>,
 }

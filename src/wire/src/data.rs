@@ -271,6 +271,8 @@ pub enum DataAction {
         offset: u64,
         /// Number of bytes; at most one frame.
         length: u32,
+        /// The slave's copy of them is damaged. The master repairs it after its reply.
+        is_damaged: bool,
     },
     /// From a master that has no good copy of a block, to a member that is not in sync: makes the member's block
     /// damaged too, because it may be outdated.

@@ -24,6 +24,8 @@ pub struct LeaderReport {
     pub quorum_silence: Option<Duration>,
     /// How long the oldest change has waited to be applied; zero if none waits.
     pub oldest_change: Duration,
+    /// The clerks that have lacked an entry for more than a moment, and for how long.
+    pub lagging: BTreeMap<NodeId, Duration>,
 }
 
 impl LeaderReport {
@@ -148,11 +150,37 @@ impl CatchUpReport {
         self.copied_bytes.saturating_mul(left.into()).checked_div(self.permille.into())
     }
 
+    /// Returns the estimated time until a member has all its data. `parts`: the reports of its masters. `queued`: the
+    /// number of groups that it receives afterwards, as many at a time as now.
+    pub fn time_left_of(parts: &[&CatchUpReport], queued: u32) -> Option<Duration> {
+        let times = parts.iter().filter_map(|part| Some((part.time_left()?, part.elapsed)));
+        let (left, elapsed) = times.max()?;
+        let running = parts.iter().map(|part| part.groups).sum();
+        let later = left.saturating_add(elapsed).saturating_mul(queued).checked_div(running)?;
+        Some(left.saturating_add(later))
+    }
+
     /// Returns the estimated time until the end, if a part of the work is done.
     pub fn time_left(&self) -> Option<Duration> {
         self.elapsed
             .saturating_mul(1000u32.saturating_sub(self.permille))
             .checked_div(self.permille)
+    }
+}
+
+/// The placement groups in which a process had unsynced changes when it ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+pub struct UnsyncedGroups {
+    /// All, because it was creating files.
+    pub all: bool,
+    /// Otherwise these.
+    pub some: BTreeSet<PgId>,
+}
+
+impl UnsyncedGroups {
+    /// Returns whether changes in a group may be lost.
+    pub fn contains(&self, pg: PgId) -> bool {
+        self.all || self.some.contains(&pg)
     }
 }
 
@@ -169,8 +197,8 @@ pub struct StorageReport {
     pub disk_stalled: Option<Duration>,
     /// Set if the disk is slow: for how long it has been.
     pub disk_slow: Option<Duration>,
-    /// The previous process ended with unsynced changes, which may be lost.
-    pub may_lack_changes: bool,
+    /// Where changes of the previous process may be lost.
+    pub unsynced: UnsyncedGroups,
     /// Members that the node is bringing up to date.
     pub catching_up: Vec<CatchUpReport>,
     /// File data that this process has copied to other members.

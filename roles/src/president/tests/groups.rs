@@ -111,7 +111,7 @@ fn a_group_gets_a_new_verifier_only_if_no_restarted_member_has_all_changes() {
     for i in 0..5 {
         world.restart(i, 2);
         let report = world.last_reports.get_mut(&node(i)).and_then(|last| last.report.as_mut());
-        report.expect("it answers").storage.may_lack_changes = i != 4;
+        report.expect("it answers").storage.unsynced.all = i != 4;
     }
     world.settle();
     let map = world.government.map();

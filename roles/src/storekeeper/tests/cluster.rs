@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::storekeeper::Environment;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_client::data_path::DataPath;
@@ -34,6 +35,15 @@ use crate::president::{LastReport, LastReports, View, group_members, replicas};
 
 pub(super) const CLUSTER: ClusterId = ClusterId([9; 16]);
 const GROUPS: u32 = 8;
+
+/// A wall clock that stands still.
+pub(super) struct FixedClock(pub Timestamp);
+
+impl crate::clock::Clock for FixedClock {
+    fn now(&self) -> Timestamp {
+        self.0
+    }
+}
 
 pub(super) fn node(number: u8) -> NodeId {
     NodeId([number; 32])
@@ -195,6 +205,8 @@ impl DataConnector for Dial {
 }
 
 pub(super) struct Cluster {
+    /// For the nodes that start from now on.
+    pub(super) environment: Environment,
     pub(super) network: Arc<Network>,
     pub(super) map: watch::Sender<Arc<ClusterMap>>,
     pub(super) disks: BTreeMap<NodeId, MemoryDisk>,
@@ -216,6 +228,11 @@ impl Cluster {
 
     pub(super) fn with_memory(count: u8, memory: MemoryBounds) -> Cluster {
         let mut cluster = Cluster {
+            environment: Environment {
+                threads: Threads::Blocking,
+                recovery: Default::default(),
+                clock: Arc::new(FixedClock(Timestamp(0))),
+            },
             network: Arc::new(Network::default()),
             map: watch::Sender::new(Arc::default()),
             disks: (1..=count).map(|number| (node(number), MemoryDisk::default())).collect(),
@@ -300,11 +317,10 @@ impl Cluster {
         let fatal = Arc::clone(&self.fatal);
         let hook: FatalHook = Arc::new(move |_| fatal.lock().push(id));
         self.president.register(id, address(id.0[0]), streams.incarnation());
-        let threads = Threads::Blocking;
-        let hangs_after =
-            ministry_types::settings::RecoverySettings::default().disk_hangs_after.get();
-        let local = crate::storekeeper::Local::new(store, threads, hangs_after, hook);
-        let keeper = Storekeeper::with_memory(id, local, map, streams, self.memory);
+        let environment = self.environment.clone();
+        let local =
+            crate::storekeeper::Local::new(store, environment.threads, environment.recovery, hook);
+        let keeper = Storekeeper::with_memory(id, local, map, streams, environment, self.memory);
         // Every node gets the newest map at once.
         keeper.map_is_current();
         self.network.nodes.lock().insert(id, Arc::new(keeper));

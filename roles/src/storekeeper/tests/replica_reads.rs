@@ -1,7 +1,7 @@
 //! Reads at slaves.
 
 use ministry_client::data_path::DataPath;
-use ministry_types::NodeId;
+use ministry_types::{NodeId, ObjectId, PgId};
 
 use super::slow_disk::Hang;
 use super::*;
@@ -40,4 +40,21 @@ async fn a_slave_that_lacks_a_write_or_a_truncation_does_not_answer() {
     writer.write(inode, 0, bytes(2, 10), CHUNK, &[], soon()).await.unwrap();
     all_read(&[], bytes(2, 10)).await;
     all_read(&[mark(1, 0)], vec![0; 10].into()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_that_meets_a_damaged_block_of_a_slave_repairs_it() {
+    let cluster = Cluster::new(3);
+    let (client, inode) = (cluster.client(1), cluster.inode_in(0));
+    client.write(inode, 0, bytes(1, 20_000), CHUNK, &[], soon()).await.unwrap();
+    damage(&cluster, 1, inode, 5_000);
+    let store = &cluster.stores[&cluster.members(0)[1]];
+    let (object, deadline) = (ObjectId { inode, pg: PgId(0) }, soon());
+    while store.read_as_is(object, 0, 20_000).is_err() {
+        // Three reads at once of a new client go to all members.
+        let reader = cluster.client(2);
+        let reads = [(); 3].map(|()| reader.read_any(inode, 0, 20_000, CHUNK, &[], soon()));
+        assert!(futures::future::join_all(reads).await == vec![Ok(bytes(1, 20_000)); 3]);
+        assert!(Instant::now() < deadline, "the block stays damaged");
+    }
 }

@@ -70,6 +70,8 @@ pub enum Call {
     EndTurn,
     AwaitLock,
     WriteRights,
+    Recalls,
+    CloseSession,
 }
 
 /// The clock of the clients' machines: tokio's clock, which stops while a machine sleeps, plus the
@@ -119,6 +121,7 @@ struct Inner {
     lost_replies: Mutex<BTreeMap<Call, usize>>,
     answers_unlogged: AtomicBool,
     denies_recalls: AtomicBool,
+    loses_reclaimed: AtomicBool,
     requests_for_recalls: AtomicUsize,
     clock: Mutex<i64>,
     servers: Mutex<Vec<AbortOnDropHandle<()>>>,
@@ -154,6 +157,7 @@ impl Cluster {
             lost_replies: Mutex::default(),
             answers_unlogged: AtomicBool::new(false),
             denies_recalls: AtomicBool::new(false),
+            loses_reclaimed: AtomicBool::new(false),
             requests_for_recalls: AtomicUsize::new(0),
             clock: Mutex::new(1_000),
             servers: Mutex::default(),
@@ -297,6 +301,11 @@ impl Cluster {
     /// From now on, writes are answered as unlogged, and stay so.
     pub fn answer_unlogged(&self) {
         self.inner.answers_unlogged.store(true, Ordering::Relaxed);
+    }
+
+    /// From now on, ministers answer that the writes of a reclaim came too late.
+    pub fn lose_reclaimed_writes(&self) {
+        self.inner.loses_reclaimed.store(true, Ordering::Relaxed);
     }
 
     /// Returns the number of writes in each reclaim request to the present minister.
@@ -676,7 +685,7 @@ impl Ministry for Node {
     ) -> Result<(), Refusal> {
         self.replica(ministry)?;
         self.cluster.command(ministry, |epoch| Command::EndSession { epoch, session });
-        Ok(())
+        self.cluster.reply(Call::CloseSession, Ok(())).await
     }
 
     async fn keep_alive(
@@ -757,7 +766,9 @@ impl Ministry for Node {
             }
             (request.reign != reign).then_some(Refusal::ReclaimFirst { reign })
         };
-        let reply = refused.map_or(Ok(ReclaimReply::default()), Err);
+        let loses = self.cluster.inner.loses_reclaimed.load(Ordering::Relaxed);
+        let lost = (0..request.writes.len() as u32).filter(|_| loses).collect();
+        let reply = refused.map_or(Ok(ReclaimReply { lost, ..ReclaimReply::default() }), Err);
         self.cluster.reply(Call::Reclaim, reply).await
     }
 
@@ -819,7 +830,7 @@ impl Ministry for Node {
         if self.cluster.inner.denies_recalls.swap(false, Ordering::Relaxed) {
             return Err(Refusal::UnknownSession);
         }
-        tokio::time::sleep(request.wait).await;
+        self.cluster.reply(Call::Recalls, tokio::time::sleep(request.wait)).await.await;
         Ok(RecallsReply {
             reign: request.reign,
             last: request.done,

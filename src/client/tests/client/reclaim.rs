@@ -87,11 +87,14 @@ async fn the_reply_of_any_call_may_be_lost() {
         Call::AppendTurn,
         Call::EndTurn,
         Call::AwaitLock,
+        Call::WriteRights,
+        Call::Recalls,
+        Call::CloseSession,
     ];
     for call in calls {
         cluster.lose_replies(call, 1);
     }
-    let (client, _) = cluster.client().await;
+    let (client, _) = cluster.client_with(Caching::Full).await;
     let flags = OpenFlags { append: true, ..OpenFlags::READ_WRITE };
     let new = client.create_and_open(&root(), ROOT, b"log", 0o644, flags, true).await;
     let (_, file) = new.unwrap();
@@ -123,6 +126,8 @@ async fn the_reply_of_any_call_may_be_lost() {
     };
     let (waited, ()) = tokio::join!(client.lock(&caller, &second, &never), release);
     waited.unwrap();
+    client.shutdown().await;
+    assert_eq!(cluster.sessions(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -173,4 +178,54 @@ async fn recalls_are_received_after_a_minister_has_denied_a_session_that_goes_on
     let before = cluster.requests_for_recalls();
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(cluster.requests_for_recalls() > before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_a_reclaim_could_not_apply_is_reported_once() {
+    let cluster = Cluster::start();
+    cluster.answer_unlogged();
+    let (client, _) = cluster.client().await;
+    let file = open(&client).await;
+    write(&client, &file).await;
+    cluster.lose_reclaimed_writes();
+    replace_minister(&cluster);
+    assert_eq!(client.fsync(&file, false).await, Err(FsError::Damaged));
+    assert_eq!(client.fsync(&file, false).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_append_to_a_chunk_whose_report_is_in_doubt_is_not_repeated_in_the_next_session() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let file = open(&client).await.appending(true);
+    client.write(&file, 0, Bytes::from(vec![1; 10_000])).await.unwrap();
+    cluster.inject(&[Fault::ReplyLost, Fault::SessionEnds]);
+    assert_eq!(client.write(&file, 0, Bytes::from_static(b"data")).await, Err(FsError::TimedOut));
+    assert_eq!(client.getattr(&root(), file.inode()).await.unwrap().size, 10_004);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_client_reclaims_soon_although_its_first_attempt_failed() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    client.getattr(&root(), ROOT).await.unwrap();
+    // The client hears of an appointment that is outdated already.
+    replace_minister(&cluster);
+    cluster.appoint(MinistryId::ROOT, node(3));
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert_eq!(cluster.reclaims(MinistryId::ROOT), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_client_confirms_removed_files_as_fast_as_they_are_named() {
+    let cluster = Cluster::start();
+    let ((idle, _), (busy, _)) = (cluster.client().await, cluster.client().await);
+    idle.getattr(&root(), ROOT).await.unwrap();
+    let mut last = ROOT;
+    for _ in 0..2_000 {
+        last = busy.create(&root(), ROOT, b"f", NewObject::file(0o644)).await.unwrap().inode;
+        busy.unlink(&root(), ROOT, b"f").await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(cluster.confirmed(last), 2);
 }

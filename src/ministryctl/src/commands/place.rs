@@ -1,4 +1,4 @@
-//! `where`: the ministry of a path and the storage nodes of its data.
+//! `where`: the ministry of a path, the storage nodes of its data, and its leases.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -24,8 +24,14 @@ use crate::render;
 pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
     let path = path_inside(&args.path, args.fs_path)?;
     let access = Access::open(global)?;
-    let (attributes, map) = resolve(&access, path.as_os_str().as_bytes()).await?;
-    let out = place(&path, &attributes, &map, args.chunks)?;
+    let (root, bytes) = (Caller::root(), path.as_os_str().as_bytes());
+    // The leases first, because the look-up takes those of writers back.
+    let ask = async |client: &Client| {
+        Ok((client.leases(&root, bytes).await?, client.resolve(&root, bytes).await?))
+    };
+    let ((leases, attributes), map) = with_client(&access, bytes, ask).await?;
+    let leases = report::leases(&path, &leases).leases;
+    let out = WhereOut { leases, ..place(&path, &attributes, &map, args.chunks)? };
     print(global, &out, render::place)
 }
 
@@ -166,6 +172,7 @@ fn place(
         chunk_bytes,
         chunks_total,
         chunks: (0..chunks_total.min(chunks_max)).filter_map(chunk).collect(),
+        leases: Vec::new(),
     })
 }
 

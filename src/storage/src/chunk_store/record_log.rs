@@ -22,7 +22,7 @@ use crate::disk::{Disk, DiskFile, folder_of};
 /// Three numbers. The user of the log defines their meaning.
 pub(super) type Record = [u64; 3];
 
-const RECORD_BYTES: usize = 32;
+pub(super) const RECORD_BYTES: usize = 32;
 const FORMAT: u64 = 2;
 
 type Outcome = Arc<OnceLock<Result<(), ChunkError>>>;
@@ -50,7 +50,7 @@ struct State {
     fatal: Option<ChunkError>,
 }
 
-fn encode(kind: u32, record: &Record) -> [u8; RECORD_BYTES] {
+pub(super) fn encode(kind: u32, record: &Record) -> [u8; RECORD_BYTES] {
     let mut bytes = [0; RECORD_BYTES];
     let (words, _) = bytes.as_chunks_mut::<8>();
     for (word, number) in words.iter_mut().zip(record) {
@@ -61,7 +61,7 @@ fn encode(kind: u32, record: &Record) -> [u8; RECORD_BYTES] {
     bytes
 }
 
-fn decode(kind: u32, bytes: &[u8; RECORD_BYTES]) -> Option<Record> {
+pub(super) fn decode(kind: u32, bytes: &[u8; RECORD_BYTES]) -> Option<Record> {
     let (words, _) = bytes.as_chunks::<8>();
     let mut record = [0; 3];
     for (number, word) in record.iter_mut().zip(words) {

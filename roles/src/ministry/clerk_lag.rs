@@ -1,0 +1,68 @@
+//! Measures how long the clerks of a minister lag behind its log, so that the president can replace one that never
+//! catches up.
+//!
+//! The lag is a time, because a number of entries means little: a busy ministry writes thousands in a second.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ministry_raft::GroupStatus;
+use ministry_types::{LogIndex, NodeId};
+use tokio::time::Instant;
+
+/// Shorter lags are not reported.
+const REPORTED_FROM: Duration = Duration::from_secs(1);
+
+/// For each clerk that lags: the last entry of the log when that was noticed, and the time.
+#[derive(Debug, Default)]
+pub(super) struct ClerkLag(BTreeMap<NodeId, (LogIndex, Instant)>);
+
+impl ClerkLag {
+    /// Returns for how long each clerk has lacked an entry. The time in which its node is down does not count.
+    /// Must be called regularly.
+    pub fn update(
+        &mut self,
+        status: &GroupStatus,
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> BTreeMap<NodeId, Duration> {
+        let lacks = |node: &NodeId, index: LogIndex| {
+            let reached = status.replication.get(node);
+            status.is_leader
+                && is_up(*node)
+                && status.voters.contains(node)
+                && reached.is_some_and(|at| *at < index)
+        };
+        self.0.retain(|node, (index, _)| lacks(node, *index));
+        let last = status.last_log.index;
+        for node in status.replication.keys().filter(|node| lacks(node, last)) {
+            self.0.entry(*node).or_insert_with(|| (last, Instant::now()));
+        }
+        let lags = self.0.iter().map(|(node, (_, since))| (*node, since.elapsed()));
+        lags.filter(|(_, lag)| *lag >= REPORTED_FROM).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clerk_lags_until_it_has_the_entry_that_was_last_when_it_began_to() {
+        let (clerk, mut lag) = (NodeId([1; 32]), ClerkLag::default());
+        let mut status =
+            GroupStatus { is_leader: true, voters: [clerk].into(), ..Default::default() };
+        let mut after_a_minute = async |last, reached| {
+            tokio::time::advance(Duration::from_secs(60)).await;
+            status.last_log.index = LogIndex(last);
+            status.replication.insert(clerk, LogIndex(reached));
+            lag.update(&status, |_| reached != 0).get(&clerk).map(Duration::as_secs)
+        };
+        assert_eq!(after_a_minute(100, 50).await, None);
+        assert_eq!(after_a_minute(200, 60).await, Some(60));
+        assert_eq!(after_a_minute(300, 99).await, Some(120));
+        assert_eq!(after_a_minute(400, 399).await, None, "it is always one entry behind");
+        assert_eq!(after_a_minute(500, 499).await, None);
+        assert_eq!(after_a_minute(600, 0).await, None, "it is down");
+        assert_eq!(after_a_minute(700, 499).await, None);
+    }
+}

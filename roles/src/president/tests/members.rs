@@ -1,0 +1,73 @@
+//! Electors, clerks that lag, and the groups that a node has yet to receive.
+
+use super::*;
+use crate::president::group_members;
+
+impl World {
+    /// Registers a node that answers, or moves one.
+    fn put_in_rack(&mut self, i: u8, rack: u8) {
+        let profile = self.government.profile(node(0)).expect("the first node").clone();
+        let profile = NodeProfile { failure_domain: format!("rack{rack}"), ..profile };
+        self.give(Order::Register { node: node(i), profile });
+        if !self.last_reports.contains_key(&node(i)) {
+            self.answer(i, Vec::new());
+        }
+    }
+
+    fn most_electors_in_a_rack(&self) -> usize {
+        let rack = |id: &NodeId| self.government.profile(*id).map(|of| &of.failure_domain);
+        let electors = self.government.electors();
+        let count = |one| electors.iter().filter(|other| rack(other) == rack(one)).count();
+        electors.iter().map(count).max().unwrap_or(0)
+    }
+}
+
+#[test]
+fn the_first_electors_are_spread_over_the_racks() {
+    let mut world = World::new(9);
+    (0..9).for_each(|i| world.put_in_rack(i, i / 3));
+    world.plan().into_iter().for_each(|decision| world.give(decision.order));
+    assert_eq!((world.government.electors().len(), world.most_electors_in_a_rack()), (5, 2));
+}
+
+#[test]
+fn a_rack_loses_its_majority_of_the_electors_when_other_racks_join() {
+    let mut world = World::new(5);
+    (0..5).for_each(|i| world.put_in_rack(i, 0));
+    world.work();
+    (5..9).for_each(|i| world.put_in_rack(i, 1 + i % 2));
+    world.silence(4, SUSPECT_AFTER);
+    world.work();
+    assert_eq!(world.most_electors_in_a_rack(), 5, "no change while an elector is missing");
+    world.silence(4, Duration::ZERO);
+    world.work();
+    assert_eq!((world.government.electors().len(), world.most_electors_in_a_rack()), (5, 2));
+    assert!(world.government.electors().contains(&node(0)), "the president stays");
+}
+
+#[test]
+fn a_clerk_that_answers_and_never_catches_up_is_replaced() {
+    let (mut world, minister, [clerk, _], epoch) = World::governed();
+    let limit = RecoverySettings::default().replace_lagging_clerk_after.get();
+    for (lag, leaving) in [(limit / 2, None), (limit, Some(node(clerk)))] {
+        let mut report = group(MinistryId::ROOT, 5, 10, Some(epoch), epoch);
+        report.leader.as_mut().expect("it leads").lagging.insert(node(clerk), lag);
+        world.answer(minister, vec![report]);
+        world.settle();
+        let replacement = world.government.ministries()[&MinistryId::ROOT].replacement;
+        assert_eq!(replacement.map(|of| of.leaving), leaving);
+    }
+}
+
+#[test]
+fn the_groups_that_a_new_node_has_yet_to_receive_are_counted() {
+    let (mut world, ..) = World::governed();
+    world.work();
+    world.put_in_rack(5, 2);
+    let queued = group_members::queued(&world.view());
+    world.work();
+    let groups = world.government.pgs().groups.iter();
+    let received = groups.filter(|group| group.members.contains(&node(5))).count() as u32;
+    assert_eq!(queued, [(node(5), received)].into());
+    assert_eq!(group_members::queued(&world.view()), [].into());
+}
