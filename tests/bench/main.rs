@@ -6,6 +6,7 @@
 //! results are not failures. docs/benchmarks.md explains each line.
 
 mod bindfs;
+mod builds;
 mod commits;
 mod content;
 mod context;
@@ -19,6 +20,7 @@ mod names;
 mod overwrites;
 mod places;
 mod profile;
+mod recalls;
 mod targets;
 mod trees;
 mod upkeep;

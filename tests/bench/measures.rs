@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::figures::{Figure, Side};
 use crate::places::Places;
-use crate::{commits, content, databases, names, overwrites, trees};
+use crate::{builds, commits, content, databases, names, overwrites, recalls, trees};
 
 /// One MiB.
 pub const MIB: usize = 1 << 20;
@@ -40,7 +40,7 @@ pub struct Sizes {
     pub overwrites_by_eight: usize,
     /// MiB that each of two mounts writes.
     pub shared_mib: usize,
-    /// Transactions of each writer of a database.
+    /// Transactions of each writer of a database, and recalls.
     pub transactions: usize,
     /// Changes by 64 callers of the client library.
     pub library: usize,
@@ -94,7 +94,7 @@ pub struct Measure {
 }
 
 /// All measurements in their order.
-pub const ALL: [Measure; 16] = [
+pub const ALL: [Measure; 18] = [
     Measure { name: "names: create, stat, rename, unlink", run: names::one_by_one },
     Measure { name: "names by eight callers", run: names::by_eight },
     Measure { name: "small: write and read 4 KiB", run: content::small },
@@ -110,6 +110,8 @@ pub const ALL: [Measure; 16] = [
     Measure { name: "calls of 4 and 10 KiB", run: content::small_calls },
     Measure { name: "turns of two mounts", run: content::in_turns },
     Measure { name: "locks and SQLite", run: databases::sqlite },
+    Measure { name: "recalls", run: recalls::of_readers_and_writers },
+    Measure { name: "git and cargo", run: builds::git_and_cargo },
     Measure { name: "library and etcd", run: commits::library },
 ];
 

@@ -56,10 +56,11 @@ const RATE: Scale = ("rate", rate, AT_LEAST);
 const BY_BINDFS: Scale = ("by bindfs", by_bindfs, AT_LEAST);
 const BY_ETCD: Scale = ("by etcd", by_etcd, AT_LEAST);
 const P50: Scale = ("p50", p50, AT_MOST);
+const P99: Scale = ("p99", |figure| figure.ministry.p99_ms, AT_MOST);
 const P50_BY_BINDFS: Scale = ("p50 by bindfs", p50_by_bindfs, AT_MOST);
 
 /// Figure, scale, target value.
-const ALL: [(&str, Scale, f64); 28] = [
+const ALL: [(&str, Scale, f64); 32] = [
     ("create, empty", BY_BINDFS, 3.0),
     ("create, empty, by 8", BY_BINDFS, 1.5),
     ("stat", BY_BINDFS, 1.2),
@@ -87,6 +88,10 @@ const ALL: [(&str, Scale, f64); 28] = [
     ("overwrite, read by another mount", P50, 0.5),
     ("appends of two mounts in turns", RATE, 1000.0),
     ("SQLite, DELETE, 6 writers", BY_BINDFS, 1.0 / 1.5),
+    ("recall from a reader", P99, 10.0),
+    ("recall from a writer", P99, 10.0),
+    ("git status, again", BY_BINDFS, 1.0 / 1.2),
+    ("cargo build", BY_BINDFS, 1.0 / 1.3),
     ("library: create, by 64", BY_ETCD, 2.0),
 ];
 

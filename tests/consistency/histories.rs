@@ -1,4 +1,4 @@
-//! Records histories of two mounts and checks them.
+//! Records histories of two or three mounts and checks them.
 //!
 //! Each history is checked twice. As recorded, it must be linearizable. With one answer changed to
 //! an impossible one, the checker must reject it.
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ministry_tests::sizes::size;
-use ministry_tests::{Cluster, sandbox};
+use ministry_tests::{Cluster, Plan, Program, sandbox};
 
 use crate::append_workers::{self, LARGE, SMALL, Shape, Written};
 use crate::appends;
@@ -25,10 +25,8 @@ use crate::{APPENDS_LARGE, LOCKS_ACROSS_MOUNTS, PAGES_SHOW_WRITES_EARLY, Seed};
 const CALLS_MIN: usize = 300;
 /// Maximum time to wait for enough calls on a busy machine.
 const BUSY_MAX: Duration = Duration::from_secs(120);
-/// Calls of each kind and worker before the minister is killed, and after.
+/// Calls of each kind and worker before the faults, and after each.
 const CALLS_BEFORE: u64 = 3;
-/// Minimum time before the minister is killed.
-const BEFORE_DEATH: Duration = Duration::from_secs(2);
 /// Timeout for all workers to continue afterwards.
 const GOING_ON: Duration = Duration::from_secs(60);
 /// A test that takes longer is considered hung.
@@ -445,7 +443,7 @@ impl Drop for StopAll<'_> {
     }
 }
 
-/// The histories recorded while the minister is killed.
+/// The histories recorded during faults.
 struct Everything {
     names: Recorded<NamesCall, NamesAnswer>,
     attributes: Recorded<AttributesCall, AttributesAnswer>,
@@ -462,7 +460,7 @@ fn record_everything(mounts: &[&Path], seed: u64, signs: &[Signs]) -> Everything
         let replaced = scope.spawn(|| workers::replaced(mounts, seed, &signs[2]));
         let blocks = scope.spawn(|| workers::blocks(mounts, seed, &signs[3], Lie::None));
         let shape = if APPENDS_LARGE { LARGE } else { SMALL };
-        // Practically unlimited, because the appends must continue until the minister is killed.
+        // Practically unlimited, because the appends must continue until the last fault.
         let shape = Shape { share: if APPENDS_LARGE { 50 << 20 } else { shape.share }, ..shape };
         let append =
             scope.spawn(move || append_workers::append(mounts, shape.name, shape, seed, &signs[4]));
@@ -479,32 +477,74 @@ fn record_everything(mounts: &[&Path], seed: u64, signs: &[Signs]) -> Everything
     })
 }
 
+/// Duration of a fault: enough for a failover, and less than a session lasts.
+const FAULT_LASTS: Duration = Duration::from_millis(1_500);
+/// Number of mounts in the histories with faults.
+const MOUNTS: usize = 3;
+
+fn kill(cluster: &mut Cluster, node: usize) {
+    cluster.kill_node(node);
+    std::thread::sleep(FAULT_LASTS);
+    cluster.start_node(node);
+}
+
+fn pause(cluster: &mut Cluster, node: usize) {
+    cluster.pause_node(node);
+    std::thread::sleep(FAULT_LASTS);
+    cluster.resume_node(node);
+}
+
+/// Returns a node that only stores data.
+fn storage_node(cluster: &Cluster) -> usize {
+    let (members, president) = (cluster.members(1), cluster.president());
+    (0..cluster.nodes())
+        .find(|node| !members.contains(node) && *node != president)
+        .expect("five nodes")
+}
+
+type Fault = fn(&mut Cluster);
+
+const FAULTS: [(&str, Fault); 6] = [
+    ("killed minister", |cluster| kill(cluster, cluster.minister(1))),
+    ("paused minister", |cluster| pause(cluster, cluster.minister(1))),
+    ("killed storage node", |cluster| kill(cluster, storage_node(cluster))),
+    ("paused storage node", |cluster| pause(cluster, storage_node(cluster))),
+    ("paused mount", |cluster| {
+        cluster.mount_process(1).process().signal(libc::SIGSTOP);
+        std::thread::sleep(FAULT_LASTS);
+        cluster.mount_process(1).process().signal(libc::SIGCONT);
+    }),
+    ("killed mount that has cached everything", |cluster| {
+        let number = cluster.add_mount();
+        // Files vanish while it runs.
+        Program::new("ls").arg("-lR").arg(cluster.mount(number)).run();
+        cluster.mount_process(number).process().kill();
+    }),
+];
+
 #[test]
-fn histories_are_linearizable_although_the_minister_dies() {
-    let seed = Seed::of("histories_are_linearizable_although_the_minister_dies");
-    let mut cluster = Cluster::with_two_mounts();
-    let paths = [cluster.mount(0).to_owned(), cluster.mount(1).to_owned()];
+fn histories_of_three_mounts_are_linearizable_although_nodes_and_mounts_fail() {
+    let seed =
+        Seed::of("histories_of_three_mounts_are_linearizable_although_nodes_and_mounts_fail");
+    let mut cluster = Cluster::with(Plan { mounts: MOUNTS, ..Plan::default() });
+    let paths: [_; MOUNTS] = std::array::from_fn(|number| cluster.mount(number).to_owned());
     let mounts: Vec<&Path> = paths.iter().map(|path| path.as_path()).collect();
     let clock = Clock::start();
-    let signs: Vec<Signs> = (0..6).map(|_| Signs::new(clock, 2 * WORKERS)).collect();
+    let signs: Vec<Signs> = (0..6).map(|_| Signs::new(clock, MOUNTS * WORKERS)).collect();
     let everything = std::thread::scope(|scope| {
         // Also if this thread panics; otherwise the workers would never stop.
         let _stopping = StopAll(&signs);
         let recording = scope.spawn(|| record_everything(&mounts, seed.number, &signs));
-        std::thread::sleep(BEFORE_DEATH);
-        let nothing = vec![vec![0; 2 * WORKERS]; signs.len()];
+        let nothing = vec![vec![0; MOUNTS * WORKERS]; signs.len()];
         wait_until_all_go_on(&signs, &nothing, Instant::now());
-        let minister = cluster.minister(1);
-        let before: Vec<Vec<u64>> = signs.iter().map(Signs::calls).collect();
-        cluster.kill_node(minister);
-        let killed = Instant::now();
-        println!("the minister, node {minister}, is killed after {before:?} calls");
-        // The storage of the killed node must return too, because writes wait for every member.
-        std::thread::sleep(Duration::from_secs(1));
-        cluster.start_node(minister);
-        wait_until_all_go_on(&signs, &before, killed);
-        println!("all go on {:.2} s after the death", killed.elapsed().as_secs_f64());
-        std::thread::sleep(BEFORE_DEATH);
+        for (name, fault) in FAULTS {
+            let began = Instant::now();
+            fault(&mut cluster);
+            let before: Vec<Vec<u64>> = signs.iter().map(Signs::calls).collect();
+            wait_until_all_go_on(&signs, &before, began);
+            println!("{name}: all go on after {:.2?}", began.elapsed());
+            cluster.wait_until_healthy();
+        }
         signs.iter().for_each(Signs::stop);
         ended_in_time(&signs[0], || recording.is_finished());
         recording.join().expect("no panic")

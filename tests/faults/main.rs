@@ -10,6 +10,7 @@ mod majority;
 mod mounts;
 mod one_node;
 mod pauses;
+mod readers;
 mod small_files;
 
 use std::time::Duration;

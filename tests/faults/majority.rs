@@ -1,11 +1,13 @@
 //! A majority of the nodes is killed. Ministries with a majority continue, calls to the others fail
 //! at their deadline, and everything works again when the nodes are back.
 
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ministry_tests::Cluster;
 use ministry_tests::load::{Kind, Load};
+use ministry_tests::sizes::size;
+use ministry_tests::{Cluster, Plan};
 use rand::seq::SliceRandom;
 
 use crate::{GOING_ON, Seed, make_ministries};
@@ -128,5 +130,26 @@ fn what_keeps_a_majority_is_served_and_the_rest_ends_in_an_error_at_its_deadline
     let names = ["file", "renamed"].map(|name| std::fs::read_to_string(calls.join(name)).ok());
     assert_eq!(names.iter().flatten().collect::<Vec<_>>(), ["content"]);
     std::fs::write(calls.join("after"), "after").expect("all is served again");
+    cluster.assert_all_run();
+}
+
+#[test]
+fn a_mount_works_again_after_all_nodes_were_gone() {
+    let gone = Duration::from_secs(size("MINISTRY_AWAY_SECONDS", 7, 300));
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let folder = cluster.mount(0).join("folder");
+    std::fs::create_dir(&folder).unwrap();
+    let file = std::fs::File::create_new(folder.join("open")).unwrap();
+    file.write_all_at(&[1; 100_000], 0).and_then(|()| file.sync_all()).unwrap();
+    cluster.kill_all(false);
+    let killed = Instant::now();
+    std::thread::sleep(LEASE_OVER);
+    while killed.elapsed() + DEADLINE < gone {
+        calls_end_at_their_deadline(&folder, || ());
+    }
+    std::thread::sleep(gone.saturating_sub(killed.elapsed()));
+    cluster.start_all();
+    file.write_all_at(&[2; 100], 100_000).and_then(|()| file.sync_all()).unwrap();
+    assert!(std::fs::read(folder.join("open")).unwrap() == [&[1; 100_000][..], &[2; 100]].concat());
     cluster.assert_all_run();
 }

@@ -12,6 +12,7 @@ use ministry_tests::loop_disk::LoopDisk;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, wait};
 
+use crate::readers::Files;
 use crate::{GOING_ON, Seed};
 
 /// Duration of a fault.
@@ -31,7 +32,7 @@ const PLACES: [(Kind, &str); 4] = [
 type Fault = fn(&mut Cluster);
 
 /// Name, rounds in a short run, and the fault. Other tests have the faults without such rounds.
-const FAULTS: [(&str, u64, Fault); 8] = [
+const FAULTS: [(&str, u64, Fault); 9] = [
     ("no fault", 0, |_| sleep(LASTS)),
     ("killed minister", 0, |cluster| kill(cluster, cluster.minister(1))),
     ("killed president", 0, |cluster| kill(cluster, cluster.president())),
@@ -50,6 +51,11 @@ const FAULTS: [(&str, u64, Fault); 8] = [
         }
         sleep(LASTS);
         cluster.network().heal();
+    }),
+    ("slow node", 1, |cluster| {
+        let calls = "pwrite64,pread64,fdatasync";
+        let _slow = cluster.delay_calls(without_office(cluster), calls, Duration::from_millis(50));
+        sleep(LASTS);
     }),
     ("20 % loss at the minister", 1, |cluster| {
         cluster.network().lose_packets(cluster.minister(1), 20, || sleep(LASTS));
@@ -82,18 +88,23 @@ fn measure(fault: Fault, rounds: u64, loop_disks: bool, seed: &mut Seed) -> Vec<
         Cluster::with(Plan { mounts: 2, network: true, loop_disks, ..Plan::default() });
     let mut load = Load::new(seed.number, &PLACES);
     load.prepare(cluster.mount(0));
+    let files = Files::new(cluster.mount(0), cluster.mount(1));
     let mut pauses = Vec::new();
     for _ in 0..rounds {
         let running = load.start(cluster.mount(0));
-        sleep(seed.millis(200..400));
-        let began = Instant::now();
-        fault(&mut cluster);
-        running.wait_until_all_go_on(GOING_ON);
+        let mut began = Instant::now();
+        let mut calls = files.use_during(|| {
+            sleep(seed.millis(200..400));
+            began = Instant::now();
+            fault(&mut cluster);
+            running.wait_until_all_go_on(GOING_ON);
+        });
         load = running.stop();
-        let of_place = |(_, name): &(Kind, &'static str)| {
-            load.operations(name).iter().map(|one| (one.took(), one.began, *name)).max()
-        };
-        let (pause, at, name) = PLACES.iter().filter_map(of_place).max().expect("the load ran");
+        for (_, name) in PLACES {
+            calls.extend(load.operations(name).iter().map(|call| (name, *call)));
+        }
+        let calls = calls.into_iter().map(|(name, call)| (call.took(), call.began, name));
+        let (pause, at, name) = calls.max().expect("the load ran");
         if pause >= GOAL {
             let after = at.saturating_duration_since(began);
             println!("{name} waited for {pause:.2?}, from {after:.2?} after the fault began");

@@ -8,6 +8,8 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use ministry_tests::Cluster;
+use rustix::fs::{Access, access, getxattr};
+use rustix::io::Errno;
 
 use crate::operator::get;
 use crate::own_directories::set_dirsync;
@@ -116,6 +118,17 @@ fn calls_cost_what_the_page_says() {
             std::fs::write(own(number + size), vec![1; size]).unwrap()
         });
     }
+    measure_journaled(
+        &cluster,
+        "create, write, chown, chmod and utimens there, as by tar",
+        |number| {
+            let mut file = File::create_new(own(number + 1_000)).unwrap();
+            file.write_all(&vec![1; 500 * number]).unwrap();
+            fchown(&file, Some(7), Some(7)).unwrap();
+            file.set_permissions(Permissions::from_mode(0o600)).unwrap();
+            file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        },
+    );
     measure_journaled(&cluster, "rename in a new directory", |number| {
         std::fs::rename(own(number + 100), own(number)).unwrap();
     });
@@ -187,6 +200,23 @@ fn calls_cost_what_the_page_says() {
             File::open(name(number)).unwrap().read_to_end(&mut bytes).unwrap();
         });
     }
+    let mut chunked = File::open(top.join("chunked")).unwrap();
+    chunked.read_to_end(&mut Vec::new()).unwrap();
+    measure(&cluster, "read a file in chunks again", |number| {
+        chunked.read_exact_at(&mut [0; 4096], number as u64 * 4096).unwrap();
+    });
+    drop(chunked);
+    measure(&cluster, "access", |number| access(name(number), Access::READ_OK).unwrap());
+    measure(&cluster, "getxattr of an absent attribute", |number| {
+        let found = getxattr(name(number), "security.capability", &mut [0; 64]);
+        assert_eq!(found, Err(Errno::NODATA));
+    });
+    let list = || assert_eq!(std::fs::read_dir(&top).unwrap().count(), CALLS + 1);
+    list();
+    measure(&cluster, "list a directory again", |_| list());
+    measure(&cluster, "look up an absent name in it", |number| {
+        assert!(!top.join(format!("absent{number}")).exists());
+    });
     measure(&cluster, "rename", |number| {
         std::fs::rename(name(number), top.join(format!("g{number}"))).unwrap();
     });
@@ -197,6 +227,9 @@ fn calls_cost_what_the_page_says() {
     measure(&cluster, "symlink", |number| {
         std::os::unix::fs::symlink("target", top.join(format!("s{number}"))).unwrap();
     });
+    let read_link = || drop(std::fs::read_link(top.join("s0")).unwrap());
+    read_link();
+    measure(&cluster, "readlink again", |_| read_link());
     let file = open(&name(0));
     measure(&cluster, "truncate through a handle", |number| {
         file.set_len(number as u64 + 1).unwrap();

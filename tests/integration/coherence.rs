@@ -412,3 +412,37 @@ fn a_minister_with_too_many_leases_takes_some_back() {
     assert!(cluster.metric(minister, "ministry_minister_evictions_total") > 0.0);
     assert!(cluster.metric(minister, "ministry_minister_leased_inodes") <= 50.0);
 }
+
+#[test]
+fn a_mount_that_stood_still_answers_nothing_from_its_cache() {
+    let mut cluster = Cluster::with_two_mounts();
+    let (here, there) = (cluster.mount(0).to_owned(), cluster.mount(1).to_owned());
+    let old = tree::bytes(1, 300_000);
+    std::fs::write(here.join("file"), &old).unwrap();
+    std::fs::write(here.join("gone"), "").unwrap();
+    // Until the writer has returned its rights.
+    std::thread::sleep(Duration::from_millis(2_500));
+    let file = File::open(there.join("file")).unwrap();
+    let look = || {
+        let mut head = [0; 100];
+        file.read_exact_at(&mut head, 0).unwrap();
+        (head.to_vec(), file.metadata().unwrap().len(), missing(&there.join("gone")))
+    };
+    assert_eq!(look(), (old[..100].to_vec(), 300_000, false));
+    cluster.mount_process(1).process().signal(libc::SIGSTOP);
+    let changed = OpenOptions::new().write(true).open(here.join("file")).unwrap();
+    changed.write_all_at(&[7; 300_001], 0).unwrap();
+    std::fs::remove_file(here.join("gone")).unwrap();
+    // The call waits in the kernel and the minister is paused, so the mount has heard nothing when it answers.
+    let minister = cluster.minister(1);
+    let found = std::thread::scope(|scope| {
+        let looking = scope.spawn(look);
+        std::thread::sleep(Duration::from_millis(100));
+        cluster.pause_node(minister);
+        cluster.mount_process(1).process().signal(libc::SIGCONT);
+        std::thread::sleep(Duration::from_millis(100));
+        cluster.resume_node(minister);
+        looking.join().unwrap()
+    });
+    assert_eq!(found, (vec![7; 100], 300_001, true));
+}

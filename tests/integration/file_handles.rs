@@ -112,6 +112,7 @@ fn directories_are_found_on_mounts_that_never_saw_them() {
     }
     std::fs::write(here.join("top/a/b/c/f"), "inside").unwrap();
     let deep = handle(&here.join("top/a/b/c")).unwrap();
+    let file = handle(&here.join("top/a/b/c/f")).unwrap();
     let beside = handle(&here.join("beside/d")).unwrap();
     std::fs::rename(here.join("top/a/b"), here.join("top/a/renamed")).unwrap();
 
@@ -119,6 +120,8 @@ fn directories_are_found_on_mounts_that_never_saw_them() {
     for (options, path) in [("", "top/a/renamed/c"), ("subdir=/top", "a/renamed/c")] {
         let number = cluster.add_mount_with(options);
         let mount = File::open(cluster.mount(number)).unwrap();
+        let content = std::io::read_to_string(open(&mount, &file, libc::O_RDONLY).unwrap());
+        assert_eq!(content.unwrap(), "inside");
         let opened = open(&mount, &deep, libc::O_RDONLY | libc::O_DIRECTORY).unwrap();
         let place = format!("/proc/self/fd/{}", opened.as_raw_fd());
         assert_eq!(std::fs::read(format!("{place}/f")).unwrap(), b"inside");

@@ -23,6 +23,10 @@ use crate::{MINUTE, text};
 const CALLERS: usize = 128;
 /// Maximum growth in memory of a mount and a minister during a listing, whatever its size.
 const GROWTH_MAX: u64 = 48 << 20;
+/// Maximum memory of a mount that has cached all it can.
+const MOUNT_BYTES_MAX: u64 = 300 << 20;
+/// Maximum memory of the minister for each lease.
+const LEASE_BYTES_MAX: u64 = 500;
 
 fn entries() -> usize {
     size("MINISTRY_ENTRIES", 15_000, 1_000_000) as usize
@@ -115,6 +119,21 @@ fn a_large_directory_is_listed_whole_in_constant_memory_while_it_changes() {
     println!("grown by KiB: mount {}, minister {}", mount_grown >> 10, minister_grown >> 10);
     assert!(mount_grown < GROWTH_MAX, "the mount grew by {mount_grown} bytes");
     assert!(minister_grown < GROWTH_MAX, "the minister grew by {minister_grown} bytes");
+    timed("stat of each", || {
+        std::fs::read_dir(&folder)
+            .unwrap()
+            .for_each(|entry| _ = entry.unwrap().metadata().unwrap());
+    });
+    let leases = cluster.metric(minister, "ministry_minister_leased_inodes");
+    let minister_grown = cluster.running(minister).memory().saturating_sub(minister_before);
+    let mount = cluster.mount_process(0).memory();
+    println!(
+        "the mount has {} MiB; the minister grew by {} KiB, with {leases} leases",
+        mount >> 20,
+        minister_grown >> 10
+    );
+    assert!(mount < MOUNT_BYTES_MAX, "the mount has {mount} bytes");
+    assert!(minister_grown < GROWTH_MAX + leases as u64 * LEASE_BYTES_MAX);
     // Names are created and removed meanwhile; permanent names must still be listed once.
     let stop = Arc::new(AtomicBool::new(false));
     let churner = runtime.spawn({

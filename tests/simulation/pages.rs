@@ -163,6 +163,8 @@ struct PageView {
 /// Numbers of checked events.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PageCounts {
+    /// Acknowledged changes and checked reads.
+    pub calls: u64,
     /// Pages in acknowledged writes.
     pub written: u64,
     /// Pages in checked reads.
@@ -366,6 +368,7 @@ impl Files {
             }
         }
         self.all[file].newest_page = pages.start;
+        self.counts.calls += 1;
         for page in pages.clone() {
             self.all[file].pages[page].is_changing = false;
             let known = Known { number, since: began, is_torn: false };
@@ -427,6 +430,7 @@ impl Files {
 
     /// Checks the bytes of a read of the pages that were viewed before it.
     pub fn check(&mut self, view: &View, bytes: &Bytes) {
+        self.counts.calls += 1;
         for place in 0..view.pages.len() {
             let from = (place * PAGE_BYTES).min(bytes.len());
             let to = (from + PAGE_BYTES).min(bytes.len());

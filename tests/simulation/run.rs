@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ministry_namespace::Namespace;
 use ministry_transport::{Security, Subject};
 use ministry_types::government::ClusterMap;
 use ministry_types::placement::PlacementGroup;
@@ -27,6 +28,8 @@ use crate::world::{Mutant, NODES_MIN, World, node_count};
 
 /// Number of clients.
 pub const CLIENTS: usize = 3;
+/// Number of checked operations in a run with random faults, at least.
+const OPERATIONS_MIN: u64 = 1_500;
 /// Duration of the faults in milliseconds.
 const TROUBLE: u64 = 24_000;
 /// Additional time for faults that wait for a victim, in units of ten milliseconds.
@@ -119,6 +122,13 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
         trace::breach("the run did not come to its end");
     }
     let mut coverage = run.coverage();
+    let operations = ["changes done", "reads", "file calls"];
+    if ended
+        && scenario.is_none()
+        && operations.map(|name| coverage[name]).iter().sum::<u64>() < OPERATIONS_MIN
+    {
+        coverage.insert("missed: too few operations".to_owned(), 1);
+    }
     let Run { world, .. } = run;
     // The shutdown is not part of the run.
     let (breaches, trace) = (trace::breaches(), trace::take());
@@ -224,6 +234,7 @@ impl Run {
             && self.until("all replicas are in sync", HEALS, Run::is_at_rest)
             && (!self.shared.with(|history| history.files.has_flips)
                 || self.guest("scrub", Subject::Operator, operator::scrub, HEALS));
+        let agree = agree && self.until("removed files are gone", ENDS, Run::has_no_orphans);
         if agree {
             let inspected = self.shared.with(|history| history.inspected.clone());
             compare_replicas(&self.world, &inspected);
@@ -378,6 +389,29 @@ impl Run {
             && self.map.pgs.groups.iter().all(PlacementGroup::is_whole)
     }
 
+    /// Returns whether each object at a member of its group belongs to a file with a name.
+    fn has_no_orphans(&self) -> bool {
+        let has_name = |inode| {
+            let ministry = self.map.ownership.owner(inode)?;
+            let minister = self.world.number(self.map.ministries.get(&ministry)?.minister?)?;
+            let state = self.world.state(minister)?;
+            let found = Namespace::new(ministry.0, ministry).attributes(&**state, inode).ok()?;
+            Some(found?.links > 0)
+        };
+        let is_tidy = |number: usize| {
+            let (id, objects) = (self.world.id(number), self.world.objects(number));
+            let is_member =
+                |pg| self.map.pgs.get(pg).is_some_and(|group| group.members.contains(&id));
+            let mut objects = objects.into_iter().filter(|object| is_member(object.pg));
+            let orphan = objects.find(|object| has_name(object.inode) != Some(true));
+            orphan
+                .inspect(|orphan| trace::note(format_args!("node {number} has {orphan}")))
+                .is_none()
+        };
+        // Rarely, because it lists all disks.
+        self.world.tick().is_multiple_of(500) && (0..node_count()).all(is_tidy)
+    }
+
     fn is_served(&self) -> bool {
         let serves = |number: usize| {
             let status = self.world.status(number);
@@ -436,6 +470,7 @@ impl Run {
             ("changes done", counts.done),
             ("outcomes unknown", counts.unknown),
             ("reads", counts.reads),
+            ("file calls", pages.calls),
             ("file pages written", pages.written),
             ("file pages read", pages.read),
             ("file pages lost", pages.losses),

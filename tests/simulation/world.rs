@@ -476,6 +476,17 @@ impl World {
             .map(|out| out.data)
     }
 
+    /// Returns the objects on the disk of a running node.
+    pub fn objects(&self, number: usize) -> Vec<ObjectId> {
+        let chunks = self.machines[number].chunks.as_ref().expect("the node is running");
+        let (mut found, mut folder) = (Vec::new(), Some(0));
+        while let Some(Ok(Some(listed))) = folder.map(|from| chunks.list(from, |_| true)) {
+            found.extend(listed.objects);
+            folder = listed.folder.checked_add(1);
+        }
+        found
+    }
+
     /// Returns whether this process of a node is still running.
     pub fn is_running(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let machine = self.machines.iter().find(|machine| machine.id == node);
