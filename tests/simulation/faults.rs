@@ -32,7 +32,7 @@ pub const PLANNED: &str = "planned at";
 
 /// Victim of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Whom {
+pub enum Victim {
     /// The minister of the ministry at this place among all, which wraps around. 0 is the root ministry.
     Minister(usize),
     /// The president.
@@ -70,17 +70,17 @@ impl Way {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Fault {
     /// A node crashes and restarts.
-    Crash(Whom, u64),
+    Crash(Victim, u64),
     /// The minister crashes while this client is cut off. So does its successor, which waits for that client's reclaim.
     Successions(usize, u64),
     /// All nodes lose power at once.
     Blackout(u64),
     /// A node is paused.
-    Pause(Whom, u64),
+    Pause(Victim, u64),
     /// A client is paused.
     PauseClient(usize, u64),
     /// A node is partitioned from all hosts.
-    CutOff(Whom, Way, u64),
+    CutOff(Victim, Way, u64),
     /// The president and the minister are partitioned from each other; all other nodes reach both.
     Rift(u64),
     /// The minister is partitioned from the other members of its ministry. If none of them is
@@ -93,15 +93,15 @@ pub enum Fault {
     /// A client is partitioned from the nodes that are given by the bits. Its messages arrive afterwards.
     CutOffClient(usize, u8, Way, u64),
     /// Each sync of a node's log takes so many milliseconds.
-    SlowDisk(Whom, u64, u64),
+    SlowDisk(Victim, u64, u64),
     /// Syncs of a node's file data fail. The duration begins when its process ends.
-    FailedDisk(Whom, u64),
+    FailedDisk(Victim, u64),
     /// The disk of a node has only so many bytes left for file data.
-    FullDisk(Whom, u64, u64),
+    FullDisk(Victim, u64, u64),
     /// The wall clock of a node jumps by so many milliseconds.
-    ClockJump(Whom, i64),
+    ClockJump(Victim, i64),
     /// A node loses all its disks, and joins as a new node. The operator removes the old one.
-    Wipe(Whom, u64),
+    Wipe(Victim, u64),
     /// A bit of a file flips on the disk of this node.
     BitFlip(usize),
 }
@@ -162,9 +162,9 @@ impl Faults {
         let mut rng = SmallRng::seed_from_u64(seed);
         // Every run has these faults; the others are random.
         let mut wanted = vec![
-            Fault::Crash(Whom::Minister(0), rng.random_range(300..4_000)),
-            Fault::CutOff(draw_whom(&mut rng), draw_way(&mut rng), rng.random_range(500..8_000)),
-            Fault::Pause(draw_whom(&mut rng), rng.random_range(500..8_000)),
+            Fault::Crash(Victim::Minister(0), rng.random_range(300..4_000)),
+            Fault::CutOff(draw_victim(&mut rng), draw_way(&mut rng), rng.random_range(500..8_000)),
+            Fault::Pause(draw_victim(&mut rng), rng.random_range(500..8_000)),
             Fault::Storm(rng.random_range(2_000..6_000)),
             Fault::Blackout(rng.random_range(300..2_000)),
         ];
@@ -183,7 +183,7 @@ impl Faults {
         }
         if rng.random_bool(0.25) {
             let (room, time) = (rng.random_range(0..100_000), rng.random_range(2_000..10_000));
-            wanted.push(Fault::FullDisk(draw_whom(&mut rng), room, time));
+            wanted.push(Fault::FullDisk(draw_victim(&mut rng), room, time));
         }
         if rng.random_bool(0.5) {
             let client = rng.random_range(0..clients.len());
@@ -191,7 +191,7 @@ impl Faults {
         }
         // Only one node loses data for good, because a write needs only two replicas.
         match rng.random_range(0..4) {
-            0 => wanted.push(Fault::Wipe(draw_whom(&mut rng), rng.random_range(300..4_000))),
+            0 => wanted.push(Fault::Wipe(draw_victim(&mut rng), rng.random_range(300..4_000))),
             1 => wanted.extend([Fault::BitFlip(rng.random_range(0..node_count())); BIT_FLIPS]),
             _ => {}
         }
@@ -290,24 +290,24 @@ impl Faults {
     fn begin(&mut self, world: &mut World, fault: Fault) -> bool {
         let now = world.tick();
         match fault {
-            Fault::Crash(whom, time) => {
-                let Some(node) = self.find(world, whom) else { return false };
+            Fault::Crash(victim, time) => {
+                let Some(node) = self.find(world, victim) else { return false };
                 trace::note(format_args!("{fault:?}"));
                 self.crash(world, node, now + time);
-                self.bit(match whom {
-                    Whom::Minister(_) => "crash of the minister",
-                    Whom::President => "crash of the president",
-                    Whom::Master => "crash of a master",
-                    Whom::Node(_) => "crash of a node",
+                self.bit(match victim {
+                    Victim::Minister(_) => "crash of the minister",
+                    Victim::President => "crash of the president",
+                    Victim::Master => "crash of a master",
+                    Victim::Node(_) => "crash of a node",
                 })
             }
             Fault::Successions(client, time) => {
-                let Some(node) = self.find(world, Whom::Minister(0)) else { return false };
+                let Some(node) = self.find(world, Victim::Minister(0)) else { return false };
                 trace::note(format_args!("{fault:?}"));
                 self.crash(world, node, now + time / 4);
                 let pairs = Way::Both.between(self.clients[client], 0..node_count());
                 self.cut(world, pairs, now + time);
-                let fault = Fault::Crash(Whom::Minister(0), time / 4);
+                let fault = Fault::Crash(Victim::Minister(0), time / 4);
                 self.following.push(Planned { at: now + time / 2, fault });
                 self.bit("two successions")
             }
@@ -321,16 +321,16 @@ impl Faults {
                 }
                 self.bit("blackout")
             }
-            Fault::Pause(whom, time) => {
-                let Some(node) = self.find(world, whom).filter(|node| world.runs(*node)) else {
+            Fault::Pause(victim, time) => {
+                let Some(node) = self.find(world, victim).filter(|node| world.runs(*node)) else {
                     return false;
                 };
                 world.pause(node, time);
-                self.bit(match whom {
-                    Whom::Minister(_) => "pause of the minister",
-                    Whom::President => "pause of the president",
-                    Whom::Master => "pause of a master",
-                    Whom::Node(_) => "pause of a node",
+                self.bit(match victim {
+                    Victim::Minister(_) => "pause of the minister",
+                    Victim::President => "pause of the president",
+                    Victim::Master => "pause of a master",
+                    Victim::Node(_) => "pause of a node",
                 })
             }
             Fault::PauseClient(client, time) => {
@@ -340,8 +340,8 @@ impl Faults {
                 }
                 self.bit("pause of a client")
             }
-            Fault::CutOff(whom, way, time) => {
-                let Some(node) = self.find(world, whom) else { return false };
+            Fault::CutOff(victim, way, time) => {
+                let Some(node) = self.find(world, victim) else { return false };
                 let others = (0..node_count()).chain(self.clients.iter().copied());
                 let pairs = way.between(node, others.filter(|other| *other != node));
                 trace::note(format_args!("{fault:?}: node {node}"));
@@ -350,7 +350,7 @@ impl Faults {
             }
             Fault::Rift(time) => {
                 let (president, minister) =
-                    (self.find(world, Whom::President), self.find(world, Whom::Minister(0)));
+                    (self.find(world, Victim::President), self.find(world, Victim::Minister(0)));
                 let (Some(president), Some(minister)) = (president, minister) else { return false };
                 if president == minister {
                     return false;
@@ -361,13 +361,13 @@ impl Faults {
                 self.bit("rift")
             }
             Fault::LostQuorum(time) => {
-                let Some(minister) = self.find(world, Whom::Minister(0)) else { return false };
+                let Some(minister) = self.find(world, Victim::Minister(0)) else { return false };
                 let map = world.map(minister);
                 let root = map.as_ref().and_then(|map| map.ministries.get(&MinistryId::ROOT));
                 let Some(root) = root else { return false };
                 let members = root.members.iter().filter_map(|id| world.number(*id));
                 let others: Vec<usize> = members.filter(|member| *member != minister).collect();
-                let president = self.find(world, Whom::President);
+                let president = self.find(world, Victim::President);
                 let is_member =
                     president.is_some_and(|node| root.members.contains(&world.id(node)));
                 trace::note(format_args!("{fault:?}: {minister} and {others:?}"));
@@ -407,36 +407,36 @@ impl Faults {
                 }
                 self.bit("cut-off of a client")
             }
-            Fault::SlowDisk(whom, sync, time) => {
-                let Some(node) = self.find(world, whom) else { return false };
+            Fault::SlowDisk(victim, sync, time) => {
+                let Some(node) = self.find(world, victim) else { return false };
                 trace::note(format_args!("{fault:?}: node {node}"));
                 world.slow_disk(node, Some(sync));
                 self.until(now + time, End::SpeedUp(node));
                 self.bit("slow disk")
             }
-            Fault::FailedDisk(whom, time) => {
-                let Some(node) = self.find(world, whom) else { return false };
+            Fault::FailedDisk(victim, time) => {
+                let Some(node) = self.find(world, victim) else { return false };
                 trace::note(format_args!("{fault:?}: node {node}"));
                 world.fail_disk(node);
                 self.failing.insert(node, time);
                 true
             }
-            Fault::FullDisk(whom, room, time) => {
-                let Some(node) = self.find(world, whom) else { return false };
+            Fault::FullDisk(victim, room, time) => {
+                let Some(node) = self.find(world, victim) else { return false };
                 trace::note(format_args!("{fault:?}: node {node}"));
                 world.fill_disk(node, Some(room));
                 self.shared.with(|history| history.files.full_until = Some(now + time));
                 self.until(now + time, End::MakeRoom(node));
                 self.bit("full disk")
             }
-            Fault::ClockJump(whom, milliseconds) => {
-                let Some(node) = self.find(world, whom) else { return false };
+            Fault::ClockJump(victim, milliseconds) => {
+                let Some(node) = self.find(world, victim) else { return false };
                 trace::note(format_args!("{fault:?}: node {node}"));
                 world.move_clock(node, milliseconds);
                 self.bit("clock jump")
             }
-            Fault::Wipe(whom, time) => {
-                let Some(node) = self.find(world, whom) else { return false };
+            Fault::Wipe(victim, time) => {
+                let Some(node) = self.find(world, victim) else { return false };
                 trace::note(format_args!("{fault:?}: node {node}"));
                 self.shared.with(|history| history.wiped = Some(world.id(node)));
                 self.crash(world, node, now + time);
@@ -484,20 +484,20 @@ impl Faults {
     }
 
     /// Returns the victim, if it is running.
-    fn find(&self, world: &World, whom: Whom) -> Option<usize> {
-        let masters = if whom == Whom::Master { self.masters(world) } else { BTreeSet::new() };
+    fn find(&self, world: &World, victim: Victim) -> Option<usize> {
+        let masters = if victim == Victim::Master { self.masters(world) } else { BTreeSet::new() };
         let holds = |number: &usize| {
             let Some(status) = world.status(*number).filter(|_| world.runs(*number)) else {
                 return false;
             };
-            match whom {
-                Whom::Minister(place) => world.map(*number).is_some_and(|map| {
+            match victim {
+                Victim::Minister(place) => world.map(*number).is_some_and(|map| {
                     let ministry = map.ministries.keys().cycle().nth(place);
                     ministry.is_some_and(|id| matches!(status.ministries.get(id), Some(Some(_))))
                 }),
-                Whom::President => status.president,
-                Whom::Master => masters.contains(&status.node),
-                Whom::Node(wanted) => wanted == *number,
+                Victim::President => status.president,
+                Victim::Master => masters.contains(&status.node),
+                Victim::Node(wanted) => wanted == *number,
             }
         };
         (0..node_count()).find(holds)
@@ -558,12 +558,12 @@ fn all_nodes() -> u8 {
     (1 << node_count()) - 1
 }
 
-fn draw_whom(rng: &mut SmallRng) -> Whom {
+fn draw_victim(rng: &mut SmallRng) -> Victim {
     match rng.random_range(0..4) {
-        0 => Whom::Minister(rng.random_range(0..4)),
-        1 => Whom::President,
-        2 => Whom::Master,
-        _ => Whom::Node(rng.random_range(0..node_count())),
+        0 => Victim::Minister(rng.random_range(0..4)),
+        1 => Victim::President,
+        2 => Victim::Master,
+        _ => Victim::Node(rng.random_range(0..node_count())),
     }
 }
 
@@ -573,33 +573,34 @@ fn draw_way(rng: &mut SmallRng) -> Way {
 
 /// Draws a fault that ends about when others begin to act on it.
 fn draw_brief(rng: &mut SmallRng, clients: usize) -> Fault {
-    let (whom, time) = (Whom::Node(rng.random_range(0..node_count())), rng.random_range(50..700));
+    let (victim, time) =
+        (Victim::Node(rng.random_range(0..node_count())), rng.random_range(50..700));
     match rng.random_range(0..12) {
-        0 => Fault::Crash(whom, time),
-        1..4 => Fault::Pause(whom, time),
+        0 => Fault::Crash(victim, time),
+        1..4 => Fault::Pause(victim, time),
         4..6 => Fault::PauseClient(rng.random_range(0..clients), time),
-        6..9 => Fault::CutOff(whom, draw_way(rng), time),
+        6..9 => Fault::CutOff(victim, draw_way(rng), time),
         9 => {
             let (client, nodes) = (rng.random_range(0..clients), rng.random_range(1..=all_nodes()));
             Fault::CutOffClient(client, nodes, draw_way(rng), time)
         }
-        10 => Fault::ClockJump(draw_whom(rng), rng.random_range(-3_600_000..3_600_000)),
+        10 => Fault::ClockJump(draw_victim(rng), rng.random_range(-3_600_000..3_600_000)),
         _ => Fault::Split(rng.random_range(1..all_nodes()), time),
     }
 }
 
 fn draw(rng: &mut SmallRng, clients: usize) -> Fault {
     match rng.random_range(0..100) {
-        0..8 => Fault::FailedDisk(draw_whom(rng), rng.random_range(300..3_000)),
+        0..8 => Fault::FailedDisk(draw_victim(rng), rng.random_range(300..3_000)),
         8..15 => {
             let (sync, time) = (rng.random_range(50..1_500), rng.random_range(1_000..8_000));
-            Fault::SlowDisk(draw_whom(rng), sync, time)
+            Fault::SlowDisk(draw_victim(rng), sync, time)
         }
-        15..35 => Fault::Crash(draw_whom(rng), rng.random_range(300..5_000)),
+        15..35 => Fault::Crash(draw_victim(rng), rng.random_range(300..5_000)),
         35..45 => Fault::Blackout(rng.random_range(300..2_000)),
-        45..60 => Fault::Pause(draw_whom(rng), rng.random_range(500..10_000)),
+        45..60 => Fault::Pause(draw_victim(rng), rng.random_range(500..10_000)),
         60..67 => Fault::PauseClient(rng.random_range(0..clients), rng.random_range(3_000..9_000)),
-        67..80 => Fault::CutOff(draw_whom(rng), draw_way(rng), rng.random_range(500..10_000)),
+        67..80 => Fault::CutOff(draw_victim(rng), draw_way(rng), rng.random_range(500..10_000)),
         80..85 => Fault::Rift(rng.random_range(500..8_000)),
         85..90 => Fault::LostQuorum(rng.random_range(500..8_000)),
         90..95 => Fault::Split(rng.random_range(1..all_nodes()), rng.random_range(500..8_000)),

@@ -476,12 +476,13 @@ impl World {
             .map(|out| out.data)
     }
 
-    /// Returns the objects on the disk of a running node.
+    /// Returns the objects that have data on the disk of a running node.
     pub fn objects(&self, number: usize) -> Vec<ObjectId> {
         let chunks = self.machines[number].chunks.as_ref().expect("the node is running");
         let (mut found, mut folder) = (Vec::new(), Some(0));
         while let Some(Ok(Some(listed))) = folder.map(|from| chunks.list(from, |_| true)) {
-            found.extend(listed.objects);
+            let has_data = |object: &ObjectId| chunks.next_data(*object, 0) != Ok(None);
+            found.extend(listed.objects.into_iter().filter(has_data));
             folder = listed.folder.checked_add(1);
         }
         found

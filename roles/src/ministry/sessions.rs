@@ -22,7 +22,7 @@ use tokio::time::Instant;
 const ENDED_MAX: usize = 4096;
 
 #[derive(Debug)]
-struct Standing {
+struct SessionState {
     client: ClientId,
     heard: Instant,
     /// When the client was last told how long it can rely on the session.
@@ -39,7 +39,7 @@ pub struct Sessions {
 
 #[derive(Debug, Default)]
 struct Inner {
-    living: BTreeMap<SessionId, Standing>,
+    living: BTreeMap<SessionId, SessionState>,
     /// No longer served, but their end is not logged yet.
     ending: BTreeMap<SessionId, ClientId>,
     /// The last sessions that have ended, also in earlier reigns of this node.
@@ -54,7 +54,7 @@ impl Sessions {
     /// Starts a reign with the sessions of the replicated state.
     pub fn begin(&self, known: impl IntoIterator<Item = (SessionId, ClientId)>, now: Instant) {
         let fresh = known.into_iter().map(|(id, client)| {
-            (id, Standing { client, heard: now, renewed: now, open: Vec::new() })
+            (id, SessionState { client, heard: now, renewed: now, open: Vec::new() })
         });
         let mut inner = self.inner.lock();
         let ended = std::mem::take(&mut inner.ended);
@@ -76,7 +76,7 @@ impl Sessions {
         }
         inner
             .living
-            .insert(session, Standing { client, heard: now, renewed: now, open: Vec::new() });
+            .insert(session, SessionState { client, heard: now, renewed: now, open: Vec::new() });
         true
     }
 
@@ -94,8 +94,8 @@ impl Sessions {
     /// Renews the session of a request. `false`: it is unknown or belongs to another client.
     pub fn heard(&self, session: SessionId, client: ClientId, now: Instant) -> bool {
         match self.inner.lock().living.get_mut(&session) {
-            Some(standing) if standing.client == client => {
-                standing.heard = now;
+            Some(state) if state.client == client => {
+                state.heard = now;
                 true
             }
             _ => false,
@@ -107,24 +107,24 @@ impl Sessions {
     #[must_use]
     pub fn renew(&self, session: SessionId, now: Instant) -> bool {
         let mut inner = self.inner.lock();
-        let standing = inner.living.get_mut(&session);
-        standing.map(|standing| standing.renewed = now).is_some()
+        let state = inner.living.get_mut(&session);
+        state.map(|state| state.renewed = now).is_some()
     }
 
     /// Returns when that happened last. `None`: the session has ended, and its client cannot rely on it.
     pub fn renewed(&self, session: SessionId) -> Option<Instant> {
-        self.inner.lock().living.get(&session).map(|standing| standing.renewed)
+        self.inner.lock().living.get(&session).map(|state| state.renewed)
     }
 
     /// Returns the client of a session that has not ended.
     pub fn client(&self, session: SessionId) -> Option<ClientId> {
-        self.inner.lock().living.get(&session).map(|standing| standing.client)
+        self.inner.lock().living.get(&session).map(|state| state.client)
     }
 
     /// Records the open files of a session.
     pub fn set_open(&self, session: SessionId, files: &[InodeId]) {
-        if let Some(standing) = self.inner.lock().living.get_mut(&session) {
-            standing.open = files.iter().copied().take(REPORTED_OPEN_FILES_MAX).collect();
+        if let Some(state) = self.inner.lock().living.get_mut(&session) {
+            state.open = files.iter().copied().take(REPORTED_OPEN_FILES_MAX).collect();
         }
     }
 
@@ -134,8 +134,8 @@ impl Sessions {
         inner
             .living
             .values()
-            .filter(|standing| standing.open.contains(&file))
-            .map(|standing| standing.client)
+            .filter(|state| state.open.contains(&file))
+            .map(|state| state.client)
             .collect()
     }
 
@@ -164,11 +164,11 @@ impl Sessions {
     pub fn end_silent(&self, timeout: Duration, now: Instant) -> Vec<SessionId> {
         let mut inner = self.inner.lock();
         if std::mem::take(&mut inner.out_of_reach) {
-            inner.living.values_mut().for_each(|standing| standing.heard = now);
+            inner.living.values_mut().for_each(|state| state.heard = now);
             inner.back_in_reach = Some(now);
         }
         let silent = inner.living.iter().filter(|(_, s)| now.duration_since(s.heard) > timeout);
-        let silent: Vec<_> = silent.map(|(id, standing)| (*id, standing.client)).collect();
+        let silent: Vec<_> = silent.map(|(id, state)| (*id, state.client)).collect();
         for (session, _) in &silent {
             inner.living.remove(session);
         }
@@ -181,11 +181,11 @@ impl Sessions {
     #[must_use]
     pub fn end_lapsed(&self, session: SessionId, timeout: Duration, now: Instant) -> bool {
         let mut inner = self.inner.lock();
-        if inner.living.get(&session).is_some_and(|standing| now < standing.renewed + timeout) {
+        if inner.living.get(&session).is_some_and(|state| now < state.renewed + timeout) {
             return false;
         }
-        if let Some(standing) = inner.living.remove(&session) {
-            inner.ending.insert(session, standing.client);
+        if let Some(state) = inner.living.remove(&session) {
+            inner.ending.insert(session, state.client);
         }
         true
     }
@@ -198,7 +198,7 @@ impl Sessions {
 
 impl Inner {
     fn is_of_another(&self, session: SessionId, client: ClientId) -> bool {
-        let living = self.living.get(&session).map(|standing| standing.client);
+        let living = self.living.get(&session).map(|state| state.client);
         let owner = living.or(self.ending.get(&session).copied());
         owner.is_some_and(|owner| owner != client)
     }

@@ -171,7 +171,11 @@ impl<'a> Mover<'a> {
         }
         // The first member is the preferred master.
         let place = |node: &NodeId| wanted.iter().position(|other| other == node);
+        let is_same = members == group.members;
         members.sort_by_key(|node| place(node).unwrap_or(usize::MAX));
+        if is_same && members != group.members {
+            self.reasons.insert("other members are preferred as masters".to_owned());
+        }
         (members != group.members).then_some((members, in_sync))
     }
 

@@ -58,7 +58,7 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
 }
 
 /// Whether a process that was in sync still is.
-enum Standing {
+enum ProcessState {
     /// It answers.
     Present,
     /// It is not known yet.
@@ -106,15 +106,15 @@ impl<'a> Planner<'a> {
         Planner { view, masterships, offers, reasons: BTreeSet::new(), losses: BTreeSet::new() }
     }
 
-    fn standing(&self, node: NodeId, incarnation: Incarnation) -> Standing {
-        let Some(last) = self.view.last_reports.get(&node) else { return Standing::Unsure };
+    fn state_of(&self, node: NodeId, incarnation: Incarnation) -> ProcessState {
+        let Some(last) = self.view.last_reports.get(&node) else { return ProcessState::Unsure };
         match &last.report {
-            _ if last.silence >= SUSPECT_AFTER => Standing::Silent(last.silence),
-            None => Standing::Unsure,
+            _ if last.silence >= SUSPECT_AFTER => ProcessState::Silent(last.silence),
+            None => ProcessState::Unsure,
             Some(report) if report.incarnation == incarnation => {
-                report.storage.disk_stalled.map_or(Standing::Present, Standing::Stalled)
+                report.storage.disk_stalled.map_or(ProcessState::Present, ProcessState::Stalled)
             }
-            Some(report) => Standing::Restarted(report.incarnation),
+            Some(report) => ProcessState::Restarted(report.incarnation),
         }
     }
 
@@ -131,20 +131,20 @@ impl<'a> Planner<'a> {
         let (mut in_sync, mut present) = (BTreeMap::new(), BTreeSet::new());
         let mut reasons = Vec::new();
         for (node, incarnation) in &group.in_sync {
-            match self.standing(*node, *incarnation) {
-                Standing::Present => {
+            match self.state_of(*node, *incarnation) {
+                ProcessState::Present => {
                     present.insert(*node);
                     in_sync.insert(*node, *incarnation);
                 }
-                Standing::Unsure => drop(in_sync.insert(*node, *incarnation)),
-                Standing::Restarted(_) => {
+                ProcessState::Unsure => drop(in_sync.insert(*node, *incarnation)),
+                ProcessState::Restarted(_) => {
                     reasons.push(format!("node {} was restarted", node.short()));
                 }
-                Standing::Silent(time) => {
+                ProcessState::Silent(time) => {
                     let (name, millis) = (node.short(), time.as_millis());
                     reasons.push(format!("node {name} has not answered for {millis} ms"));
                 }
-                Standing::Stalled(time) => {
+                ProcessState::Stalled(time) => {
                     let (name, seconds) = (node.short(), time.as_secs());
                     let text = format!("the disk of node {name} has not answered for {seconds} s");
                     reasons.push(text);
@@ -159,7 +159,8 @@ impl<'a> Planner<'a> {
             if offer.is_withdrawn {
                 is_reopened = true;
                 reasons.push(format!("node {} failed before it joined", offer.node.short()));
-            } else if matches!(self.standing(offer.node, offer.incarnation), Standing::Present) {
+            } else if matches!(self.state_of(offer.node, offer.incarnation), ProcessState::Present)
+            {
                 in_sync.insert(offer.node, offer.incarnation);
                 reasons.push(format!("node {} is up to date again", offer.node.short()));
             }
@@ -228,12 +229,12 @@ impl<'a> Planner<'a> {
         for (node, incarnation) in
             group.in_sync.iter().filter(|(node, _)| !government.is_revoked(**node))
         {
-            match self.standing(*node, *incarnation) {
-                Standing::Restarted(now) => drop(restarted.insert(*node, now)),
-                Standing::Silent(time) | Standing::Stalled(time) => {
+            match self.state_of(*node, *incarnation) {
+                ProcessState::Restarted(now) => drop(restarted.insert(*node, now)),
+                ProcessState::Silent(time) | ProcessState::Stalled(time) => {
                     is_complete &= time >= GIVEN_UP_AFTER;
                 }
-                Standing::Present | Standing::Unsure => return None,
+                ProcessState::Present | ProcessState::Unsure => return None,
             }
         }
         if !is_complete {
@@ -306,7 +307,9 @@ impl<'a> Planner<'a> {
     fn return_master(&self, pg: usize, group: &PlacementGroup) -> Option<GroupChange> {
         let preferred = *group.members.first()?;
         let is_ready = |node: &NodeId| match group.in_sync.get(node) {
-            Some(incarnation) => matches!(self.standing(*node, *incarnation), Standing::Present),
+            Some(incarnation) => {
+                matches!(self.state_of(*node, *incarnation), ProcessState::Present)
+            }
             None => *node != preferred && !self.view.answers(*node),
         };
         let is_due = group.master != preferred && group.members.iter().all(is_ready);

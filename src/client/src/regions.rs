@@ -29,7 +29,7 @@ use crate::Client;
 use crate::calls::{ClientInner, unexpected};
 use crate::open_files::FileHandle;
 use crate::retry::Backoff;
-use crate::write_pattern::Standing;
+use crate::write_pattern::RegionAccess;
 use crate::write_rights::WHOLE_FILE;
 
 /// Bytes of a file that a program has announced to write. Dropping it withdraws that.
@@ -91,7 +91,7 @@ impl ClientInner {
     /// Returns whether this client may write only some regions of a file.
     pub(crate) fn is_confined(&self, inode: InodeId) -> bool {
         self.open_session_of(inode).is_some_and(|session| {
-            session.write_rights.standing(inode, &WHOLE_FILE) == Standing::Outside
+            session.write_rights.standing(inode, &WHOLE_FILE) == RegionAccess::Outside
         })
     }
 

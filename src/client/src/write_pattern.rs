@@ -28,7 +28,7 @@ const PAUSE_AFTER_POOR: Duration = Duration::from_millis(10);
 
 /// What a client may do with some bytes of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum RegionAccess {
     /// It has them for itself.
     Alone,
     /// It knows of no other client that wants regions, and has no regions.
@@ -82,7 +82,7 @@ impl WritePattern {
     pub fn wanted(
         &mut self,
         bytes: &Range<u64>,
-        standing: Standing,
+        standing: RegionAccess,
         now: Instant,
     ) -> Option<RegionsWanted> {
         let mut announced = self.announced.iter();
@@ -90,9 +90,9 @@ impl WritePattern {
             announced.find(|region| region.start <= bytes.start && bytes.end <= region.end);
         let waited = self.asked.map_or(Duration::MAX, |asked| now - asked);
         match standing {
-            Standing::Alone => return None,
-            Standing::Uncontested if region.is_none() => return None,
-            Standing::Outside => {
+            RegionAccess::Alone => return None,
+            RegionAccess::Uncontested if region.is_none() => return None,
+            RegionAccess::Outside => {
                 let is_poor = self.writes < WRITES_PER_REQUEST;
                 self.poor_requests = if is_poor { self.poor_requests + 1 } else { 0 };
                 if self.poor_requests > POOR_REQUESTS_MAX {
@@ -108,7 +108,7 @@ impl WritePattern {
             _ if waited > 2 * self.pause + PAUSE_MIN => self.pause = PAUSE_MIN,
             _ => self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX),
         }
-        if standing == Standing::Contested {
+        if standing == RegionAccess::Contested {
             // Otherwise one old write would keep the bytes in between from others for ever.
             self.span = span_of(self.runs.iter());
         }
@@ -162,8 +162,8 @@ mod tests {
             pattern.note(&bytes);
             let standing = match &held {
                 Some(regions) if regions.covers(&bytes) => continue,
-                Some(_) => Standing::Outside,
-                None => Standing::Contested,
+                Some(_) => RegionAccess::Outside,
+                None => RegionAccess::Contested,
             };
             held = pattern
                 .wanted(&bytes, standing, now)

@@ -45,7 +45,7 @@ use crate::data_path::DataFailure;
 use crate::locks::LockScope;
 use crate::retry::Backoff;
 use crate::sessions::Session;
-use crate::write_pattern::Standing;
+use crate::write_pattern::RegionAccess;
 
 /// Rights that were not used for this long are returned.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
@@ -286,12 +286,12 @@ impl WriteRights {
     }
 
     /// Returns what the client may do with these bytes.
-    pub fn standing(&self, inode: InodeId, bytes: &Range<u64>) -> Standing {
+    pub fn standing(&self, inode: InodeId, bytes: &Range<u64>) -> RegionAccess {
         match self.inner.lock().rights.get(&inode).filter(|right| right.is_declared) {
-            Some(right) if !right.covers(bytes) => Standing::Outside,
-            Some(right) if right.alone.is_some() => Standing::Alone,
-            Some(right) if right.is_contested || right.regions.is_some() => Standing::Contested,
-            _ => Standing::Uncontested,
+            Some(right) if !right.covers(bytes) => RegionAccess::Outside,
+            Some(right) if right.alone.is_some() => RegionAccess::Alone,
+            Some(right) if right.is_contested || right.regions.is_some() => RegionAccess::Contested,
+            _ => RegionAccess::Uncontested,
         }
     }
 

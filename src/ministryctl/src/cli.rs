@@ -100,7 +100,7 @@ pub enum Command {
     Pool(PoolCommand),
     /// Show the placement groups: master, slaves, in-sync members.
     Pgs(WatchArgs),
-    /// Show the ministry of a path and the storage nodes of its data.
+    /// Show the ministry of a path, the storage nodes of its data, and its leases.
     Where(WhereArgs),
     /// Show which clients have a file open, cache it, write to it without asking, or have locks on it.
     #[command(visible_alias = "who")]

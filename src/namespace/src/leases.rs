@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! A lease on an inode covers all records that are about it: its own record, its content, its
-//! attributes, and for a directory the names in it ([`Namespace::lease_of`]). Whoever changes one of
+//! attributes, and for a directory the names in it ([`Namespace::lease_of`]). A change of one of
 //! these records first takes back the leases on the inode ([`Namespace::affected`]). Records about
 //! other subjects are never cached.
 

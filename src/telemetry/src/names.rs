@@ -209,7 +209,7 @@ metrics_table! {
     "ministry_storekeeper_copied_bytes_total" Counter Bytes Stable []
         "File data that this node copied to members that were not up to date.";
     "ministry_storekeeper_scrub_age_seconds" Gauge Seconds Stable []
-        "Time since the start of the last complete scrub, or since the start of the node.";
+        "Time since the start of the last complete scrub, or since the first start of the node.";
     "ministry_storekeeper_repaired_blocks_total" Counter Count Stable []
         "Damaged blocks of this node that were replaced by the copy of another member.";
     "ministry_node_disk_bytes" Gauge Bytes Stable []

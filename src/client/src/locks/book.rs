@@ -78,7 +78,7 @@ pub(crate) struct LockScope {
 
 /// Whether the locks in a [`LockScope`] are held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum LockState {
     /// No other client can have got them. Also used if there are no locks.
     Held,
     /// The lease of their session has expired: they may belong to another client, or still be held.
@@ -177,9 +177,9 @@ impl LockBook {
     }
 
     /// Returns whether the locks that a call relies on are held.
-    pub(super) fn standing(&self, scope: LockScope) -> Standing {
+    pub(super) fn standing(&self, scope: LockScope) -> LockState {
         if self.is_empty() {
-            return Standing::Held;
+            return LockState::Held;
         }
         let LockScope { inode, handle } = scope;
         let inner = self.inner.lock();
@@ -188,18 +188,18 @@ impl LockBook {
             None => inner.lost.values().any(|lost| *lost == inode),
         };
         if lost {
-            return Standing::Lost;
+            return LockState::Lost;
         }
         // There are few sessions, but there may be many lock owners.
         if self.leases.all_last() {
-            return Standing::Held;
+            return LockState::Held;
         }
         let mut relied_on = inner.of_file(inode).filter(|(_, entry)| {
             entry.holds && handle.is_none_or(|handle| entry.handles.contains_key(&handle))
         });
         let lasts = |session: Option<SessionId>| session.is_some_and(|of| self.leases.lasts(of));
         let held = relied_on.all(|(_, entry)| lasts(entry.session));
-        if held { Standing::Held } else { Standing::Doubtful }
+        if held { LockState::Held } else { LockState::Doubtful }
     }
 
     /// Returns whether the table is empty. No call relies on a lock then.
@@ -354,7 +354,7 @@ mod tests {
         assert!(asking.granted(number, session));
     }
 
-    fn standing(book: &LockBook, handle: u64) -> Standing {
+    fn standing(book: &LockBook, handle: u64) -> LockState {
         book.standing(LockScope { inode: INODE, handle: Some(handle) })
     }
 
@@ -425,12 +425,12 @@ mod tests {
         hold(&book, 1, SESSION);
         hold(&book, 2, OTHER);
         book.session_ended(SESSION);
-        assert_eq!((standing(&book, 1), standing(&book, 2)), (Standing::Lost, Standing::Held));
+        assert_eq!((standing(&book, 1), standing(&book, 2)), (LockState::Lost, LockState::Held));
         let pages = LockScope { inode: INODE, handle: None };
-        assert_eq!(book.standing(pages), Standing::Lost, "they may have come by the first");
-        assert_eq!(book.standing(LockScope { inode: InodeId(8), ..pages }), Standing::Held);
+        assert_eq!(book.standing(pages), LockState::Lost, "they may have come by the first");
+        assert_eq!(book.standing(LockScope { inode: InodeId(8), ..pages }), LockState::Held);
         book.forget_handle(INODE, 1);
-        assert_eq!((standing(&book, 1), book.standing(pages)), (Standing::Held, Standing::Held));
+        assert_eq!((standing(&book, 1), book.standing(pages)), (LockState::Held, LockState::Held));
     }
 
     #[test]
@@ -439,7 +439,7 @@ mod tests {
         hold(&book, 1, SESSION);
         book.forget_handle(INODE, 1);
         book.session_ended(SESSION);
-        assert_eq!(book.standing(LockScope { inode: INODE, handle: None }), Standing::Held);
+        assert_eq!(book.standing(LockScope { inode: INODE, handle: None }), LockState::Held);
     }
 
     #[test]
@@ -450,7 +450,7 @@ mod tests {
         book.session_ended(SESSION);
         assert!(!asking.granted(1, SESSION), "the answer was overtaken by the end");
         assert!(asking.granted(1, OTHER));
-        assert_eq!(standing(&book, 1), Standing::Held);
+        assert_eq!(standing(&book, 1), LockState::Held);
     }
 
     #[test]
@@ -461,10 +461,13 @@ mod tests {
         clock.advance(LIVES);
         book.leases.renewed(OTHER, book.leases.now(), LIVES);
         let pages = LockScope { inode: INODE, handle: None };
-        assert_eq!((standing(&book, 1), standing(&book, 2)), (Standing::Doubtful, Standing::Held));
-        assert_eq!(standing(&book, 3), Standing::Held, "it has no locks");
-        assert_eq!(book.standing(pages), Standing::Doubtful);
+        assert_eq!(
+            (standing(&book, 1), standing(&book, 2)),
+            (LockState::Doubtful, LockState::Held)
+        );
+        assert_eq!(standing(&book, 3), LockState::Held, "it has no locks");
+        assert_eq!(book.standing(pages), LockState::Doubtful);
         book.leases.renewed(SESSION, book.leases.now(), LIVES);
-        assert_eq!((standing(&book, 1), book.standing(pages)), (Standing::Held, Standing::Held));
+        assert_eq!((standing(&book, 1), book.standing(pages)), (LockState::Held, LockState::Held));
     }
 }

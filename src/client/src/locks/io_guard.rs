@@ -21,7 +21,7 @@ use std::task::Poll;
 
 use ministry_types::FsError;
 
-use super::book::{LockBook, LockScope, Standing};
+use super::book::{LockBook, LockScope, LockState};
 
 impl LockBook {
     /// Runs a call that relies on locks. Costs nothing without locks. Cancel-safe if the call is.
@@ -35,7 +35,7 @@ impl LockBook {
             return call.await;
         }
         self.wait_until_held(scope).await?;
-        let not_lost = |standing| standing != Standing::Lost;
+        let not_lost = |standing| standing != LockState::Lost;
         let done = self.run_while(not_lost, scope, call.as_mut()).await;
         let done = done.ok_or(FsError::LocksLost)??;
         // Another client may have written meanwhile, or read without seeing this write.
@@ -60,7 +60,7 @@ impl LockBook {
             return attempt().await;
         }
         loop {
-            let held = |standing| standing == Standing::Held;
+            let held = |standing| standing == LockState::Held;
             if let Some(done) = self.run_while(held, scope, attempt()).await {
                 return done;
             }
@@ -76,9 +76,9 @@ impl LockBook {
             let mut changed = pin!(self.leases.changed());
             changed.as_mut().enable();
             match self.standing(scope) {
-                Standing::Held => return Ok(()),
-                Standing::Lost => return Err(FsError::LocksLost),
-                Standing::Doubtful => changed.await,
+                LockState::Held => return Ok(()),
+                LockState::Lost => return Err(FsError::LocksLost),
+                LockState::Doubtful => changed.await,
             }
         }
     }
@@ -88,7 +88,7 @@ impl LockBook {
     /// longer accepted.
     async fn run_while<F: Future>(
         &self,
-        stand: impl Fn(Standing) -> bool,
+        stand: impl Fn(LockState) -> bool,
         scope: LockScope,
         work: F,
     ) -> Option<F::Output> {

@@ -119,7 +119,7 @@ async fn connect(
         }
         sleep_until(deadline.min(Instant::now() + CONNECT_PAUSE)).await;
     };
-    let caller = whoever_mounts();
+    let caller = mounting_user();
     match timeout_at(deadline, client.resolve(&caller, path.as_bytes())).await {
         Ok(Ok(found)) if found.kind == FileKind::Directory => Ok((client, found.inode)),
         Ok(found) => Err(no_root(path, caller.uid, found.err().unwrap_or(FsError::NotDirectory))),
@@ -134,7 +134,7 @@ async fn connect(
 }
 
 /// Returns the identity of the user who mounts, for permission checks by the minister.
-fn whoever_mounts() -> Caller {
+fn mounting_user() -> Caller {
     let uid = rustix::process::geteuid();
     if uid.is_root() {
         return Caller::root();

@@ -18,7 +18,7 @@ use crate::QueryRefusal;
 
 /// An operation. Inodes are given by order of creation, modulo their number.
 #[derive(Debug, Clone)]
-pub(super) enum Wish {
+pub(super) enum Request {
     Create(usize, usize, FileKind, (u32, u32)),
     Link(usize, usize, usize),
     Unlink(usize, usize),
@@ -80,7 +80,7 @@ fn settings() -> impl Strategy<Value = Settings> {
         })
 }
 
-pub(super) fn wish() -> impl Strategy<Value = Wish> {
+pub(super) fn wish() -> impl Strategy<Value = Request> {
     let mode = prop_oneof![
         4 => Just(RenameMode::Replace),
         1 => Just(RenameMode::NoReplace),
@@ -89,22 +89,22 @@ pub(super) fn wish() -> impl Strategy<Value = Wish> {
     let object = 0usize..40;
     prop_oneof![
         8 => (object.clone(), name_at(), kind(), (prop::sample::select(MODES), umask()))
-            .prop_map(|(dir, name, kind, mode)| Wish::Create(dir, name, kind, mode)),
+            .prop_map(|(dir, name, kind, mode)| Request::Create(dir, name, kind, mode)),
         2 => (object.clone(), object.clone(), name_at())
-            .prop_map(|(object, dir, name)| Wish::Link(object, dir, name)),
-        2 => (object.clone(), name_at()).prop_map(|(dir, name)| Wish::Unlink(dir, name)),
-        2 => (object.clone(), name_at()).prop_map(|(dir, name)| Wish::RemoveDirectory(dir, name)),
+            .prop_map(|(object, dir, name)| Request::Link(object, dir, name)),
+        2 => (object.clone(), name_at()).prop_map(|(dir, name)| Request::Unlink(dir, name)),
+        2 => (object.clone(), name_at()).prop_map(|(dir, name)| Request::RemoveDirectory(dir, name)),
         6 => (object.clone(), name_at(), object.clone(), name_at(), mode)
-            .prop_map(|(a, b, c, d, mode)| Wish::Rename(a, b, c, d, mode)),
-        3 => (object.clone(), settings()).prop_map(|(object, set)| Wish::Set(object, set)),
+            .prop_map(|(a, b, c, d, mode)| Request::Rename(a, b, c, d, mode)),
+        3 => (object.clone(), settings()).prop_map(|(object, set)| Request::Set(object, set)),
         3 => (object.clone(), any::<bool>(), prop::option::weighted(0.9, 0..lists::samples().len()))
-            .prop_map(|(object, default, list)| Wish::SetList(object, default, list)),
+            .prop_map(|(object, default, list)| Request::SetList(object, default, list)),
         2 => (object, prop::option::of(0usize..6000), 0usize..300)
-            .prop_map(|(object, at, length)| Wish::Write(object, at, length)),
+            .prop_map(|(object, at, length)| Request::Write(object, at, length)),
     ]
 }
 
-pub(super) fn wishes(most: usize) -> impl Strategy<Value = Vec<(usize, Wish)>> {
+pub(super) fn wishes(most: usize) -> impl Strategy<Value = Vec<(usize, Request)>> {
     prop::collection::vec((prop_oneof![2 => Just(0usize), 3 => 1usize..4], wish()), 1..most)
 }
 
@@ -119,7 +119,7 @@ impl Pair {
     pub(super) fn new() -> Pair {
         let mut pair = Pair { world: World::new(), model: Model::new(), inodes: vec![ROOT] };
         let opened = Settings { mode: Some(0o777), ..Default::default() };
-        assert_eq!(pair.grant(0, &Wish::Set(0, opened)).unwrap(), Ok(Effect::Done));
+        assert_eq!(pair.grant(0, &Request::Set(0, opened)).unwrap(), Ok(Effect::Done));
         pair
     }
 
@@ -132,34 +132,34 @@ impl Pair {
     }
 
     /// Converts a wish to an operation.
-    pub(super) fn operation(&self, wish: &Wish) -> Operation {
+    pub(super) fn operation(&self, wish: &Request) -> Operation {
         match wish {
-            Wish::Create(dir, at, kind, (mode, mask)) => {
+            Request::Create(dir, at, kind, (mode, mask)) => {
                 let mut operation = create(self.inode(*dir), "", *kind, *mode);
                 if let Operation::Create { name: place, umask, .. } = &mut operation {
                     (*place, *umask) = (name(*at), *mask);
                 }
                 operation
             }
-            Wish::Link(object, dir, at) => Operation::Link {
+            Request::Link(object, dir, at) => Operation::Link {
                 inode: self.inode(*object),
                 parent: self.inode(*dir),
                 name: name(*at),
             },
-            Wish::Unlink(dir, at) => {
+            Request::Unlink(dir, at) => {
                 Operation::Unlink { parent: self.inode(*dir), name: name(*at) }
             }
-            Wish::RemoveDirectory(dir, at) => {
+            Request::RemoveDirectory(dir, at) => {
                 Operation::RemoveDirectory { parent: self.inode(*dir), name: name(*at) }
             }
-            Wish::Rename(dir, at, new_dir, new_at, mode) => Operation::Rename {
+            Request::Rename(dir, at, new_dir, new_at, mode) => Operation::Rename {
                 parent: self.inode(*dir),
                 name: name(*at),
                 new_parent: self.inode(*new_dir),
                 new_name: name(*new_at),
                 mode: *mode,
             },
-            Wish::Set(object, set) => Operation::SetAttributes {
+            Request::Set(object, set) => Operation::SetAttributes {
                 inode: self.inode(*object),
                 set: SetAttributes {
                     permissions: set.mode,
@@ -175,12 +175,12 @@ impl Pair {
                     },
                 },
             },
-            Wish::Write(object, at, length) => Operation::WriteInline {
+            Request::Write(object, at, length) => Operation::WriteInline {
                 inode: self.inode(*object),
                 at: at.map_or(WriteAt::End, |at| WriteAt::Offset(at as u64)),
                 data: Bytes::from(vec![*length as u8; *length]),
             },
-            Wish::SetList(object, default, list) => {
+            Request::SetList(object, default, list) => {
                 let inode = self.inode(*object);
                 let name = list_name(*default).to_vec();
                 match list {
@@ -194,38 +194,38 @@ impl Pair {
         }
     }
 
-    fn judge(&mut self, who: &Caller, wish: &Wish) -> Verdict {
+    fn judge(&mut self, who: &Caller, wish: &Request) -> Verdict {
         let id = |at: &usize| *at % self.inodes.len();
         match wish {
-            Wish::Create(dir, at, kind, mode) => {
+            Request::Create(dir, at, kind, mode) => {
                 let dir = id(dir);
                 self.model.create(who, dir, &name(*at), *kind, *mode)
             }
-            Wish::Link(object, dir, at) => {
+            Request::Link(object, dir, at) => {
                 let (object, dir) = (id(object), id(dir));
                 self.model.link(who, object, dir, &name(*at))
             }
-            Wish::Unlink(dir, at) => {
+            Request::Unlink(dir, at) => {
                 let dir = id(dir);
                 self.model.unlink(who, dir, &name(*at))
             }
-            Wish::RemoveDirectory(dir, at) => {
+            Request::RemoveDirectory(dir, at) => {
                 let dir = id(dir);
                 self.model.rmdir(who, dir, &name(*at))
             }
-            Wish::Rename(dir, at, new_dir, new_at, mode) => {
+            Request::Rename(dir, at, new_dir, new_at, mode) => {
                 let (dir, new_dir) = (id(dir), id(new_dir));
                 self.model.rename(who, (dir, &name(*at)), (new_dir, &name(*new_at)), *mode)
             }
-            Wish::Set(object, set) => {
+            Request::Set(object, set) => {
                 let object = id(object);
                 self.model.setattr(who, object, set)
             }
-            Wish::Write(object, at, length) => {
+            Request::Write(object, at, length) => {
                 let object = id(object);
                 self.model.write(who, object, *at, &vec![*length as u8; *length])
             }
-            Wish::SetList(object, default, list) => {
+            Request::SetList(object, default, list) => {
                 let object = id(object);
                 let list = list.map(|list| lists::samples().swap_remove(list));
                 self.model.set_list(who, object, *default, list.as_ref())
@@ -234,12 +234,12 @@ impl Pair {
     }
 
     /// Applies a wish to both, and compares the results.
-    pub(super) fn grant(&mut self, who: usize, wish: &Wish) -> Result<Verdict, TestCaseError> {
+    pub(super) fn grant(&mut self, who: usize, wish: &Request) -> Result<Verdict, TestCaseError> {
         let who = callers()[who].clone();
         let operation = self.operation(wish);
         let outcome = self.world.change(&who, operation.clone());
         let verdict = self.judge(&who, wish);
-        if let (Wish::Create(..), Ok(Outcome::Attributes(made))) = (wish, &outcome) {
+        if let (Request::Create(..), Ok(Outcome::Attributes(made))) = (wish, &outcome) {
             prop_assert!(!self.inodes.contains(&made.inode), "a number was given out twice");
             self.inodes.push(made.inode);
         }

@@ -40,15 +40,15 @@ impl DataConnector for InMemory {
 }
 
 /// The server end of a connection.
-struct Far {
+struct ServerEnd {
     reader: FrameReader<tokio::io::ReadHalf<BoxedStream>>,
     writer: FrameWriter<tokio::io::WriteHalf<BoxedStream>>,
 }
 
-impl Far {
-    fn new(stream: BoxedStream) -> Far {
+impl ServerEnd {
+    fn new(stream: BoxedStream) -> ServerEnd {
         let (reader, writer) = tokio::io::split(stream);
-        Far { reader: FrameReader::new(reader), writer: FrameWriter::new(writer) }
+        ServerEnd { reader: FrameReader::new(reader), writer: FrameWriter::new(writer) }
     }
 
     async fn next(&mut self) -> Option<(DataRequest, Bytes)> {
@@ -93,8 +93,8 @@ impl Bench {
         async move { streams.request(NODE, address, request, payload, patience).await }
     }
 
-    async fn far(&mut self) -> Far {
-        Far::new(self.opened.recv().await.unwrap())
+    async fn far(&mut self) -> ServerEnd {
+        ServerEnd::new(self.opened.recv().await.unwrap())
     }
 }
 
@@ -220,7 +220,7 @@ async fn a_lost_connection_is_replaced_although_no_caller_waits_for_long() {
         assert!(error.is_err(), "nobody answers");
     }
     let _lost = bench.far().await;
-    let mut second = bench.opened.recv().now_or_never().flatten().map(Far::new);
+    let mut second = bench.opened.recv().now_or_never().flatten().map(ServerEnd::new);
     let second = second.as_mut().expect("a second connection");
     let asked = tokio::spawn(bench.ask(request(1, DataAction::Lend), patience));
     let answering = async {

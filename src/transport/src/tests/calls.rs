@@ -247,11 +247,11 @@ async fn calls_work_again_after_the_server_came_back() {
 
 /// Counts connection attempts and lets each fail after a moment.
 #[derive(Clone, Default)]
-struct Nowhere {
+struct FailingConnector {
     attempts: Arc<AtomicUsize>,
 }
 
-impl Connector for Nowhere {
+impl Connector for FailingConnector {
     fn connect(&self, _: SocketAddr) -> BoxFuture<'_, std::io::Result<BoxedStream>> {
         self.attempts.fetch_add(1, Ordering::SeqCst);
         async {
@@ -264,7 +264,7 @@ impl Connector for Nowhere {
 
 #[tokio::test(start_paused = true)]
 async fn many_calls_make_one_attempt_to_connect_and_a_failure_is_remembered_for_a_moment() {
-    let nowhere = Nowhere::default();
+    let nowhere = FailingConnector::default();
     let security = Arc::new(Security::tls(identity(&cluster(), Role::Client)).unwrap());
     let dialer = Dialer::new(Arc::new(nowhere.clone()), security, Revocations::default());
     let peers = Peers::new(Arc::new(dialer));
@@ -291,7 +291,7 @@ async fn many_calls_make_one_attempt_to_connect_and_a_failure_is_remembered_for_
 
 #[tokio::test]
 async fn a_caller_that_gives_up_leaves_the_attempt_to_others() {
-    let nowhere = Nowhere::default();
+    let nowhere = FailingConnector::default();
     let security = Arc::new(Security::tls(identity(&cluster(), Role::Client)).unwrap());
     let dialer = Dialer::new(Arc::new(nowhere.clone()), security, Revocations::default());
     let peers = Peers::new(Arc::new(dialer));
