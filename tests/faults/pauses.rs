@@ -108,7 +108,8 @@ fn measure(fault: Fault, rounds: u64, loop_disks: bool, seed: &mut Seed) -> Vec<
         if pause >= GOAL {
             let after = at.saturating_duration_since(began);
             println!("{name} waited for {pause:.2?}, from {after:.2?} after the fault began");
-            println!("{}", cluster.ctl(&["events"]).ok());
+            let events = cluster.ctl(&["events"]);
+            events.ok().lines().rev().take(12).for_each(|event| println!("{event}"));
         }
         pauses.push(pause);
         cluster.wait_until_serving();

@@ -429,12 +429,13 @@ fn a_mount_that_stood_still_answers_nothing_from_its_cache() {
         (head.to_vec(), file.metadata().unwrap().len(), missing(&there.join("gone")))
     };
     assert_eq!(look(), (old[..100].to_vec(), 300_000, false));
+    // A child process closes its copy of the file, which waits for the mount.
+    let minister = cluster.minister(1);
     cluster.mount_process(1).process().signal(libc::SIGSTOP);
     let changed = OpenOptions::new().write(true).open(here.join("file")).unwrap();
     changed.write_all_at(&[7; 300_001], 0).unwrap();
     std::fs::remove_file(here.join("gone")).unwrap();
     // The call waits in the kernel and the minister is paused, so the mount has heard nothing when it answers.
-    let minister = cluster.minister(1);
     let found = std::thread::scope(|scope| {
         let looking = scope.spawn(look);
         std::thread::sleep(Duration::from_millis(100));
