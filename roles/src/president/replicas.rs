@@ -241,7 +241,8 @@ impl<'a> Planner<'a> {
             return None;
         }
         let has_all = |node: &NodeId| {
-            self.view.report(*node).is_some_and(|report| !report.storage.unsynced.contains(pg))
+            let ended = self.view.report(*node).zip(group.in_sync.get(node));
+            ended.is_some_and(|(report, process)| !report.storage.unsynced.contains(pg, *process))
         };
         let complete = self.successor(&restarted.keys().copied().filter(has_all).collect());
         let master = complete.or_else(|| self.successor(&restarted.keys().copied().collect()))?;
@@ -274,7 +275,7 @@ impl<'a> Planner<'a> {
         let has_all = |report: &&NodeReport| {
             let process = group.in_sync.get(&report.node);
             process.is_some_and(|process| {
-                *process == report.incarnation || !report.storage.unsynced.contains(pg)
+                *process == report.incarnation || !report.storage.unsynced.contains(pg, *process)
             })
         };
         let is_running =

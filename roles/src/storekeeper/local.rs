@@ -98,7 +98,11 @@ impl Local {
         let UncertainRegions { objects, inodes } = store.uncertain();
         let some = objects.iter().map(|(object, _)| object.pg).collect();
         Local {
-            unsynced: UnsyncedGroups { all: !inodes.is_empty(), some },
+            unsynced: UnsyncedGroups {
+                all: !inodes.is_empty(),
+                some,
+                closed_by: store.closed_by(),
+            },
             store,
             threads,
             work: Permits::new(WORK_THREADS),

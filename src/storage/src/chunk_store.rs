@@ -216,8 +216,7 @@ pub struct ChunkStore {
     folders: Folders,
     maintenance: Mutex<()>,
     failed: OnceLock<ChunkError>,
-    process: Incarnation,
-    earlier_processes: Vec<Incarnation>,
+    processes: processes::Processes,
     uncertain: UncertainRegions,
     kept: Mutex<UncertainRegions>,
 }
@@ -239,7 +238,7 @@ impl ChunkStore {
         if in_doubt {
             recovery::end_doubt(&*disk)?;
         }
-        let earlier_processes = processes::begin(Arc::clone(&disk), options.process)?;
+        let processes = processes::Processes::open(Arc::clone(&disk), options.process)?;
         Ok(ChunkStore {
             disk,
             intents,
@@ -248,8 +247,7 @@ impl ChunkStore {
             folders: Folders::default(),
             maintenance: Mutex::default(),
             failed: OnceLock::new(),
-            process: options.process,
-            earlier_processes,
+            processes,
             uncertain,
             kept: Mutex::default(),
         })
@@ -257,12 +255,18 @@ impl ChunkStore {
 
     /// Returns the process that opened the store.
     pub fn process(&self) -> Incarnation {
-        self.process
+        self.processes.current
     }
 
     /// Returns the earlier processes whose data the store has, the newest last.
     pub fn earlier_processes(&self) -> &[Incarnation] {
-        &self.earlier_processes
+        &self.processes.earlier
+    }
+
+    /// Returns the newest earlier process that [closed](ChunkStore::close) the store. None of its
+    /// changes is lost.
+    pub fn closed_by(&self) -> Option<Incarnation> {
+        self.processes.closed
     }
 
     /// Returns the regions that were being written at an unclean stop, and those that the last
@@ -540,7 +544,8 @@ impl ChunkStore {
         self.watched(|| self.objects.sync_all(&*self.disk))?;
         // The first call makes the intents old, and the second drops them.
         self.maintain()?;
-        self.maintain()
+        self.maintain()?;
+        self.watched(|| self.processes.close())
     }
 
     /// Runs a call, unless the store has failed. Records a fatal error.

@@ -175,12 +175,14 @@ pub struct UnsyncedGroups {
     pub all: bool,
     /// Otherwise these.
     pub some: BTreeSet<PgId>,
+    /// The newest process that stopped in order. It has synced everything, also in these groups.
+    pub closed_by: Option<Incarnation>,
 }
 
 impl UnsyncedGroups {
-    /// Returns whether changes in a group may be lost.
-    pub fn contains(&self, pg: PgId) -> bool {
-        self.all || self.some.contains(&pg)
+    /// Returns whether changes that `process` made in a group may be lost.
+    pub fn contains(&self, pg: PgId, process: Incarnation) -> bool {
+        self.closed_by != Some(process) && (self.all || self.some.contains(&pg))
     }
 }
 

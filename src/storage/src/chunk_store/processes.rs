@@ -6,8 +6,8 @@
 //!
 //! # Failure modes
 //!
-//! A lost record only causes a complete comparison. A backup that was made while the process ran has
-//! its record too, but older data. Restored backups are not detected here.
+//! A lost record only causes a complete comparison, or a needless error of `fsync`. A backup that was
+//! made while the process ran has its record too, but older data. Restored backups are not detected here.
 
 use std::sync::Arc;
 
@@ -19,25 +19,45 @@ use crate::disk::Disk;
 
 const PATH: &str = "processes";
 const KIND: u32 = 0x7072_6f63;
-/// Maximum number of processes in the list.
-const PROCESSES_MAX: usize = 64;
+/// Number of records at which the older half is dropped. A process has up to two.
+const RECORDS_MAX: usize = 128;
+/// The second number of a record tells what the process did.
+const OPENED: u64 = 0;
+const CLOSED: u64 = 1;
 
-/// Adds a process to the list. Returns the earlier ones.
-pub(super) fn begin(
-    disk: Arc<dyn Disk>,
-    process: Incarnation,
-) -> Result<Vec<Incarnation>, ChunkError> {
-    let (log, mut records) = RecordLog::open(disk, PATH, KIND)?;
-    let earlier = records.iter().map(|[number, _, _]| Incarnation(*number)).collect();
-    let record = [process.0, 0, 0];
-    if records.len() < PROCESSES_MAX {
-        log.append(&[record])?;
-    } else {
-        records.drain(..PROCESSES_MAX / 2);
-        records.push(record);
-        log.rewrite(|| records)?;
+/// The list of processes. See the module.
+#[derive(Debug)]
+pub(super) struct Processes {
+    log: RecordLog,
+    pub(super) current: Incarnation,
+    /// The newest last.
+    pub(super) earlier: Vec<Incarnation>,
+    /// The newest process that synced all its changes at its end.
+    pub(super) closed: Option<Incarnation>,
+}
+
+impl Processes {
+    /// Adds a process to the list.
+    pub(super) fn open(disk: Arc<dyn Disk>, current: Incarnation) -> Result<Processes, ChunkError> {
+        let (log, mut records) = RecordLog::open(disk, PATH, KIND)?;
+        let with = |event| records.iter().filter(move |record| record[1] == event);
+        let earlier = with(OPENED).map(|record| Incarnation(record[0])).collect();
+        let closed = with(CLOSED).next_back().map(|record| Incarnation(record[0]));
+        let record = [current.0, OPENED, 0];
+        if records.len() < RECORDS_MAX {
+            log.append(&[record])?;
+        } else {
+            records.drain(..RECORDS_MAX / 2);
+            records.push(record);
+            log.rewrite(|| records)?;
+        }
+        Ok(Processes { log, current, earlier, closed })
     }
-    Ok(earlier)
+
+    /// Records that this process has synced all its changes and makes no more.
+    pub(super) fn close(&self) -> Result<(), ChunkError> {
+        self.log.append(&[[self.current.0, CLOSED, 0]])
+    }
 }
 
 #[cfg(test)]
@@ -46,15 +66,22 @@ mod tests {
     use crate::memory_disk::MemoryDisk;
 
     #[test]
-    fn the_newest_processes_are_remembered() {
+    fn the_newest_processes_are_remembered_and_the_last_that_closed_the_store() {
         let disk = MemoryDisk::default();
-        for number in 0..200 {
-            let earlier = begin(Arc::new(disk.clone()), Incarnation(number)).unwrap();
+        let mut closed = None;
+        for number in 0..300 {
+            let processes = Processes::open(Arc::new(disk.clone()), Incarnation(number)).unwrap();
+            assert_eq!(processes.closed, closed);
+            if number % 3 > 0 {
+                processes.close().unwrap();
+                closed = Some(Incarnation(number));
+            }
             disk.crash(None);
-            assert!(earlier.len() <= PROCESSES_MAX);
-            let expected = (0..number).map(Incarnation).rev().take(PROCESSES_MAX / 2);
+            let earlier = processes.earlier;
+            assert!(earlier.len() <= RECORDS_MAX);
+            let expected = (0..number).map(Incarnation).rev();
             assert!(expected.zip(earlier.iter().rev()).all(|(expected, found)| expected == *found));
-            assert!(earlier.len() >= (number as usize).min(PROCESSES_MAX / 2));
+            assert!(earlier.len() >= (number as usize).min(RECORDS_MAX / 4));
         }
     }
 }
