@@ -291,6 +291,11 @@ impl Files {
         !self.losses.is_empty()
     }
 
+    /// Returns whether any group has lost all in-sync members since this time.
+    pub fn has_loss_since(&self, since: u64) -> bool {
+        self.losses.values().any(|lost| *lost >= since)
+    }
+
     /// Returns when that last happened to a group of a file.
     pub fn last_loss(&self, file: usize) -> Option<u64> {
         self.all[file].groups.iter().filter_map(|pg| self.losses.get(pg)).max().copied()

@@ -70,12 +70,16 @@ pub async fn write(number: usize, shared: Shared, client: Client, mut rng: Small
             last = Some((unpack(number, &shared, &client, &name, &mut rng).await?, name));
             Ok(())
         };
+        let began = trace::tick();
         match work.await {
             Ok(()) | Err(FsError::TimedOut) => {}
             Err(FsError::NoSpace) if shared.with(|history| history.files.full_until.is_some()) => {}
             // Reports a loss, or follows one. A directory is not empty if the removal of its files was lost.
             Err(FsError::Damaged | FsError::NotFound | FsError::Stale | FsError::NotEmpty)
                 if shared.with(|history| history.was_stopped[number]) => {}
+            // `close` reports that all replicas have lost data of the open file (decision 0031).
+            Err(FsError::Damaged) if shared.with(|history| history.files.has_loss_since(began)) => {
+            }
             Err(error) => trace::breach(format_args!("a tree's writer was answered: {error}")),
         }
         sleep(Duration::from_millis(rng.random_range(PAUSE))).await;
