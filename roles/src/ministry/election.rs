@@ -20,6 +20,8 @@ use super::replica::{ReignState, Replica};
 
 /// Interval between two attempts.
 const TRY_AGAIN: Duration = Duration::from_millis(40);
+/// Longest wait for the result of one election.
+const ELECTION_WAIT_MAX: Duration = Duration::from_millis(640);
 /// How long the request of a client waits for an appointed member. Less than the time of an attempt.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 /// Time after which a member that has not begun its reign gives up. The president appoints anew.
@@ -126,8 +128,9 @@ impl Replica {
     async fn become_minister(&self, appointment: &Appointment) {
         let ministry = self.ministry;
         self.await_map(appointment.epoch).await;
+        let mut wait = TRY_AGAIN;
         loop {
-            let next = Instant::now() + TRY_AGAIN;
+            let (next, term) = (Instant::now() + TRY_AGAIN, self.group.status().term);
             if !self.group.status().initialised
                 && let Err(error) = self.group.initialize(appointment.members.clone()).await
             {
@@ -137,7 +140,11 @@ impl Replica {
                 if let Err(error) = self.group.elect().await {
                     tracing::debug!(%ministry, %error, "election failed; retrying");
                 }
-                self.await_lead().await;
+                self.await_lead(wait).await;
+                // A vote takes two syncs, and the next attempt discards it. A refused pre-vote keeps the term.
+                if self.group.status().term > term {
+                    wait = (2 * wait).min(ELECTION_WAIT_MAX);
+                }
             }
             if self.group.status().is_leader {
                 let Err(error) = self.begin(appointment).await else { return };
@@ -157,11 +164,11 @@ impl Replica {
         let _closed_at_shutdown = arrived.await.is_err();
     }
 
-    /// Waits until this node leads, for at most [`TRY_AGAIN`].
-    async fn await_lead(&self) {
+    /// Waits until this node leads, for at most `wait`.
+    async fn await_lead(&self, wait: Duration) {
         let mut status = self.group.watch();
         let lead = status.wait_for(|status| status.is_leader);
-        let _elected_or_not = timeout(TRY_AGAIN, lead).await.is_ok();
+        let _elected_or_not = timeout(wait, lead).await.is_ok();
     }
 
     /// Transfers leadership to a newly appointed member, if this node still leads. This is
