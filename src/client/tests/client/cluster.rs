@@ -122,6 +122,7 @@ struct Inner {
     answers_unlogged: AtomicBool,
     denies_recalls: AtomicBool,
     loses_reclaimed: AtomicBool,
+    refuses_reclaim: AtomicBool,
     requests_for_recalls: AtomicUsize,
     clock: Mutex<i64>,
     servers: Mutex<Vec<AbortOnDropHandle<()>>>,
@@ -158,6 +159,7 @@ impl Cluster {
             answers_unlogged: AtomicBool::new(false),
             denies_recalls: AtomicBool::new(false),
             loses_reclaimed: AtomicBool::new(false),
+            refuses_reclaim: AtomicBool::new(false),
             requests_for_recalls: AtomicUsize::new(0),
             clock: Mutex::new(1_000),
             servers: Mutex::default(),
@@ -306,6 +308,11 @@ impl Cluster {
     /// From now on, ministers answer that the writes of a reclaim came too late.
     pub fn lose_reclaimed_writes(&self) {
         self.inner.loses_reclaimed.store(true, Ordering::Relaxed);
+    }
+
+    /// Answers the next reclaim with `Busy`.
+    pub fn refuse_next_reclaim(&self) {
+        self.inner.refuses_reclaim.store(true, Ordering::Relaxed);
     }
 
     /// Returns the number of writes in each reclaim request to the present minister.
@@ -757,6 +764,9 @@ impl Ministry for Node {
 
     async fn reclaim(self, _: Context, request: ReclaimRequest) -> Result<ReclaimReply, Refusal> {
         self.replica(request.ministry)?;
+        if self.cluster.inner.refuses_reclaim.swap(false, Ordering::Relaxed) {
+            return Err(Refusal::Busy { retry_after: Duration::ZERO });
+        }
         let refused = {
             let mut replicas = self.cluster.inner.replicas.lock();
             let replica = replicas.get_mut(&request.ministry).unwrap();

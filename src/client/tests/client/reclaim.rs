@@ -209,9 +209,9 @@ async fn an_idle_client_reclaims_soon_although_its_first_attempt_failed() {
     let cluster = Cluster::start();
     let (client, _) = cluster.client().await;
     client.getattr(&root(), ROOT).await.unwrap();
-    // The client hears of an appointment that is outdated already.
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    cluster.refuse_next_reclaim();
     replace_minister(&cluster);
-    cluster.appoint(MinistryId::ROOT, node(3));
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(cluster.reclaims(MinistryId::ROOT), [0]);
 }
