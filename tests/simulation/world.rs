@@ -22,7 +22,7 @@ use ministry_roles::clock::Clock;
 use ministry_roles::node::{Node, NodeStatus};
 use ministry_roles::storekeeper::Threads;
 use ministry_roles::{Founding, Parts};
-use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, Disk, HOLE_DIGEST, MemoryDisk};
+use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, Disk, MemoryDisk};
 use ministry_transport::{PeerIdentity, Security, Subject};
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::kv::MemoryKv;
@@ -476,23 +476,12 @@ impl World {
             .map(|out| out.data)
     }
 
-    /// Returns the objects that have data on the disk of a running node.
+    /// Returns the objects that have files on the disk of a running node.
     pub fn objects(&self, number: usize) -> Vec<ObjectId> {
         let chunks = self.machines[number].chunks.as_ref().expect("the node is running");
         let (mut found, mut folder) = (Vec::new(), Some(0));
-        let is_empty = |object| -> Result<bool, ChunkError> {
-            let mut from = 0;
-            while let Some(block) = chunks.next_used(object, from)? {
-                from = block + 256;
-                if chunks.digests(object, block..from)?.iter().any(|one| *one != HOLE_DIGEST) {
-                    return Ok(false);
-                }
-            }
-            Ok(true)
-        };
         while let Some(Ok(Some(listed))) = folder.map(|from| chunks.list(from, |_| true)) {
-            let has_data = |object: &ObjectId| is_empty(*object) != Ok(true);
-            found.extend(listed.objects.into_iter().filter(has_data));
+            found.extend(listed.objects);
             folder = listed.folder.checked_add(1);
         }
         found

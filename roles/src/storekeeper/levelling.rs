@@ -281,10 +281,12 @@ impl Levelling<'_> {
         if repaired > 0 {
             return Ok(Copied::Again(repaired));
         }
+        let at_most = Alignment::AtMost(mine.sequence.unwrap_or(0));
+        let exactly = mine.sequence.map_or(Alignment::Absent, Alignment::Exactly);
         let align = match self.purpose {
-            Purpose::Interrupted(_) => Some(Alignment::AtMost(mine.sequence)),
-            Purpose::Scrub => bytes.is_empty().then_some(Alignment::AtMost(mine.sequence)),
-            Purpose::CatchUp => bytes.is_empty().then_some(Alignment::Exactly(mine.sequence)),
+            Purpose::Interrupted(_) => Some(at_most),
+            Purpose::Scrub => bytes.is_empty().then_some(at_most),
+            Purpose::CatchUp => bytes.is_empty().then_some(exactly),
         };
         let mut region = Region { next: mine.next, ..Region::default() };
         let blocks = ((bytes.end - bytes.start) / BLOCK) as u32;

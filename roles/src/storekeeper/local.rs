@@ -69,8 +69,8 @@ impl Threads {
 /// Digests of a range of an object.
 pub(super) struct Digested {
     pub(super) digests: Vec<Digest>,
-    /// Sequence of the last truncation.
-    pub(super) sequence: u64,
+    /// Sequence of the last truncation. `None`: the object has no files.
+    pub(super) sequence: Option<u64>,
     /// Where data may begin next behind the range. `None`: nowhere.
     pub(super) next: Option<u64>,
 }
@@ -314,7 +314,8 @@ impl Local {
         let permits = if truncates.is_empty() { &self.work } else { &self.syncs };
         let (changes, standing) = (Arc::clone(&shared.changes), shared.standing(request.pg));
         let compare = move |store: &ChunkStore| {
-            let is_returning = matches!(align, Some(Alignment::Exactly(_))) && !standing.is_in_sync;
+            let is_returning = matches!(align, Some(Alignment::Exactly(_) | Alignment::Absent))
+                && !standing.is_in_sync;
             if is_returning && matches!(store.describe(object), Err(ChunkError::Damaged { .. })) {
                 changes.align(object, standing);
                 store.empty_damaged(object)?;
@@ -325,9 +326,14 @@ impl Local {
             let wanted = match align {
                 Some(Alignment::Exactly(sequence)) => sequence,
                 Some(Alignment::AtMost(sequence)) => sequence.min(known),
+                Some(Alignment::Absent) => 0,
                 None => known,
             };
-            if known != wanted {
+            if is_returning && align == Some(Alignment::Absent) && found.is_some() {
+                // Its file may have been removed before the master joined the group. No purge comes then.
+                changes.align(object, standing);
+                store.discard(object)?;
+            } else if known != wanted {
                 if found.is_some() {
                     // Before the sequence changes, so that a repeated request has the same reply.
                     changes.align(object, standing);
@@ -565,7 +571,7 @@ fn digested(
     object: ObjectId,
     bytes: Range<u64>,
 ) -> Result<Digested, ChunkError> {
-    let sequence = store.describe(object)?.map_or(0, |object| object.truncate_sequence);
+    let sequence = store.describe(object)?.map(|object| object.truncate_sequence);
     let blocks = bytes.start / BLOCK..bytes.end / BLOCK;
     let digests = match store.digests(object, blocks.clone()) {
         Err(ChunkError::Damaged { .. }) => {

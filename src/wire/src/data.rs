@@ -291,6 +291,8 @@ pub enum Alignment {
     Exactly(u64),
     /// To this sequence, if it is lower.
     AtMost(u64),
+    /// The master has no files of the object, so a member that is not in sync removes its own.
+    Absent,
 }
 
 /// A change that may not be complete at all members.
