@@ -177,6 +177,7 @@ impl Node {
             disk: Arc::clone(&disk),
             storekeeper: Arc::clone(&storekeeper),
             usage: usage.clone(),
+            client_reports: Arc::default(),
         });
         let calls = Arc::new(NodeCalls {
             me,

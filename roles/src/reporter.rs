@@ -11,6 +11,7 @@ use ministry_wire::minister::FsUsage;
 use ministry_wire::node::{NodeReport, Ping};
 use parking_lot::Mutex;
 
+use crate::client_reports::ClientReports;
 use crate::cluster_log::ClusterLog;
 use crate::disk_space::DiskSpace;
 use crate::replicas::Replicas;
@@ -35,6 +36,7 @@ pub struct Reporter {
     pub disk: Arc<DiskSpace>,
     pub storekeeper: Arc<Storekeeper>,
     pub usage: KnownUsage,
+    pub client_reports: Arc<ClientReports>,
 }
 
 impl Reporter {
@@ -54,6 +56,7 @@ impl Reporter {
             groups: self.replicas.report(),
             disk: self.disk.report(),
             storage: self.storekeeper.report(),
+            unreached: self.client_reports.count(),
         }
     }
 }

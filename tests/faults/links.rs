@@ -43,7 +43,7 @@ fn programs_go_on_while_links_are_cut() {
     let mut load = Load::new(seed.number, &places);
     load.prepare(cluster.mount(0));
     type Cut = fn(&Cluster, &mut Seed) -> usize;
-    let cuts: [(&str, Cut); 5] = [
+    let cuts: [(&str, Cut); 6] = [
         ("the minister is cut from everything", |cluster, _| {
             let node = cluster.minister(1);
             cluster.network().isolate(node);
@@ -63,6 +63,11 @@ fn programs_go_on_while_links_are_cut() {
         ("a minister and two nodes do not reach each other", |cluster, _| {
             let node = cluster.minister(1);
             cut_two(cluster, node, cluster.president());
+            node
+        }),
+        ("the clients do not reach the minister", |cluster, _| {
+            let node = cluster.minister(1);
+            cluster.network().cut_from_clients(node);
             node
         }),
         ("the president and two nodes do not reach each other", |cluster, _| {

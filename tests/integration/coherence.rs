@@ -447,3 +447,32 @@ fn a_mount_that_stood_still_answers_nothing_from_its_cache() {
     });
     assert_eq!(found, (vec![7; 100], 300_001, true));
 }
+
+#[test]
+fn appends_do_not_overwrite_what_another_mount_writes_at_the_end() {
+    const RECORD: usize = 3_000;
+    let cluster = Cluster::with_two_mounts();
+    let [here, there] = [0, 1].map(|mount| cluster.mount(mount).join("log"));
+    std::fs::write(&here, [b'a'; 2 * RECORD]).unwrap();
+    let mut appender = OpenOptions::new().append(true).open(&here).unwrap();
+    let writer = OpenOptions::new().write(true).open(there).unwrap();
+    let offsets = std::thread::scope(|scope| {
+        let writes = scope.spawn(|| {
+            let write = |_| {
+                let end = writer.metadata().unwrap().len();
+                writer.write_all_at(&[b'w'; RECORD], end).unwrap();
+                end as usize
+            };
+            (0..400).map(write).collect::<Vec<_>>()
+        });
+        while !writes.is_finished() {
+            appender.write_all(&[b'a'; 100]).unwrap();
+        }
+        writes.join().unwrap()
+    });
+    let content = std::fs::read(here).unwrap();
+    let is_overwritten = |at: &&usize| content[**at..][..RECORD] != [b'w'; RECORD];
+    assert_eq!(offsets.iter().filter(is_overwritten).count(), 0);
+    assert!(!content.contains(&0), "the file has a hole");
+    assert!(content.len() > 402 * RECORD, "no append came between the writes");
+}

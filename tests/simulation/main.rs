@@ -366,6 +366,11 @@ fn a_nearly_full_node_passes_data_on_and_frees_its_space() {
 }
 
 #[test]
+fn a_node_that_clients_do_not_reach_loses_its_roles() {
+    play(Scenario::ClientsCutOff);
+}
+
+#[test]
 fn every_seed_keeps_every_promise() {
     if number(SEED).is_some() {
         return;

@@ -42,15 +42,18 @@ pub enum Scenario {
     DyingPresidents,
     /// The disk of one node is nearly full.
     FullDisk,
+    /// The clients are partitioned from the minister's node, and then from a master, under load. All nodes reach each other.
+    ClientsCutOff,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 5] = [
+    const ALL: [Scenario; 6] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
         Scenario::DyingPresidents,
         Scenario::FullDisk,
+        Scenario::ClientsCutOff,
     ];
 
     /// Returns its name for the environment variable.
@@ -61,6 +64,7 @@ impl Scenario {
             Scenario::DamagedStates => "damaged-states",
             Scenario::DyingPresidents => "dying-presidents",
             Scenario::FullDisk => "full-disk",
+            Scenario::ClientsCutOff => "clients-cut-off",
         }
     }
 
@@ -77,6 +81,7 @@ impl Scenario {
             Scenario::DamagedStates => recoveries::damaged_states(run),
             Scenario::DyingPresidents => recoveries::dying_presidents(run),
             Scenario::FullDisk => recoveries::full_disk(run),
+            Scenario::ClientsCutOff => recoveries::clients_cut_off(run),
         }
     }
 }

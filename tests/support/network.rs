@@ -82,6 +82,12 @@ impl Network {
         ip(&format!("-n n{from} neigh replace {to} lladdr {NOWHERE} dev eth0 nud permanent"));
     }
 
+    /// Loses what the test, its mounts and `ministryctl` send to a node.
+    pub fn cut_from_clients(&self, node: usize) {
+        let node = Network::address(node);
+        ip(&format!("neigh replace {node} lladdr {NOWHERE} dev bridge0 nud permanent"));
+    }
+
     /// Loses this percent of the packets to and from a node while `during` runs.
     pub fn lose_packets(&self, node: usize, percent: u32, during: impl FnOnce()) {
         let tc = |arguments: String| Program::new("tc").args(arguments.split(' '));
@@ -100,6 +106,7 @@ impl Network {
 
     /// Repairs all links.
     pub fn heal(&self) {
+        ip("neigh flush dev bridge0 nud permanent");
         for node in 0..self.nodes {
             ip(&format!("link set v{node} up"));
             // The next packet asks for the right hardware address.

@@ -11,6 +11,14 @@
 //! ([`Command::Fence`](ministry_namespace::Command::Fence)) if a turn ended without its report, and
 //! before the first turn of a file under each minister: storage then rejects the former holder's
 //! data as soon as it has received data from the next one.
+//!
+//! Other writes extend a file without a turn ([`AppendTurns::begin_growth`]). None of them is applied from the moment a
+//! holder learns the end of the file until its data has arrived or is fenced off.
+//!
+//! # Failure modes
+//!
+//! A new minister does not know the turns of the last one. An append that is under way during the change can overlap a
+//! write of another client behind the end.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -35,6 +43,8 @@ pub(super) struct AppendTurns {
 #[derive(Debug, Default)]
 struct Inner {
     files: BTreeMap<InodeId, File>,
+    /// Number of [`Growth`]s of each file.
+    growing: BTreeMap<InodeId, u32>,
     last: u64,
 }
 
@@ -43,6 +53,44 @@ struct File {
     holder: Option<Holder>,
     waiting: VecDeque<u64>,
     fence_due: bool,
+    /// The turn whose data may still arrive behind the end.
+    writing: Option<Holder>,
+}
+
+impl File {
+    fn is_taken(&self) -> bool {
+        self.holder.is_some() || !self.waiting.is_empty()
+    }
+}
+
+/// Why a write cannot extend a file without a turn.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// Another client is appending.
+    Append,
+    /// This turn has ended without its report. The file must be fenced.
+    Unfenced(u64),
+}
+
+/// Keeps turns from beginning to write while a write extends the file.
+#[derive(Debug)]
+pub(super) struct Growth<'a> {
+    append_turns: &'a AppendTurns,
+    inode: InodeId,
+}
+
+impl Drop for Growth<'_> {
+    fn drop(&mut self) {
+        let mut inner = self.append_turns.inner.lock();
+        let count = inner.growing.get_mut(&self.inode).expect("this growth is counted");
+        *count -= 1;
+        if *count == 0 {
+            inner.growing.remove(&self.inode);
+            if inner.files.contains_key(&self.inode) {
+                self.append_turns.changed.notify_waiters();
+            }
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -111,9 +159,57 @@ impl AppendTurns {
 
     /// Returns whether a client may be appending to a file, or waits for its turn.
     pub fn is_taken(&self, inode: InodeId) -> bool {
-        let inner = self.inner.lock();
-        let is_taken = |file: &File| file.holder.is_some() || !file.waiting.is_empty();
-        inner.files.get(&inode).is_some_and(is_taken)
+        self.inner.lock().files.get(&inode).is_some_and(File::is_taken)
+    }
+
+    /// Lets the holder of a turn learn the end of the file. Waits until `deadline` for the writes that extend it at this
+    /// moment. `false`: they have not ended, or the turn has.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe. The caller must end the turn.
+    pub async fn begin_writing(&self, inode: InodeId, turn: u64, deadline: Instant) -> bool {
+        loop {
+            let changed = self.changed.notified();
+            tokio::pin!(changed);
+            changed.as_mut().enable();
+            {
+                let mut inner = self.inner.lock();
+                let is_mine = |file: &&mut File| file.holder.is_some_and(|of| of.turn == turn);
+                let Some(file) = inner.files.get_mut(&inode).filter(is_mine) else { return false };
+                file.writing = file.holder;
+                if !inner.growing.contains_key(&inode) {
+                    return true;
+                }
+            }
+            if timeout_at(deadline, changed).await.is_err() {
+                return false;
+            }
+        }
+    }
+
+    /// Begins to apply a write that extends a file without a turn.
+    pub fn begin_growth(&self, inode: InodeId, session: SessionId) -> Result<Growth<'_>, Obstacle> {
+        let mut inner = self.inner.lock();
+        // The writes of one client reach storage in their order.
+        if let Some(file) = inner.files.get(&inode)
+            && let Some(writing) = file.writing.filter(|writing| writing.session != session)
+        {
+            let is_held = file.holder.is_some_and(|holder| holder.turn == writing.turn);
+            return Err(match is_held && Instant::now() < writing.until {
+                true => Obstacle::Append,
+                false => Obstacle::Unfenced(writing.turn),
+            });
+        }
+        *inner.growing.entry(inode).or_default() += 1;
+        Ok(Growth { append_turns: self, inode })
+    }
+
+    /// Records that storage rejects the data of a turn.
+    pub fn fenced(&self, inode: InodeId, turn: u64) {
+        if let Some(file) = self.inner.lock().files.get_mut(&inode) {
+            file.writing.take_if(|writing| writing.turn == turn);
+        }
     }
 
     fn queue(&self, inode: InodeId) -> Place<'_> {
@@ -121,9 +217,10 @@ impl AppendTurns {
         inner.last += 1;
         let ticket = inner.last;
         if inner.files.len() >= REMEMBERED_MAX && !inner.files.contains_key(&inode) {
-            inner.files.retain(|_, file| file.holder.is_some() || !file.waiting.is_empty());
+            inner.files.retain(|_, file| file.is_taken());
         }
-        let new = || File { holder: None, waiting: VecDeque::new(), fence_due: true };
+        let new =
+            || File { holder: None, waiting: VecDeque::new(), fence_due: true, writing: None };
         inner.files.entry(inode).or_insert_with(new).waiting.push_back(ticket);
         Place { append_turns: self, inode, ticket }
     }
@@ -159,6 +256,7 @@ impl AppendTurns {
             let its_own = |holder: &mut Holder| (holder.session, holder.turn) == (session, turn);
             if file.holder.take_if(its_own).is_some() {
                 file.fence_due |= !cleanly;
+                file.writing.take_if(|_| cleanly);
             }
         }
         drop(inner);
@@ -203,6 +301,29 @@ mod tests {
         assert!(!second.fence);
         append_turns.end(FILE, TWO, second.turn, true);
         assert!(behind.await.unwrap().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_file_does_not_grow_while_an_append_may_write_to_its_end() {
+        let turns = Arc::new(AppendTurns::default());
+        let obstacle = || turns.begin_growth(FILE, TWO).err();
+        let turn = turns.take(FILE, ONE, soon()).await.unwrap().turn;
+        let growth = turns.begin_growth(FILE, TWO).expect("the holder may wait for this write");
+        assert!(!turns.begin_writing(FILE, turn, soon()).await);
+        drop(growth);
+        assert!(turns.begin_writing(FILE, turn, soon()).await);
+        assert_eq!(obstacle(), Some(Obstacle::Append));
+        turns.end(FILE, ONE, turn, true);
+        assert_eq!(obstacle(), None);
+
+        let turn = turns.take(FILE, ONE, soon()).await.unwrap().turn;
+        assert!(turns.begin_writing(FILE, turn, soon()).await);
+        tokio::time::sleep(APPEND_TURN_TIMEOUT).await;
+        assert_eq!(obstacle(), Some(Obstacle::Unfenced(turn)));
+        turns.end(FILE, ONE, turn, false);
+        assert_eq!(obstacle(), Some(Obstacle::Unfenced(turn)));
+        turns.fenced(FILE, turn);
+        assert_eq!(obstacle(), None);
     }
 
     #[tokio::test(start_paused = true)]

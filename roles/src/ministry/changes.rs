@@ -47,8 +47,14 @@ impl Replica {
         if let Operation::Lock { inode, .. } = request.operation {
             self.recall_locks(&reign_state, session, inode).await?;
         }
+        let growth = match request.grows_from {
+            // Boxed, because the future of each change contains this one.
+            Some(_) => Box::pin(self.begin_growth(epoch, &reign_state, &request)).await?,
+            None => None,
+        };
+        let meets_append = request.grows_from.is_some() && growth.is_none();
         let mut change = self.begin_requested(&reign_state, &request).await?;
-        let mut reply = match self.without_log(&request, &reign_state).await? {
+        let mut reply = match self.without_log(&request, &reign_state, meets_append).await? {
             Some(reply) => reply,
             None => {
                 change.begin_logging();

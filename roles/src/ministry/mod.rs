@@ -15,6 +15,7 @@
 //! the next minister with the same request identity.
 
 mod append_turns;
+mod appends;
 mod changes;
 mod chunk_cleanup;
 mod clerk_lag;

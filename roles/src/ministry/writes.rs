@@ -10,7 +10,6 @@
 //! [`UnloggedMark`]: ministry_wire::minister::UnloggedMark
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_namespace::{Command, CommandReply, Retold, WriteCommand, access_is_due};
@@ -18,8 +17,7 @@ use ministry_types::limits::{ACCESS_SETTLE_INTERVAL, ATTEMPT_TIMEOUT, SETTLE_INT
 use ministry_types::operations::{AccessTimes, Answer, Operation, Outcome, Query, WriteAt};
 use ministry_types::{Caller, ClientId, Epoch, FsError, InodeId, LogIndex, SessionId};
 use ministry_wire::minister::{
-    AppendTurn, ChangeReply, ChangeRequest, ReclaimReply, ReclaimRequest, Refusal, RequestId,
-    UnloggedWrite,
+    ChangeReply, ChangeRequest, ReclaimReply, ReclaimRequest, Refusal, RequestId, UnloggedWrite,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -32,11 +30,13 @@ use super::unlogged::{ReplayOutcome, Write, WriteOutcome};
 const SETTLE_BYTES: usize = 256 << 10;
 
 impl Replica {
-    /// Serves a change that needs no log entry. `None`: it needs one.
+    /// Serves a change that needs no log entry. `None`: it needs one. `meets_append`: it extends a file while another
+    /// client appends.
     pub(super) async fn without_log(
         &self,
         request: &ChangeRequest,
         reign_state: &ReignState,
+        meets_append: bool,
     ) -> Result<Option<ChangeReply>, Refusal> {
         let reign = reign_state.reign;
         let logged_until = reign_state.unlogged.logged_until();
@@ -68,6 +68,9 @@ impl Replica {
             let found = self.attributes(reign_state, inode)?;
             let result = found.map(Outcome::Attributes).ok_or(FsError::Stale);
             return answer(index, result, None);
+        }
+        if let Some(attributes) = self.overtaken(reign_state, request, meets_append)? {
+            return answer(self.linearize().await?, Ok(Outcome::Conflict { attributes }), None);
         }
         if !request.operation.may_stay_unlogged() {
             return Ok(None);
@@ -164,7 +167,7 @@ impl Replica {
         Refusal::Unknown
     }
 
-    fn attributes(
+    pub(super) fn attributes(
         &self,
         reign_state: &ReignState,
         inode: InodeId,
@@ -525,7 +528,7 @@ impl Replica {
     }
 
     /// Logs a command for a file, after the file's unlogged changes.
-    async fn settle_then(
+    pub(super) async fn settle_then(
         &self,
         epoch: Epoch,
         reign_state: &ReignState,
@@ -538,90 +541,5 @@ impl Replica {
         let (_, reply) = self.command(&Command::Settle { epoch, unlogged, then }).await?;
         begun.logged();
         Ok(reply)
-    }
-
-    /// Waits for the turn to append to a file.
-    pub async fn append_turn(
-        &self,
-        session: SessionId,
-        inode: InodeId,
-        client: ClientId,
-    ) -> Result<Result<AppendTurn, FsError>, Refusal> {
-        let (epoch, reign_state) = self.serving_for(session, client).await?;
-        self.check_ownership(inode)?;
-        let deadline = Instant::now() + ATTEMPT_TIMEOUT / 2;
-        let Some(given) = reign_state.append_turns.take(inode, session, deadline).await else {
-            return Err(Refusal::Busy { retry_after: Duration::ZERO });
-        };
-        let mut turn =
-            Turn { reign_state: &reign_state, inode, session, number: given.turn, kept: false };
-        // Another client may have written behind the end.
-        let others = reign_state.leases.own_of_others(session, &BTreeSet::from([inode]));
-        if !others.is_empty() {
-            self.share(&reign_state, others, &[session]).await?;
-        }
-        if given.fence {
-            self.fence(epoch, &reign_state, inode).await?;
-        }
-        self.linearize().await?;
-        let Some(attributes) = self.attributes(&reign_state, inode)? else {
-            return Ok(Err(FsError::Stale));
-        };
-        if !attributes.layout.is_chunked() {
-            return Ok(Ok(AppendTurn { turn: 0, attributes }));
-        }
-        turn.kept = true;
-        Ok(Ok(AppendTurn { turn: given.turn, attributes }))
-    }
-
-    /// Fences a file: storage then rejects data that was sent before.
-    pub(super) async fn fence(
-        &self,
-        epoch: Epoch,
-        reign_state: &ReignState,
-        inode: InodeId,
-    ) -> Result<(), Refusal> {
-        // The fence is in the layout of the file.
-        let mut change = self.begin_change(reign_state, vec![inode], Author::Fence).await?;
-        // A client that may only rename the file has its old layout. Storage rejects that, so nobody waits.
-        reign_state.leases.recall_journaled(inode);
-        let fence = Command::Fence { epoch, inode };
-        let reply = self.settle_then(epoch, reign_state, inode, fence).await;
-        change.end_logging(&reply);
-        match reply? {
-            CommandReply::Done => Ok(()),
-            // Storage must confirm earlier truncations first.
-            _ => Err(Refusal::Busy { retry_after: Duration::from_millis(50) }),
-        }
-    }
-
-    /// Releases a turn whose data may not have arrived completely.
-    pub async fn end_turn(
-        &self,
-        session: SessionId,
-        inode: InodeId,
-        turn: u64,
-        client: ClientId,
-    ) -> Result<(), Refusal> {
-        let (_, reign_state) = self.serving_for(session, client).await?;
-        reign_state.append_turns.end(inode, session, turn, false);
-        Ok(())
-    }
-}
-
-/// A granted turn, released if the client is not told of it.
-struct Turn<'a> {
-    reign_state: &'a Arc<ReignState>,
-    inode: InodeId,
-    session: SessionId,
-    number: u64,
-    kept: bool,
-}
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        if !self.kept {
-            self.reign_state.append_turns.end(self.inode, self.session, self.number, false);
-        }
     }
 }

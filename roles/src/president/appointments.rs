@@ -160,6 +160,7 @@ fn successor(
         leaves: view.government.is_draining(node)
             || view.government.is_diverged(id, node)
             || ministry.replacement.is_some_and(|replacement| replacement.leaving == node),
+        unreached_by: view.unreached_by(node),
         last: Reverse(last),
         is_clerk: ministry.minister != Some(node),
         is_president: node == view.me,
@@ -194,6 +195,7 @@ fn successor(
 struct Rank {
     failures: u32,
     leaves: bool,
+    unreached_by: u32,
     /// The whole position, as voters compare it: one term may have had two leaders.
     last: Reverse<LogPosition>,
     is_clerk: bool,
@@ -207,6 +209,7 @@ impl Rank {
         first_cause([
             (self.failures > best.failures, "has failed to take over"),
             (self.leaves != best.leaves, "is being replaced"),
+            (self.unreached_by > best.unreached_by, "is not reached by clients"),
             (self.last > best.last, "has a shorter log"),
             (self.is_clerk != best.is_clerk, "was not the minister"),
             (self.is_president != best.is_president, "is the president"),

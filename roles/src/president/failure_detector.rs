@@ -10,13 +10,15 @@
 //! A node's silence grows only while it is polled. It is measured on the president's
 //! own clock ([`FailureDetector::time`]), which stops while the president is paused. So after a
 //! pause, the reports that have arrived are read before any node is suspected.
+//!
+//! Reports of clients about a node that was silent lately are dropped. They may be older than its return.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::NodeId;
-use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER};
+use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER, UNREACHED_FOR};
 use ministry_wire::node::NodeReport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -25,6 +27,9 @@ use super::view::{LastReport, LastReports};
 
 /// Initial silence of a predecessor whose polls have stopped. It has one round to answer.
 const PREDECESSOR_SILENCE: Duration = SUSPECT_AFTER.saturating_sub(HEARTBEAT_INTERVAL);
+
+/// Time after the return of a node by which clients have connected again, and their old reports have expired.
+const RETURN_NOTICED_AFTER: Duration = UNREACHED_FOR.saturating_mul(2);
 
 /// The reports of the nodes, shared between polling and decisions.
 #[derive(Debug, Clone, Default)]
@@ -47,6 +52,8 @@ struct Known {
     /// Start of the last round that the node answered, or of the first round that polled it.
     heard: Duration,
     report: Option<NodeReport>,
+    /// Start of the last round in which it was suspected.
+    suspected: Option<Duration>,
 }
 
 impl Inner {
@@ -86,7 +93,11 @@ impl FailureDetector {
         inner.round = Some((time, now));
         let mut before = std::mem::take(&mut inner.nodes);
         for node in nodes {
-            let known = before.remove(&node).unwrap_or(Known { heard: time, report: None });
+            let new = Known { heard: time, report: None, suspected: None };
+            let mut known = before.remove(&node).unwrap_or(new);
+            if time >= known.heard + SUSPECT_AFTER {
+                known.suspected = Some(time);
+            }
             inner.nodes.insert(node, known);
         }
         time
@@ -94,9 +105,13 @@ impl FailureDetector {
 
     /// Records a report from the round that began at `asked`. Returns whether something changed
     /// that may need an order at once.
-    pub fn record(&self, asked: Duration, report: NodeReport) -> bool {
+    pub fn record(&self, asked: Duration, mut report: NodeReport) -> bool {
         let mut inner = self.inner.lock();
-        let known = inner.nodes.get(&report.node);
+        let suspected = |node: &NodeId| inner.nodes.get(node).and_then(|known| known.suspected);
+        report
+            .unreached
+            .retain(|node, _| suspected(node).is_none_or(|at| asked > at + RETURN_NOTICED_AFTER));
+        let (known, suspected) = (inner.nodes.get(&report.node), suspected(&report.node));
         let before = known.and_then(|known| Some((known.heard, known.report.as_ref()?)));
         if before.is_some_and(|(heard, _)| heard > asked) {
             return false;
@@ -112,7 +127,7 @@ impl FailureDetector {
                 || known.storage != report.storage
                 || standing(known) != standing(&report)
         });
-        inner.nodes.insert(report.node, Known { heard: asked, report: Some(report) });
+        inner.nodes.insert(report.node, Known { heard: asked, report: Some(report), suspected });
         news
     }
 

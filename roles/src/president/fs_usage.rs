@@ -93,7 +93,15 @@ mod tests {
             };
             let (cluster_applied, groups) = (LogIndex(1), Vec::new());
             let (incarnation, storage) = (Incarnation(1), StorageReport::default());
-            let report = NodeReport { node, incarnation, cluster_applied, groups, disk, storage };
+            let report = NodeReport {
+                node,
+                incarnation,
+                cluster_applied,
+                groups,
+                disk,
+                storage,
+                unreached: Default::default(),
+            };
             (node, LastReport { report: Some(report), silence: Duration::ZERO })
         };
         disks.iter().enumerate().map(last).collect()

@@ -9,6 +9,8 @@
 //! Each step follows from the cluster log and the reports alone, so the next president continues
 //! where the last one stopped.
 //!
+//! A minister that clients do not reach hands over to a clerk that more of them reach. It stays a member.
+//!
 //! # Invariants
 //!
 //! A ministry replaces one member at a time. The number of members stays the same.
@@ -19,13 +21,14 @@
 //! another node is chosen. If the minister has made it a voter by then, the replacement is ordered again. A replacement
 //! is completed even if the leaving node returns, or the joining one is drained.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use ministry_types::{MinistryId, NodeId};
 use ministry_wire::node::GroupReport;
 
 use super::group_members::has_room;
-use super::view::{Decision, View, first_cause, not_chosen};
+use super::view::{Decision, View, first_cause, not_chosen, why_unreached};
 use crate::government::{Ministry, Order, Replacement};
 
 /// Returns the orders that are due.
@@ -75,6 +78,9 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
     if view.government.is_diverged(id, minister) {
         // A new member would get its wrong state.
         return None;
+    }
+    if let Some(decision) = follow_clients(view, id, ministry, report) {
+        return Some(decision);
     }
     if let Some(Replacement { leaving, joining }) = ministry.replacement {
         if leaving == minister {
@@ -189,15 +195,44 @@ fn hand_over(
     ministry: &Ministry,
     why: String,
 ) -> Option<Decision> {
+    let minister = best_clerk(view, id, ministry, |_| true)?;
+    let order = Order::Appoint { ministry: id, minister, succeeds: ministry.epoch };
+    Some(Decision { order, reason: why })
+}
+
+/// Appoints a clerk that more clients reach than the minister, if there is one.
+fn follow_clients(
+    view: &View<'_>,
+    id: MinistryId,
+    ministry: &Ministry,
+    report: &GroupReport,
+) -> Option<Decision> {
+    let (present, lagging) = (ministry.minister?, &report.leader.as_ref()?.lagging);
+    let clients = Some(view.unreached_by(present)).filter(|clients| *clients > 0)?;
+    let leaving = ministry.replacement.map(|replacement| replacement.leaving);
+    let is_better = |node| {
+        !lagging.contains_key(&node) && Some(node) != leaving && view.unreached_by(node) < clients
+    };
+    let minister = best_clerk(view, id, ministry, is_better)?;
+    let order = Order::Appoint { ministry: id, minister, succeeds: ministry.epoch };
+    Some(Decision { order, reason: why_unreached(present, clients) })
+}
+
+/// Returns the clerk that should take over from a minister that serves.
+fn best_clerk(
+    view: &View<'_>,
+    id: MinistryId,
+    ministry: &Ministry,
+    is_wanted: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
     let can_serve = |node: &NodeId| {
         Some(*node) != ministry.minister
             && why_leave(view, *node).is_none()
             && view.answers(*node)
             && !view.government.is_diverged(id, *node)
+            && is_wanted(*node)
     };
     let clerks = ministry.members.iter().copied().filter(can_serve);
     let last = |node: NodeId| view.group(node, id).map(|report| report.last_log);
-    let minister = clerks.max_by_key(|node| (last(*node), *node))?;
-    let order = Order::Appoint { ministry: id, minister, succeeds: ministry.epoch };
-    Some(Decision { order, reason: why })
+    clerks.max_by_key(|node| (Reverse(view.unreached_by(*node)), last(*node), *node))
 }

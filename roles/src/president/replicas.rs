@@ -19,6 +19,8 @@
 //!
 //! If a master does not reach a member that answers the president, one of the two leaves: the
 //! member, or the master if it reaches no other member.
+//!
+//! A master that clients do not reach becomes a slave, if more of them reach another in-sync member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +31,7 @@ use ministry_types::pools::COPIES_MIN;
 use ministry_types::{Incarnation, NodeId, PgId};
 use ministry_wire::node::{NodeReport, Offer};
 
-use super::view::{Decision, View};
+use super::view::{Decision, View, why_unreached};
 use crate::government::Order;
 
 /// How long a group without any in-sync member waits for the missing ones.
@@ -44,6 +46,9 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
     let groups = || view.government.pgs().groups.iter().enumerate();
     let mut changes: Vec<GroupChange> =
         groups().filter_map(|(pg, group)| planner.repair(PgId(pg as u32), group)).collect();
+    if changes.is_empty() {
+        changes = groups().filter_map(|(pg, group)| planner.follow_clients(pg, group)).collect();
+    }
     if changes.is_empty() {
         let returned = groups().filter_map(|(pg, group)| planner.return_master(pg, group));
         changes = returned.take(RETURNED_AT_ONCE).collect();
@@ -75,6 +80,8 @@ struct Planner<'a> {
     view: &'a View<'a>,
     /// Number of groups of which each node is master.
     masterships: BTreeMap<NodeId, usize>,
+    /// Number of clients that do not reach each node.
+    unreached: BTreeMap<NodeId, u32>,
     offers: BTreeMap<PgId, Vec<Offer>>,
     reasons: BTreeSet<String>,
     /// Groups whose new master may lack acknowledged changes.
@@ -103,7 +110,14 @@ impl<'a> Planner<'a> {
                 offers.entry(offer.pg).or_default().push(*offer);
             }
         }
-        Planner { view, masterships, offers, reasons: BTreeSet::new(), losses: BTreeSet::new() }
+        let nodes = view.last_reports.keys();
+        let unreached = nodes.map(|node| (*node, view.unreached_by(*node))).collect();
+        let (reasons, losses) = Default::default();
+        Planner { view, masterships, unreached, offers, reasons, losses }
+    }
+
+    fn unreached_by(&self, node: NodeId) -> u32 {
+        self.unreached.get(&node).copied().unwrap_or_default()
     }
 
     fn state_of(&self, node: NodeId, incarnation: Incarnation) -> ProcessState {
@@ -216,10 +230,13 @@ impl<'a> Planner<'a> {
         Some(format!("master {} does not reach node {}", master.short(), names.join(" and ")))
     }
 
-    /// Returns the member that is master of the fewest groups.
+    /// Returns the member that is master of the fewest groups, of those that most clients reach.
     fn successor(&self, present: &BTreeSet<NodeId>) -> Option<NodeId> {
         let masterships = |node: &NodeId| self.masterships.get(node).copied().unwrap_or_default();
-        present.iter().copied().min_by_key(|node| (masterships(node), *node))
+        present
+            .iter()
+            .copied()
+            .min_by_key(|node| (self.unreached_by(*node), masterships(node), *node))
     }
 
     /// Chooses a restarted member if no process has all acknowledged changes any more.
@@ -303,6 +320,21 @@ impl<'a> Planner<'a> {
         Some(GroupChange { members, pg, from: group.epoch, master, in_sync })
     }
 
+    /// Returns the change to a master that more clients reach.
+    fn follow_clients(&mut self, pg: usize, group: &PlacementGroup) -> Option<GroupChange> {
+        let clients = Some(self.unreached_by(group.master)).filter(|clients| *clients > 0)?;
+        let present = group.in_sync.iter().filter(|(node, incarnation)| {
+            matches!(self.state_of(**node, **incarnation), ProcessState::Present)
+        });
+        let master = self.successor(&present.map(|(node, _)| *node).collect())?;
+        if self.unreached_by(master) >= clients {
+            return None;
+        }
+        self.reasons.insert(why_unreached(group.master, clients));
+        *self.masterships.entry(master).or_default() += 1;
+        Some(with_master(pg, group, master))
+    }
+
     /// Returns the change that makes the preferred member master again, if all members that answer
     /// are in sync.
     fn return_master(&self, pg: usize, group: &PlacementGroup) -> Option<GroupChange> {
@@ -313,13 +345,20 @@ impl<'a> Planner<'a> {
             }
             None => *node != preferred && !self.view.answers(*node),
         };
-        let is_due = group.master != preferred && group.members.iter().all(is_ready);
-        is_due.then(|| GroupChange {
-            pg: PgId(pg as u32),
-            from: group.epoch,
-            members: group.members.clone(),
-            master: preferred,
-            in_sync: group.in_sync.clone(),
-        })
+        let is_due = group.master != preferred
+            && self.unreached_by(preferred) <= self.unreached_by(group.master)
+            && group.members.iter().all(is_ready);
+        is_due.then(|| with_master(pg, group, preferred))
+    }
+}
+
+/// Returns the change of nothing but the master.
+fn with_master(pg: usize, group: &PlacementGroup, master: NodeId) -> GroupChange {
+    GroupChange {
+        pg: PgId(pg as u32),
+        from: group.epoch,
+        members: group.members.clone(),
+        master,
+        in_sync: group.in_sync.clone(),
     }
 }

@@ -1,5 +1,6 @@
 //! Tests decisions on synthetic views, without a cluster or a clock.
 
+mod clients;
 mod disks;
 mod groups;
 mod members;
@@ -155,6 +156,7 @@ fn report(i: u8, groups: Vec<GroupReport>) -> NodeReport {
         node: node(i),
         incarnation: Incarnation(1),
         cluster_applied: LogIndex(0),
+        unreached: BTreeMap::new(),
         groups,
         disk: DiskReport::default(),
         storage: StorageReport::default(),

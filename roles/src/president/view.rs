@@ -97,6 +97,12 @@ impl View<'_> {
         self.last_reports.get(&node).filter(|last| last.answers())?.report.as_ref()
     }
 
+    /// Returns the number of clients that report that they do not reach a node.
+    pub fn unreached_by(&self, node: NodeId) -> u32 {
+        let answering = self.last_reports.values().filter(|last| last.answers());
+        answering.filter_map(|last| last.report.as_ref()?.unreached.get(&node)).sum()
+    }
+
     /// Returns the nodes that answer.
     pub fn answering(&self) -> BTreeSet<NodeId> {
         self.last_reports.keys().copied().filter(|node| self.answers(*node)).collect()
@@ -110,6 +116,14 @@ pub struct Decision {
     pub order: Order,
     /// The reason, a sentence for `ministryctl events`.
     pub reason: String,
+}
+
+/// Returns the reason for taking a role from a node that clients do not reach.
+pub(super) fn why_unreached(node: NodeId, clients: u32) -> String {
+    match clients {
+        1 => format!("a client does not reach node {}", node.short()),
+        _ => format!("{clients} clients do not reach node {}", node.short()),
+    }
 }
 
 /// Alternatives that a reason names. A large cluster has too many.

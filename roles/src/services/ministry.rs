@@ -1,5 +1,6 @@
 //! RPC service for clients.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,9 @@ use ministry_transport::PeerIdentity;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT};
 use ministry_types::locks::LockProgress;
-use ministry_types::{ClientId, Epoch, FsError, InodeId, MapVersion, MinistryId, SessionId};
+use ministry_types::{
+    ClientId, Epoch, FsError, InodeId, MapVersion, MinistryId, NodeId, SessionId,
+};
 use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, FsUsage, JournalReply,
@@ -19,6 +22,7 @@ use tarpc::context::Context;
 use tokio::time::timeout;
 
 use crate::activity::Activity;
+use crate::client_reports::ClientReports;
 use crate::cluster_log::ClusterLog;
 use crate::ministry::Replica;
 use crate::replicas::Replicas;
@@ -30,6 +34,7 @@ pub(super) struct Ministries {
     pub log: ClusterLog,
     pub replicas: Arc<Replicas>,
     pub usage: KnownUsage,
+    pub client_reports: Arc<ClientReports>,
     pub admission: Admission,
     /// For requests that wait for a new minister, so that they do not take the places of other ministries.
     pub waiting: Admission,
@@ -135,6 +140,13 @@ impl Ministry for MinistryService {
         let map = self.shared.log.map();
         let map = map.borrow();
         Ok((map.version > known).then(|| ClusterMap::clone(&map)))
+    }
+
+    async fn report_unreached(self, _: Context, nodes: BTreeSet<NodeId>) {
+        let map = self.shared.log.map();
+        for node in map.borrow().nodes.keys().filter(|node| nodes.contains(node)) {
+            self.shared.client_reports.add(self.client(), *node);
+        }
     }
 
     async fn open_session(

@@ -50,6 +50,7 @@ impl ServiceRouter {
             log: status.log.clone(),
             replicas: Arc::clone(&calls.replicas),
             usage: status.usage.clone(),
+            client_reports: Arc::clone(&calls.reporter.client_reports),
             admission: admission::Admission::default(),
             waiting: admission::Admission::default(),
         });

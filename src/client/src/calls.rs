@@ -131,6 +131,16 @@ impl ClientInner {
         caller: &Caller,
         operation: Operation,
     ) -> Result<(SessionId, Outcome), FsError> {
+        self.change_growing(caller, operation, None).await
+    }
+
+    /// As [`ClientInner::change_in`], with [`ChangeRequest::grows_from`].
+    pub async fn change_growing(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        mut grows_from: Option<u64>,
+    ) -> Result<(SessionId, Outcome), FsError> {
         let inode = operation.routing_inode();
         let mut backoff = Backoff::new();
         let (losses, mut asked) = (self.sessions.journal_losses(), BTreeSet::new());
@@ -154,12 +164,13 @@ impl ClientInner {
             if is_overtaken() {
                 return Err(FsError::Damaged);
             }
-            match self.change_once(caller, &operation, &session, &mut backoff).await {
+            match self.change_once(caller, &operation, grows_from, &session, &mut backoff).await {
                 ChangeAttempt::Answered(result) => {
                     return result.map(|outcome| (session.id, outcome));
                 }
                 ChangeAttempt::NotDone => {}
-                ChangeAttempt::Lost if is_harmless_twice(&operation) => {}
+                // The lost attempt may have extended the file. A conflict would repeat the write.
+                ChangeAttempt::Lost if is_harmless_twice(&operation) => grows_from = None,
                 ChangeAttempt::Lost => {
                     tracing::warn!(operation = operation.word(), %inode,
                         "the session ended before the outcome of a change was known");
@@ -271,6 +282,7 @@ impl ClientInner {
         &self,
         caller: &Caller,
         operation: &Operation,
+        grows_from: Option<u64>,
         session: &Arc<Session>,
         backoff: &mut Backoff,
     ) -> ChangeAttempt {
@@ -297,6 +309,7 @@ impl ClientInner {
                     wants_own: session.journal.is_on(),
                     ..cached.state()
                 }),
+                grows_from,
             };
             let attempt = self.ministries.attempt(ministry, |client, context| async move {
                 client.change(context, request).await

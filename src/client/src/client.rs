@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::data_stream::router::DataRouter;
-use ministry_transport::{Connector, Dialer, Peers, Revocations, Security, Service, Target};
+use ministry_transport::{
+    Connector, Dialer, Peers, Revocations, Security, Service, Suspects, Target,
+};
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{FsError, InodeId, MapVersion};
@@ -33,6 +35,7 @@ use crate::file_data::FileData;
 use crate::locks::{LockBook, LockLeases, LockTasks, return_leases};
 use crate::map_cache::{self, MapCache, POLLERS, Poller};
 use crate::open_files::{AccessRules, OpenTable};
+use crate::reachability;
 use crate::retry::Backoff;
 use crate::routing::Ministries;
 use crate::session_lease::{LeaseClock, SessionLeases};
@@ -83,6 +86,7 @@ pub struct DataSetup {
     /// Random number by which storage nodes distinguish this client from others.
     pub incarnation: u64,
     open_files: Arc<OpenTable>,
+    suspects: Arc<Suspects>,
 }
 
 impl DataSetup {
@@ -90,7 +94,7 @@ impl DataSetup {
     pub fn path(self) -> DataPath {
         let streams = DataStreams::new(self.dialer, self.incarnation);
         let router = DataRouter::new(Arc::new(streams), self.map, self.map_wanted);
-        DataPath::for_open_files(router, self.open_files)
+        DataPath::for_open_files(router.reporting_to(self.suspects), self.open_files)
     }
 }
 
@@ -150,7 +154,9 @@ impl Client {
         let first = first_map(&peers, &seeds).await?;
         let maps = Arc::new(MapCache::new(first, peers.clone(), revocations));
         let open_files = Arc::new(OpenTable::default());
+        let suspects = Arc::new(Suspects::default());
         let data = data(DataSetup {
+            suspects: Arc::clone(&suspects),
             open_files: Arc::clone(&open_files),
             dialer: Arc::clone(peers.dialer()),
             map: maps.watch(),
@@ -167,7 +173,9 @@ impl Client {
         });
         let pollers = pollers.map(|poller| AbortOnDropHandle::new(tokio::spawn(poller.run())));
         let mut tasks: Vec<AbortOnDropHandle<()>> = pollers.collect();
-        let ministries = Arc::new(Ministries::new(maps, peers.clone(), Arc::clone(&rng)));
+        let probing = reachability::run(Arc::clone(&maps), peers.clone(), Arc::clone(&suspects));
+        tasks.push(AbortOnDropHandle::new(tokio::spawn(probing)));
+        let ministries = Arc::new(Ministries::new(maps, peers.clone(), suspects, Arc::clone(&rng)));
         let leases = SessionLeases::new(clock);
         let locks = Arc::new(LockBook::new(Arc::clone(&leases)));
         let data_cache = Arc::new(DataCache::default());

@@ -74,6 +74,7 @@ mod calls;
 mod data_cache;
 mod leases;
 mod map_cache;
+mod reachability;
 mod read_ahead;
 mod read_pacing;
 mod read_regions;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_transport::trace::{self, Stage};
-use ministry_transport::{CallError, Peers, Service, Target};
+use ministry_transport::{CallError, Peers, Service, Suspects, Target};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Epoch, InodeId, LogIndex, MapVersion, MinistryId, NodeId};
 use ministry_wire::minister::{MinistryClient, Refusal};
@@ -51,13 +51,19 @@ struct Known {
 pub(crate) struct Ministries {
     pub maps: Arc<MapCache>,
     peers: Peers,
+    suspects: Arc<Suspects>,
     known: Mutex<BTreeMap<MinistryId, Known>>,
     rng: Arc<Mutex<SmallRng>>,
 }
 
 impl Ministries {
-    pub fn new(maps: Arc<MapCache>, peers: Peers, rng: Arc<Mutex<SmallRng>>) -> Ministries {
-        Ministries { maps, peers, known: Mutex::default(), rng }
+    pub fn new(
+        maps: Arc<MapCache>,
+        peers: Peers,
+        suspects: Arc<Suspects>,
+        rng: Arc<Mutex<SmallRng>>,
+    ) -> Ministries {
+        Ministries { maps, peers, suspects, known: Mutex::default(), rng }
     }
 
     /// Returns the ministry that owns an inode, according to the map.
@@ -136,6 +142,7 @@ impl Ministries {
         };
         tracing::debug!(%ministry, %error, "no answer from the minister");
         self.forget_hint(ministry, route.node);
+        self.suspects.add(route.node);
         match error {
             CallError::Busy { .. } => Attempt::NotDone(Refused::Busy(Duration::ZERO)),
             CallError::TimedOut { .. } => Attempt::Unknown(UnknownReason::NoAnswer),

@@ -18,7 +18,8 @@
 //! Setting the size could truncate data of another client.
 //!
 //! Appends to a chunked file take turns at the minister, so that those of several clients never
-//! overlap. For an inline file, the minister itself appends the data.
+//! overlap. For an inline file, the minister itself appends the data. Another write that extends a chunked file needs
+//! no turn at first. The minister rejects its report if an append may have overwritten it, and the client writes again.
 //!
 //! # Failure modes
 //!
@@ -56,6 +57,10 @@ use crate::write_rights::needed;
 
 /// Number of attempts without a wait: for moving out, extending, and a conflicting truncation.
 const TRIES_WITHOUT_WAIT: u32 = 4;
+
+/// Number of times that others may extend a file during a write, before that takes a turn. The first time may only
+/// show that the cached size was old.
+const OVERTAKEN_MAX: u32 = 2;
 
 /// Number of chunks up to which an `fsync` syncs only those with unsynced data.
 const SINGLE_SYNCS_MAX: usize = 16;
@@ -101,6 +106,8 @@ enum Step {
     Written(Attributes),
     /// Retry with these attributes.
     Again(Attributes),
+    /// Another client has written behind the end, or is about to. Retry with these attributes.
+    Overtaken(Attributes),
     /// Another change came first: retry with new attributes.
     Conflict,
 }
@@ -261,7 +268,7 @@ impl ClientInner {
     pub(crate) async fn write(&self, write: Write<'_>) -> Result<Attributes, FsError> {
         let mut backoff = Backoff::new();
         let mut known = write.file.known();
-        let mut tries = 0;
+        let (mut tries, mut overtaken) = (0, 0);
         loop {
             tries += 1;
             if tries > TRIES_WITHOUT_WAIT {
@@ -281,9 +288,12 @@ impl ClientInner {
             if write.data.is_empty() {
                 return Ok(attributes);
             }
+            let needs_turn = write.offset.is_none_or(|offset| {
+                overtaken >= OVERTAKEN_MAX && offset + write.data.len() as u64 > attributes.size
+            });
             let step = match attributes.layout {
                 Layout::Inline => self.write_inline(write, &attributes).await?,
-                Layout::Chunked { .. } if write.offset.is_none() => self.append(write).await?,
+                Layout::Chunked { .. } if needs_turn => self.write_in_turn(write).await?,
                 Layout::Chunked { .. } => self.write_chunked(write, attributes, 0).await?,
                 Layout::None if attributes.kind == FileKind::Directory => {
                     return Err(FsError::IsDirectory);
@@ -293,6 +303,9 @@ impl ClientInner {
             match step {
                 Step::Written(attributes) => return Ok(attributes),
                 Step::Again(attributes) => known = Some(attributes),
+                Step::Overtaken(attributes) => {
+                    (known, overtaken) = (Some(attributes), overtaken + 1)
+                }
                 Step::Conflict => self.forget_cached(write.file.inode),
             }
         }
@@ -435,8 +448,8 @@ impl ClientInner {
         }
     }
 
-    /// Appends to a chunked file when it is this client's turn.
-    async fn append(&self, write: &Write<'_>) -> Result<Step, FsError> {
+    /// Writes to a chunked file when it is this client's turn to append.
+    async fn write_in_turn(&self, write: &Write<'_>) -> Result<Step, FsError> {
         let inode = write.file.inode;
         let AppendTurn { turn, attributes } = self.append_turn(inode).await?;
         let attributes = self.learned(attributes);
@@ -474,6 +487,7 @@ impl ClientInner {
                 Err(error) => Err(error),
             };
         }
+        let grows_from = Some(attributes.size).filter(|size| turn == 0 && end > *size);
         let truncate_sequence = attributes.layout.truncate_sequence();
         let Layout::Chunked { chunk_bytes, truncates } = attributes.layout else {
             unreachable!("only chunked files are written in chunks");
@@ -491,14 +505,20 @@ impl ClientInner {
         };
         let caller = caller.clone();
         let report = Report { caller, truncate_sequence, bytes: offset..end, allocated, turn };
+        // A write that extends the file runs alone, so it shares its report with no other.
         let told = reports.tell(report, async |report| {
             let caller = report.caller.clone();
-            self.change(&caller, report.operation(inode)).await
+            Ok(self.change_growing(&caller, report.operation(inode), grows_from).await?.1)
         });
         match told.await? {
             Outcome::Written { attributes, .. } => {
                 change.written(truncate_sequence, offset, &write.data);
                 Ok(Step::Written(self.learned(attributes)))
+            }
+            Outcome::Conflict { attributes }
+                if attributes.layout.truncate_sequence() == truncate_sequence =>
+            {
+                Ok(Step::Overtaken(self.learned(attributes)))
             }
             Outcome::Conflict { attributes } => Ok(Step::Again(self.learned(attributes))),
             other => Err(unexpected("report_write", &other)),

@@ -67,6 +67,7 @@ impl Findings {
 pub fn findings(status: &Status) -> Vec<Finding> {
     let mut found = Findings::default();
     of_nodes(status, &mut found);
+    of_clients(status, &mut found);
     of_disks(status, &mut found);
     of_ministries(status, &mut found);
     of_states(status, &mut found);
@@ -178,6 +179,26 @@ fn of_nodes(status: &Status, found: &mut Findings) {
         let text = format!("the nodes run different versions: {all}");
         let command = Some("ministryctl node list".to_owned());
         found.add(Urgency::Notice, text, "Upgrade the other nodes.", command);
+    }
+}
+
+fn of_clients(status: &Status, found: &mut Findings) {
+    let mut unreached = BTreeMap::<NodeId, u32>::new();
+    for (node, clients) in status.reports.iter().flat_map(|received| &received.report.unreached) {
+        *unreached.entry(*node).or_default() += clients;
+    }
+    for (node, clients) in unreached {
+        let subject = match clients {
+            1 => "a client does".to_owned(),
+            _ => format!("{clients} clients do"),
+        };
+        found.add(
+            Urgency::Notice,
+            format!("{subject} not reach node {}", node.short()),
+            "Check the network and the firewalls between them. The logs of these mounts name the node. Meanwhile other \
+             members are ministers and masters, if the clients reach them.",
+            Some("ministryctl events".to_owned()),
+        );
     }
 }
 

@@ -77,6 +77,7 @@ fn received(number: u8) -> ReceivedReport {
         node: id(number),
         incarnation: Incarnation(7),
         cluster_applied: LogIndex(9),
+        unreached: Default::default(),
         groups: vec![group],
         disk,
         storage: StorageReport { catching_up: vec![part(3, 500, 60)], ..Default::default() },

@@ -34,6 +34,7 @@ pub mod security;
 pub mod serve;
 pub mod server;
 pub mod stream;
+mod suspects;
 pub mod token;
 pub mod trace;
 
@@ -47,6 +48,7 @@ pub use security::Security;
 pub use serve::serve;
 pub use server::{Handler, Incoming, Server};
 pub use stream::{BoxedStream, Connector, Listener, TcpAccept, TcpConnector};
+pub use suspects::Suspects;
 pub use token::JoinToken;
 
 /// Name of this program in a hello.

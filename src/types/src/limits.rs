@@ -323,6 +323,8 @@ pub const LOAN: Duration = Duration::from_millis(250);
 pub const QUORUM_LOST_AFTER: Duration = Duration::from_secs(1);
 /// A minister with a change that waits for this long counts as not serving: its disk hangs.
 pub const CHANGES_STALLED_AFTER: Duration = Duration::from_secs(5);
+/// How long a client's report counts that it does not reach a node. It repeats the report twice a second.
+pub const UNREACHED_FOR: Duration = Duration::from_secs(3);
 /// Upper bound of a group's election timeout, and the length of a leader lease.
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(400);
 

@@ -4,7 +4,7 @@
 //! the other calls (until clerks serve reads under leases). Other nodes reject them with
 //! [`Refusal::NotMinister`] and the minister that they know.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -44,6 +44,9 @@ pub struct ChangeRequest {
     pub operation: Operation,
     /// The client's cache, if it has one.
     pub cache: Option<CacheState>,
+    /// For the report of a write that extends its file without an append turn: the size before that write. The reply is
+    /// a conflict if an append may have written to the same bytes.
+    pub grows_from: Option<u64>,
 }
 
 /// The state of a client's cache when it sends a change. The leases on the named inodes are not taken
@@ -595,6 +598,8 @@ pub trait Ministry {
     /// Linearizable read of the map: contains every order that was acknowledged before the call.
     /// `None`: `known` is that version. Only the president answers.
     async fn confirm_map(known: MapVersion) -> Result<Option<ClusterMap>, NotPresident>;
+    /// Reports nodes that this client does not reach. Any node passes that on to the president.
+    async fn report_unreached(nodes: BTreeSet<NodeId>);
     /// Opens a session. Succeeds if it is open already.
     async fn open_session(
         ministry: MinistryId,

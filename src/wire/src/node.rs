@@ -224,6 +224,8 @@ pub struct NodeReport {
     pub disk: DiskReport,
     /// Its file data.
     pub storage: StorageReport,
+    /// Other nodes, with the number of clients that have told this one that they do not reach them.
+    pub unreached: BTreeMap<NodeId, u32>,
 }
 
 /// Data that the president sends with each ping.

@@ -11,7 +11,7 @@ use rand::rngs::SmallRng;
 
 use crate::clients::{connect, me};
 use crate::history::Shared;
-use crate::network::Link;
+use crate::network::{HostId, Link};
 use crate::operator::Operator;
 use crate::run::Run;
 use crate::trace;
@@ -99,6 +99,44 @@ pub fn dying_presidents(run: &mut Run) -> bool {
             && run.map().pgs.groups.iter().all(|group| !group.members.contains(&id))
     };
     run.until("the node is empty", 2 * STEP, is_empty) && run.end_work()
+}
+
+/// Time for which the clients are cut off, in milliseconds: longer than a session and a report last.
+const CUT: u64 = 8_000;
+
+/// The history counts no client as stopped, so none may lose its session with its locks and kept data.
+pub fn clients_cut_off(run: &mut Run) -> bool {
+    let Some(clients) = run.begin_work() else { return false };
+    let minister = |run: &Run| root(run).minister.expect("it is served");
+    let master = |run: &Run| {
+        let pgs = run.shared.with(|history| Vec::from_iter(history.files.being_written()));
+        let mut masters = pgs.into_iter().filter_map(|pg| Some(run.map().pgs.get(pg)?.master));
+        masters.find(|node| run.map().ministries.values().all(|of| of.minister != Some(*node)))
+    };
+    run.steps(2_000)
+        && cut_clients(run, &clients, minister(run))
+        && run.until("a file is written", STEP, |run| master(run).is_some())
+        && cut_clients(run, &clients, master(run).expect("it was waited for"))
+        && run.end_work()
+}
+
+fn cut_clients(run: &mut Run, clients: &[HostId], id: NodeId) -> bool {
+    let node = run.world.number(id).expect("a node");
+    let links = || clients.iter().flat_map(|client| [(*client, node), (node, *client)]);
+    let is_master = |run: &Run| run.map().pgs.groups.iter().any(|group| group.master == id);
+    links().for_each(|(from, to)| run.world.network.cut(from, to));
+    if !run.until("the roles move", 4_000, |run| root(run).minister != Some(id) && !is_master(run))
+    {
+        return false;
+    }
+    let progress = |run: &Run| run.shared.with(|history| history.files.counts.syncs);
+    let (before, version) = (progress(run), run.map().version);
+    let is_well = run.steps(CUT);
+    if progress(run) == before || run.map().version != version {
+        trace::breach("the clients do not go on, or the roles move again");
+    }
+    links().for_each(|(from, to)| run.world.network.heal(from, to));
+    is_well && run.until("it is master again", STEP, is_master) && run.steps(2_000)
 }
 
 /// Number and size of the files that fill the disks.

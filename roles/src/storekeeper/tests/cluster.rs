@@ -561,6 +561,7 @@ impl President {
                 node: *id,
                 incarnation: known.incarnation,
                 cluster_applied: LogIndex(0),
+                unreached: BTreeMap::new(),
                 groups: Vec::new(),
                 disk: DiskReport::default(),
                 storage: keeper.map(|keeper| keeper.report()).unwrap_or_default(),

@@ -2,7 +2,7 @@
 //! [`Namespace`] over a map in memory, served by the node that is its minister now. Queued faults
 //! apply to the next changes, and the reply of any call can be lost.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -671,6 +671,8 @@ impl Ministry for Node {
         let map = self.cluster.inner.map.borrow().clone();
         Ok((map.version > known).then_some(map))
     }
+
+    async fn report_unreached(self, _: Context, _: BTreeSet<NodeId>) {}
 
     async fn open_session(
         self,

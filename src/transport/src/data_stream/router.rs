@@ -16,6 +16,7 @@
 //! A [`DataFailure`]. After [`DataFailure::TimedOut`], a change may or may not have happened.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::change_slots::ChangeSlot;
 use super::read_times::{ReadTimes, Reading};
 use super::{ANSWER_WITHIN, DataStreamError, DataStreams};
+use crate::Suspects;
 use crate::trace::{self, Stage};
 
 /// Pauses between attempts. The last one is repeated.
@@ -47,6 +49,8 @@ const LAST_TRY: Duration = ANSWER_WITHIN.saturating_add(Duration::from_millis(50
 /// How long a replaced master may take to answer a request that it has. Usually it rejects it at
 /// once, and the connection stays.
 const FORMER_MASTER_TIMEOUT: Duration = Duration::from_millis(100);
+/// Time without a reply after which the caller should check that it reaches the master.
+const SUSPECT_MASTER_AFTER: Duration = Duration::from_secs(1);
 /// Replies to a read that do not match their checksums before it fails. Network errors are rarer.
 const DAMAGED_ANSWERS_MAX: u32 = 8;
 
@@ -135,6 +139,7 @@ pub struct DataRouter {
     map: watch::Receiver<Arc<ClusterMap>>,
     map_wanted: Arc<Notify>,
     read_times: Arc<ReadTimes>,
+    suspects: Arc<Suspects>,
 }
 
 /// The error of an attempt that can be retried.
@@ -165,7 +170,19 @@ impl DataRouter {
         map: watch::Receiver<Arc<ClusterMap>>,
         map_wanted: Arc<Notify>,
     ) -> DataRouter {
-        DataRouter { streams, map, map_wanted, read_times: Arc::default() }
+        DataRouter {
+            streams,
+            map,
+            map_wanted,
+            read_times: Arc::default(),
+            suspects: Arc::default(),
+        }
+    }
+
+    /// Makes the router add masters that do not answer to `suspects`.
+    #[must_use]
+    pub fn reporting_to(self, suspects: Arc<Suspects>) -> DataRouter {
+        DataRouter { suspects, ..self }
     }
 
     /// Returns the placement group of a chunk. Waits until there are placement groups.
@@ -333,6 +350,14 @@ impl DataRouter {
         tokio::time::sleep(FORMER_MASTER_TIMEOUT).await;
     }
 
+    /// Suspects a master again and again. A request gets no error if its packets are lost.
+    async fn suspect_later(&self, master: NodeId) -> Infallible {
+        loop {
+            tokio::time::sleep(SUSPECT_MASTER_AFTER).await;
+            self.suspects.add(master);
+        }
+    }
+
     async fn try_once(
         &self,
         map: &ClusterMap,
@@ -362,6 +387,7 @@ impl DataRouter {
                 let text = format!("node {} was replaced as master", master.short());
                 return Err(TransientError::later(text));
             }
+            never = self.suspect_later(master) => match never {},
         };
         match asked {
             Ok((reply, bytes)) => match reply.result {
@@ -374,7 +400,10 @@ impl DataRouter {
             Err(error @ DataStreamError::Unsendable(_)) => {
                 Ok(Err(DataFailure::Invalid(error.to_string())))
             }
-            Err(error) => Err(TransientError::with_map(error)),
+            Err(error) => {
+                self.suspects.add(master);
+                Err(TransientError::with_map(error))
+            }
         }
     }
 }

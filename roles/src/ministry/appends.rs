@@ -1,0 +1,154 @@
+//! Orders the writes of several clients to the end of a chunked file, with [`super::append_turns`].
+//!
+//! An append takes a turn. Another write that extends the file goes to storage without one, because conflicts are rare.
+//! The minister rejects its report if the file has grown since the client knew its size, or if an append is under way. The
+//! client then writes again, behind that append in time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_namespace::{Command, CommandReply};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::{Attributes, ClientId, Epoch, FsError, InodeId, SessionId};
+use ministry_wire::minister::{AppendTurn, ChangeRequest, Refusal, RequestId};
+use tokio::time::Instant;
+
+use super::append_turns::{Growth, Obstacle};
+use super::leases::Author;
+use super::replica::{ReignState, Replica};
+
+impl Replica {
+    /// Waits for the turn to append to a file.
+    pub async fn append_turn(
+        &self,
+        session: SessionId,
+        inode: InodeId,
+        client: ClientId,
+    ) -> Result<Result<AppendTurn, FsError>, Refusal> {
+        let (epoch, reign_state) = self.serving_for(session, client).await?;
+        self.check_ownership(inode)?;
+        let deadline = Instant::now() + ATTEMPT_TIMEOUT / 2;
+        let Some(given) = reign_state.append_turns.take(inode, session, deadline).await else {
+            return Err(Refusal::Busy { retry_after: Duration::ZERO });
+        };
+        let mut turn =
+            Turn { reign_state: &reign_state, inode, session, number: given.turn, kept: false };
+        // Another client may have written behind the end.
+        let others = reign_state.leases.own_of_others(session, &BTreeSet::from([inode]));
+        if !others.is_empty() {
+            self.share(&reign_state, others, &[session]).await?;
+        }
+        if given.fence {
+            self.fence(epoch, &reign_state, inode).await?;
+        }
+        // Not earlier: the owners above must be able to report what they have kept.
+        let deadline = Instant::now() + ATTEMPT_TIMEOUT / 4;
+        if !reign_state.append_turns.begin_writing(inode, given.turn, deadline).await {
+            return Err(Refusal::Busy { retry_after: Duration::ZERO });
+        }
+        self.linearize().await?;
+        let Some(attributes) = self.attributes(&reign_state, inode)? else {
+            return Ok(Err(FsError::Stale));
+        };
+        if !attributes.layout.is_chunked() {
+            return Ok(Ok(AppendTurn { turn: 0, attributes }));
+        }
+        turn.kept = true;
+        Ok(Ok(AppendTurn { turn: given.turn, attributes }))
+    }
+
+    /// Keeps appends out while a request extends a file. `None`: another client is appending.
+    pub(super) async fn begin_growth<'a>(
+        &self,
+        epoch: Epoch,
+        reign_state: &'a ReignState,
+        request: &ChangeRequest,
+    ) -> Result<Option<Growth<'a>>, Refusal> {
+        let (turns, inode) = (&reign_state.append_turns, request.operation.routing_inode());
+        match turns.begin_growth(inode, request.id.session) {
+            Ok(growth) => return Ok(Some(growth)),
+            Err(Obstacle::Append) => {}
+            Err(Obstacle::Unfenced(turn)) => {
+                self.fence(epoch, reign_state, inode).await?;
+                turns.fenced(inode, turn);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the attributes of a file if the client must repeat a write that extends it: an append may have
+    /// overwritten its data.
+    pub(super) fn overtaken(
+        &self,
+        reign_state: &ReignState,
+        request: &ChangeRequest,
+        meets_append: bool,
+    ) -> Result<Option<Attributes>, Refusal> {
+        let Some(size) = request.grows_from else { return Ok(None) };
+        let found = self.attributes(reign_state, request.operation.routing_inode())?;
+        let Some(found) = found.filter(|found| meets_append || found.size > size) else {
+            return Ok(None);
+        };
+        // An earlier attempt of this request may have extended it.
+        if reign_state.unlogged.answered(request.id).is_some() {
+            return Ok(None);
+        }
+        let (namespace, RequestId { session, slot, sequence }) =
+            (self.machine.namespace(), request.id);
+        let replayed =
+            self.machine.read(|state| namespace.replayed(state, session, slot, sequence));
+        Ok(replayed.map_err(|error| self.unreadable(&error))?.is_none().then_some(found))
+    }
+
+    /// Fences a file: storage then rejects data that was sent before.
+    pub(super) async fn fence(
+        &self,
+        epoch: Epoch,
+        reign_state: &ReignState,
+        inode: InodeId,
+    ) -> Result<(), Refusal> {
+        // The fence is in the layout of the file.
+        let mut change = self.begin_change(reign_state, vec![inode], Author::Fence).await?;
+        // A client that may only rename the file has its old layout. Storage rejects that, so nobody waits.
+        reign_state.leases.recall_journaled(inode);
+        let fence = Command::Fence { epoch, inode };
+        let reply = self.settle_then(epoch, reign_state, inode, fence).await;
+        change.end_logging(&reply);
+        match reply? {
+            CommandReply::Done => Ok(()),
+            // Storage must confirm earlier truncations first.
+            _ => Err(Refusal::Busy { retry_after: Duration::from_millis(50) }),
+        }
+    }
+
+    /// Releases a turn whose data may not have arrived completely.
+    pub async fn end_turn(
+        &self,
+        session: SessionId,
+        inode: InodeId,
+        turn: u64,
+        client: ClientId,
+    ) -> Result<(), Refusal> {
+        let (_, reign_state) = self.serving_for(session, client).await?;
+        reign_state.append_turns.end(inode, session, turn, false);
+        Ok(())
+    }
+}
+
+/// A granted turn, released if the client is not told of it.
+struct Turn<'a> {
+    reign_state: &'a Arc<ReignState>,
+    inode: InodeId,
+    session: SessionId,
+    number: u64,
+    kept: bool,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        if !self.kept {
+            self.reign_state.append_turns.end(self.inode, self.session, self.number, false);
+        }
+    }
+}
