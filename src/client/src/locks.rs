@@ -27,6 +27,8 @@ mod lease;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::ready;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, LOCK_TURN_TIMEOUT};
 use ministry_types::locks::{HeldLock, LockMode, LockOwner, LockProgress, LockRange};
 use ministry_types::operations::{LockWait, Operation, Outcome};
@@ -266,7 +268,12 @@ impl Client {
         word: &'static str,
         work: impl Future<Output = Result<(), FsError>> + Send + 'static,
     ) -> Result<(), FsError> {
-        let done = self.lock_tasks.run(work);
+        let mut work = Box::pin(work);
+        // Under a lease it need not wait, and a task would wake another thread.
+        let done = match (&mut work).now_or_never() {
+            Some(result) => ready(Ok(result)).left_future(),
+            None => self.lock_tasks.run(work).right_future(),
+        };
         let done = async |_: Instant| done.await.unwrap_or(Err(FsError::TimedOut));
         self.core.operation(word, done).await
     }

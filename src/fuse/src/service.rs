@@ -183,6 +183,20 @@ impl MinistryFilesystem {
         self.runtime.spawn(task);
     }
 
+    /// Runs a request that answers itself until it has to wait, and then in a task.
+    fn start(&self, mut request: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        let begun = begin(
+            &self.runtime,
+            pin!(async {
+                request.as_mut().await;
+                Ok(())
+            }),
+        );
+        if begun.is_pending() {
+            self.spawn(request);
+        }
+    }
+
     /// As [`MinistryFilesystem::serve`], for requests that return an object.
     pub(crate) fn serve_entry<F>(
         &self,
@@ -230,7 +244,7 @@ impl MinistryFilesystem {
             thread: asked.thread,
             user: asked.caller.uid,
         });
-        self.spawn(Box::pin(async move {
+        self.start(Box::pin(async move {
             let mut work = pin!(trace::scope(under_way.origin, adapter.set_lock(asked)));
             let failure = reply_with(reply, work.as_mut().await, |reply, ()| reply.ok());
             under_way.end(trace::end(work), failure);
@@ -246,7 +260,7 @@ impl MinistryFilesystem {
         mut reply: ReplyDirectory,
     ) {
         let (adapter, under_way) = (Arc::clone(&self.adapter), self.observer.begin(call));
-        self.spawn(Box::pin(async move {
+        self.start(Box::pin(async move {
             let put = |inode, cookie, name: &[u8], entry: Option<&Entry>| {
                 let kind = entry.map_or(FileKind::Directory, |entry| entry.kind);
                 let (inode, kind) = (convert::inode_number(inode), convert::file_type(kind));
