@@ -217,23 +217,31 @@ impl Replica {
     /// Cancel safe. Changes that were not settled remain unlogged.
     pub(super) async fn keep_settled(&self) {
         let mut accesses_due = Instant::now() + ACCESS_SETTLE_INTERVAL;
+        let mut is_retry = false;
         loop {
             self.group.until_leader().await;
-            let reign_state = self.reign_state();
+            let (began, reign_state) = (self.began.notified(), self.reign_state());
+            // Times of access wake nobody.
+            let is_idle = !is_retry && reign_state.unlogged.files() == 0;
             tokio::select! {
                 () = reign_state.unlogged.dirty() => {}
                 () = reign_state.leases.doubted() => {}
                 // A new reign has a new table.
-                () = sleep(10 * SETTLE_INTERVAL) => {}
+                () = began => {}
+                () = sleep(if is_idle { ACCESS_SETTLE_INTERVAL / 2 } else { 10 * SETTLE_INTERVAL }) => {}
             }
+            is_retry = true;
             sleep(SETTLE_INTERVAL).await;
             let (Some(epoch), reign_state) = (self.serves(), self.reign_state()) else { continue };
             let accesses = Instant::now() >= accesses_due;
             if accesses {
                 accesses_due = Instant::now() + ACCESS_SETTLE_INTERVAL;
             }
-            if let Err(refusal) = self.settle_round(epoch, &reign_state, accesses).await {
-                tracing::debug!(ministry = %self.ministry, %refusal, "settling failed; retrying");
+            match self.settle_round(epoch, &reign_state, accesses).await {
+                Ok(()) => is_retry = false,
+                Err(refusal) => {
+                    tracing::debug!(ministry = %self.ministry, %refusal, "settling failed; retrying");
+                }
             }
             metrics::gauge!("ministry_minister_unlogged_files")
                 .set(reign_state.unlogged.files() as f64);

@@ -166,6 +166,9 @@ fn place(
     }
     let is_of_client = request.forwarded.is_none() && !request.action.is_urgent();
     shared.requests.fetch_add(is_of_client.into(), Ordering::Relaxed);
+    if is_of_client {
+        shared.request_arrived.notify_one();
+    }
     validate_request(&map, caller.peer(), request, payload)?;
     let claim = claim(request, payload);
     claim.map(|claim| shared.ranges.enter((request.pg, request.inode), claim)).transpose()

@@ -33,12 +33,23 @@ const SILENT_LOOKS: u32 = 4;
 /// Number of looks after the last request of a client in which all slaves are asked.
 const BUSY_LOOKS: u32 = 50;
 
+/// Longest pause of a node without requests that waits for no member.
+const REST: Duration = Duration::from_secs(1);
+
 /// Looks for silent members until the storekeeper stops.
 pub(super) async fn watch(shared: Arc<Shared>) {
     // The number of replies of each member, and the looks since the last one.
     let mut known = BTreeMap::<NodeId, (u64, u32)>::new();
     let (mut requests, mut busy_looks) = (0, 0u32);
+    let mut groups = shared.groups.watch();
     loop {
+        if known.is_empty() && busy_looks == 0 {
+            tokio::select! {
+                () = shared.request_arrived.notified() => {}
+                _ = groups.changed() => {}
+                () = tokio::time::sleep(REST) => {}
+            }
+        }
         tokio::time::sleep(LOOK_INTERVAL).await;
         let before = std::mem::replace(&mut requests, shared.requests.load(Ordering::Relaxed));
         busy_looks = if requests == before { busy_looks.saturating_sub(1) } else { BUSY_LOOKS };

@@ -97,7 +97,7 @@ use ministry_types::{Incarnation, NodeId};
 use ministry_wire::admin::{ScrubPart, ScrubReport};
 use ministry_wire::node::StorageReport;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -155,6 +155,8 @@ struct Shared {
     pacing: Pacing,
     /// Number of requests of clients, which have priority over work in the background.
     requests: AtomicU64,
+    /// Wakes [`contacts`] for such a request.
+    request_arrived: Notify,
     /// File data that was copied to other members.
     copied_bytes: AtomicU64,
     local: Local,
@@ -210,6 +212,7 @@ impl Storekeeper {
             copying: Semaphore::new(REGIONS_COPIED_AT_ONCE),
             pacing: Pacing::new(environment.recovery.copy_mib_per_second),
             requests: AtomicU64::new(0),
+            request_arrived: Notify::new(),
             copied_bytes: AtomicU64::new(0),
             router,
             local,

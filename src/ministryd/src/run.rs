@@ -39,7 +39,7 @@ use crate::service_manager::ServiceManager;
 use crate::{file_tree, health, join, rejoin, settings};
 
 /// Interval between updates of the health page.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of an orderly shutdown, shorter than the time after which service managers kill.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for which a failed disk may delay the exit.
