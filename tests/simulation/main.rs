@@ -371,6 +371,11 @@ fn a_node_that_clients_do_not_reach_loses_its_roles() {
 }
 
 #[test]
+fn orders_of_other_nodes_and_late_handovers_are_rejected() {
+    play(Scenario::StrayOrders);
+}
+
+#[test]
 fn every_seed_keeps_every_promise() {
     if number(SEED).is_some() {
         return;

@@ -1,6 +1,7 @@
 //! Runs with fixed faults.
 
 mod recoveries;
+mod stray_orders;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,16 +45,19 @@ pub enum Scenario {
     FullDisk,
     /// The clients are partitioned from the minister's node, and then from a master, under load. All nodes reach each other.
     ClientsCutOff,
+    /// Members get orders from a node that is not president, and a step of a handover that was given up.
+    StrayOrders,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 6] = [
+    const ALL: [Scenario; 7] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
         Scenario::DyingPresidents,
         Scenario::FullDisk,
         Scenario::ClientsCutOff,
+        Scenario::StrayOrders,
     ];
 
     /// Returns its name for the environment variable.
@@ -65,6 +69,7 @@ impl Scenario {
             Scenario::DyingPresidents => "dying-presidents",
             Scenario::FullDisk => "full-disk",
             Scenario::ClientsCutOff => "clients-cut-off",
+            Scenario::StrayOrders => "stray-orders",
         }
     }
 
@@ -82,6 +87,7 @@ impl Scenario {
             Scenario::DyingPresidents => recoveries::dying_presidents(run),
             Scenario::FullDisk => recoveries::full_disk(run),
             Scenario::ClientsCutOff => recoveries::clients_cut_off(run),
+            Scenario::StrayOrders => stray_orders::play(run),
         }
     }
 }

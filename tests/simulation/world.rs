@@ -417,7 +417,7 @@ impl World {
     pub fn start_guest<F>(
         &mut self,
         name: &str,
-        subject: fn(ClientId) -> Subject,
+        subject: impl FnOnce(ClientId) -> Subject,
         program: impl FnOnce(Link, Arc<Security>, SmallRng) -> F,
     ) -> HostId
     where

@@ -398,6 +398,23 @@ fn many_inodes_share_few_open_files_and_none_loses_its_sync() {
 }
 
 #[test]
+fn an_unreadable_header_does_not_harm_other_inodes() {
+    let disk = MemoryDisk::default();
+    let store = open(&disk);
+    let write = |number| store.write(object(number), 0, &pattern(5000, number), None, &[]);
+    // Not synced, and no longer open when it is damaged.
+    (0..10).for_each(|number| _ = write(number).unwrap());
+    let sums = format!("{}.sum", object_path(object(0)));
+    disk.open(&sums, false).unwrap().unwrap().write_at(&[0xff; BLOCK_BYTES], 0).unwrap();
+    for number in 1..50 {
+        assert!(matches!(store.read(object(0), 0, 1, &[]), Err(ChunkError::Damaged { .. })));
+        write(number).unwrap();
+        store.sync(object(number)).unwrap();
+        assert_eq!(store.read(object(number), 0, 5000, &[]).unwrap().data, pattern(5000, number));
+    }
+}
+
+#[test]
 fn threads_at_work_on_one_inode_and_maintenance_leave_whole_blocks() {
     let folder = tempfile::tempdir().unwrap();
     let disk = Arc::new(RealDisk::new(folder.path()));
