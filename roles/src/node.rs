@@ -163,6 +163,7 @@ impl Node {
             clock,
             map: log.map(),
             data,
+            peers: peers.clone(),
             threads,
             compare_every: parts.recovery.compare_states_every.get(),
             leased_inodes_max: parts.leased_inodes_max,

@@ -376,6 +376,11 @@ fn orders_of_other_nodes_and_late_handovers_are_rejected() {
 }
 
 #[test]
+fn a_write_that_arrives_after_its_session_has_ended_changes_nothing() {
+    play(Scenario::LateWrites);
+}
+
+#[test]
 fn every_seed_keeps_every_promise() {
     if number(SEED).is_some() {
         return;

@@ -58,9 +58,6 @@ const LOGGED: &[(&str, &str)] = &[
     ("storage nodes brought up to date", "a member is up to date again"),
 ];
 
-/// What a host runs besides the nodes.
-type Program<F> = fn(Shared, Link, Arc<Security>, SmallRng) -> F;
-
 /// Result of a run.
 pub struct Report {
     /// Violated invariants.
@@ -242,8 +239,13 @@ impl Run {
         agree
     }
 
-    /// Runs a client until it ends.
-    pub fn client<F>(&mut self, name: &str, program: Program<F>, limit: u64) -> bool
+    /// Runs a client until it ends. It reports that with [`Shared::works`].
+    pub fn client<F>(
+        &mut self,
+        name: &str,
+        program: impl FnOnce(Shared, Link, Arc<Security>, SmallRng) -> F,
+        limit: u64,
+    ) -> bool
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -251,11 +253,11 @@ impl Run {
     }
 
     /// As [`Run::client`], with another type of certificate.
-    fn guest<F>(
+    pub fn guest<F>(
         &mut self,
         name: &str,
-        subject: fn(ClientId) -> Subject,
-        program: Program<F>,
+        subject: impl FnOnce(ClientId) -> Subject,
+        program: impl FnOnce(Shared, Link, Arc<Security>, SmallRng) -> F,
         limit: u64,
     ) -> bool
     where

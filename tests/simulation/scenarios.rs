@@ -1,5 +1,6 @@
 //! Runs with fixed faults.
 
+mod late_writes;
 mod recoveries;
 mod stray_orders;
 
@@ -47,10 +48,12 @@ pub enum Scenario {
     ClientsCutOff,
     /// Members get orders from a node that is not president, and a step of a handover that was given up.
     StrayOrders,
+    /// A write of a client reaches storage after its session has ended, and after another client has written there.
+    LateWrites,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 7] = [
+    const ALL: [Scenario; 8] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -58,6 +61,7 @@ impl Scenario {
         Scenario::FullDisk,
         Scenario::ClientsCutOff,
         Scenario::StrayOrders,
+        Scenario::LateWrites,
     ];
 
     /// Returns its name for the environment variable.
@@ -70,6 +74,7 @@ impl Scenario {
             Scenario::FullDisk => "full-disk",
             Scenario::ClientsCutOff => "clients-cut-off",
             Scenario::StrayOrders => "stray-orders",
+            Scenario::LateWrites => "late-writes",
         }
     }
 
@@ -88,6 +93,7 @@ impl Scenario {
             Scenario::FullDisk => recoveries::full_disk(run),
             Scenario::ClientsCutOff => recoveries::clients_cut_off(run),
             Scenario::StrayOrders => stray_orders::play(run),
+            Scenario::LateWrites => late_writes::play(run),
         }
     }
 }

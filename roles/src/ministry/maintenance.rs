@@ -7,13 +7,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use ministry_namespace::Command;
 use ministry_raft::Fatal;
+use ministry_transport::{Service, Target};
+use ministry_types::government::NodeCondition;
 use ministry_types::limits::SESSION_TIMEOUT;
-use ministry_types::{Epoch, InodeId, SessionId};
+use ministry_types::{ClientId, Epoch, InodeId, SessionId};
 use ministry_wire::minister::Refusal;
+use ministry_wire::node::NodeClient;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::chunk_cleanup::ChunkCleanup;
@@ -28,6 +31,8 @@ const IDLE_ROUND: Duration = Duration::from_secs(1);
 const FILES_PER_ROUND: usize = 512;
 /// Files truncated or purged concurrently.
 const CLEANUPS_AT_ONCE: usize = 16;
+/// Time limit of [`Replica::disconnect`]. Other clients wait for it.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs the tasks, [`CLEANUPS_AT_ONCE`] at a time. Returns the results of those that succeeded.
 async fn done<T>(cleanup: impl Iterator<Item = BoxFuture<'static, Option<T>>>) -> Vec<T> {
@@ -126,13 +131,13 @@ impl Replica {
         Ok(())
     }
 
-    /// Removes the soft state of a session that has expired.
+    /// Removes the soft state of a session that has expired. Its rights to write stay until their files are fenced, so
+    /// that nobody caches their data before.
     fn forget_expired(&self, reign_state: &ReignState, session: SessionId) {
         metrics::counter!("ministry_minister_sessions_expired_total").increment(1);
         reign_state.unlogged.forget_session(session);
         reign_state.reclaim.forget(session);
         reign_state.leases.forget_session(session);
-        reign_state.writers.forget_session(session);
     }
 
     /// Ends the session of a client that did not confirm a recall of its own directories or files in time.
@@ -168,7 +173,7 @@ impl Replica {
     }
 
     /// Ends an expired or closed session, which grants its locks to waiting requests. Its client
-    /// may be alive and still have writes in flight, to locked files and to those that it had for itself. So
+    /// may be alive and still have writes in flight, to locked files and to those that it may write to. So
     /// these files are fenced before others use them: storage then rejects such a write once it has data
     /// from the next client.
     ///
@@ -184,20 +189,42 @@ impl Replica {
             locked.map_err(|_| Refusal::Unknown)?.into_iter().collect();
         let reign_state = self.reign_state();
         files.extend(reign_state.leases.unfenced_files_of(session));
+        files.extend(reign_state.writers.files_of(session));
         let fence = async |inode| {
             self.fence(epoch, &reign_state, inode).await?;
             // If the session cannot be ended now, this is not repeated. Others must wait for its end: the next minister
             // would let the client go on.
             reign_state.leases.fenced(session, inode);
+            reign_state.writers.remove(session, u64::MAX, &[inode]);
             Ok(())
         };
         let fences = files.into_iter().map(fence);
         let mut fenced = futures::stream::iter(fences).buffer_unordered(CLEANUPS_AT_ONCE);
         while let Some(()) = fenced.try_next().await? {}
+        if self.sessions.ending().contains(&session) && reign_state.leases.has_names(session) {
+            self.disconnect(self.sessions.clients(&[session])).await;
+        }
         self.command(&Command::EndSession { epoch, session }).await?;
         self.sessions.remove(session);
         reign_state.leases.forget_own(session);
+        reign_state.writers.forget_session(session);
         Ok(())
+    }
+
+    /// Closes the data connections of silent clients, whose writes may still be on the way. It replaces fences where this
+    /// minister does not know the files. A node that does not answer is left out.
+    pub(super) async fn disconnect(&self, clients: BTreeSet<ClientId>) {
+        let map = Arc::clone(&self.context.map.borrow());
+        let alive = map.nodes.iter().filter(|(_, entry)| entry.condition == NodeCondition::Alive);
+        let calls = alive.map(async |(node, entry)| {
+            let target = Target::node(*node, entry.profile.address);
+            let clients = clients.clone();
+            let call = async |node: NodeClient, context| node.disconnect(context, clients).await;
+            if let Err(error) = self.context.peers.call(target, Service::Node, DISCONNECT_TIMEOUT, call).await {
+                tracing::warn!(ministry = %self.ministry, %error, "a node may still accept late writes of a silent client");
+            }
+        });
+        join_all(calls).await;
     }
 
     fn cleanup(&self) -> ChunkCleanup {

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use ministry_namespace::{Command, CommandReply};
 use ministry_raft::{Group, ProposeError, Proposed, RaftError, ReadError};
+use ministry_transport::Peers;
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::trace::{self, Stage};
 use ministry_types::government::{ClusterMap, NodeCondition};
@@ -50,6 +51,8 @@ pub struct ReplicaContext {
     pub map: watch::Receiver<Arc<ClusterMap>>,
     /// Connections to the storage nodes, for truncates and purges.
     pub data: Arc<DataStreams>,
+    /// Connections for other calls to nodes.
+    pub peers: Peers,
     /// Free space on this node's disk.
     pub disk: Arc<DiskSpace>,
     /// Threads for reading the whole state.
@@ -408,10 +411,10 @@ impl Replica {
         let (epoch, reign_state) = self.serving_for(session, client).await?;
         // The client has written everything.
         reign_state.leases.forget_files(session, &reign_state.leases.files_of(session));
+        reign_state.writers.forget_session(session);
         self.end_session(epoch, session).await?;
         reign_state.unlogged.forget_session(session);
         reign_state.leases.forget_session(session);
-        reign_state.writers.forget_session(session);
         Ok(())
     }
 

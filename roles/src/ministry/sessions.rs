@@ -10,7 +10,7 @@
 //! opened a session can open, use or end it. A session that has ended here is not opened again: its client would not
 //! learn that its locks are gone.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ministry_types::limits::{REPORTED_OPEN_FILES_MAX, SESSIONS_PER_MINISTRY_MAX};
@@ -193,6 +193,16 @@ impl Sessions {
     /// Returns the sessions whose end must be logged, until [`Sessions::remove`].
     pub fn ending(&self) -> Vec<SessionId> {
         self.inner.lock().ending.keys().copied().collect()
+    }
+
+    /// Returns the clients of these sessions, also of expired ones.
+    pub fn clients(&self, sessions: &[SessionId]) -> BTreeSet<ClientId> {
+        let inner = self.inner.lock();
+        let client = |session| {
+            let living = inner.living.get(session).map(|state| state.client);
+            living.or(inner.ending.get(session).copied())
+        };
+        sessions.iter().filter_map(client).collect()
     }
 }
 

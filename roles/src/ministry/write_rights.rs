@@ -68,8 +68,10 @@ impl Replica {
         // Recorded before the change ends: no lease is granted in between.
         let recorded = record();
         if self.sessions.renewed(session).is_none() {
-            // It has ended meanwhile.
-            reign_state.writers.forget_session(session);
+            // It has expired meanwhile. Its rights are removed when its end is logged, which may be past.
+            if !self.sessions.ending().contains(&session) {
+                reign_state.writers.forget_session(session);
+            }
             return Err(Refusal::UnknownSession);
         }
         change
@@ -81,7 +83,7 @@ impl Replica {
             )
             .await?;
         for inode in inodes {
-            // An expired client has no rights any more, so it is not spared: it must be fenced first.
+            // Also an expired client writes only to its regions.
             let mut spared = reign_state.writers.others(session, *inode).apart;
             spared.push(session);
             self.share(reign_state, vec![*inode], &spared).await?;

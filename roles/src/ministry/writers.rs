@@ -19,7 +19,8 @@
 //! # Failure modes
 //!
 //! Clients report their rights to a new minister ([`super::reclaim`]). A client that reports late has made no
-//! change meanwhile, because its lease on the session had expired.
+//! change meanwhile, because its lease on the session had expired. What it has sent before may still arrive. So the
+//! files of an expired session are fenced before its rights are removed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -189,6 +190,13 @@ impl Writers {
             writers.retain(|writer| writer.session != session);
             !writers.is_empty()
         });
+    }
+
+    /// Returns the files whose data a session may change.
+    pub fn files_of(&self, session: SessionId) -> Vec<InodeId> {
+        let files = self.files.lock();
+        let of_session = files.iter().filter(|(_, all)| all.iter().any(|of| of.session == session));
+        of_session.map(|(inode, _)| *inode).collect()
     }
 
     /// Returns those files whose data other clients may change.

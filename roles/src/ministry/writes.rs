@@ -429,6 +429,7 @@ impl Replica {
         // Expired, but not ended in the log.
         late.extend(self.sessions.ending());
         if !late.is_empty() {
+            self.disconnect(self.sessions.clients(&late)).await;
             // Before any change: later ministers must know that it does not include their writes.
             self.command(&Command::BeginWithout { epoch, sessions: late }).await?;
         }

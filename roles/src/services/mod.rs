@@ -76,6 +76,7 @@ impl ServiceRouter {
                     reporter: Arc::clone(&self.calls.reporter),
                     calls: Arc::clone(&self.calls),
                     failure_detector: Arc::clone(&self.status.failure_detector),
+                    storekeeper: Arc::clone(&self.storekeeper),
                     from: incoming.known_peer().node()?,
                 };
                 serve(incoming.stream, service.serve(), Serve::serve).boxed()

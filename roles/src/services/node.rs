@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_types::government::NodeProfile;
-use ministry_types::{InodeId, NodeId};
+use ministry_types::{ClientId, InodeId, NodeId};
 use ministry_wire::node::{
     Appointment, DirectoryPage, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
 };
@@ -16,6 +16,7 @@ use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
 use crate::replicas::Replicas;
 use crate::reporter::Reporter;
+use crate::storekeeper::Storekeeper;
 
 #[derive(Clone)]
 pub(super) struct NodeService {
@@ -24,6 +25,7 @@ pub(super) struct NodeService {
     pub reporter: Arc<Reporter>,
     pub calls: Arc<NodeCalls>,
     pub failure_detector: Arc<FailureDetector>,
+    pub storekeeper: Arc<Storekeeper>,
     pub from: NodeId,
 }
 
@@ -68,6 +70,10 @@ impl Node for NodeService {
 
     async fn list(self, _: Context, directory: InodeId, after: u64) -> Option<DirectoryPage> {
         self.replicas.list(directory, after).await
+    }
+
+    async fn disconnect(self, _: Context, clients: BTreeSet<ClientId>) {
+        self.storekeeper.disconnect(&clients);
     }
 
     async fn register(

@@ -51,8 +51,10 @@ pub(super) async fn serve(
     let (reader, writer) = tokio::io::split(stream);
     let (queue, outgoing) = mpsc::channel(DATA_REQUESTS_PER_STREAM_MAX);
     let caller = shared.sources.accept(peer, activity);
+    let closer = shared.sources.closer(peer);
     let result = tokio::select! {
         biased;
+        () = closer.cancelled() => Ok(()),
         result = send_answers(writer, outgoing) => result,
         result = take_requests(shared, caller, FrameReader::new(reader), queue) => result,
     };

@@ -93,7 +93,7 @@ use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::{BoxedStream, PeerIdentity};
 use ministry_types::government::ClusterMap;
 use ministry_types::settings::RecoverySettings;
-use ministry_types::{Incarnation, NodeId};
+use ministry_types::{ClientId, Incarnation, NodeId};
 use ministry_wire::admin::{ScrubPart, ScrubReport};
 use ministry_wire::node::StorageReport;
 use parking_lot::Mutex;
@@ -246,6 +246,12 @@ impl Storekeeper {
             () = serving => {}
             () = self.shared.stop.cancelled() => {}
         }
+    }
+
+    /// Closes the connections of these clients. Requests that have arrived go on, in front of all later ones for the
+    /// same bytes. The clients can connect again.
+    pub fn disconnect(&self, clients: &BTreeSet<ClientId>) {
+        clients.iter().for_each(|client| self.shared.sources.disconnect(*client));
     }
 
     /// Call this when the node knows every cluster map that it has acted on before its restart. From

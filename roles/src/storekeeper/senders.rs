@@ -14,13 +14,14 @@
 //! process, which shows without a clock that it is the newer one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
-use ministry_types::NodeId;
+use ministry_types::{ClientId, NodeId};
 use ministry_wire::data::{DATA_LANES, DataSource};
-use ministry_wire::hello::PeerIdentity;
+use ministry_wire::hello::{PeerIdentity, Subject};
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 use crate::activity::Activity;
 
@@ -49,6 +50,8 @@ struct Seen {
 pub(super) struct Senders {
     accepted: AtomicU64,
     seen: Mutex<BTreeMap<Sender, Seen>>,
+    /// Closes the present connections of each client.
+    closers: Mutex<BTreeMap<ClientId, Weak<CancellationToken>>>,
 }
 
 /// An accepted connection.
@@ -79,6 +82,27 @@ impl Senders {
         let number = self.accepted.fetch_add(1, Ordering::Relaxed);
         let (sources, known) = (Arc::clone(self), Mutex::default());
         Arc::new(Caller { sources, number, peer, activity, known })
+    }
+
+    /// Returns the token that [`Senders::disconnect`] cancels for a new connection.
+    pub(super) fn closer(&self, peer: PeerIdentity) -> Arc<CancellationToken> {
+        let (Subject::Client(client) | Subject::Operator(client)) = peer.subject else {
+            return Arc::default();
+        };
+        let mut closers = self.closers.lock();
+        closers.get(&client).and_then(Weak::upgrade).unwrap_or_else(|| {
+            closers.retain(|_, closer| closer.strong_count() > 0);
+            let closer = Arc::default();
+            closers.insert(client, Arc::downgrade(&closer));
+            closer
+        })
+    }
+
+    /// Closes the connections that a client has now.
+    pub(super) fn disconnect(&self, client: ClientId) {
+        if let Some(closer) = self.closers.lock().remove(&client).and_then(|of| of.upgrade()) {
+            closer.cancel();
+        }
     }
 }
 

@@ -11,7 +11,8 @@ use ministry_types::government::NodeProfile;
 use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
 use ministry_types::operations::Entry;
 use ministry_types::{
-    Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId, NodeId, PgId, Term,
+    ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId, NodeId,
+    PgId, Term,
 };
 use serde::{Deserialize, Serialize};
 
@@ -337,6 +338,8 @@ pub trait Node {
     /// To a member of a ministry: returns the entries of a directory after this cookie. Takes no lease back, so the
     /// newest changes may be missing. `None`: the member does not have the directory.
     async fn list(directory: InodeId, after: u64) -> Option<DirectoryPage>;
+    /// From a minister: closes the data connections of these clients, so that their delayed requests have no effect.
+    async fn disconnect(clients: BTreeSet<ClientId>);
     /// To the president: registers a node with its profile.
     async fn register(node: NodeId, profile: NodeProfile) -> Result<(), NodeRefusal>;
 }

@@ -10,6 +10,7 @@ use ministry_wire::node::{Appointment, Handover, NodeClient, NodeRefusal};
 use rand::rngs::SmallRng;
 
 use crate::clients::{connect, me};
+use crate::history::Shared;
 use crate::network::{Link, address};
 use crate::run::Run;
 use crate::trace;
@@ -30,33 +31,10 @@ pub fn play(run: &mut Run) -> bool {
         found.expect("the president is no member of the first ministry").node
     };
     let (president, other) = (node(true), node(false));
-    as_node(run, other, move |link, security, _| appoint(link, security, target, other))
-        && as_node(run, president, move |link, security, rng| give(link, security, rng, target))
-}
-
-/// Runs a program with the certificate of a node.
-fn as_node<F>(
-    run: &mut Run,
-    node: NodeId,
-    program: impl FnOnce(Link, Arc<Security>, SmallRng) -> F,
-) -> bool
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let shared = run.shared.clone();
-    shared.works(true);
-    run.world.start_guest(
-        "stray",
-        |_| Subject::Node(node),
-        |link, security, rng| {
-            let program = program(link, security, rng);
-            async move {
-                program.await;
-                shared.works(false);
-            }
-        },
-    );
-    run.until("the order is answered", STEP, |run| run.shared.working() == 0)
+    let appoint = |shared, link, security, _| appoint(shared, peers(link, security), target, other);
+    let give = |shared, link, security, rng| give(shared, link, security, rng, target);
+    run.guest("appoint", |_| Subject::Node(other), appoint, STEP)
+        && run.guest("give", |_| Subject::Node(president), give, STEP)
 }
 
 fn peers(link: Link, security: Arc<Security>) -> Peers {
@@ -64,18 +42,25 @@ fn peers(link: Link, security: Arc<Security>) -> Peers {
 }
 
 /// With this epoch, the member would reject all later appointments.
-async fn appoint(link: Link, security: Arc<Security>, target: Target, minister: NodeId) {
+async fn appoint(shared: Shared, peers: Peers, target: Target, minister: NodeId) {
     let (ministry, epoch) = (MinistryId::ROOT, Epoch(u64::MAX));
     let appointment = Appointment { ministry, epoch, minister, members: [minister].into() };
     let call = async |node: NodeClient, context| node.appoint(context, appointment).await;
-    let reply = peers(link, security).call(target, Service::Node, ATTEMPT_TIMEOUT, call).await;
+    let reply = peers.call(target, Service::Node, ATTEMPT_TIMEOUT, call).await;
     if reply != Ok(Err(NodeRefusal::NotFromPresident)) {
         trace::breach(format_args!("an appointment by an ordinary node is answered: {reply:?}"));
     }
+    shared.works(false);
 }
 
 /// Gives a directory to a ministry that does not exist, as after its dissolution.
-async fn give(link: Link, security: Arc<Security>, mut rng: SmallRng, target: Target) {
+async fn give(
+    shared: Shared,
+    link: Link,
+    security: Arc<Security>,
+    mut rng: SmallRng,
+    target: Target,
+) {
     let client = connect(link.clone(), Arc::clone(&security), &mut rng).await;
     let made = client.create(&me(), InodeId::ROOT, b"empty", NewObject::directory(0o755)).await;
     let inode = made.expect("the cluster is at peace").inode;
@@ -88,4 +73,5 @@ async fn give(link: Link, security: Arc<Security>, mut rng: SmallRng, target: Ta
     let made = client.create(&me(), inode, b"file", NewObject::file(0o644)).await;
     made.expect("the directory is still in its ministry");
     client.shutdown().await;
+    shared.works(false);
 }

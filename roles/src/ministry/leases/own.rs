@@ -241,6 +241,11 @@ impl LeaseTable {
         inner.own.get(&(file, session)).is_some_and(Own::is_file)
     }
 
+    /// Returns whether a client has directories or names for itself. It writes to files there without a request.
+    pub fn has_names(&self, session: SessionId) -> bool {
+        self.inner.lock().own.values().any(|own| own.session == session && !own.is_file())
+    }
+
     /// Returns the files that a client has for itself.
     pub fn files_of(&self, session: SessionId) -> Vec<InodeId> {
         let inner = self.inner.lock();
