@@ -47,10 +47,11 @@ impl StatusSource {
         }
     }
 
-    /// Calls a function with what the president knows, without its vacancies.
+    /// Calls a function with what the president knows, without its vacancies and its time in office.
     pub fn with_view<T>(&self, work: impl FnOnce(&View<'_>) -> T) -> T {
         work(&View {
             me: self.log.me,
+            in_office: Default::default(),
             government: &self.log.government(),
             last_reports: &self.failure_detector.snapshot(Instant::now()),
             vacancies: &Default::default(),

@@ -1,4 +1,4 @@
-//! A client that holds a lock is partitioned from the minister, and another client gets the lock.
+//! A client that holds a lock is partitioned from the ministry, and another client gets the lock.
 //! Late writes of the first client must not overwrite those of the second.
 //!
 //! Two mechanisms ensure this, and each must be sufficient: the client checks the lease of its
@@ -21,7 +21,7 @@ use crate::{SEED, number, trace};
 
 /// Timeout in milliseconds for the start of the cluster, and for the lock to change its holder.
 const PATIENCE: u64 = 60_000;
-/// Maximum number of files to create until one has its data on other nodes than the minister.
+/// Maximum number of files to create until one has its data on other nodes than the ministry.
 const FILES_MAX: u32 = 100;
 
 /// Progress of the two clients.
@@ -77,8 +77,8 @@ async fn lock(client: &Client, file: &FileHandle) {
     client.lock(&Caller::root(), &request, &CancellationToken::new()).await.expect("a lock");
 }
 
-/// Creates a large file that can be written without this node.
-async fn file_beside(client: &Client, minister: NodeId) -> FileHandle {
+/// Creates a large file that can be written without these nodes.
+async fn file_beside(client: &Client, members: &[NodeId]) -> FileHandle {
     let (caller, flags) = (Caller::root(), OpenFlags::READ_WRITE);
     for number in 0..FILES_MAX {
         let name = format!("file-{number}");
@@ -88,15 +88,15 @@ async fn file_beside(client: &Client, minister: NodeId) -> FileHandle {
         client.write(&file, 0, bytes(1)).await.expect("a cluster at peace writes");
         let map = client.map().borrow().clone();
         let group = map.pgs.group_of(file.inode(), 0).and_then(|group| map.pgs.get(group));
-        if group.is_some_and(|group| group.master != minister) {
+        if group.is_some_and(|group| !members.contains(&group.master)) {
             return file;
         }
     }
-    panic!("all files have their data at {minister}");
+    panic!("all files have their data at {members:?}");
 }
 
-async fn hold(client: Client, minister: NodeId, scene: Scene) {
-    let file = file_beside(&client, minister).await;
+async fn hold(client: Client, members: Vec<NodeId>, scene: Scene) {
+    let file = file_beside(&client, &members).await;
     lock(&client, &file).await;
     *scene.lock() = Stage::Locked(file.inode());
     until(&scene, |stage| (*stage == Stage::Overwritten).then_some(())).await;
@@ -152,11 +152,15 @@ fn a_holder_out_of_contact(clock: Arc<dyn LeaseClock>) {
     (0..node_count()).for_each(|node| world.start_node(node));
     step_until(&mut world, "the cluster comes up", |world| minister(world).is_some());
     let node = minister(&world).expect("there is one");
-    let (id, scene) = (world.id(node), Scene::new(Mutex::new(Stage::Begun)));
+    // All members, because a clerk that the client reaches would become minister.
+    let members = world.map(node).expect("it runs").ministries[&MinistryId::ROOT].members.clone();
+    let nodes: Vec<usize> = members.iter().filter_map(|id| world.number(*id)).collect();
+    let scene = Scene::new(Mutex::new(Stage::Begun));
 
     let shared = Arc::clone(&scene);
     let holder = world.start_client("holder", |link, security, mut rng| async move {
-        hold(connect_by(link, security, &mut rng, clock, Caching::Read).await, id, shared).await;
+        hold(connect_by(link, security, &mut rng, clock, Caching::Read).await, members, shared)
+            .await;
     });
     let shared = Arc::clone(&scene);
     world.start_client("successor", |link, security, mut rng| async move {
@@ -168,13 +172,12 @@ fn a_holder_out_of_contact(clock: Arc<dyn LeaseClock>) {
         move |_: &World| stage(&scene.lock())
     };
     step_until(&mut world, "a lock", at(|stage| matches!(stage, Stage::Locked(_))));
-    world.network.cut(holder, node);
-    world.network.cut(node, holder);
+    let links = || nodes.iter().flat_map(|node| [(holder, *node), (*node, holder)]);
+    links().for_each(|(from, to)| world.network.cut(from, to));
     step_until(&mut world, "the next", at(|stage| *stage == Stage::Overwritten));
     // Gives the first client time to reach storage, if it is allowed to.
     (0..2_000).for_each(|_| world.step());
-    world.network.heal(holder, node);
-    world.network.heal(node, holder);
+    links().for_each(|(from, to)| world.network.heal(from, to));
     step_until(&mut world, "a last look", at(|stage| matches!(stage, Stage::Read(..))));
     let stage = scene.lock().clone();
     let Stage::Read(answer, read) = stage else { unreachable!("it was so a moment ago") };

@@ -33,6 +33,7 @@ pub(crate) async fn run_when_elected(node: Arc<PresidentContext>) {
 /// The president, which exists while this node leads the cluster log.
 struct President {
     node: Arc<PresidentContext>,
+    since: Instant,
     vacancies: Vacancies,
     reconciler: Reconciler,
     gauges: Gauges,
@@ -43,7 +44,14 @@ impl President {
     fn new(node: Arc<PresidentContext>) -> President {
         node.failure_detector.begin_presidency(Instant::now());
         let reconciler = Reconciler::new(Arc::clone(&node));
-        President { node, vacancies: Vacancies::default(), reconciler, gauges: Gauges::new() }
+        let since = Instant::now();
+        President {
+            node,
+            since,
+            vacancies: Vacancies::default(),
+            reconciler,
+            gauges: Gauges::new(),
+        }
     }
 
     /// Runs until this node no longer leads the cluster log.
@@ -98,6 +106,7 @@ impl President {
             self.vacancies.update(&government, &last_reports, self.node.failure_detector.time(now));
         let view = View {
             me: self.node.log.me,
+            in_office: now - self.since,
             government: &government,
             last_reports: &last_reports,
             vacancies: &vacancies,

@@ -208,7 +208,7 @@ fn follow_clients(
     report: &GroupReport,
 ) -> Option<Decision> {
     let (present, lagging) = (ministry.minister?, &report.leader.as_ref()?.lagging);
-    let clients = Some(view.unreached_by(present)).filter(|clients| *clients > 0)?;
+    let clients = view.lastingly_unreached_by(present)?;
     let leaving = ministry.replacement.map(|replacement| replacement.leaving);
     let is_better = |node| {
         !lagging.contains_key(&node) && Some(node) != leaving && view.unreached_by(node) < clients

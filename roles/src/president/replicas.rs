@@ -322,7 +322,10 @@ impl<'a> Planner<'a> {
 
     /// Returns the change to a master that more clients reach.
     fn follow_clients(&mut self, pg: usize, group: &PlacementGroup) -> Option<GroupChange> {
-        let clients = Some(self.unreached_by(group.master)).filter(|clients| *clients > 0)?;
+        if self.unreached_by(group.master) == 0 {
+            return None;
+        }
+        let clients = self.view.lastingly_unreached_by(group.master)?;
         let present = group.in_sync.iter().filter(|(node, incarnation)| {
             matches!(self.state_of(**node, **incarnation), ProcessState::Present)
         });

@@ -105,6 +105,7 @@ impl World {
     fn view(&self) -> View<'_> {
         View {
             me: node(0),
+            in_office: Duration::MAX,
             government: &self.government,
             last_reports: &self.last_reports,
             vacancies: &self.vacancies,
@@ -332,6 +333,7 @@ fn a_new_ministry_takes_idle_nodes_first_and_distinct_racks() {
     world.settle();
     let first = world.government.ministries()[&MinistryId::ROOT].members.clone();
     let view = View {
+        in_office: Duration::MAX,
         recovery: Default::default(),
         now: Default::default(),
         me: node(0),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ministry_types::limits::SUSPECT_AFTER;
+use ministry_types::limits::{SUSPECT_AFTER, UNREACHED_FOR};
 use ministry_types::settings::RecoverySettings;
 use ministry_types::{MinistryId, NodeId, Timestamp};
 use ministry_wire::node::{GroupReport, NodeReport};
@@ -57,6 +57,8 @@ pub struct Vacancy {
 pub struct View<'a> {
     /// The president.
     pub me: NodeId,
+    /// How long it has been president.
+    pub in_office: Duration,
     /// The state of the cluster log.
     pub government: &'a Government,
     /// Last reports of the nodes.
@@ -101,6 +103,13 @@ impl View<'_> {
     pub fn unreached_by(&self, node: NodeId) -> u32 {
         let answering = self.last_reports.values().filter(|last| last.answers());
         answering.filter_map(|last| last.report.as_ref()?.unreached.get(&node)).sum()
+    }
+
+    /// As [`View::unreached_by`], if that is a reason to take roles from the node. A new president cannot tell whether
+    /// the node has just returned, so it waits until such reports have expired.
+    pub fn lastingly_unreached_by(&self, node: NodeId) -> Option<u32> {
+        let is_known = self.in_office > UNREACHED_FOR + SUSPECT_AFTER;
+        is_known.then(|| self.unreached_by(node)).filter(|clients| *clients > 0)
     }
 
     /// Returns the nodes that answer.

@@ -19,6 +19,8 @@ fn roles_go_to_the_members_that_most_clients_reach_and_masters_return() {
     let (mut world, minister, [worse, better], _) = World::governed();
     let before = groups(&world);
     world.unreached(&[(minister, 2), (worse, 1)]);
+    let is_new = View { in_office: Duration::from_secs(1), ..world.view() };
+    assert_eq!(plan(&is_new), [], "the reports may be from an outage that has ended");
     let expected = format!("2 clients do not reach node {}", node(minister).short());
     assert!(world.plan().iter().all(|decision| decision.reason.contains(&expected)));
     world.settle();

@@ -571,6 +571,7 @@ impl President {
         }
         let government = self.government.lock().clone();
         let view = View {
+            in_office: Default::default(),
             recovery: Default::default(),
             now: Default::default(),
             me: node(1),
