@@ -381,6 +381,11 @@ fn a_write_that_arrives_after_its_session_has_ended_changes_nothing() {
 }
 
 #[test]
+fn a_new_president_does_not_wait_for_the_dead_minister() {
+    play(Scenario::BothLeaders);
+}
+
+#[test]
 fn every_seed_keeps_every_promise() {
     if number(SEED).is_some() {
         return;

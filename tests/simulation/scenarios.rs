@@ -22,6 +22,8 @@ use crate::world::node_count;
 
 /// Maximum time until a minister without a quorum is replaced.
 const REPLACED: u64 = 4_000;
+/// The same for a dead one if the president has died too. Less than the timeout of a call to a dead node.
+const BOTH_REPLACED: u64 = 1_500;
 /// Timeout for the creation of a dozen ministries on slow disks.
 const FORMS: u64 = 60_000;
 /// Number of ministries in addition to the root ministry.
@@ -50,10 +52,12 @@ pub enum Scenario {
     StrayOrders,
     /// A write of a client reaches storage after its session has ended, and after another client has written there.
     LateWrites,
+    /// The president and the minister lose power at the same moment.
+    BothLeaders,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 8] = [
+    const ALL: [Scenario; 9] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -62,6 +66,7 @@ impl Scenario {
         Scenario::ClientsCutOff,
         Scenario::StrayOrders,
         Scenario::LateWrites,
+        Scenario::BothLeaders,
     ];
 
     /// Returns its name for the environment variable.
@@ -75,6 +80,7 @@ impl Scenario {
             Scenario::ClientsCutOff => "clients-cut-off",
             Scenario::StrayOrders => "stray-orders",
             Scenario::LateWrites => "late-writes",
+            Scenario::BothLeaders => "both-leaders",
         }
     }
 
@@ -94,6 +100,7 @@ impl Scenario {
             Scenario::ClientsCutOff => recoveries::clients_cut_off(run),
             Scenario::StrayOrders => stray_orders::play(run),
             Scenario::LateWrites => late_writes::play(run),
+            Scenario::BothLeaders => both_leaders(run),
         }
     }
 }
@@ -123,6 +130,17 @@ fn lost_quorum(run: &mut Run) -> bool {
         run.world.network.cut(other, minister);
     }
     run.until("another minister", REPLACED, |run| serving(run).iter().any(|node| *node != minister))
+}
+
+fn both_leaders(run: &mut Run) -> bool {
+    if !run.come_up() || !run.steps(1_000) {
+        return false;
+    }
+    let presides = |node: &usize| run.world.status(*node).is_some_and(|status| status.president);
+    let mut leaders = serving(run);
+    leaders.extend((0..node_count()).filter(presides));
+    leaders.into_iter().for_each(|node| run.world.crash_node(node, false));
+    run.until("another minister", BOTH_REPLACED, |run| !serving(run).is_empty())
 }
 
 fn slow_orders(run: &mut Run) -> bool {

@@ -116,6 +116,9 @@ fn why_replace(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<S
         let why = why_useless(minister, report, ministry.epoch);
         return (unserved >= SUSPECT_AFTER).then_some(why);
     }
+    if unserved >= SUSPECT_AFTER && cannot_win(view, id, ministry, minister) {
+        return Some(format!("minister {} lacks log entries and cannot win", minister.short()));
+    }
     (unserved >= GRACE).then(|| {
         format!(
             "minister {} has not begun to serve within {} ms",
@@ -123,6 +126,21 @@ fn why_replace(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<S
             unserved.as_millis()
         )
     })
+}
+
+/// Returns whether the members that answer now reject the appointed one. Others may have answered when it was chosen.
+fn cannot_win(view: &View<'_>, id: MinistryId, ministry: &Ministry, minister: NodeId) -> bool {
+    let members = members(view, id, ministry);
+    // A leader brings it up to date before it hands over.
+    let leads = |node: &NodeId| view.group(*node, id).is_some_and(|report| report.leader.is_some());
+    let (Some(own), Ok(voters)) = (view.group(minister, id), voters(view, id, ministry, &members))
+    else {
+        return false;
+    };
+    // It may have won since its last report.
+    let agrees =
+        |(_, last): &&(NodeId, LogPosition)| *last <= own.last_log || last.leader == minister;
+    !members.iter().any(leads) && voters.iter().filter(agrees).count() < majority(&members)
 }
 
 /// Returns why a minister does not serve although its reign has begun.

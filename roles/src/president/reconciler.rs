@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{MinistryId, NodeId};
+use ministry_types::{Epoch, MinistryId, NodeId};
 use ministry_wire::node::{Appointment, Handover, MemberChange, NodeRefusal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -26,7 +26,8 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Membership,
-    Appointment(MinistryId),
+    /// With its epoch, so that a call to a dead member does not delay the one to its successor.
+    Appointment(MinistryId, Epoch),
     Handover(MinistryId),
     Replacement(MinistryId),
 }
@@ -139,7 +140,9 @@ impl Reconciler {
                 members: ministry.members.iter().copied().collect(),
             };
             let node = Arc::clone(&self.node);
-            self.begin(Subject::Appointment(*id), async move { tell(&node, appointment).await });
+            self.begin(Subject::Appointment(*id, ministry.epoch), async move {
+                tell(&node, appointment).await
+            });
         }
     }
 

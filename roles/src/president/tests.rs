@@ -317,6 +317,24 @@ fn a_restarted_minister_is_appointed_anew_and_a_slow_one_is_left_alone() {
 }
 
 #[test]
+fn an_appointed_member_that_cannot_win_any_more_is_replaced_at_once() {
+    let (mut world, former, [appointed, gone], epoch) = World::governed();
+    let (ministry, minister) = (MinistryId::ROOT, node(appointed));
+    world.give(Order::Appoint { ministry, minister, succeeds: epoch });
+    world.silence(gone, SUSPECT_AFTER);
+    world.unserved(SUSPECT_AFTER);
+    let mut longer = group(ministry, 5, 11, Some(epoch), epoch);
+    world.answer(former, vec![longer.clone()]);
+    assert_eq!(appointments(&world.plan()), [], "the leader hands over");
+    (longer.serving, longer.leader) = (None, None);
+    world.answer(former, vec![longer.clone()]);
+    assert_eq!(appointments(&world.plan()), [(ministry, node(former))]);
+    longer.last_log.leader = minister;
+    world.answer(former, vec![longer]);
+    assert_eq!(appointments(&world.plan()), [], "it has won since its report");
+}
+
+#[test]
 fn a_node_that_falls_silent_is_written_down_and_stays_an_elector() {
     let mut world = World::new(5);
     world.settle();
