@@ -5,7 +5,8 @@
 //! 1. From now on the member gets all changes of these groups.
 //! 2. The changes that began before end.
 //! 3. What may differ is compared, and the differences are copied ([`super::levelling`]).
-//! 4. The member makes everything durable, because others may have synced it before.
+//! 4. The member gets the ids of the newest changes ([`super::effects`]). It makes everything durable, because others
+//!    may have synced it before.
 //! 5. The node offers the member to the president, who adds it to the in-sync sets.
 //!
 //! These regions may differ:
@@ -35,6 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use futures::{Stream, StreamExt};
 use ministry_storage::{FOLDER_INODES, folder_number};
 use ministry_types::limits::DATA_FRAME_BYTES_MAX;
@@ -44,11 +46,11 @@ use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Retur
 use ministry_wire::hello::PeerIdentity;
 use tokio::time::Instant;
 
-use super::Shared;
 use super::levelling::{ALL_BYTES, Failure, Levelling, Purpose};
 use super::loans::lend;
 use super::progress::Progress;
 use super::replication::{Delivery, deliver};
+use super::{Shared, effects};
 
 /// Pause after a failure: as long as the attempt took, within these bounds.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
@@ -154,6 +156,9 @@ impl Return<'_> {
             let whole = refused.into_iter().map(|object| (object, Vec::from([ALL_BYTES])));
             copied += total(self.compare_objects(whole.collect())).await;
         }
+        let member = [self.node];
+        let groups = self.groups.iter();
+        join_all(groups.map(|(pg, since)| effects::share(self.shared, *pg, *since, &member))).await;
         // One group's connection is enough: the whole disk is synced.
         let (pg, since) = self.needed()?;
         self.send(pg, since, DataAction::Flush { ticket: None }).await?;

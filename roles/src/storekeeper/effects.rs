@@ -10,19 +10,29 @@
 //!
 //! If a change of an object is remembered, the object here includes it and everything since. So the ids
 //! of an object are forgotten before bytes of another member replace its own ([`Effects::forget`]).
+//! The master sends its own ids afterwards ([`share`]), also to a member that was restarted.
 //!
 //! # Failure modes
 //!
-//! A change is applied again if its master does not remember it: after a restart, or because it got bytes
-//! of the object from another member. The same happens if too few members are in sync.
+//! A change is applied again if its master does not remember it: all in-sync members were restarted, or a damaged block of
+//! the object was repaired. The same happens if too few members are in sync.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use ministry_types::ObjectId;
-use ministry_wire::data::{CHANGE_SLOTS_MAX, ChangeId};
+use bytes::Bytes;
+use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId};
+use ministry_wire::data::{
+    CHANGE_SLOTS_MAX, ChangeId, DataAction, DataError, DataOutcome, DataRequest,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use super::Shared;
+use super::replication::{Delivery, deliver};
+
+/// Number of ids in one request. Each has at most 35 bytes.
+const SHARED_AT_ONCE: usize = 4096;
 
 /// A process that has sent nothing for this long repeats nothing: its calls have timed out.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
@@ -38,7 +48,7 @@ pub(super) struct Effects {
 
 #[derive(Debug, Default)]
 struct Inner {
-    senders: HashMap<u64, Sender>,
+    senders: BTreeMap<u64, Sender>,
     /// Counts what is noted and forgotten.
     now: u64,
     /// When the changes of an object were last forgotten.
@@ -91,6 +101,18 @@ impl Effects {
         })
     }
 
+    /// Returns the changes of a placement group that were noted last. Some may be forgotten.
+    fn of_group(&self, pg: PgId) -> Vec<(InodeId, ChangeId)> {
+        let (inner, mut changes) = (self.inner.lock(), Vec::new());
+        for (sender, known) in &inner.senders {
+            for (slot, applied) in known.slots.iter().filter(|(_, of)| of.object.pg == pg) {
+                let change = ChangeId { sender: *sender, slot: *slot, number: applied.number };
+                changes.push((applied.object.inode, change));
+            }
+        }
+        changes
+    }
+
     /// Must be called before the object gets bytes of another member: it may lose changes.
     pub(super) fn forget(&self, object: ObjectId) {
         let mut inner = self.inner.lock();
@@ -103,10 +125,40 @@ impl Effects {
     }
 }
 
+/// Sends the ids of a group's complete changes to members that have all its bytes and get all its changes.
+pub(super) async fn share(shared: &Shared, pg: PgId, since: Epoch, members: &[NodeId]) {
+    let mut changes = shared.effects.of_group(pg);
+    // Some of them may not have reached the members yet.
+    shared.ranges.drained(pg).await;
+    changes.retain(|(inode, change)| {
+        let object = ObjectId { inode: *inode, pg };
+        !shared.changes.has_given_up_of(object) && shared.effects.has(object, *change)
+    });
+    let request =
+        DataRequest::new(ObjectId { pg, ..ObjectId::default() }, since, DataAction::Remember);
+    for part in changes.chunks(SHARED_AT_ONCE) {
+        let payload = Bytes::from(postcard::to_stdvec(part).expect("plain data always encodes"));
+        for node in members {
+            let delivery = Delivery { shared, node: *node, since, number: 0 };
+            if let Err(error) = deliver(&delivery, request.clone(), &payload, |_| {}).await {
+                tracing::debug!(%pg, node = node.short(), %error, "the ids of changes were not sent");
+            }
+        }
+    }
+}
+
+/// Answers [`DataAction::Remember`].
+pub(super) fn answer(shared: &Shared, pg: PgId, payload: &Bytes) -> Result<DataOutcome, DataError> {
+    let changes: Vec<(InodeId, ChangeId)> =
+        postcard::from_bytes(payload).map_err(|error| DataError::Invalid(error.to_string()))?;
+    for (inode, change) in changes {
+        shared.effects.note(ObjectId { inode, pg }, change);
+    }
+    Ok(DataOutcome::Done)
+}
+
 #[cfg(test)]
 mod tests {
-    use ministry_types::{InodeId, PgId};
-
     use super::*;
 
     #[test]

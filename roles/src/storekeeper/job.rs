@@ -28,7 +28,7 @@ use super::senders::Caller;
 use super::syncs::{asks_for_sync, flush, sync, sync_with_write};
 use super::unfinished::record_of;
 use super::validation::{Role, check_role, claim};
-use super::{ANSWER_WITHIN, Shared, catch_up, copy, repair, replica_reads, takeover};
+use super::{ANSWER_WITHIN, Shared, catch_up, copy, effects, repair, replica_reads, takeover};
 
 /// A request in progress.
 pub(super) struct Job {
@@ -243,6 +243,9 @@ async fn carry_out(
             return shared.local.compare(shared, request, *offset, *blocks, *align).await;
         }
         (DataAction::Review, _) => return catch_up::answer_review(shared, peer),
+        (DataAction::Remember, _) => {
+            return effects::answer(shared, request.pg, payload).map(no_payload);
+        }
         (DataAction::Fetch { offset, length }, _) => {
             return shared.local.fetch(request, *offset, *length).await;
         }

@@ -215,6 +215,7 @@ impl Local {
             | DataAction::Settle
             | DataAction::List { .. }
             | DataAction::Review
+            | DataAction::Remember
             | DataAction::Compare { .. }
             | DataAction::Fetch { .. }
             | DataAction::ReadReplica { .. }

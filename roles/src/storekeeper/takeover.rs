@@ -35,7 +35,8 @@ use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Unfin
 use tokio::time::{Instant, timeout_at};
 
 use super::levelling::{Failure, Levelling, Purpose};
-use super::{ANSWER_WITHIN, Shared};
+use super::loans::until_known;
+use super::{ANSWER_WITHIN, Shared, effects};
 
 /// Pause between two questions to a member.
 const ASK_AGAIN: Duration = Duration::from_millis(10);
@@ -81,6 +82,9 @@ pub(super) async fn take_over(shared: &Arc<Shared>, pg: PgId, since: Epoch) {
         }
     }
     shared.changes.levelled(pg, &interrupted, shared.standing(pg));
+    if !interrupted.changes.is_empty() {
+        effects::share(shared, pg, since, &shared.in_sync_slaves(pg, since)).await;
+    }
     if !shared.is_master_since(pg, since) {
         return;
     }

@@ -81,10 +81,12 @@ pub(super) fn validate_request(
     if request.forwarded.is_none() && !request.change.as_ref().is_none_or(is_own) {
         return Err(invalid("the id of a change must have the number of the sending process"));
     }
-    let has_payload =
-        matches!(request.action, DataAction::Write { .. } | DataAction::Restore { .. });
+    let has_payload = matches!(
+        request.action,
+        DataAction::Write { .. } | DataAction::Restore { .. } | DataAction::Remember
+    );
     if payload != 0 && !has_payload {
-        return Err(invalid("only writes have a payload"));
+        return Err(invalid("this request must have no payload"));
     }
     match &request.action {
         DataAction::Write { offset, chunk, chunk_bytes, checksums, .. } => {
@@ -146,6 +148,7 @@ pub(super) fn validate_request(
         DataAction::Lend | DataAction::Settle => Ok(()),
         DataAction::List { .. }
         | DataAction::Review
+        | DataAction::Remember
         | DataAction::Flush { .. }
         | DataAction::Compare { .. }
         | DataAction::Fetch { .. }
@@ -155,7 +158,10 @@ pub(super) fn validate_request(
         {
             Err(invalid("only a master can send this request, to another member"))
         }
-        DataAction::List { .. } | DataAction::Review | DataAction::Flush { .. } => Ok(()),
+        DataAction::List { .. }
+        | DataAction::Review
+        | DataAction::Remember
+        | DataAction::Flush { .. } => Ok(()),
         DataAction::Compare { blocks: 0, .. } => Ok(()),
         DataAction::Compare { offset, blocks, .. } => {
             check_blocks(*offset, u64::from(*blocks) * BLOCK_BYTES as u64)
@@ -262,6 +268,7 @@ pub(super) fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         | DataAction::Settle
         | DataAction::List { .. }
         | DataAction::Review
+        | DataAction::Remember
         | DataAction::Fetch { .. }
         | DataAction::Flush { .. } => return None,
     };

@@ -282,6 +282,9 @@ pub enum DataAction {
         /// The checksum that the master has stored for it.
         checksum: u32,
     },
+    /// From a master to a member that has all its bytes: names changes that these include. The payload has a list of
+    /// [`InodeId`] and [`ChangeId`] in postcard.
+    Remember,
 }
 
 /// How a master sets the truncate sequence of an object at another member. Nothing is truncated.
@@ -366,6 +369,7 @@ impl DataAction {
             DataAction::Settle => "settle",
             DataAction::List { .. } => "list",
             DataAction::Review => "review",
+            DataAction::Remember => "remember",
             DataAction::Compare { .. } => "compare",
             DataAction::Fetch { .. } => "fetch",
             DataAction::Restore { .. } => "restore",
@@ -394,6 +398,7 @@ impl DataAction {
             | DataAction::Settle
             | DataAction::List { .. }
             | DataAction::Review
+            | DataAction::Remember
             | DataAction::Fetch { .. }
             | DataAction::ReadReplica { .. }
             | DataAction::Vouch { .. }

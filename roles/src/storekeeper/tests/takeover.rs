@@ -2,6 +2,7 @@
 
 use ministry_client::data_path::DataPath;
 use ministry_storage::{Digest, HOLE_DIGEST};
+use ministry_transport::data_stream::DataStreams;
 use ministry_types::NodeId;
 use ministry_wire::data::ChangeId;
 
@@ -53,51 +54,120 @@ async fn the_next_master_levels_what_was_interrupted() {
     }
 }
 
-/// The reply of the first master is lost, another client reads the write and replaces it, and then the
-/// write is repeated.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_is_repeated_at_the_next_master_has_its_effect_once() {
-    let mut cluster = Cluster::new(3);
-    let [master, next, third]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
-    let inode = cluster.inode_in(0);
-    let streams = cluster.streams(Subject::Client(ClientId([1; 16])));
-    let write = async |cluster: &Cluster, to: NodeId, epoch, number, seed| {
-        let payload = bytes(seed, 5_000);
-        let sums = checksums(0, &payload);
+/// A client that chooses the ids of its writes, and another client of the same file in group 0.
+struct Repeater {
+    streams: Arc<DataStreams>,
+    other: DataPath,
+    inode: InodeId,
+}
+
+impl Repeater {
+    /// Makes write 1, whose reply counts as lost.
+    async fn begin(cluster: &Cluster) -> Repeater {
+        let streams = cluster.streams(Subject::Client(ClientId([1; 16])));
+        let repeater = Repeater { streams, other: cluster.client(2), inode: cluster.inode_in(0) };
+        repeater.write(cluster, 1).await;
+        repeater
+    }
+
+    /// Sends the write with this number to the master, until it is done.
+    async fn write(&self, cluster: &Cluster, number: u64) {
+        let payload = bytes(number, 5_000);
         let action = DataAction::Write {
             offset: 0,
             chunk: 0,
             chunk_bytes: CHUNK,
-            checksums: sums,
+            checksums: checksums(0, &payload),
             sync: false,
         };
-        let change = Some(ChangeId { sender: streams.incarnation(), slot: 0, number });
-        let object = ObjectId { inode, pg: PgId(0) };
-        let request = DataRequest { change, ..DataRequest::new(object, epoch, action) };
-        let address = cluster.map.borrow().address(to).unwrap();
+        let change = Some(ChangeId { sender: self.streams.incarnation(), slot: 0, number });
+        let (object, map) =
+            (ObjectId { inode: self.inode, pg: PgId(0) }, cluster.map.borrow().clone());
+        let group = &map.pgs.groups[0];
+        let request = DataRequest { change, ..DataRequest::new(object, group.epoch, action) };
+        let address = map.address(group.master).unwrap();
         loop {
-            let (request, payload) = (request.clone(), payload.clone());
-            let reply = streams.request(to, address, request, payload, Duration::from_secs(5));
-            let result = reply.await.unwrap().0.result;
-            if !matches!(result, Err(DataError::Waiting(_) | DataError::Busy)) {
-                return result;
+            let (request, payload, limit) =
+                (request.clone(), payload.clone(), Duration::from_secs(5));
+            let reply = self.streams.request(group.master, address, request, payload, limit).await;
+            match reply.unwrap().0.result {
+                Err(DataError::Waiting(_) | DataError::Busy) => {
+                    sleep(Duration::from_millis(2)).await
+                }
+                result => {
+                    return assert!(
+                        matches!(result, Ok(DataOutcome::Written { .. })),
+                        "{result:?}"
+                    );
+                }
             }
         }
-    };
-    let other = cluster.client(2);
-    let read = async || other.read(inode, 0, 5_000, CHUNK, &[], soon()).await.unwrap();
-    // Waits until the master serves.
-    other.write(inode, 0, bytes(9, 100), CHUNK, &[], soon()).await.unwrap();
-    let outcome = write(&cluster, master, Epoch(1), 1, 1).await;
-    assert!(matches!(outcome, Ok(DataOutcome::Written { .. })), "{outcome:?}");
+    }
+
+    async fn overwrite(&self) {
+        self.other.write(self.inode, 0, bytes(9, 5_000), CHUNK, &[], soon()).await.unwrap();
+    }
+
+    async fn read(&self) -> Bytes {
+        self.other.read(self.inode, 0, 5_000, CHUNK, &[], soon()).await.unwrap()
+    }
+
+    /// Checks that write 1 has no second effect, and that the next one has its effect.
+    async fn repeat(&self, cluster: &Cluster) {
+        self.write(cluster, 1).await;
+        assert!(self.read().await == bytes(9, 5_000), "the write was applied again");
+        self.write(cluster, 2).await;
+        assert!(self.read().await == bytes(2, 5_000));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_is_repeated_at_the_next_master_has_its_effect_once() {
+    let mut cluster = Cluster::new(3);
+    let [master, next, third]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
+    let repeater = Repeater::begin(&cluster).await;
     cluster.kill(master);
     cluster.order(0, next, &[next, third]);
-    other.write(inode, 0, bytes(2, 5_000), CHUNK, &[], soon()).await.unwrap();
-    let epoch = cluster.map.borrow().pgs.get(PgId(0)).unwrap().epoch;
-    assert_eq!(write(&cluster, next, epoch, 1, 1).await, outcome);
-    assert!(read().await == bytes(2, 5_000));
-    assert_eq!(write(&cluster, next, epoch, 2, 3).await, outcome);
-    assert!(read().await == bytes(3, 5_000));
+    repeater.overwrite().await;
+    repeater.repeat(&cluster).await;
+}
+
+/// The president makes the preferred member master again as soon as it is in sync.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_is_repeated_at_a_restarted_master_has_its_effect_once() {
+    let mut cluster = Cluster::new(3);
+    let master = cluster.members(0)[0];
+    let repeater = Repeater::begin(&cluster).await;
+    cluster.govern();
+    cluster.kill(master);
+    repeater.overwrite().await;
+    cluster.start(master);
+    let mut map = cluster.map.subscribe();
+    let is_back = map.wait_for(|map| map.pgs.groups[0].master == master);
+    drop(timeout(Duration::from_secs(10), is_back).await.unwrap().unwrap());
+    repeater.repeat(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_is_repeated_at_a_levelled_member_has_its_effect_once() {
+    let mut cluster = Cluster::new(3);
+    let [master, ahead, behind]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
+    let repeater = Repeater::begin(&cluster).await;
+    cluster.network.cut(master, behind);
+    let differ = async {
+        while blocks(&cluster, ahead, repeater.inode) == blocks(&cluster, behind, repeater.inode) {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        () = repeater.overwrite() => panic!("a member lacks the write"),
+        () = differ => {}
+    }
+    cluster.kill(master);
+    cluster.order(0, ahead, &[ahead, behind]);
+    assert!(repeater.read().await == bytes(9, 5_000));
+    cluster.order(0, behind, &[ahead, behind]);
+    repeater.repeat(&cluster).await;
 }
 
 /// A master whose disk was replaced has no list of removed files.
@@ -138,6 +208,25 @@ async fn a_replaced_master_does_not_answer_reads_with_old_data() {
     assert!(matches!(read, Err(DataFailure::TimedOut(_))), "{read:?}");
     news.send_replace(Arc::clone(&cluster.map.borrow()));
     assert_eq!(reader.read(inode, 0, 100, CHUNK, &[], soon()).await, Ok(bytes(2, 100)));
+}
+
+/// The replaced master answers the new one, but its cluster map is old. So its loans are still good for reads.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_master_waits_for_the_loans_of_a_node_with_an_older_map() {
+    let mut cluster = Cluster::new(3);
+    let [old, next, third]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
+    let news = cluster.restart_without_news(old);
+    let inode = cluster.inode_in(0);
+    let reader = Subject::Client(ClientId([1; 16]));
+    let reader = DataPath::new(cluster.router_with(reader, news.subscribe()));
+    let writer = cluster.client(2);
+    writer.write(inode, 0, bytes(1, 100), CHUNK, &[], soon()).await.unwrap();
+    assert_eq!(reader.read(inode, 0, 100, CHUNK, &[], soon()).await, Ok(bytes(1, 100)));
+    cluster.order(0, next, &[next, third]);
+    writer.write(inode, 0, bytes(2, 100), CHUNK, &[], soon()).await.unwrap();
+    let deadline = Instant::now() + Duration::from_millis(300);
+    let read = reader.read(inode, 0, 100, CHUNK, &[], deadline).await;
+    assert!(matches!(read, Err(DataFailure::TimedOut(_))), "{read:?}");
 }
 
 /// Only the master has the truncations, from a read. The minister drops its marks if it hears that they are outdated.
