@@ -5,7 +5,7 @@
 //! when a majority has joined it and its loans to others have expired ([`super::takeover`]). Two
 //! majorities have a member in common, so at any time only one of the two masters can serve. This is
 //! the leader lease of Raft (Ongaro, 2014, section 6.4.1) for many groups at once: one loan covers
-//! all groups that two nodes share.
+//! all groups that two nodes share. A borrower that knows of the new master is not waited for ([`until_known`]).
 //!
 //! Changes need no loans: every in-sync member must apply them, and the new master is one of these.
 //!
@@ -45,6 +45,8 @@ const USED: Duration = LOAN.saturating_mul(3).checked_div(4).expect("four is not
 const RENEWED_AFTER: Duration = USED.checked_div(2).expect("two is not zero");
 /// Pause after a failed request.
 const PAUSE: Duration = Duration::from_millis(20);
+/// Pause between two questions whether a node knows a cluster map.
+const MAP_PAUSE: Duration = Duration::from_millis(3);
 
 /// The loans of one node.
 #[derive(Debug)]
@@ -173,12 +175,34 @@ pub(super) fn ask_for_loans(
         let loan = held.loans.get(&node).filter(|loan| loan.map <= map);
         let age = loan.map(|loan| loan.sent.elapsed()).filter(|age| *age < USED.min(awake));
         valid += usize::from(age.is_some());
-        if age.is_none_or(|age| age > RENEWED_AFTER) && held.asked.insert(node) {
-            let asking = Arc::clone(shared);
-            shared.spawn(async move { ask(&asking, node).await });
+        if age.is_none_or(|age| age > RENEWED_AFTER) {
+            begin_asking(shared, &mut held, node);
         }
     }
     valid
+}
+
+/// Waits until a node has shown that it knows a cluster map. From then on, it answers no read of a group that this map
+/// gives to another master, whatever loans it holds. Cancel safe.
+pub(super) async fn until_known(shared: &Arc<Shared>, node: NodeId, map: MapVersion) {
+    loop {
+        {
+            let mut held = shared.loans.held.lock();
+            if held.loans.get(&node).is_some_and(|loan| loan.map >= map) {
+                return;
+            }
+            begin_asking(shared, &mut held, node);
+        }
+        tokio::time::sleep(MAP_PAUSE).await;
+    }
+}
+
+/// Asks a node for a loan, unless it is being asked.
+fn begin_asking(shared: &Arc<Shared>, held: &mut Held, node: NodeId) {
+    if held.asked.insert(node) {
+        let asking = Arc::clone(shared);
+        shared.spawn(async move { ask(&asking, node).await });
+    }
 }
 
 /// Asks a member for a loan.

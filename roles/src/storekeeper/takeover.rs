@@ -7,7 +7,7 @@
 //! 1. The node ends its own work for the previous master.
 //! 2. Every in-sync member does the same, and names the changes that may be incomplete
 //!    ([`super::unfinished`]). From then on it rejects the previous master.
-//! 3. Loans to the previous master expire ([`super::loans`]), unless it has answered itself.
+//! 3. The loans of these members expire ([`super::loans`]), unless the borrower knows of the new master.
 //! 4. The new master copies its own bytes of the incomplete changes to the others. It does not
 //!    repeat the changes: a repeated hole would destroy later data.
 //!
@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, TruncateMark};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Unfinished};
@@ -116,7 +117,10 @@ async fn settle_members(
     pg: PgId,
     since: Epoch,
 ) -> Option<BTreeSet<Unfinished>> {
-    let members = shared.map().pgs.get(pg)?.members.clone();
+    let (members, version) = {
+        let map = shared.map();
+        (map.pgs.get(pg)?.members.clone(), map.version)
+    };
     let others = members.iter().copied().filter(|node| *node != shared.me);
     let mut asked: FuturesUnordered<_> =
         others.map(|node| async move { (node, settle(shared, pg, since, node).await) }).collect();
@@ -155,10 +159,9 @@ async fn settle_members(
             }
         }
     }
-    let open = loans.iter().filter(|(node, _)| !answered.contains(node)).map(|(_, until)| *until);
-    if let Some(until) = open.max() {
-        tokio::time::sleep_until(until).await;
-    }
+    // A loan does not name its groups. Most are those of masters of other groups, which are alive.
+    let open = loans.into_iter().filter(|(node, _)| !answered.contains(node));
+    join_all(open.map(|(node, until)| timeout_at(until, until_known(shared, node, version)))).await;
     Some(unfinished)
 }
 
