@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_types::government::ClusterMap;
-use ministry_types::placement::PlacementGroup;
+use ministry_types::placement::{PlacementGroup, mix};
 use ministry_types::{ChunkNumber, Epoch, FsError, InodeId, NodeId, ObjectId, PgId, TruncateMark};
 use ministry_wire::data::{ChangeId, DataAction, DataError, DataOutcome, DataRequest, checksums};
 use tokio::sync::{Notify, watch};
@@ -35,14 +35,8 @@ use super::{ANSWER_WITHIN, DataStreamError, DataStreams};
 use crate::Suspects;
 use crate::trace::{self, Stage};
 
-/// Pauses between attempts. The last one is repeated.
-const PAUSES: [Duration; 5] = [
-    Duration::from_millis(2),
-    Duration::from_millis(10),
-    Duration::from_millis(30),
-    Duration::from_millis(80),
-    Duration::from_millis(150),
-];
+/// Pauses between attempts in milliseconds, before the jitter. The last one is repeated.
+const PAUSES: [u64; 8] = [2, 5, 10, 20, 30, 50, 80, 150];
 /// A change is not retried with less time left, because a timeout would close its connection, which
 /// other requests share.
 const LAST_TRY: Duration = ANSWER_WITHIN.saturating_add(Duration::from_millis(500));
@@ -222,8 +216,7 @@ impl DataRouter {
         deadline: Instant,
     ) -> Result<DataAnswer, DataFailure> {
         let mut map = self.map.clone();
-        let mut pauses = PAUSES.iter();
-        let mut pause = PAUSES[0];
+        let mut failures = 0;
         let mut damaged = 0;
         let last_try = if question.action.is_change() { LAST_TRY } else { Duration::ZERO };
         let slot = question.action.needs_id().then(|| self.streams.changes.take()).flatten();
@@ -234,7 +227,7 @@ impl DataRouter {
             let epoch = current.pgs.get(question.pg).map(|group| group.epoch);
             if std::mem::replace(&mut tried, epoch) != epoch {
                 // A new master is ready within milliseconds.
-                pauses = PAUSES.iter();
+                failures = 0;
             }
             let passing = match self.try_once(&current, question, change, payload, deadline).await {
                 Ok(Ok((outcome, bytes))) => match verify(question, &outcome, &bytes) {
@@ -256,8 +249,9 @@ impl DataRouter {
             };
             tracing::debug!(inode = %question.inode, pg = %question.pg, cause = %passing.cause,
                 action = question.action.word(), "retrying");
-            pause = pauses.next().copied().unwrap_or(pause);
-            let pause_ends = Instant::now() + pause;
+            let pause_ends =
+                Instant::now() + pause(failures, self.streams.incarnation() ^ question.inode.0);
+            failures += 1;
             if pause_ends + last_try >= deadline {
                 return Err(DataFailure::TimedOut(passing.cause));
             }
@@ -406,6 +400,13 @@ impl DataRouter {
             }
         }
     }
+}
+
+/// Returns the pause after an attempt. It varies by a quarter with the seed, so that clients do not retry in step.
+fn pause(earlier_failures: usize, seed: u64) -> Duration {
+    let millis = PAUSES[earlier_failures.min(PAUSES.len() - 1)];
+    let thousandths = 750 + mix(seed.wrapping_add(earlier_failures as u64)) % 500;
+    Duration::from_micros(millis * thousandths)
 }
 
 fn master_of(map: &ClusterMap, group: &PlacementGroup) -> Option<(NodeId, std::net::SocketAddr)> {
