@@ -25,6 +25,7 @@ use crate::convert;
 use crate::errors::{ProposeError, RaftError, ReadError};
 use crate::heartbeats::Heartbeats;
 use crate::monitor::LastPosition;
+use crate::network::Silent;
 use crate::proposer::{Answer, OldestProposal, Proposal, Waiting};
 use crate::status::{GroupStatus, status};
 use crate::suspension::Suspensions;
@@ -64,6 +65,7 @@ pub(crate) struct Shared {
     pub handed_over: AtomicU64,
     pub oldest_proposal: OldestProposal,
     pub suspensions: Suspensions,
+    pub silent: Arc<Silent>,
 }
 
 type MemberResult = Result<
@@ -348,7 +350,7 @@ impl Group {
         }
     }
 
-    /// Adds a learner. With `caught_up`, waits until its log is nearly as long as the leader's.
+    /// Adds a learner. With `caught_up`, waits until it has all present entries, and nearly all later ones.
     pub async fn add_learner(
         &self,
         node: NodeId,
@@ -357,7 +359,15 @@ impl Group {
     ) -> Result<(), RaftError> {
         self.shared.heartbeats.before_write().await;
         let added = self.shared.raft.add_learner(Peer(node), EmptyNode {}, caught_up);
-        in_time(timeout, async { change_result(added.await) }).await
+        let end = self.status().last_log.index;
+        // For openraft, a node that has never answered is close enough to the end of a short log.
+        let has_log =
+            |status: &GroupStatus| !caught_up || status.replication.get(&node) >= Some(&end);
+        let joined = async {
+            change_result(added.await)?;
+            self.wait_for(timeout, has_log).await
+        };
+        in_time(timeout, joined).await
     }
 
     /// Sets the voters, each of which must already be a member. Removed voters stay as learners or

@@ -341,6 +341,7 @@ impl Inner {
     ) -> Result<Running, RaftError> {
         let settings = self.settings;
         let config = raft_config(&settings, kind)?;
+        let silent = Arc::default();
         let callers = Callers {
             node: self.node,
             group,
@@ -353,7 +354,7 @@ impl Inner {
                 GroupKind::Appointed => settings.timings.commit_patience,
             },
             transfers: Arc::clone(&self.transfers),
-            silent: Arc::default(),
+            silent: Arc::clone(&silent),
             purge_pause: machine.purge_pause(),
         };
         let (unflushed, started) = (machine.unflushed(), machine.clone());
@@ -422,6 +423,7 @@ impl Inner {
             handed_over: AtomicU64::new(0),
             oldest_proposal: OldestProposal::default(),
             suspensions: Suspensions::new(),
+            silent,
         };
         Ok(Running {
             group: Group { shared: Arc::new(shared) },

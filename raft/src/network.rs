@@ -8,8 +8,9 @@
 //! Each call is one bounded request with one reply and a timeout. Calls do not wait for each other,
 //! so a heartbeat is never delayed by a large append or a snapshot.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::future::Future;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -59,17 +60,29 @@ pub trait RaftNetwork: Send + Sync + 'static {
 /// Members that did not answer their last call, shared by all callers of a group. A member that is
 /// down gets ten calls per second, and only the first failure is worth a log line.
 #[derive(Debug, Default)]
-pub(crate) struct Silent(Mutex<BTreeSet<NodeId>>);
+pub(crate) struct Silent(Mutex<BTreeMap<NodeId, Range<Instant>>>);
+
+/// A member without a failed call for this long is not being called. Longer than each timeout with its pause.
+const UNCALLED_AFTER: Duration = Duration::from_secs(10);
 
 impl Silent {
     /// Records that the node did not answer. Returns whether that is new.
     fn lost(&self, node: NodeId) -> bool {
-        self.0.lock().insert(node)
+        let (mut silent, now) = (self.0.lock(), Instant::now());
+        let known = silent.get(&node).filter(|failures| now - failures.end < UNCALLED_AFTER);
+        let first = known.map_or(now, |failures| failures.start);
+        silent.insert(node, first..now).is_none()
     }
 
     /// Records that the node answered. Returns whether it had not answered before.
     fn found(&self, node: NodeId) -> bool {
-        self.0.lock().remove(&node)
+        self.0.lock().remove(&node).is_some()
+    }
+
+    /// Returns for how long all calls to the node have failed. `None`: it answers, or is not being called.
+    pub fn duration(&self, node: NodeId) -> Option<Duration> {
+        let failures = self.0.lock().get(&node)?.clone();
+        (failures.end.elapsed() < UNCALLED_AFTER).then(|| failures.end - failures.start)
     }
 }
 
@@ -383,5 +396,18 @@ mod tests {
         assert!(silent.found(one));
         assert!(!silent.found(one));
         assert!(silent.lost(one));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_time_in_which_a_member_is_called_counts_as_silence() {
+        let (silent, node, second) = (Silent::default(), NodeId([1; 32]), Duration::from_secs(1));
+        silent.lost(node);
+        sleep(second).await;
+        silent.lost(node);
+        assert_eq!(silent.duration(node), Some(second));
+        sleep(UNCALLED_AFTER).await;
+        assert_eq!(silent.duration(node), None);
+        silent.lost(node);
+        assert_eq!(silent.duration(node), Some(Duration::ZERO));
     }
 }

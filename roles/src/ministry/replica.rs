@@ -193,6 +193,7 @@ impl Replica {
             map.nodes.get(&node).is_some_and(|entry| entry.condition == NodeCondition::Alive)
         };
         let lagging = self.clerk_lag.lock().update(&status, is_up);
+        let silence = |node: &NodeId| Some((*node, self.group.silence(*node)?));
         GroupReport {
             group: self.ministry.group(),
             last_log: status.last_log,
@@ -204,6 +205,7 @@ impl Replica {
                 quorum_silence: self.group.quorum_silence(),
                 oldest_change: self.group.oldest_proposal(),
                 lagging,
+                silent_learners: status.learners.iter().filter_map(silence).collect(),
             }),
             reign: self.reigned(),
             initialised: status.initialised,

@@ -17,9 +17,9 @@
 //!
 //! # Failure modes
 //!
-//! If no other node can take the place, the member stays. If the joining node fails, the replacement is given up, and
-//! another node is chosen. If the minister has made it a voter by then, the replacement is ordered again. A replacement
-//! is completed even if the leaving node returns, or the joining one is drained.
+//! If no other node can take the place, the member stays. If the joining node fails, or the minister does not reach it, the
+//! replacement is given up, and another node is chosen. If the minister has made it a voter by then, the replacement is
+//! ordered again. A replacement is completed even if the leaving node returns, or the joining one is drained.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -87,7 +87,8 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
             return hand_over(view, id, ministry, format!("node {} is replaced", leaving.short()));
         }
         // The minister can make a node that answers a voter at any moment, and reports that later.
-        let reason = why_leave(view, joining).filter(|_| !view.answers(joining))?;
+        let reason = why_leave(view, joining).filter(|_| !view.answers(joining));
+        let reason = reason.or_else(|| why_unreachable(view, report, joining))?;
         let order = Order::ReplaceMember { ministry: id, replacement: None };
         return is_settled.then_some(Decision { order, reason });
     }
@@ -99,7 +100,7 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
     let others = members.iter().copied().filter(|node| *node != minister);
     let leaving = others.chain([minister]).find_map(|node| Some((node, why_leave(view, node)?)));
     let (leaving, why) = leaving.or_else(|| lagging_clerk(view, report))?;
-    let (joining, others) = choose(view, &members, leaving)?;
+    let (joining, others) = choose(view, report, &members, leaving)?;
     if leaving == minister {
         return hand_over(view, id, ministry, why);
     }
@@ -120,6 +121,15 @@ fn why_leave(view: &View<'_>, node: NodeId) -> Option<String> {
     }
 }
 
+/// Returns why a learner cannot become a member, although it may answer the president. It stays a learner until the next
+/// replacement begins, so the minister keeps calling it.
+fn why_unreachable(view: &View<'_>, minister: &GroupReport, node: NodeId) -> Option<String> {
+    let silence = *minister.leader.as_ref()?.silent_learners.get(&node)?;
+    (silence >= view.recovery.replace_clerk_after.get()).then(|| {
+        format!("the minister has not reached node {} for {} s", node.short(), silence.as_secs())
+    })
+}
+
 /// Returns a clerk that answers and does not catch up, with the reason for its replacement.
 fn lagging_clerk(view: &View<'_>, minister: &GroupReport) -> Option<(NodeId, String)> {
     let limit = view.recovery.replace_lagging_clerk_after.get();
@@ -135,6 +145,7 @@ fn lagging_clerk(view: &View<'_>, minister: &GroupReport) -> Option<(NodeId, Str
 /// returns why the others were not chosen.
 fn choose(
     view: &View<'_>,
+    minister: &GroupReport,
     members: &BTreeSet<NodeId>,
     leaving: NodeId,
 ) -> Option<(NodeId, String)> {
@@ -151,6 +162,7 @@ fn choose(
         .filter(|(node, profile, _)| profile.offers_metadata && !members.contains(node));
     let ranks = outside.map(|(node, profile, _)| Rank {
         is_silent: !view.answers(node),
+        is_unreachable: why_unreachable(view, minister, node).is_some(),
         is_drained: view.government.is_draining(node),
         is_full: !has_room(view, node),
         shares_domain: taken.contains(&profile.failure_domain),
@@ -159,7 +171,9 @@ fn choose(
         node,
     });
     let mut ranks: BTreeSet<Rank> = ranks.collect();
-    let best = ranks.pop_first().filter(|best| !best.is_silent && !best.is_drained)?;
+    let best = ranks
+        .pop_first()
+        .filter(|best| !best.is_silent && !best.is_unreachable && !best.is_drained)?;
     Some((best.node, not_chosen(ranks.iter().map(|other| (other.node, other.loses_to(&best))))))
 }
 
@@ -167,6 +181,7 @@ fn choose(
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_silent: bool,
+    is_unreachable: bool,
     is_drained: bool,
     is_full: bool,
     shares_domain: bool,
@@ -179,6 +194,7 @@ impl Rank {
     fn loses_to(&self, best: &Rank) -> &'static str {
         first_cause([
             (self.is_silent, "does not answer"),
+            (self.is_unreachable, "is not reached by the minister"),
             (self.is_drained, "is drained"),
             (self.is_full != best.is_full, "has a nearly full disk"),
             (self.shares_domain != best.shares_domain, "shares a failure domain with a member"),

@@ -182,6 +182,7 @@ fn group(
             quorum_silence: Some(Duration::from_millis(50)),
             oldest_change: Duration::from_millis(5),
             lagging: BTreeMap::new(),
+            silent_learners: BTreeMap::new(),
         }),
         reign,
         initialised: true,
@@ -378,11 +379,13 @@ fn a_minister_that_leads_in_vain_is_replaced_although_it_answers_and_has_the_lon
         quorum_silence: Some(Duration::from_secs(2)),
         oldest_change: Duration::ZERO,
         lagging: BTreeMap::new(),
+        silent_learners: BTreeMap::new(),
     };
     let hanging_disk = LeaderReport {
         quorum_silence: Some(Duration::from_millis(80)),
         oldest_change: Duration::from_secs(6),
         lagging: BTreeMap::new(),
+        silent_learners: BTreeMap::new(),
     };
     for leader in [lost_quorum, hanging_disk] {
         let (mut world, minister, clerks, epoch) = World::governed();

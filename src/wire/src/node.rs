@@ -27,6 +27,8 @@ pub struct LeaderReport {
     pub oldest_change: Duration,
     /// The clerks that have lacked an entry for more than a moment, and for how long.
     pub lagging: BTreeMap<NodeId, Duration>,
+    /// The learners that do not answer the leader, and for how long.
+    pub silent_learners: BTreeMap<NodeId, Duration>,
 }
 
 impl LeaderReport {
