@@ -237,6 +237,16 @@ impl Group {
         self.shared.heartbeats.silence()
     }
 
+    /// Returns how long no entry and no heartbeat of a leader has arrived. Includes the time in which the leader rests.
+    pub fn leader_silence(&self) -> Duration {
+        self.shared.heartbeats.since_contact()
+    }
+
+    /// Returns for how long all calls of this node to a member have failed. `None`: it answers, or is not being called.
+    pub fn silence(&self, member: NodeId) -> Option<Duration> {
+        self.shared.silent.duration(member)
+    }
+
     /// Waits until this node leads. Never returns if the group stops before. Cancel safe.
     pub async fn until_leader(&self) {
         if self.shared.leads.clone().wait_for(|leads| *leads).await.is_err() {
@@ -292,6 +302,11 @@ impl Group {
             return Err(RaftError::NotAllowed(format!("{} is not a voter", to.short())));
         }
         self.shared.handed_over.fetch_max(now.term.0, Ordering::SeqCst);
+        if self.quorum_silence() >= Some(limits::QUORUM_LOST_AFTER) {
+            // The successor may lack entries that cannot be replicated. Further messages would only renew the lease.
+            self.give_up_lead(to).await?;
+            return Err(RaftError::NotAllowed("no majority answers this leader".to_owned()));
+        }
         self.shared.raft.trigger().transfer_leader(Peer(to)).await.map_err(fatal)?;
         let waited = self.wait_for(timeout, move |status| status.leader == Some(to)).await;
         if waited.is_err() {

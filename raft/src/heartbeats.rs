@@ -40,6 +40,8 @@ pub(crate) struct Heartbeats {
     woken: Notify,
     /// When this member last accepted a message of a leader.
     followed: Mutex<Instant>,
+    /// When the last one arrived. To accept it may take a sync.
+    contacted: Mutex<Instant>,
 }
 
 impl Heartbeats {
@@ -51,6 +53,7 @@ impl Heartbeats {
             rest_ends: Mutex::new(Instant::now()),
             woken: Notify::new(),
             followed: Mutex::new(Instant::now()),
+            contacted: Mutex::new(Instant::now()),
         })
     }
 
@@ -90,6 +93,16 @@ impl Heartbeats {
             let _renewed =
                 self.raft.get_read_linearizer(LinearizerOption::new(Some(half), true)).await;
         }
+    }
+
+    /// Records that a message of a leader has arrived.
+    pub fn note_contact(&self) {
+        *self.contacted.lock() = Instant::now();
+    }
+
+    /// Returns the time since then, or since the start.
+    pub fn since_contact(&self) -> Duration {
+        self.contacted.lock().elapsed()
     }
 
     /// Records that this member has accepted a message of a leader.

@@ -143,6 +143,7 @@ async fn append(
     group: &Group,
     request: Result<AppendEntriesRequest<TypeConfig>, RaftRefusal>,
 ) -> Answer {
+    group.shared.heartbeats.note_contact();
     let response = group.shared.raft.append_entries(request?).await.map_err(stopped)?;
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
         group.shared.heartbeats.note_leader();

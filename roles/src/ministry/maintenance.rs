@@ -66,8 +66,14 @@ impl Replica {
         let mut map = self.context.map.clone();
         // The state and the map in which a round has found no work.
         let mut idle_at = None;
+        // A new epoch ends each wait, because the clients of the next minister wait until this node has handed over.
+        let mut newest_epoch = self.newest.subscribe();
         loop {
-            ticks.tick().await;
+            tokio::select! {
+                biased;
+                _ = newest_epoch.changed() => {}
+                _ = ticks.tick() => {}
+            }
             self.yield_lead().await;
             sessions.set(self.session_count() as f64);
             let status = self.group.status();
@@ -78,7 +84,15 @@ impl Replica {
             self.group.until_leader().await;
             let Some(epoch) = self.serves() else { continue };
             let now = Some((status.applied, map.borrow_and_update().version));
-            match self.round(epoch, idle_at == now).await {
+            let done = tokio::select! {
+                biased;
+                _ = newest_epoch.changed() => {
+                    ticks.reset_immediately();
+                    continue;
+                }
+                done = self.round(epoch, idle_at == now) => done,
+            };
+            match done {
                 Ok(is_idle) => idle_at = now.filter(|_| is_idle),
                 Err(refusal) => {
                     tracing::debug!(ministry = %self.ministry, %refusal, "maintenance failed")

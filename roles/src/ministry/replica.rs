@@ -207,6 +207,7 @@ impl Replica {
                 lagging,
                 silent_learners: status.learners.iter().filter_map(silence).collect(),
             }),
+            leader_silence: self.group.leader_silence(),
             reign: self.reigned(),
             initialised: status.initialised,
             changing: status.changing,

@@ -28,7 +28,7 @@ use ministry_types::{Epoch, LogPosition, MinistryId, NodeId};
 use ministry_wire::node::GroupReport;
 
 use super::node_conditions::DOWN_AFTER;
-use super::view::{Decision, View, first_cause, is_served, not_chosen};
+use super::view::{Decision, View, first_cause, is_cut_off, is_served, not_chosen};
 use crate::government::{Ministry, Order};
 
 /// How long an appointed member may take until it serves: the previous minister's lease must
@@ -113,7 +113,10 @@ fn why_replace(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<S
         report.reign >= ministry.epoch && (report.serving.is_some() || !report.standing)
     };
     if let Some(report) = report.filter(has_reigned) {
-        let why = why_useless(minister, report, ministry.epoch);
+        let why = match is_cut_off(view.last_reports, id, ministry) {
+            true => format!("minister {} does not reach its clerks", minister.short()),
+            false => why_useless(minister, report, ministry.epoch),
+        };
         return (unserved >= SUSPECT_AFTER).then_some(why);
     }
     if unserved >= SUSPECT_AFTER && cannot_win(view, id, ministry, minister) {
@@ -283,7 +286,10 @@ fn voters(
         ));
     }
     // A leader without effect cannot reach the other members, or cannot persist its vote.
-    let in_vain = |node: NodeId| view.group(node, id).is_some_and(GroupReport::leads_in_vain);
+    let in_vain = |node: NodeId| {
+        view.group(node, id).is_some_and(GroupReport::leads_in_vain)
+            || (ministry.minister == Some(node) && is_cut_off(view.last_reports, id, ministry))
+    };
     let sound: Vec<_> = answers.iter().copied().filter(|(node, _)| !in_vain(*node)).collect();
     if sound.len() >= majority {
         return Ok(sound);

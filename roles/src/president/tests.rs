@@ -190,6 +190,7 @@ fn group(
         changing: false,
         ranges_known: 2,
         ranges_left: 2,
+        leader_silence: Duration::ZERO,
         objects: 1,
         digest: None,
     }

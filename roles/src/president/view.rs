@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ministry_types::limits::{SUSPECT_AFTER, UNREACHED_FOR};
+use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER, UNREACHED_FOR};
 use ministry_types::settings::RecoverySettings;
 use ministry_types::{MinistryId, NodeId, Timestamp};
 use ministry_wire::node::{GroupReport, NodeReport};
@@ -40,6 +40,22 @@ pub(super) fn is_served(last_reports: &LastReports, id: MinistryId, ministry: &M
     let last = ministry.minister.and_then(|node| last_reports.get(&node));
     let report = last.filter(|last| last.answers()).and_then(|last| last.group(id));
     report.is_some_and(|report| report.serves(ministry.epoch))
+        && !is_cut_off(last_reports, id, ministry)
+}
+
+/// Time without a message in which two heartbeats were lost.
+const HEARTBEATS_LOST_AFTER: Duration =
+    HEARTBEAT_INTERVAL.saturating_mul(5).checked_div(2).expect("two is not zero");
+
+/// Returns whether the minister calls its clerks in vain, and a majority confirms that nothing arrives. Without them, the
+/// president waits longer, because the clerks may only have slow disks.
+pub(super) fn is_cut_off(last_reports: &LastReports, id: MinistryId, ministry: &Ministry) -> bool {
+    let report = |node: &NodeId| last_reports.get(node).filter(|last| last.answers())?.group(id);
+    let silence = ministry.minister.and_then(|node| report(&node)?.leader.as_ref()?.quorum_silence);
+    let clerks = ministry.members.iter().filter(|node| Some(**node) != ministry.minister);
+    let unreached =
+        clerks.filter_map(report).filter(|clerk| clerk.leader_silence >= HEARTBEATS_LOST_AFTER);
+    silence >= Some(HEARTBEATS_LOST_AFTER) && 2 * unreached.count() > ministry.members.len()
 }
 
 /// A ministry that is not served now.

@@ -63,6 +63,7 @@ fn received(number: u8) -> ReceivedReport {
         voters: Default::default(),
         changing: false,
         ranges_left: 2,
+        leader_silence: Default::default(),
         digest: None,
         objects: 0,
         ranges_known: 2,

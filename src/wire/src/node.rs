@@ -61,6 +61,8 @@ pub struct GroupReport {
     pub standing: bool,
     /// Set if this node leads the group.
     pub leader: Option<LeaderReport>,
+    /// Time since the last message of a leader arrived. An idle leader sends one every few seconds.
+    pub leader_silence: Duration,
     /// Newest reign that this node has applied.
     pub reign: Epoch,
     /// The group has its first membership.

@@ -1,7 +1,7 @@
 //! Electors, clerks that lag, and the groups that a node has yet to receive.
 
 use super::*;
-use crate::president::group_members;
+use crate::president::{group_members, ministry_members};
 
 impl World {
     /// Registers a node that answers, or moves one.
@@ -70,4 +70,49 @@ fn the_groups_that_a_new_node_has_yet_to_receive_are_counted() {
     let received = groups.filter(|group| group.members.contains(&node(5))).count() as u32;
     assert_eq!(queued, [(node(5), received)].into());
     assert_eq!(group_members::queued(&world.view()), [].into());
+}
+
+#[test]
+fn another_node_joins_if_the_minister_does_not_reach_the_learner() {
+    let (mut world, minister, [leaving, clerk], epoch) = World::governed();
+    world.give(Order::SetNodeDraining { node: node(leaving), draining: true });
+    let mut report = group(MinistryId::ROOT, 5, 10, Some(epoch), epoch);
+    report.voters = [minister, leaving, clerk].map(node).into();
+    let mut joining = |silent_learners: &[(NodeId, Duration)]| {
+        report.leader.as_mut().expect("it leads").silent_learners =
+            silent_learners.iter().copied().collect();
+        world.answer(minister, vec![report.clone()]);
+        ministry_members::plan(&world.view()).into_iter().for_each(|due| world.give(due.order));
+        world.government.ministries()[&MinistryId::ROOT].replacement.map(|of| of.joining)
+    };
+    let first = joining(&[]).expect("a clerk is drained");
+    let limit = RecoverySettings::default().replace_clerk_after.get();
+    assert_eq!(joining(&[(first, limit / 2)]), Some(first));
+    assert_eq!(joining(&[(first, limit)]), None);
+    assert!(joining(&[(first, limit)]).is_some_and(|second| second != first));
+}
+
+#[test]
+fn a_minister_is_replaced_sooner_if_its_clerks_confirm_that_nothing_arrives() {
+    let (fresh, old) = (Duration::from_millis(50), Duration::from_millis(400));
+    // The minister rests; the clerks have slow disks; one clerk is cut off; the minister is.
+    for (own, theirs, is_replaced) in [
+        (fresh, [old; 2], false),
+        (old, [fresh; 2], false),
+        (old, [fresh, old], false),
+        (old, [old; 2], true),
+    ] {
+        let (mut world, minister, clerks, epoch) = World::governed();
+        let mut report = group(MinistryId::ROOT, 5, 99, Some(epoch), epoch);
+        report.leader.as_mut().expect("it leads").quorum_silence = Some(own);
+        world.answer(minister, vec![report]);
+        for (clerk, leader_silence) in clerks.into_iter().zip(theirs) {
+            let report = group(MinistryId::ROOT, 5, 10, None, epoch);
+            world.answer(clerk, vec![GroupReport { leader_silence, ..report }]);
+        }
+        world.unserved(SUSPECT_AFTER);
+        let appointed = appointments(&world.plan());
+        assert_eq!(appointed.len(), usize::from(is_replaced), "{own:?}, {theirs:?}");
+        assert!(!appointed.contains(&(MinistryId::ROOT, node(minister))));
+    }
 }
