@@ -2,26 +2,27 @@
 //!
 //! Each replica has one task, owned by the node. The work of each round is bounded. Unfinished work
 //! stays in the replicated state, where the next minister finds it too.
+//!
+//! A client whose session has expired may still have writes on the way. The minister fences the files that it knows of. For
+//! other files, it has the client's data connections closed ([`crate::disconnect`]).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use ministry_namespace::Command;
 use ministry_raft::Fatal;
-use ministry_transport::{Service, Target};
-use ministry_types::government::NodeCondition;
 use ministry_types::limits::SESSION_TIMEOUT;
 use ministry_types::{ClientId, Epoch, InodeId, SessionId};
 use ministry_wire::minister::Refusal;
-use ministry_wire::node::NodeClient;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::chunk_cleanup::ChunkCleanup;
 use super::leases::{Recall, busy};
 use super::replica::{ReignState, Replica};
+use crate::disconnect;
 
 /// Interval between two rounds.
 const ROUND: Duration = Duration::from_millis(200);
@@ -31,8 +32,6 @@ const IDLE_ROUND: Duration = Duration::from_secs(1);
 const FILES_PER_ROUND: usize = 512;
 /// Files truncated or purged concurrently.
 const CLEANUPS_AT_ONCE: usize = 16;
-/// Time limit of [`Replica::disconnect`]. Other clients wait for it.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs the tasks, [`CLEANUPS_AT_ONCE`] at a time. Returns the results of those that succeeded.
 async fn done<T>(cleanup: impl Iterator<Item = BoxFuture<'static, Option<T>>>) -> Vec<T> {
@@ -226,19 +225,13 @@ impl Replica {
     }
 
     /// Closes the data connections of silent clients, whose writes may still be on the way. It replaces fences where this
-    /// minister does not know the files. A node that does not answer is left out.
+    /// minister does not know the files.
     pub(super) async fn disconnect(&self, clients: BTreeSet<ClientId>) {
         let map = Arc::clone(&self.context.map.borrow());
-        let alive = map.nodes.iter().filter(|(_, entry)| entry.condition == NodeCondition::Alive);
-        let calls = alive.map(async |(node, entry)| {
-            let target = Target::node(*node, entry.profile.address);
-            let clients = clients.clone();
-            let call = async |node: NodeClient, context| node.disconnect(context, clients).await;
-            if let Err(error) = self.context.peers.call(target, Service::Node, DISCONNECT_TIMEOUT, call).await {
-                tracing::warn!(ministry = %self.ministry, %error, "a node may still accept late writes of a silent client");
-            }
-        });
-        join_all(calls).await;
+        for node in disconnect::everywhere(&self.context.peers, &map, &clients).await {
+            tracing::warn!(ministry = %self.ministry, node = node.short(),
+                "a node does not answer; it may still accept late writes of a silent client");
+        }
     }
 
     fn cleanup(&self) -> ChunkCleanup {

@@ -12,6 +12,7 @@ use tarpc::context::Context;
 use tokio::time::Instant;
 
 use crate::cluster_log::ClusterLog;
+use crate::disconnect;
 use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
 use crate::replicas::Replicas;
@@ -74,6 +75,16 @@ impl Node for NodeService {
 
     async fn disconnect(self, _: Context, clients: BTreeSet<ClientId>) {
         self.storekeeper.disconnect(&clients);
+    }
+
+    async fn relay_disconnect(
+        self,
+        _: Context,
+        nodes: BTreeSet<NodeId>,
+        clients: BTreeSet<ClientId>,
+    ) -> BTreeSet<NodeId> {
+        let map = Arc::clone(&self.calls.map.borrow());
+        disconnect::at(&self.calls.peers, &map, &nodes, &clients).await
     }
 
     async fn register(

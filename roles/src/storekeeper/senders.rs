@@ -7,6 +7,8 @@
 //! it takes effect. There its place in [`super::range_locks`] keeps a repetition from overtaking
 //! it.
 //!
+//! A minister has the connections of a silent client closed ([`Senders::disconnect`]), so that its delayed writes end.
+//!
 //! # Invariants
 //!
 //! After a request from a newer connection was seen, none from an older one begins. A restarted

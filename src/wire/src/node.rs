@@ -344,6 +344,11 @@ pub trait Node {
     async fn list(directory: InodeId, after: u64) -> Option<DirectoryPage>;
     /// From a minister: closes the data connections of these clients, so that their delayed requests have no effect.
     async fn disconnect(clients: BTreeSet<ClientId>);
+    /// From a minister that does not reach these nodes: passes `disconnect` on to them. Returns those that have answered.
+    async fn relay_disconnect(
+        nodes: BTreeSet<NodeId>,
+        clients: BTreeSet<ClientId>,
+    ) -> BTreeSet<NodeId>;
     /// To the president: registers a node with its profile.
     async fn register(node: NodeId, profile: NodeProfile) -> Result<(), NodeRefusal>;
 }

@@ -1,6 +1,6 @@
 //! The network keeps a write back until the session of its client has ended. Storage must reject it then.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,9 @@ use crate::world::node_count;
 const STEP: u64 = 10_000;
 /// More than the lifetime of a session, in milliseconds.
 const EXPIRED: u64 = 6_500;
+/// Files that are tried until the master of one has no office.
+const ATTEMPTS: u8 = 20;
+const CUT: &str = "the minister is cut from the master";
 /// Size of the file, which is stored in a chunk.
 const BYTES: usize = 8_192;
 /// The content before, of the late write, and of the other client.
@@ -37,24 +40,49 @@ enum Lease {
     OwnDirectory,
 }
 
+/// What happens to the minister before the session ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Minister {
+    Stays,
+    Fails,
+    /// It is cut from the master of the file, unless that one has an office. The number is that of the attempt.
+    LosesMaster(u8),
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Case {
     lease: Lease,
     /// What another client has written or read before the late write arrives.
     seen: u8,
-    minister_fails: bool,
+    minister: Minister,
 }
 
 pub fn play(run: &mut Run) -> bool {
     let mut is_well = run.come_up();
-    for minister_fails in [true, false] {
+    for minister in [Minister::Fails, Minister::Stays] {
         for lease in [Lease::OwnFile, Lease::WriteRight, Lease::OwnDirectory] {
             for seen in [NEWER, FIRST] {
-                is_well = is_well && Case { lease, seen, minister_fails }.play(run);
+                is_well = is_well && Case { lease, seen, minister }.play(run);
             }
         }
     }
-    is_well
+    for attempt in (0..ATTEMPTS).take_while(|_| !trace::has_since(0, CUT)) {
+        let minister = Minister::LosesMaster(attempt);
+        is_well = is_well && Case { lease: Lease::OwnDirectory, seen: NEWER, minister }.play(run);
+    }
+    is_well && trace::has_since(0, CUT)
+}
+
+/// Cuts the minister from the master of a file, unless that one has an office.
+fn cut_from_master(run: &Run, minister: usize, inode: InodeId) {
+    let pgs = &run.map().pgs;
+    let group = pgs.group_of(inode, 0).and_then(|pg| pgs.get(pg)).expect("data is placed");
+    let master = run.world.number(group.master).expect("a node");
+    if master != minister && run.world.status(master).is_some_and(|status| !status.president) {
+        trace::note(CUT);
+        run.world.network.cut(minister, master);
+        run.world.network.cut(master, minister);
+    }
 }
 
 async fn fill(client: &Client, file: &FileHandle, content: u8) -> Result<(), FsError> {
@@ -66,9 +94,10 @@ impl Case {
     fn play(self, run: &mut Run) -> bool {
         let shared = run.shared.clone();
         shared.works(true);
-        let host = run
-            .world
-            .start_client("writer", |link, security, rng| self.write(shared, link, security, rng));
+        let inode = Arc::new(OnceLock::new());
+        let host = run.world.start_client("writer", |link, security, rng| {
+            self.write(shared, Arc::clone(&inode), link, security, rng)
+        });
         if !run.until("the file is written", STEP, |run| run.shared.working() == 0) {
             return false;
         }
@@ -76,11 +105,17 @@ impl Case {
         let is_sent = run.steps(200);
         // It does not run again, so it repeats nothing.
         run.world.pause(host, u64::from(u32::MAX));
-        if self.minister_fails {
-            let minister = run.map().ministries[&MinistryId::ROOT].minister.expect("it is served");
-            let node = run.world.number(minister).expect("a node");
-            run.world.crash_node(node, true);
-            run.world.start_node(node);
+        let minister = run.map().ministries[&MinistryId::ROOT].minister.expect("it is served");
+        let node = run.world.number(minister).expect("a node");
+        match self.minister {
+            Minister::Stays => {}
+            Minister::Fails => {
+                run.world.crash_node(node, true);
+                run.world.start_node(node);
+            }
+            Minister::LosesMaster(_) => {
+                cut_from_master(run, node, *inode.get().expect("it is written"))
+            }
         }
         if !is_sent || !run.steps(EXPIRED) || !self.visit(run, self.seen == NEWER) {
             return false;
@@ -93,7 +128,14 @@ impl Case {
         format!("{self:?}").into_bytes()
     }
 
-    async fn write(self, shared: Shared, link: Link, security: Arc<Security>, mut rng: SmallRng) {
+    async fn write(
+        self,
+        shared: Shared,
+        inode: Arc<OnceLock<InodeId>>,
+        link: Link,
+        security: Arc<Security>,
+        mut rng: SmallRng,
+    ) {
         let cache = if self.lease == Lease::WriteRight { Caching::Read } else { Caching::Full };
         let client =
             connect_by(link, security, &mut rng, Arc::new(WorldClock::default()), cache).await;
@@ -104,8 +146,9 @@ impl Case {
                     client.create(&me(), parent, &name, NewObject::directory(0o755)).await?.inode;
             }
             let flags = OpenFlags::READ_WRITE;
-            let (_, file) =
+            let (created, file) =
                 client.create_and_open(&me(), parent, &name, 0o644, flags, true).await?;
+            inode.get_or_init(|| created.inode);
             // After more writes, it would request a file in its own directory too.
             for _ in 0..if self.lease == Lease::OwnDirectory { 1 } else { 10 } {
                 fill(&client, &file, FIRST).await?;
