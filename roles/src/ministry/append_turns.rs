@@ -17,8 +17,8 @@
 //!
 //! # Failure modes
 //!
-//! A new minister does not know the turns of the last one. An append that is under way during the change can overlap a
-//! write of another client behind the end.
+//! A new minister does not know the turns of the last one. Clients name the files that they append to
+//! ([`AppendTurns::inherit`]). If a client reports late, its append can overlap a write of another client behind the end.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -32,6 +32,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of files whose last turn is remembered. A forgotten file is fenced once more.
 const REMEMBERED_MAX: usize = 16_384;
+
+/// Stands for the turns of earlier ministers. No turn of this reign has the number.
+const INHERITED: u64 = 0;
 
 /// The turns of one reign.
 #[derive(Debug, Default)]
@@ -55,9 +58,21 @@ struct File {
     fence_due: bool,
     /// The turn whose data may still arrive behind the end.
     writing: Option<Holder>,
+    /// Data of a turn of an earlier minister may still arrive there.
+    is_inherited: bool,
 }
 
 impl File {
+    fn new() -> File {
+        File {
+            holder: None,
+            waiting: VecDeque::new(),
+            fence_due: true,
+            writing: None,
+            is_inherited: false,
+        }
+    }
+
     fn is_taken(&self) -> bool {
         self.holder.is_some() || !self.waiting.is_empty()
     }
@@ -177,7 +192,8 @@ impl AppendTurns {
                 let mut inner = self.inner.lock();
                 let is_mine = |file: &&mut File| file.holder.is_some_and(|of| of.turn == turn);
                 let Some(file) = inner.files.get_mut(&inode).filter(is_mine) else { return false };
-                file.writing = file.holder;
+                // The first turn has fenced the file.
+                (file.writing, file.is_inherited) = (file.holder, false);
                 if !inner.growing.contains_key(&inode) {
                     return true;
                 }
@@ -191,6 +207,9 @@ impl AppendTurns {
     /// Begins to apply a write that extends a file without a turn.
     pub fn begin_growth(&self, inode: InodeId, session: SessionId) -> Result<Growth<'_>, Obstacle> {
         let mut inner = self.inner.lock();
+        if inner.files.get(&inode).is_some_and(|file| file.is_inherited) {
+            return Err(Obstacle::Unfenced(INHERITED));
+        }
         // The writes of one client reach storage in their order.
         if let Some(file) = inner.files.get(&inode)
             && let Some(writing) = file.writing.filter(|writing| writing.session != session)
@@ -209,6 +228,16 @@ impl AppendTurns {
     pub fn fenced(&self, inode: InodeId, turn: u64) {
         if let Some(file) = self.inner.lock().files.get_mut(&inode) {
             file.writing.take_if(|writing| writing.turn == turn);
+            file.is_inherited &= turn != INHERITED;
+        }
+    }
+
+    /// Records that a client may be writing to these files under a turn of an earlier minister.
+    pub fn inherit(&self, inodes: &[InodeId]) {
+        let mut inner = self.inner.lock();
+        for inode in inodes {
+            // A known file has had a turn in this reign, and so a fence, or is recorded already.
+            inner.files.entry(*inode).or_insert_with(|| File { is_inherited: true, ..File::new() });
         }
     }
 
@@ -219,9 +248,7 @@ impl AppendTurns {
         if inner.files.len() >= REMEMBERED_MAX && !inner.files.contains_key(&inode) {
             inner.files.retain(|_, file| file.is_taken());
         }
-        let new =
-            || File { holder: None, waiting: VecDeque::new(), fence_due: true, writing: None };
-        inner.files.entry(inode).or_insert_with(new).waiting.push_back(ticket);
+        inner.files.entry(inode).or_insert_with(File::new).waiting.push_back(ticket);
         Place { append_turns: self, inode, ticket }
     }
 
@@ -324,6 +351,18 @@ mod tests {
         assert_eq!(obstacle(), Some(Obstacle::Unfenced(turn)));
         turns.fenced(FILE, turn);
         assert_eq!(obstacle(), None);
+    }
+
+    #[test]
+    fn a_file_is_fenced_before_it_grows_if_an_earlier_minister_gave_turns() {
+        let turns = AppendTurns::default();
+        turns.inherit(&[FILE]);
+        let Err(Obstacle::Unfenced(turn)) = turns.begin_growth(FILE, TWO) else {
+            panic!("it grows")
+        };
+        turns.fenced(FILE, turn);
+        turns.inherit(&[FILE]);
+        assert!(turns.begin_growth(FILE, TWO).is_ok(), "one fence is enough");
     }
 
     #[tokio::test(start_paused = true)]

@@ -52,10 +52,10 @@ impl Replica {
             return Ok(Err(FsError::Stale));
         };
         if !attributes.layout.is_chunked() {
-            return Ok(Ok(AppendTurn { turn: 0, attributes }));
+            return Ok(Ok(AppendTurn { turn: 0, reign: reign_state.reign, attributes }));
         }
         turn.kept = true;
-        Ok(Ok(AppendTurn { turn: given.turn, attributes }))
+        Ok(Ok(AppendTurn { turn: given.turn, reign: reign_state.reign, attributes }))
     }
 
     /// Keeps appends out while a request extends a file. `None`: another client is appending.

@@ -340,11 +340,13 @@ impl Replica {
             writing,
             regions,
             alone,
+            appending,
             requested,
             ..
         } = request;
         let (epoch, reign_state) = self.known_session(session, client)?;
         reign_state.reclaim.check(reign)?;
+        reign_state.append_turns.inherit(&appending);
         reign_state.writers.restore(session, requested, &writing, &regions);
         let namespace = *self.machine.namespace();
         let is_late = self.machine.read(|state| namespace.is_late(state, session));

@@ -39,7 +39,7 @@ use ministry_types::operations::{
     AccessTimes, Operation, Outcome, SetAttributes, WriteAt, move_out_mark,
 };
 use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId, Layout};
-use ministry_wire::minister::AppendTurn;
+use ministry_wire::minister::{AppendTurn, ReignId};
 use tokio::time::{Instant, timeout};
 
 use crate::Client;
@@ -294,7 +294,7 @@ impl ClientInner {
             let step = match attributes.layout {
                 Layout::Inline => self.write_inline(write, &attributes).await?,
                 Layout::Chunked { .. } if needs_turn => self.write_in_turn(write).await?,
-                Layout::Chunked { .. } => self.write_chunked(write, attributes, 0).await?,
+                Layout::Chunked { .. } => self.write_chunked(write, attributes, None).await?,
                 Layout::None if attributes.kind == FileKind::Directory => {
                     return Err(FsError::IsDirectory);
                 }
@@ -451,24 +451,24 @@ impl ClientInner {
     /// Writes to a chunked file when it is this client's turn to append.
     async fn write_in_turn(&self, write: &Write<'_>) -> Result<Step, FsError> {
         let inode = write.file.inode;
-        let AppendTurn { turn, attributes } = self.append_turn(inode).await?;
+        let AppendTurn { turn, reign, attributes } = self.append_turn(inode).await?;
         let attributes = self.learned(attributes);
         if turn == 0 {
             return Ok(Step::Again(attributes));
         }
-        let step = self.write_chunked(write, attributes, turn).await;
+        let step = self.write_chunked(write, attributes, Some((turn, reign))).await;
         if !matches!(step, Ok(Step::Written(_))) {
             self.end_turn(inode, turn).await;
         }
         step
     }
 
-    /// Writes to a chunked file. `turn` is the turn to append that the write uses, or 0.
+    /// Writes to a chunked file. `turn` is the turn to append that the write uses, with its reign.
     async fn write_chunked(
         &self,
         write: &Write<'_>,
         attributes: Attributes,
-        turn: u64,
+        turn: Option<(u64, ReignId)>,
     ) -> Result<Step, FsError> {
         let &Write { file, caller, deadline, .. } = write;
         let inode = file.inode;
@@ -487,7 +487,7 @@ impl ClientInner {
                 Err(error) => Err(error),
             };
         }
-        let grows_from = Some(attributes.size).filter(|size| turn == 0 && end > *size);
+        let grows_from = Some(attributes.size).filter(|size| turn.is_none() && end > *size);
         let truncate_sequence = attributes.layout.truncate_sequence();
         let Layout::Chunked { chunk_bytes, truncates } = attributes.layout else {
             unreachable!("only chunked files are written in chunks");
@@ -495,6 +495,9 @@ impl ClientInner {
         let place = Place { inode, chunk_bytes, truncates, deadline };
         let mut change = self.begin_data_change(inode, offset..end).await?;
         self.check_term(write)?;
+        if turn.is_some_and(|(_, reign)| !change.uses_turn(reign)) {
+            return Ok(Step::Conflict);
+        }
         file.begins_write(self.alone_since(inode, &(offset..end)));
         // From before storage answers, so that it includes every concurrent write.
         let reports = file.reports();
@@ -503,7 +506,7 @@ impl ClientInner {
             Ok(allocated) => allocated.into_iter().collect(),
             Err(failure) => return as_fs_error(failure).map_or(Ok(Step::Conflict), Err),
         };
-        let caller = caller.clone();
+        let (caller, turn) = (caller.clone(), turn.map_or(0, |(turn, _)| turn));
         let report = Report { caller, truncate_sequence, bytes: offset..end, allocated, turn };
         // A write that extends the file runs alone, so it shares its report with no other.
         let told = reports.tell(report, async |report| {

@@ -101,6 +101,8 @@ pub(crate) struct HeldRights {
     pub regions: BTreeMap<InodeId, Regions>,
     /// Those that the client has for itself.
     pub alone: Vec<InodeId>,
+    /// Those that it has written to under a turn to append.
+    pub appending: Vec<InodeId>,
     /// Number of the newest request.
     pub requested: u64,
 }
@@ -176,6 +178,8 @@ struct Right {
     is_contested: bool,
     /// A program has closed the file since the last change.
     is_closed: bool,
+    /// A change has used a turn to append.
+    has_appended: bool,
 }
 
 impl Right {
@@ -191,6 +195,7 @@ impl Right {
             confined_at: 0,
             is_contested: false,
             is_closed: false,
+            has_appended: false,
         }
     }
 
@@ -400,7 +405,9 @@ impl WriteRights {
             .iter()
             .filter_map(|(inode, right)| Some((*inode, right.regions.clone()?)))
             .collect();
+        let appending = inner.rights.iter().filter(|(_, right)| right.has_appended);
         HeldRights {
+            appending: appending.map(|(inode, _)| *inode).collect(),
             writing: inner.rights.keys().copied().collect(),
             regions,
             alone,
@@ -433,6 +440,15 @@ impl Drop for DataChange<'_> {
 }
 
 impl DataChange<'_> {
+    /// Records that this change uses a turn to append, for the next minister. `false`: the minister that gave the turn has
+    /// been replaced, and the change must not be made.
+    pub fn uses_turn(&self, given_in: ReignId) -> bool {
+        let mut inner = self.session.write_rights.inner.lock();
+        let is_current = inner.reign == Some(given_in);
+        let right = inner.rights.get_mut(&self.inode).filter(|_| is_current);
+        right.map(|right| right.has_appended = true).is_some()
+    }
+
     /// Makes an attempt at storage, which relies on locks too. If the lease on the session expires, drops
     /// the attempt and fails as after a truncation: the caller must begin again.
     pub async fn attempt<T, F>(

@@ -237,6 +237,8 @@ pub struct ReclaimRequest {
     pub regions: BTreeMap<InodeId, Regions>,
     /// Those of them that no other client may use without the client.
     pub alone: Vec<InodeId>,
+    /// Those of them that it has written to under an [`AppendTurn`]. Such a write may still be under way.
+    pub appending: Vec<InodeId>,
     /// Number of the client's newest [`WriteRightsRequest`].
     pub requested: u64,
 }
@@ -257,6 +259,8 @@ pub struct ReclaimReply {
 pub struct AppendTurn {
     /// Number of the turn; 0 if the file is not chunked and needs none.
     pub turn: u64,
+    /// The reign that has given it. The write must not begin under another one.
+    pub reign: ReignId,
     /// Current attributes: the write goes to the end of the file and carries its truncate marks.
     pub attributes: Attributes,
 }

@@ -71,7 +71,7 @@ impl Sessions {
         };
         // The new minister grants leases to others when it has heard of this session.
         session.cache.end_reign();
-        let HeldRights { writing, regions, mut alone, requested } =
+        let HeldRights { writing, regions, mut alone, appending, requested } =
             session.write_rights.end_reign();
         // Also files that others want to use, until their data is written.
         alone.extend(self.behind.unwritten_in((session.id, session.write_rights.lapses())));
@@ -98,6 +98,7 @@ impl Sessions {
                 request.writing = writing.clone();
                 request.regions = regions.clone();
                 request.alone = alone.clone();
+                request.appending = appending.clone();
             }
             let reply = self.tell_part(request).await?;
             if reply.is_late {

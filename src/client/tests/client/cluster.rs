@@ -792,12 +792,13 @@ impl Ministry for Node {
         inode: InodeId,
     ) -> Result<Result<AppendTurn, FsError>, Refusal> {
         self.replica(ministry)?;
-        let found = {
+        let turn = {
             let replicas = self.cluster.inner.replicas.lock();
             let replica = &replicas[&ministry];
-            replica.rules.attributes(&replica.state, inode).unwrap()
+            let reign = ReignId { epoch: replica.epoch, incarnation: 0 };
+            let found = replica.rules.attributes(&replica.state, inode).unwrap();
+            found.map(|attributes| AppendTurn { turn: 1, reign, attributes })
         };
-        let turn = found.map(|attributes| AppendTurn { turn: 1, attributes });
         self.cluster.reply(Call::AppendTurn, Ok(turn.ok_or(FsError::Stale))).await
     }
 
