@@ -386,6 +386,21 @@ fn a_new_president_does_not_wait_for_the_dead_minister() {
 }
 
 #[test]
+fn another_node_joins_a_ministry_if_the_minister_does_not_reach_the_first() {
+    play(Scenario::UnreachableLearner);
+}
+
+#[test]
+fn the_failure_and_the_return_of_a_node_cost_short_pauses() {
+    play(Scenario::Pauses);
+}
+
+#[test]
+fn an_append_from_before_a_failover_does_not_overwrite_a_later_write() {
+    play(Scenario::InterruptedAppend);
+}
+
+#[test]
 fn every_seed_keeps_every_promise() {
     if number(SEED).is_some() {
         return;

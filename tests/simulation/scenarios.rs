@@ -1,6 +1,8 @@
 //! Runs with fixed faults.
 
+mod interrupted_append;
 mod late_writes;
+mod pauses;
 mod recoveries;
 mod stray_orders;
 
@@ -54,10 +56,16 @@ pub enum Scenario {
     LateWrites,
     /// The president and the minister lose power at the same moment.
     BothLeaders,
+    /// A clerk is drained, and the minister does not reach the node that is to take its place.
+    UnreachableLearner,
+    /// One node after the other fails and returns. The pauses of a client are limited.
+    Pauses,
+    /// The minister fails during an append. Another client then writes to the end of the file.
+    InterruptedAppend,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 9] = [
+    const ALL: [Scenario; 12] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -67,6 +75,9 @@ impl Scenario {
         Scenario::StrayOrders,
         Scenario::LateWrites,
         Scenario::BothLeaders,
+        Scenario::UnreachableLearner,
+        Scenario::Pauses,
+        Scenario::InterruptedAppend,
     ];
 
     /// Returns its name for the environment variable.
@@ -81,6 +92,9 @@ impl Scenario {
             Scenario::StrayOrders => "stray-orders",
             Scenario::LateWrites => "late-writes",
             Scenario::BothLeaders => "both-leaders",
+            Scenario::UnreachableLearner => "unreachable-learner",
+            Scenario::Pauses => "pauses",
+            Scenario::InterruptedAppend => "interrupted-append",
         }
     }
 
@@ -101,6 +115,9 @@ impl Scenario {
             Scenario::StrayOrders => stray_orders::play(run),
             Scenario::LateWrites => late_writes::play(run),
             Scenario::BothLeaders => both_leaders(run),
+            Scenario::UnreachableLearner => recoveries::unreachable_learner(run),
+            Scenario::Pauses => pauses::play(run),
+            Scenario::InterruptedAppend => interrupted_append::play(run),
         }
     }
 }

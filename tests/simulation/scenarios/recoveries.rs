@@ -101,6 +101,27 @@ pub fn dying_presidents(run: &mut Run) -> bool {
     run.until("the node is empty", 2 * STEP, is_empty) && run.end_work()
 }
 
+pub fn unreachable_learner(run: &mut Run) -> bool {
+    if !run.come_up() || !run.steps(1_000) {
+        return false;
+    }
+    let minister = root(run).minister.expect("it is served");
+    let clerk = *root(run).members.iter().find(|id| **id != minister).expect("a clerk");
+    run.world.start_guest("operator", Subject::Operator, |link, security, _| async move {
+        Operator::new(link, security).drain(clerk, true).await;
+    });
+    if !run.until("a node joins", STEP, |run| root(run).joining.is_some()) {
+        return false;
+    }
+    let first = root(run).joining.expect("it was waited for");
+    let [one, other] = [minister, first].map(|id| run.world.number(id).expect("a node"));
+    run.world.network.cut(one, other);
+    run.world.network.cut(other, one);
+    run.until("another node is a member", 2 * STEP, |run| {
+        [clerk, first].iter().all(|id| !root(run).members.contains(id))
+    })
+}
+
 /// Time for which the clients are cut off, in milliseconds: longer than a session and a report last.
 const CUT: u64 = 8_000;
 

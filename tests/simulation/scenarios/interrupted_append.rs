@@ -1,0 +1,120 @@
+//! A client has the turn to append, and the network keeps its data back. The minister fails, and another client writes to the
+//! end of the file. The append must not overwrite that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ministry_client::{Caching, Client, FileHandle, OpenFlags};
+use ministry_transport::Security;
+use ministry_types::{FsError, InodeId, MinistryId};
+use parking_lot::Mutex;
+use rand::rngs::SmallRng;
+use tokio::time::sleep;
+
+use crate::clients::{WorldClock, connect_by, me};
+use crate::network::{HostId, Link};
+use crate::run::Run;
+use crate::trace;
+
+/// Timeout of one step, in milliseconds.
+const STEP: u64 = 10_000;
+/// Size of the file at first, and of each write.
+const BYTES: usize = 8_192;
+/// Number of files, so that the master of one is no member of the ministry.
+const FILES: u8 = 16;
+/// The content before, of the append, and of the other write.
+const FIRST: u8 = 1;
+const APPENDED: u8 = 2;
+const WRITTEN: u8 = 3;
+/// Time in which a client connects and opens a file, in milliseconds.
+const OPENS: u64 = 500;
+
+pub fn play(run: &mut Run) -> bool {
+    let inodes = Arc::new(Mutex::new(Vec::new()));
+    let created = Arc::clone(&inodes);
+    if !run.come_up() {
+        return false;
+    }
+    start(run, "creator", |client| async move {
+        for name in 0..FILES {
+            let name = name.to_string();
+            let file =
+                client.put(&me(), InodeId::ROOT, name.as_bytes(), 0o644, filled(FIRST)).await?;
+            created.lock().push(file.inode);
+        }
+        Ok(client)
+    });
+    if !until_working(run, 0) {
+        return false;
+    }
+    let (map, ministry) = (run.map(), &run.map().ministries[&MinistryId::ROOT]);
+    let with_master =
+        |inode: &InodeId| Some((*inode, map.pgs.get(map.pgs.group_of(*inode, 0)?)?.master));
+    let found = inodes
+        .lock()
+        .iter()
+        .filter_map(with_master)
+        .find(|(_, master)| !ministry.members.contains(master));
+    let (inode, master) = found.expect("two of five nodes are no members");
+    let [master, minister] = [master, ministry.minister.expect("it is served")]
+        .map(|id| run.world.number(id).expect("a node"));
+
+    let appender = start(run, "appender", move |client| async move {
+        let file =
+            client.open(&me(), inode, OpenFlags { append: true, ..OpenFlags::READ_WRITE }).await?;
+        sleep(Duration::from_millis(OPENS)).await;
+        client.write(&file, 0, filled(APPENDED)).await?;
+        check(&client, &file).await?;
+        Ok(client)
+    });
+    let is_open = run.steps(OPENS);
+    run.world.network.cut(appender, master);
+    let has_turn = is_open && run.steps(OPENS / 2);
+    run.world.crash_node(minister, true);
+    start(run, "writer", move |client| async move {
+        let file = client.open(&me(), inode, OpenFlags::READ_WRITE).await?;
+        client.write(&file, BYTES as u64, filled(WRITTEN)).await?;
+        Ok(client)
+    });
+    let is_written = has_turn && until_working(run, 1);
+    run.world.network.heal(appender, master);
+    is_written && until_working(run, 0)
+}
+
+fn filled(content: u8) -> Bytes {
+    Bytes::from(vec![content; BYTES])
+}
+
+async fn check(client: &Client, file: &FileHandle) -> Result<(), FsError> {
+    let found = client.read(file, 0, 4 * BYTES).await?;
+    if found != [FIRST, WRITTEN, APPENDED].map(filled).concat() {
+        let parts: Vec<u8> = found.iter().step_by(BYTES).copied().collect();
+        trace::breach(format_args!("the parts of the file are {parts:?}"));
+    }
+    Ok(())
+}
+
+fn until_working(run: &mut Run, clients: usize) -> bool {
+    run.until("a client ends", STEP, |run| run.shared.working() == clients)
+}
+
+/// Runs a program with a new client without caches.
+fn start<F>(run: &mut Run, name: &str, program: impl FnOnce(Client) -> F + Send + 'static) -> HostId
+where
+    F: Future<Output = Result<Client, FsError>> + Send,
+{
+    let shared = run.shared.clone();
+    shared.works(true);
+    run.world.start_client(
+        name,
+        |link: Link, security: Arc<Security>, mut rng: SmallRng| async move {
+            let clock = Arc::new(WorldClock::default());
+            match program(connect_by(link, security, &mut rng, clock, Caching::None).await).await {
+                Ok(client) => client.shutdown().await,
+                Err(error) => trace::breach(format_args!("a call has failed: {error}")),
+            }
+            shared.works(false);
+        },
+    )
+}

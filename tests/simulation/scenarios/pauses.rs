@@ -1,0 +1,252 @@
+//! Limits the longest call of a client while a node fails and returns. Time is virtual, so the limits can be tight.
+//! `tests/faults/pauses.rs` measures the same with processes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use ministry_client::{Caching, Client, NewObject, OpenFlags};
+use ministry_transport::{Security, Subject};
+use ministry_types::{FsError, InodeId, MinistryId};
+use rand::rngs::SmallRng;
+use tokio::time::sleep;
+
+use crate::clients::{WorldClock, connect_by, me};
+use crate::network::Link;
+use crate::operator::Operator;
+use crate::run::Run;
+use crate::trace;
+use crate::world::node_count;
+
+/// Number of files of each client. Each node is master of some of them.
+const FILES: usize = 8;
+/// Size of a file, which is stored in a chunk.
+const BYTES: usize = 8_192;
+/// Pause between two uses of a file.
+const REST: Duration = Duration::from_millis(40);
+/// Duration of a fault, in milliseconds.
+const LASTS: u64 = 2_500;
+/// Duration of a sync of a slow disk, in milliseconds.
+const SLOW_SYNC: u64 = 400;
+/// Timeout for the return of a node, in milliseconds.
+const RETURNS: u64 = 20_000;
+/// Limit of a call while a node returns, in milliseconds.
+const RETURN_PAUSE: u64 = 350;
+
+/// The office of the node that fails. Each node also stores data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Victim {
+    StorageNode,
+    Minister,
+    President,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Killed,
+    PowerLoss,
+    Paused,
+    /// It is cut from all nodes but the president. Clients reach it.
+    Cut,
+    /// The same for the messages that it sends.
+    Mute,
+    /// The same for the messages that it receives.
+    Deaf,
+    /// It is cut from all nodes. Clients reach it.
+    Isolated,
+    /// It is cut from the president alone.
+    Unseen,
+    /// A sync of its log takes [`SLOW_SYNC`].
+    SlowLog,
+    /// An operator drains it.
+    Drained,
+}
+
+/// The faults, each with the limit of a call in milliseconds.
+const CASES: [(Victim, Fault, u64); 22] = [
+    (Victim::StorageNode, Fault::Killed, 550),
+    (Victim::StorageNode, Fault::PowerLoss, 550),
+    (Victim::StorageNode, Fault::Paused, 550),
+    (Victim::StorageNode, Fault::Isolated, 550),
+    (Victim::StorageNode, Fault::Cut, 750),
+    (Victim::StorageNode, Fault::Mute, 750),
+    (Victim::StorageNode, Fault::Deaf, 1_200),
+    (Victim::Minister, Fault::Killed, 750),
+    (Victim::Minister, Fault::Paused, 750),
+    (Victim::Minister, Fault::Isolated, 750),
+    (Victim::Minister, Fault::Cut, 1_000),
+    (Victim::Minister, Fault::Mute, 1_000),
+    (Victim::Minister, Fault::Deaf, 2_200),
+    (Victim::President, Fault::Killed, 850),
+    (Victim::President, Fault::Paused, 850),
+    (Victim::President, Fault::Isolated, 850),
+    (Victim::StorageNode, Fault::Unseen, 750),
+    (Victim::Minister, Fault::Unseen, 750),
+    (Victim::StorageNode, Fault::SlowLog, 350),
+    (Victim::Minister, Fault::SlowLog, 350),
+    (Victim::President, Fault::SlowLog, 350),
+    (Victim::Minister, Fault::Drained, 350),
+];
+
+/// The longest call since the last look, in milliseconds.
+#[derive(Clone, Default)]
+struct Longest(Arc<AtomicU64>);
+
+impl Longest {
+    async fn time<T>(&self, name: &str, call: impl Future<Output = T>) -> T {
+        let began = trace::tick();
+        let result = call.await;
+        let took = trace::tick() - began;
+        if self.0.fetch_max(took, Ordering::Relaxed) < took {
+            trace::note(format_args!("{name} took {took} ms"));
+        }
+        result
+    }
+
+    fn check(&self, what: &str, limit: u64) {
+        let longest = self.0.swap(0, Ordering::Relaxed);
+        trace::note(format_args!("{what}: the longest call took {longest} ms"));
+        if !(1..=limit).contains(&longest) {
+            trace::breach(format_args!(
+                "{what}: the longest call took {longest} ms, not 1 to {limit}"
+            ));
+        }
+    }
+}
+
+pub fn play(run: &mut Run) -> bool {
+    if !run.come_up() {
+        return false;
+    }
+    let longest = Longest::default();
+    for cache in [Caching::None, Caching::Full] {
+        run.world.start_client(&format!("{cache:?}"), |link, security, rng| {
+            work(longest.clone(), cache, link, security, rng)
+        });
+    }
+    run.steps(1_000)
+        && CASES.into_iter().all(|(victim, fault, limit)| {
+            let case = format!("{victim:?} {fault:?}");
+            let (node, president) = (find(run, victim), find(run, Victim::President));
+            fault.begin(run, node, president);
+            let is_well = run.steps(LASTS);
+            // A call that still waits counts for the return, whose limit is lower.
+            longest.check(&case, limit);
+            fault.end(run, node);
+            let is_back =
+                is_well && run.until("the node is back", RETURNS, is_whole) && run.steps(300);
+            longest.check(&format!("{case}, return"), RETURN_PAUSE);
+            is_back
+        })
+}
+
+fn find(run: &Run, victim: Victim) -> usize {
+    let minister = run.map().ministries[&MinistryId::ROOT].minister;
+    let has_office = |node: &usize| {
+        let is_president = run.world.status(*node).is_some_and(|status| status.president);
+        let is_minister = minister == Some(run.world.id(*node));
+        match victim {
+            Victim::StorageNode => !is_president && !is_minister,
+            Victim::Minister => is_minister,
+            Victim::President => is_president,
+        }
+    };
+    (0..node_count()).find(has_office).expect("all offices are filled")
+}
+
+fn is_whole(run: &Run) -> bool {
+    let mut groups = run.map().pgs.groups.iter();
+    groups.all(|group| group.is_whole() && group.members.first() == Some(&group.master))
+}
+
+fn drain(run: &mut Run, node: usize, draining: bool) {
+    let id = run.world.id(node);
+    run.world.start_guest("operator", Subject::Operator, |link, security, _| async move {
+        Operator::new(link, security).drain(id, draining).await;
+    });
+}
+
+impl Fault {
+    fn begin(self, run: &mut Run, node: usize, president: usize) {
+        match self {
+            Fault::Killed | Fault::PowerLoss => run.world.crash_node(node, self == Fault::Killed),
+            Fault::Paused => run.world.pause(node, LASTS),
+            Fault::SlowLog => run.world.slow_disk(node, Some(SLOW_SYNC)),
+            Fault::Drained => drain(run, node, true),
+            Fault::Cut | Fault::Mute | Fault::Deaf | Fault::Isolated | Fault::Unseen => {
+                let is_cut = |other: &usize| {
+                    self == Fault::Isolated || (*other == president) == (self == Fault::Unseen)
+                };
+                for other in (0..node_count()).filter(|other| *other != node).filter(is_cut) {
+                    if self != Fault::Deaf {
+                        run.world.network.cut(node, other);
+                    }
+                    if self != Fault::Mute {
+                        run.world.network.cut(other, node);
+                    }
+                }
+            }
+        }
+    }
+
+    fn end(self, run: &mut Run, node: usize) {
+        match self {
+            Fault::Killed | Fault::PowerLoss => run.world.start_node(node),
+            Fault::Paused => {}
+            Fault::SlowLog => run.world.slow_disk(node, None),
+            Fault::Drained => drain(run, node, false),
+            Fault::Cut | Fault::Mute | Fault::Deaf | Fault::Isolated | Fault::Unseen => {
+                for other in 0..node_count() {
+                    run.world.network.heal(node, other);
+                    run.world.network.heal(other, node);
+                }
+            }
+        }
+    }
+}
+
+async fn work(
+    longest: Longest,
+    cache: Caching,
+    link: Link,
+    security: Arc<Security>,
+    mut rng: SmallRng,
+) {
+    let client = connect_by(link, security, &mut rng, Arc::new(WorldClock::default()), cache).await;
+    let files = (0..FILES).map(|number| use_file(&client, format!("{cache:?}-{number}"), &longest));
+    let ended =
+        tokio::try_join!(try_join_all(files), use_name(&client, format!("{cache:?}"), &longest));
+    trace::breach(format_args!("the calls have ended: {ended:?}"));
+}
+
+/// Creates and removes a directory until a call fails.
+async fn use_name(client: &Client, name: String, longest: &Longest) -> Result<(), FsError> {
+    let (me, name) = (me(), name.as_bytes());
+    loop {
+        longest
+            .time("a mkdir", client.create(&me, InodeId::ROOT, name, NewObject::directory(0o755)))
+            .await?;
+        longest.time("a lookup", client.lookup(&me, InodeId::ROOT, name)).await?;
+        longest.time("a rmdir", client.rmdir(&me, InodeId::ROOT, name)).await?;
+        sleep(REST).await;
+    }
+}
+
+/// Writes, syncs and reads a file until a call fails or reads wrong bytes.
+async fn use_file(client: &Client, name: String, longest: &Longest) -> Result<(), FsError> {
+    let flags = OpenFlags::READ_WRITE;
+    let (_, file) =
+        client.create_and_open(&me(), InodeId::ROOT, name.as_bytes(), 0o644, flags, true).await?;
+    for content in (0..=u8::MAX).cycle() {
+        let content = Bytes::from(vec![content; BYTES]);
+        longest.time("a write", client.write(&file, 0, content.clone())).await?;
+        longest.time("a sync", client.fsync(&file, false)).await?;
+        if longest.time("a read", client.read(&file, 0, BYTES)).await? != content {
+            trace::breach(format_args!("file {name} has lost a synced write"));
+        }
+        sleep(REST).await;
+    }
+    Ok(())
+}
