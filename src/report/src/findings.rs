@@ -482,6 +482,16 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_clients_do_not_reach_is_named_once() {
+        let mut state = sample(4);
+        state.reports[..2]
+            .iter_mut()
+            .for_each(|received| received.report.unreached = [(id(3), 1)].into());
+        let text = format!("2 clients do not reach node {}", id(3).short());
+        assert_eq!(urgency(&findings(&state), &text), Some(Urgency::Notice));
+    }
+
+    #[test]
     fn nothing_heals_without_a_president_or_without_room() {
         let mut state = sample(4);
         state.reports[0].report.disk.available_bytes = 1 << 30;
