@@ -32,7 +32,7 @@ const PLACES: [(Kind, &str); 4] = [
 type Fault = fn(&mut Cluster);
 
 /// Name, rounds in a short run, and the fault. Other tests have the faults without such rounds.
-const FAULTS: [(&str, u64, Fault); 9] = [
+const FAULTS: [(&str, u64, Fault); 10] = [
     ("no fault", 0, |_| sleep(LASTS)),
     ("killed minister", 0, |cluster| kill(cluster, cluster.minister(1))),
     ("killed president", 0, |cluster| kill(cluster, cluster.president())),
@@ -43,15 +43,10 @@ const FAULTS: [(&str, u64, Fault); 9] = [
         sleep(LASTS);
         cluster.resume_node(node);
     }),
-    ("node cut from all but the president", 0, |cluster| {
-        let (node, president) = (without_office(cluster), cluster.president());
-        for other in (0..cluster.nodes()).filter(|other| ![node, president].contains(other)) {
-            cluster.network().cut(node, other);
-            cluster.network().cut(other, node);
-        }
-        sleep(LASTS);
-        cluster.network().heal();
+    ("storage node cut from all but the president", 0, |cluster| {
+        cut(cluster, without_office(cluster))
     }),
+    ("minister cut from all but the president", 0, |cluster| cut(cluster, cluster.minister(1))),
     ("slow node", 1, |cluster| {
         let calls = "pwrite64,pread64,fdatasync";
         let _slow = cluster.delay_calls(without_office(cluster), calls, Duration::from_millis(50));
@@ -75,6 +70,16 @@ fn kill(cluster: &mut Cluster, node: usize) {
     cluster.kill_node(node);
     sleep(LASTS);
     cluster.start_node(node);
+}
+
+fn cut(cluster: &mut Cluster, node: usize) {
+    let president = cluster.president();
+    for other in (0..cluster.nodes()).filter(|other| ![node, president].contains(other)) {
+        cluster.network().cut(node, other);
+        cluster.network().cut(other, node);
+    }
+    sleep(LASTS);
+    cluster.network().heal();
 }
 
 fn without_office(cluster: &Cluster) -> usize {
