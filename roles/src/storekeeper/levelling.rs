@@ -18,8 +18,8 @@
 //!
 //! # Failure modes
 //!
-//! A master whose disk was replaced may not know that a file was removed. A member that knows it says
-//! so, and the master removes the file everywhere.
+//! A master that has joined the group later may not know that a file was removed, and accept a late write. A member that knows it says
+//! so, also if it is not in sync, and the master removes the file everywhere.
 //!
 //! A damaged block of the master is repaired from another member first. If none has a good copy, a member that is not in
 //! sync gets a damaged block too. So it can return, and its outdated block is not served.
@@ -46,6 +46,7 @@ use super::local::DAMAGED_DIGEST;
 use super::progress::Progress;
 use super::range_locks::Claim;
 use super::replication::{Delivery, deliver};
+use super::unfinished::record_of;
 use super::{Shared, repair};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -246,8 +247,10 @@ impl Levelling<'_> {
                 }
                 Ok(Copied::Removed) => break None,
                 Ok(Copied::Again(more)) => repaired += more,
-                // A removal is final. The next attempt repeats it at all members.
-                Err(Failure::Removed) => shared.local.purge(object).await?,
+                Err(Failure::Removed) => {
+                    self.remove_everywhere().await?;
+                    break None;
+                }
                 Err(failure) => return Err(failure),
             }
         };
@@ -255,6 +258,21 @@ impl Levelling<'_> {
             change.complete(shared.is_missed(pg, members), shared.standing(pg));
         }
         Ok(result)
+    }
+
+    /// Removes the object at all members, also at those that are not being compared.
+    async fn remove_everywhere(&self) -> Result<(), Failure> {
+        let Levelling { shared, since, object, .. } = *self;
+        let removal = record_of(&DataRequest::new(object, since, DataAction::Purge), 0);
+        let change = shared.changes.order(object.pg, removal, shared.standing(object.pg));
+        shared.local.purge(object).await?;
+        let mut have = Vec::new();
+        for node in shared.slaves_for_levelling(object.pg, since) {
+            let answer = self.send(node, DataAction::Purge, Bytes::new(), change.number()).await?;
+            have.extend(answer.map(|_| node));
+        }
+        change.complete(shared.is_missed(object.pg, &have), shared.standing(object.pg));
+        Ok(())
     }
 
     async fn copy(

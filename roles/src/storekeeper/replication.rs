@@ -257,6 +257,12 @@ pub(super) async fn deliver(
                 continue;
             }
             Ok((Ok(outcome), bytes)) => return Ok(Some((outcome, bytes))),
+            // The master removes the file everywhere.
+            Ok((Err(DataError::Purged), _))
+                if matches!(request.action, DataAction::Compare { .. }) =>
+            {
+                return Err(DataError::Purged);
+            }
             // The member has newer truncations, or the file was removed. The caller has the object
             // compared again.
             Ok((Err(DataError::StaleTruncate { .. } | DataError::Purged), _)) if is_joining => {

@@ -222,3 +222,17 @@ async fn a_repair_does_not_bring_back_bytes_that_only_the_master_has_truncated()
     let read = client.read(inode, 0, 20_000, CHUNK, &[mark(1, 6_000)], soon()).await;
     assert!(read.unwrap() == expected);
 }
+
+/// The others have joined the group after the purge, and have accepted a late write.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_is_removed_everywhere_if_only_a_returning_member_knows_of_its_removal() {
+    let mut cluster = Cluster::new(3);
+    cluster.govern();
+    let (inode, away) = (cluster.inode_in(0), cluster.members(0)[2]);
+    cluster.stores[&away].purge(ObjectId { inode, pg: PgId(0) }).unwrap();
+    cluster.kill(away);
+    cluster.client(1).write(inode, 0, bytes(1, 100), CHUNK, &[], soon()).await.unwrap();
+    cluster.start(away);
+    cluster.until_whole().await;
+    assert!(cluster.stores.values().all(|store| store.is_purged(inode)));
+}
