@@ -19,7 +19,7 @@ use crate::counters::Counters;
 use crate::faults::Faults;
 use crate::files::compare_replicas;
 use crate::handovers;
-use crate::history::Shared;
+use crate::history::{History, Shared};
 use crate::network::{HostId, Link};
 use crate::operator;
 use crate::scenarios::Scenario;
@@ -28,7 +28,7 @@ use crate::world::{Mutant, NODES_MIN, World, node_count};
 
 /// Number of clients.
 pub const CLIENTS: usize = 3;
-/// Number of checked operations in a run with random faults, at least.
+/// Number of checked operations in a run with random faults, at least. The clients go on after the faults until they have made them.
 const OPERATIONS_MIN: u64 = 1_500;
 /// Duration of the faults in milliseconds.
 const TROUBLE: u64 = 24_000;
@@ -119,13 +119,6 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
         trace::breach("the run did not come to its end");
     }
     let mut coverage = run.coverage();
-    let operations = ["changes done", "reads", "file calls"];
-    if ended
-        && scenario.is_none()
-        && operations.map(|name| coverage[name]).iter().sum::<u64>() < OPERATIONS_MIN
-    {
-        coverage.insert("missed: too few operations".to_owned(), 1);
-    }
     let Run { world, .. } = run;
     // The shutdown is not part of the run.
     let (breaches, trace) = (trace::breaches(), trace::take());
@@ -220,9 +213,22 @@ impl Run {
         if !served || !self.until("one president, a minister", HEALS, |run| run.is_governed()) {
             return false;
         }
+        // Some plans leave the cluster without a majority for most of the time.
+        if self.faults.is_some()
+            && !self.until("enough operations", HEALS, Run::has_enough_operations)
+        {
+            return false;
+        }
         self.shared.stop();
         self.until("the clients end", ENDS, |run| run.shared.working() == 0)
             && self.until("the members agree", HEALS, Run::members_agree)
+    }
+
+    fn has_enough_operations(&self) -> bool {
+        let count = |history: &mut History| {
+            history.counts.done + history.counts.reads + history.files.counts.calls
+        };
+        self.shared.with(count) >= OPERATIONS_MIN
     }
 
     fn compare(&mut self) -> bool {
