@@ -46,7 +46,6 @@ use super::local::DAMAGED_DIGEST;
 use super::progress::Progress;
 use super::range_locks::Claim;
 use super::replication::{Delivery, deliver};
-use super::unfinished::record_of;
 use super::{Shared, repair};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -263,7 +262,7 @@ impl Levelling<'_> {
     /// Removes the object at all members, also at those that are not being compared.
     async fn remove_everywhere(&self) -> Result<(), Failure> {
         let Levelling { shared, since, object, .. } = *self;
-        let removal = record_of(&DataRequest::new(object, since, DataAction::Purge), 0);
+        let removal = Unfinished { inode: object.inode, start: 0, end: 0, truncates: Vec::new() };
         let change = shared.changes.order(object.pg, removal, shared.standing(object.pg));
         shared.local.purge(object).await?;
         let mut have = Vec::new();
