@@ -79,6 +79,7 @@ impl Filesystem for MinistryFilesystem {
             }
             let found = adapter.client.lookup(&who.caller(), parent, &name).await;
             let known = &adapter.known_directories;
+            known.await_blocked_drop(who.thread()).await;
             if let Ok(of) = &found
                 && let Some(former) = known.replied(number, OsStr::from_bytes(&name), of)
             {

@@ -10,7 +10,8 @@
 //! An entry ends when the kernel forgets its inode. So the kernel's cache bounds the table.
 //!
 //! No reply waits longer than [`PATIENCE`] for the kernel. The `rename` may have locked the old parent. Then the name is
-//! dropped when the call has failed, and the kernel repeats the call once by itself.
+//! dropped when the call has failed, and the kernel repeats the call once by itself. Its first lookup waits until the name is
+//! dropped, because the call would else lock the old parent again.
 //!
 //! # Failure modes
 //!
@@ -25,6 +26,7 @@ use std::time::Duration;
 use fuser::{INodeNo, Notifier};
 use ministry_types::{Attributes, FileKind, InodeId};
 use parking_lot::Mutex;
+use tokio::task::JoinHandle;
 
 use crate::caller_thread;
 
@@ -38,6 +40,8 @@ pub(crate) type Place = (INodeNo, OsString);
 #[derive(Debug, Default)]
 pub(crate) struct KnownDirectories {
     table: Mutex<Table>,
+    /// The drops that wait for a lock of the kernel, by the thread whose `rename` holds it.
+    blocked_drops: Mutex<HashMap<u32, JoinHandle<()>>>,
     pub(crate) kernel: OnceLock<Notifier>,
 }
 
@@ -112,13 +116,23 @@ impl KnownDirectories {
     /// Makes the kernel drop a name, if this thread is in a `rename`.
     pub(crate) async fn drop_for_rename(&self, thread: u32, (parent, name): Place) {
         let Some(kernel) = self.kernel.get().cloned() else { return };
-        let dropping = tokio::task::spawn_blocking(move || {
+        let mut dropping = tokio::task::spawn_blocking(move || {
             if caller_thread::is_renaming(thread)
                 && let Err(error) = kernel.inval_entry(parent, &name)
             {
                 tracing::debug!(%error, "the old name of a moved directory stays");
             }
         });
+        if tokio::time::timeout(PATIENCE, &mut dropping).await.is_err() {
+            let mut blocked = self.blocked_drops.lock();
+            blocked.retain(|_, dropping| !dropping.is_finished());
+            blocked.insert(thread, dropping);
+        }
+    }
+
+    /// Waits for a drop that the last `rename` of this thread has blocked.
+    pub(crate) async fn await_blocked_drop(&self, thread: u32) {
+        let Some(dropping) = self.blocked_drops.lock().remove(&thread) else { return };
         let _is_dropped = tokio::time::timeout(PATIENCE, dropping).await.is_ok();
     }
 }
