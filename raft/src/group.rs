@@ -243,7 +243,7 @@ impl Group {
     }
 
     /// Returns for how long all calls of this node to a member have failed. `None`: it answers, or is not being called.
-    pub fn silence(&self, member: NodeId) -> Option<Duration> {
+    pub fn member_silence(&self, member: NodeId) -> Option<Duration> {
         self.shared.silent.duration(member)
     }
 

@@ -193,7 +193,7 @@ impl Replica {
             map.nodes.get(&node).is_some_and(|entry| entry.condition == NodeCondition::Alive)
         };
         let lagging = self.clerk_lag.lock().update(&status, is_up);
-        let silence = |node: &NodeId| Some((*node, self.group.silence(*node)?));
+        let silence = |node: &NodeId| Some((*node, self.group.member_silence(*node)?));
         GroupReport {
             group: self.ministry.group(),
             last_log: status.last_log,
