@@ -186,10 +186,8 @@ async fn a_new_master_learns_from_a_member_that_a_file_was_removed() {
     assert!(cluster.stores[&next].is_purged(inode));
 }
 
-/// A master that is cut off from the others, but not from its clients, must not answer reads once it
-/// may have been replaced.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_replaced_master_does_not_answer_reads_with_old_data() {
+/// Replaces a master that gets no new maps, and overwrites a file. A reader with the old map must get no answer.
+async fn read_at_a_replaced_master(is_cut_off: bool) {
     let mut cluster = Cluster::new(3);
     let [old, next, third]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
     let news = cluster.restart_without_news(old);
@@ -199,8 +197,10 @@ async fn a_replaced_master_does_not_answer_reads_with_old_data() {
     let writer = cluster.client(2);
     writer.write(inode, 0, bytes(1, 100), CHUNK, &[], soon()).await.unwrap();
     assert_eq!(reader.read(inode, 0, 100, CHUNK, &[], soon()).await, Ok(bytes(1, 100)));
-    cluster.network.cut(old, next);
-    cluster.network.cut(old, third);
+    if is_cut_off {
+        cluster.network.cut(old, next);
+        cluster.network.cut(old, third);
+    }
     cluster.order(0, next, &[next, third]);
     writer.write(inode, 0, bytes(2, 100), CHUNK, &[], soon()).await.unwrap();
     let deadline = Instant::now() + Duration::from_millis(700);
@@ -210,23 +210,17 @@ async fn a_replaced_master_does_not_answer_reads_with_old_data() {
     assert_eq!(reader.read(inode, 0, 100, CHUNK, &[], soon()).await, Ok(bytes(2, 100)));
 }
 
+/// A master that is cut off from the others, but not from its clients, must not answer reads once it
+/// may have been replaced.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_master_does_not_answer_reads_with_old_data() {
+    read_at_a_replaced_master(true).await;
+}
+
 /// The replaced master answers the new one, but its cluster map is old. So its loans are still good for reads.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_master_waits_for_the_loans_of_a_node_with_an_older_map() {
-    let mut cluster = Cluster::new(3);
-    let [old, next, third]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
-    let news = cluster.restart_without_news(old);
-    let inode = cluster.inode_in(0);
-    let reader = Subject::Client(ClientId([1; 16]));
-    let reader = DataPath::new(cluster.router_with(reader, news.subscribe()));
-    let writer = cluster.client(2);
-    writer.write(inode, 0, bytes(1, 100), CHUNK, &[], soon()).await.unwrap();
-    assert_eq!(reader.read(inode, 0, 100, CHUNK, &[], soon()).await, Ok(bytes(1, 100)));
-    cluster.order(0, next, &[next, third]);
-    writer.write(inode, 0, bytes(2, 100), CHUNK, &[], soon()).await.unwrap();
-    let deadline = Instant::now() + Duration::from_millis(300);
-    let read = reader.read(inode, 0, 100, CHUNK, &[], deadline).await;
-    assert!(matches!(read, Err(DataFailure::TimedOut(_))), "{read:?}");
+    read_at_a_replaced_master(false).await;
 }
 
 /// Only the master has the truncations, from a read. The minister drops its marks if it hears that they are outdated.
