@@ -420,3 +420,34 @@ impl RaftLogStorage<TypeConfig> for RocksGroupLog {
         self.send(Step::Purge { upto: upto.index, record }).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+    use openraft::impls::leader_id_adv::LeaderId;
+    use openraft::storage::RaftLogStorageExt;
+
+    use super::*;
+
+    /// Returns how often RocksDB has synced its write-ahead log.
+    fn syncs(log: &RocksLog) -> u64 {
+        let statistics = log.shared.db.property_value("rocksdb.dbstats").unwrap().unwrap();
+        let line = statistics.lines().find(|line| line.starts_with("Cumulative WAL:")).unwrap();
+        line.split(", ").find_map(|part| part.strip_suffix(" syncs")).unwrap().parse().unwrap()
+    }
+
+    /// A restart does not show a missing sync, and the simulation has its log in memory.
+    #[tokio::test]
+    async fn votes_entries_and_truncations_are_synced_before_they_are_reported() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = RocksLog::open(folder.path(), Fatal::new()).unwrap();
+        let mut group = log.group(GroupId(1)).unwrap();
+        group.save_vote(&Vote::new(1, 1.into())).await.unwrap();
+        assert_eq!(syncs(&log), 1);
+        let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1.into() }, index: 0 };
+        group.blocking_append([Entry { log_id, payload: EntryPayload::Blank }]).await.unwrap();
+        assert_eq!(syncs(&log), 2);
+        group.truncate_after(None).await.unwrap();
+        assert_eq!(syncs(&log), 3);
+    }
+}

@@ -235,8 +235,8 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::sync::mpsc;
 
-    use ministry_types::kv::Visit;
-    use ministry_types::{LogPosition, SessionId, Term};
+    use ministry_types::kv::{MemoryKv, Visit};
+    use ministry_types::{LogPosition, SessionId, Term, Timestamp};
 
     use super::*;
 
@@ -315,15 +315,62 @@ mod tests {
         assert_eq!(read.await.unwrap().unwrap(), Some(b"found".to_vec()));
     }
 
+    /// A store whose node ends after the first write.
+    #[derive(Default)]
+    struct Crashing {
+        records: MemoryKv,
+        has_written: AtomicBool,
+    }
+
+    impl KvRead for Crashing {
+        fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+            self.records.get(key)
+        }
+
+        fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), KvError> {
+            self.records.scan(from, to, visit)
+        }
+    }
+
+    impl Kv for Crashing {
+        fn write(&self, batch: Batch) -> Result<(), KvError> {
+            let has_ended = self.has_written.swap(true, Ordering::Relaxed);
+            if has_ended { Ok(()) } else { self.records.write(batch) }
+        }
+
+        fn flush(&self) -> Result<(), KvError> {
+            self.records.flush()
+        }
+
+        fn view(&self) -> Box<dyn KvRead + Send> {
+            self.records.view()
+        }
+    }
+
+    fn first_entry(command: &Command) -> Committed {
+        Committed {
+            position: LogPosition { term: Term(1), leader: NodeId([1; 32]), index: LogIndex(1) },
+            body: Body::Commands(vec![Bytes::from(command.encode())]),
+        }
+    }
+
+    /// Otherwise a restart would apply the entry twice, or never.
+    #[test]
+    fn a_crash_does_not_separate_an_entry_from_its_index() {
+        let (kv, epoch, node) = (Arc::new(Crashing::default()), Epoch(1), NodeId([1; 32]));
+        let open = || NamespaceMachine::open(MinistryId(1), Arc::clone(&kv) as _).unwrap();
+        let entry = first_entry(&Command::Reign { epoch, node, time: Timestamp(1) });
+        open().apply(vec![entry]).unwrap();
+        let restarted = open();
+        assert_eq!(restarted.reign(), Some((epoch, node)));
+        assert_eq!(restarted.applied_index(), LogIndex(1));
+    }
+
     #[test]
     fn entries_that_need_the_disk_are_not_applied_on_a_thread_that_must_not_wait() {
         let disk = Arc::new(SlowDisk { answer: Mutex::default() });
         let machine = NamespaceMachine::open(MinistryId(1), disk).unwrap();
         let command = Command::EndSession { epoch: Epoch(1), session: SessionId([1; 16]) };
-        let committed = Committed {
-            position: LogPosition { term: Term(1), leader: NodeId([1; 32]), index: LogIndex(1) },
-            body: Body::Commands(vec![Bytes::from(command.encode())]),
-        };
-        assert!(machine.apply_at_once(&[committed]).unwrap().is_none());
+        assert!(machine.apply_at_once(&[first_entry(&command)]).unwrap().is_none());
     }
 }
