@@ -57,8 +57,8 @@ const LEFT_OUT: &str = "MINISTRY_LEFT_OUT";
 const TRACE: &str = "MINISTRY_TRACE";
 /// Environment variable: additional log lines for the trace.
 const TRACE_ALSO: &str = "MINISTRY_TRACE_ALSO";
-/// Environment variable: a deliberate bug.
-const MUTANT: &str = "MINISTRY_MUTANT";
+/// Environment variable: a deliberate bug of the simulated world. Those of `tests/mutants` have another one.
+const MUTANT: &str = "MINISTRY_WORLD_MUTANT";
 /// Environment variable: a scenario instead of random faults.
 const SCENARIO: &str = "MINISTRY_SCENARIO";
 /// Environment variable: number of seeds.
@@ -398,6 +398,16 @@ fn the_failure_and_the_return_of_a_node_cost_short_pauses() {
 #[test]
 fn an_append_from_before_a_failover_does_not_overwrite_a_later_write() {
     play(Scenario::InterruptedAppend);
+}
+
+#[test]
+fn a_minister_logs_its_writes_before_it_hands_over() {
+    play(Scenario::PlannedSuccession);
+}
+
+#[test]
+fn requests_that_wait_for_a_reclaim_leave_room_for_other_ministries() {
+    play(Scenario::CrowdedReclaim);
 }
 
 #[test]

@@ -2,22 +2,17 @@
 
 mod interrupted_append;
 mod late_writes;
+mod new_minister;
 mod pauses;
+mod programs;
 mod recoveries;
 mod stray_orders;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use ministry_client::NewObject;
-use ministry_transport::{Security, Subject};
-use ministry_types::{InodeId, MapVersion, MinistryId, NodeId};
-use rand::rngs::SmallRng;
+use ministry_types::{MapVersion, MinistryId, NodeId};
 
-use crate::clients::{connect, me};
-use crate::history::Shared;
-use crate::network::Link;
-use crate::operator::Operator;
+use self::programs::{MINISTRIES, create_ministries};
 use crate::run::Run;
 use crate::trace;
 use crate::world::node_count;
@@ -28,8 +23,6 @@ const REPLACED: u64 = 4_000;
 const BOTH_REPLACED: u64 = 1_500;
 /// Timeout for the creation of a dozen ministries on slow disks.
 const FORMS: u64 = 60_000;
-/// Number of ministries in addition to the root ministry.
-const MINISTRIES: usize = 12;
 /// Duration of a sync of a slow disk.
 const SLOW_SYNC: u64 = 30;
 /// How long a cluster without faults is observed.
@@ -62,10 +55,14 @@ pub enum Scenario {
     Pauses,
     /// The minister fails during an append. Another client then writes to the end of the file.
     InterruptedAppend,
+    /// The minister is drained, and a client with unlogged writes stops at that moment.
+    PlannedSuccession,
+    /// More requests wait for a new minister than its node admits. The node also serves another ministry.
+    CrowdedReclaim,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 12] = [
+    const ALL: [Scenario; 14] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -78,6 +75,8 @@ impl Scenario {
         Scenario::UnreachableLearner,
         Scenario::Pauses,
         Scenario::InterruptedAppend,
+        Scenario::PlannedSuccession,
+        Scenario::CrowdedReclaim,
     ];
 
     /// Returns its name for the environment variable.
@@ -95,6 +94,8 @@ impl Scenario {
             Scenario::UnreachableLearner => "unreachable-learner",
             Scenario::Pauses => "pauses",
             Scenario::InterruptedAppend => "interrupted-append",
+            Scenario::PlannedSuccession => "planned-succession",
+            Scenario::CrowdedReclaim => "crowded-reclaim",
         }
     }
 
@@ -118,6 +119,8 @@ impl Scenario {
             Scenario::UnreachableLearner => recoveries::unreachable_learner(run),
             Scenario::Pauses => pauses::play(run),
             Scenario::InterruptedAppend => interrupted_append::play(run),
+            Scenario::PlannedSuccession => new_minister::planned_succession(run),
+            Scenario::CrowdedReclaim => new_minister::crowded_reclaim(run),
         }
     }
 }
@@ -165,11 +168,7 @@ fn slow_orders(run: &mut Run) -> bool {
     if !run.come_up() {
         return false;
     }
-    run.shared.works(true);
-    let shared = run.shared.clone();
-    run.world.start_guest("operator", Subject::Operator, |link, who, rng| {
-        create_ministries(shared, link, who, rng)
-    });
+    create_ministries(run);
     let formed = run.until("the ministries form", FORMS, |run| {
         run.shared.working() == 0 && governed(run) == MINISTRIES + 1
     });
@@ -203,21 +202,4 @@ fn governed(run: &Run) -> usize {
 fn newest_map(run: &Run) -> MapVersion {
     let maps = (0..node_count()).filter_map(|node| run.world.map(node));
     maps.map(|map| map.version).max().unwrap_or_default()
-}
-
-/// Creates ministries for directories of the root.
-async fn create_ministries(shared: Shared, link: Link, security: Arc<Security>, mut rng: SmallRng) {
-    let operator = Operator::new(link.clone(), Arc::clone(&security));
-    let client = connect(link, security, &mut rng).await;
-    for number in 0..MINISTRIES {
-        let name = format!("ministry-{number}");
-        let made =
-            client.create(&me(), InodeId::ROOT, name.as_bytes(), NewObject::directory(0o755)).await;
-        let Ok(attributes) = made else {
-            return trace::breach(format_args!("{name} cannot be made: {made:?}"));
-        };
-        operator.create_ministry(attributes.inode, &name).await;
-    }
-    client.shutdown().await;
-    shared.works(false);
 }

@@ -5,20 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_client::{Caching, Client, FileHandle, OpenFlags};
-use ministry_transport::Security;
+use ministry_client::{Client, FileHandle, OpenFlags};
 use ministry_types::{FsError, InodeId, MinistryId};
 use parking_lot::Mutex;
-use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
-use crate::clients::{WorldClock, connect_by, me};
-use crate::network::{HostId, Link};
+use super::programs::{start, until_working};
+use crate::clients::me;
 use crate::run::Run;
 use crate::trace;
 
-/// Timeout of one step, in milliseconds.
-const STEP: u64 = 10_000;
 /// Size of the file at first, and of each write.
 const BYTES: usize = 8_192;
 /// Number of files, so that the master of one is no member of the ministry.
@@ -93,28 +89,4 @@ async fn check(client: &Client, file: &FileHandle) -> Result<(), FsError> {
         trace::breach(format_args!("the parts of the file are {parts:?}"));
     }
     Ok(())
-}
-
-fn until_working(run: &mut Run, clients: usize) -> bool {
-    run.until("a client ends", STEP, |run| run.shared.working() == clients)
-}
-
-/// Runs a program with a new client without caches.
-fn start<F>(run: &mut Run, name: &str, program: impl FnOnce(Client) -> F + Send + 'static) -> HostId
-where
-    F: Future<Output = Result<Client, FsError>> + Send,
-{
-    let shared = run.shared.clone();
-    shared.works(true);
-    run.world.start_client(
-        name,
-        |link: Link, security: Arc<Security>, mut rng: SmallRng| async move {
-            let clock = Arc::new(WorldClock::default());
-            match program(connect_by(link, security, &mut rng, clock, Caching::None).await).await {
-                Ok(client) => client.shutdown().await,
-                Err(error) => trace::breach(format_args!("a call has failed: {error}")),
-            }
-            shared.works(false);
-        },
-    )
 }

@@ -8,14 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use ministry_client::{Caching, Client, NewObject, OpenFlags};
-use ministry_transport::{Security, Subject};
+use ministry_transport::Security;
 use ministry_types::{FsError, InodeId, MinistryId};
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
+use super::programs::drain;
 use crate::clients::{WorldClock, connect_by, me};
 use crate::network::Link;
-use crate::operator::Operator;
 use crate::run::Run;
 use crate::trace;
 use crate::world::node_count;
@@ -159,13 +159,6 @@ fn find(run: &Run, victim: Victim) -> usize {
 fn is_whole(run: &Run) -> bool {
     let mut groups = run.map().pgs.groups.iter();
     groups.all(|group| group.is_whole() && group.members.first() == Some(&group.master))
-}
-
-fn drain(run: &mut Run, node: usize, draining: bool) {
-    let id = run.world.id(node);
-    run.world.start_guest("operator", Subject::Operator, |link, security, _| async move {
-        Operator::new(link, security).drain(id, draining).await;
-    });
 }
 
 impl Fault {
