@@ -43,6 +43,8 @@ pub struct Ratios {
     pub local: Option<f64>,
     /// Relative to bindfs.
     pub bindfs: Option<f64>,
+    /// Relative to bindfs with its caches.
+    pub bindfs_cached: Option<f64>,
     /// Relative to etcd.
     pub etcd: Option<f64>,
 }
@@ -60,6 +62,8 @@ pub struct Figure {
     pub local: Option<Side>,
     /// A folder on the same disk through bindfs.
     pub bindfs: Option<Side>,
+    /// The same with the caches of bindfs.
+    pub bindfs_cached: Option<Side>,
     /// Puts into etcd by as many callers, if a unit is one name change.
     pub etcd: Option<Side>,
     /// Ministry: the mount, or the client library if the name says so.
@@ -69,20 +73,20 @@ pub struct Figure {
 }
 
 impl Figure {
-    /// Creates a figure for the local folder, bindfs and the mount.
-    pub fn of(name: &'static str, count: usize, unit: &'static str, sides: [Side; 3]) -> Figure {
-        let [local, bindfs, ministry] = sides;
-        Figure::new(name, count, unit, (Some(local), Some(bindfs), None), ministry)
+    /// Creates a figure for the local folder, bindfs without and with its caches, and the mount.
+    pub fn of(name: &'static str, count: usize, unit: &'static str, sides: [Side; 4]) -> Figure {
+        let [local, bindfs, cached, ministry] = sides;
+        Figure::new(name, count, unit, [Some(local), Some(bindfs), Some(cached), None], ministry)
     }
 
     /// Creates a figure for the client library and etcd.
     pub fn beside_etcd(name: &'static str, count: usize, etcd: Side, ministry: Side) -> Figure {
-        Figure::new(name, count, "file", (None, None, Some(etcd)), ministry)
+        Figure::new(name, count, "file", [None, None, None, Some(etcd)], ministry)
     }
 
     /// Adds the result of etcd.
     pub fn with_etcd(self, etcd: Side) -> Figure {
-        let others = (self.local, self.bindfs, Some(etcd));
+        let others = [self.local, self.bindfs, self.bindfs_cached, Some(etcd)];
         Figure::new(self.name, self.count as usize, self.unit, others, self.ministry)
     }
 
@@ -90,13 +94,19 @@ impl Figure {
         name: &'static str,
         count: usize,
         unit: &'static str,
-        others: (Option<Side>, Option<Side>, Option<Side>),
+        others: [Option<Side>; 4],
         ministry: Side,
     ) -> Figure {
-        let (local, bindfs, etcd) = others;
+        let [local, bindfs, bindfs_cached, etcd] = others;
         let by = |side: &Option<Side>| side.as_ref().map(|side| ministry.rate / side.rate);
-        let ratios = Ratios { local: by(&local), bindfs: by(&bindfs), etcd: by(&etcd) };
-        Figure { name, count: count as u64, unit, local, bindfs, etcd, ministry, ratios }
+        let ratios = Ratios {
+            local: by(&local),
+            bindfs: by(&bindfs),
+            bindfs_cached: by(&bindfs_cached),
+            etcd: by(&etcd),
+        };
+        let count = count as u64;
+        Figure { name, count, unit, local, bindfs, bindfs_cached, etcd, ministry, ratios }
     }
 }
 
@@ -129,13 +139,13 @@ fn optional(value: Option<f64>) -> String {
     value.map_or_else(|| "-".to_owned(), number)
 }
 
-const WIDTHS: [usize; 12] = [36, 7, 7, 7, 7, 7, 6, 6, 6, 6, 6, 6];
-const HEAD: [&str; 12] = [
-    "", "unit", "local", "bindfs", "etcd", "minist.", "p50", "p99", "bi.p50", "/local", "/bind.",
-    "/etcd",
+const WIDTHS: [usize; 14] = [36, 7, 7, 7, 7, 7, 7, 6, 6, 6, 6, 6, 6, 6];
+const HEAD: [&str; 14] = [
+    "", "unit", "local", "bindfs", "cached", "etcd", "minist.", "p50", "p99", "bi.p50", "/local",
+    "/bind.", "/cach.", "/etcd",
 ];
 
-fn row(f: &mut fmt::Formatter<'_>, cells: [String; 12]) -> fmt::Result {
+fn row(f: &mut fmt::Formatter<'_>, cells: [String; 14]) -> fmt::Result {
     for (place, (cell, width)) in cells.iter().zip(WIDTHS).enumerate() {
         match place {
             0 => write!(f, "{cell:<width$}")?,
@@ -154,6 +164,7 @@ impl fmt::Display for Figure {
             format!("{}/s", self.unit),
             rate(&self.local),
             rate(&self.bindfs),
+            rate(&self.bindfs_cached),
             rate(&self.etcd),
             number(self.ministry.rate),
             optional(self.ministry.p50_ms),
@@ -161,6 +172,7 @@ impl fmt::Display for Figure {
             optional(self.bindfs.as_ref().and_then(|side| side.p50_ms)),
             optional(self.ratios.local),
             optional(self.ratios.bindfs),
+            optional(self.ratios.bindfs_cached),
             optional(self.ratios.etcd),
         ];
         row(f, cells)
@@ -176,7 +188,7 @@ impl fmt::Display for Report {
         }
         writeln!(
             f,
-            "\nrates; p50 and p99 in milliseconds a call, of Ministry (bi.p50: of bindfs);\n\
+            "\nrates (cached: bindfs with its caches); p50 and p99 in milliseconds a call, of Ministry (bi.p50: of bindfs);\n\
              then Ministry's rate by each of the others'\n"
         )?;
         for target in &self.targets {

@@ -116,7 +116,7 @@ fn main() -> Result<()> {
     }
     let context = context::collect(places.local(), before);
     let targets = targets::reached(&figures);
-    let report = Report { schema: 2, quick: options.quick, context, figures, targets };
+    let report = Report { schema: 3, quick: options.quick, context, figures, targets };
     if options.json {
         println!("{}", serde_json::to_string_pretty(&report)?);
     } else {

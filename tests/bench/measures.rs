@@ -172,7 +172,7 @@ pub fn figures<const N: usize>(
         }
     }
     let figure = |((name, count, unit), sides): ((_, _, _), Vec<Side>)| {
-        Figure::of(name, count, unit, sides.try_into().expect("three places"))
+        Figure::of(name, count, unit, sides.try_into().expect("four places"))
     };
     titles.into_iter().zip(of_title).map(figure).collect()
 }

@@ -1,4 +1,4 @@
-//! The compared systems: a local folder, bindfs, the mount of a cluster, etcd.
+//! The compared systems: a local folder, bindfs without and with its caches, the mount of a cluster, etcd.
 //!
 //! All use the same disk. Dropping this stops and removes everything.
 
@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use ministry_tests::process::Spawner;
 use ministry_tests::{Cluster, Plan};
 
-use crate::bindfs::Bindfs;
+use crate::bindfs::{Bindfs, Caches};
 use crate::etcd::Etcd;
 use crate::figures::Side;
 use crate::library::Library;
@@ -28,13 +28,10 @@ pub struct Places {
 }
 
 impl Places {
-    /// Starts a cluster of five nodes with two mounts, and mounts a folder twice with bindfs.
+    /// Starts a cluster of five nodes with two mounts, and bindfs.
     pub fn new() -> Places {
         let cluster = Cluster::with(Plan { mounts: 2, ..Plan::default() });
         let local = cluster.scratch().join("local");
-        for folder in [local.clone(), cluster.scratch().join("below")] {
-            std::fs::create_dir(folder).expect("a folder");
-        }
         let mut places = Places {
             cluster,
             mounts: [0, 1],
@@ -44,6 +41,9 @@ impl Places {
             library: None,
             puts: Vec::new(),
         };
+        for folder in places.on_disk() {
+            std::fs::create_dir(folder).expect("a folder");
+        }
         places.start_bindfs();
         places
     }
@@ -51,11 +51,11 @@ impl Places {
     fn start_bindfs(&mut self) {
         let scratch = self.cluster.scratch();
         self.bindfs.clear();
-        for number in 0..2 {
-            let path = scratch.join(format!("bindfs-{number}"));
-            let log = scratch.join(format!("bindfs-{number}.log"));
-            let one = Bindfs::start(&self.spawner, &self.below(), &path, &log);
-            self.bindfs.push(one);
+        let [_, plain, cached] = self.on_disk();
+        for (below, caches) in [(&plain, Caches::Off), (&plain, Caches::Off), (&cached, Caches::On)]
+        {
+            let path = scratch.join(format!("bindfs-{}", self.bindfs.len()));
+            self.bindfs.push(Bindfs::start(&self.spawner, below, &path, caches));
         }
     }
 
@@ -64,26 +64,23 @@ impl Places {
         &self.local
     }
 
-    /// Returns the folder below bindfs.
-    pub fn below(&self) -> PathBuf {
-        self.cluster.scratch().join("below")
+    /// Returns the local folder, and the folders below bindfs without and with its caches.
+    pub fn on_disk(&self) -> [PathBuf; 3] {
+        let [plain, cached] =
+            ["below", "below-cached"].map(|name| self.cluster.scratch().join(name));
+        [self.local.clone(), plain, cached]
     }
 
-    /// Returns the local folder, bindfs and the mount.
-    pub fn all(&self) -> [PathBuf; 3] {
-        [self.local.clone(), self.bindfs[0].path().into(), self.mount().into()]
+    /// Returns the local folder, bindfs without and with its caches, and the mount.
+    pub fn all(&self) -> [PathBuf; 4] {
+        self.twice().map(|[first, _]| first)
     }
 
-    /// Returns two paths to the same files on each system: for bindfs and Ministry, two mounts.
-    pub fn twice(&self) -> [[PathBuf; 2]; 3] {
-        let bindfs = [0, 1].map(|number: usize| self.bindfs[number].path().to_owned());
+    /// Returns two paths to the same files on each system: two mounts, if these see each other's changes at once.
+    pub fn twice(&self) -> [[PathBuf; 2]; 4] {
+        let bindfs = |numbers: [usize; 2]| numbers.map(|number| self.bindfs[number].path().into());
         let mounts = self.mounts.map(|number| self.cluster.mount(number).to_owned());
-        [[self.local.clone(), self.local.clone()], bindfs, mounts]
-    }
-
-    /// Returns the first mount.
-    pub fn mount(&self) -> &Path {
-        self.cluster.mount(self.mounts[0])
+        [[self.local.clone(), self.local.clone()], bindfs([0, 1]), bindfs([2, 2]), mounts]
     }
 
     /// Drops all caches: replaces the mounts of the cluster, and clears the kernel's caches of the

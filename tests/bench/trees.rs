@@ -53,7 +53,7 @@ pub fn unpack(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
 /// Measures a listing, and one with the attributes of each entry, as `ls -l`.
 pub fn list(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
     let count = sizes.listed;
-    for top in [places.local().to_owned(), places.below()] {
+    for top in places.on_disk() {
         std::fs::create_dir(top.join("long"))?;
         for number in 0..count {
             File::create_new(top.join(format!("long/file-{number}")))?;
@@ -68,7 +68,7 @@ pub fn list(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
         let attributes = once(count, || listed(&folder, count, true))?;
         sides.push([names, attributes]);
     }
-    for top in [places.local().to_owned(), places.below()] {
+    for top in places.on_disk() {
         std::fs::remove_dir_all(top.join("long"))?;
     }
     places.library()?.empty("long", count, CALLERS)?;
