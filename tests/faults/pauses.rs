@@ -19,6 +19,8 @@ use crate::{GOING_ON, Seed};
 const LASTS: Duration = Duration::from_secs(2);
 /// Longer pauses are printed with the orders of the president.
 const GOAL: Duration = Duration::from_secs(1);
+/// Number of these orders.
+const ORDERS_SHOWN: usize = 5;
 /// Rounds after which a new cluster is started, because the load and its verification grow.
 const ROUNDS_PER_CLUSTER: u64 = 10;
 
@@ -113,8 +115,11 @@ fn measure(fault: Fault, rounds: u64, loop_disks: bool, seed: &mut Seed) -> Vec<
         if pause >= GOAL {
             let after = at.saturating_duration_since(began);
             println!("{name} waited for {pause:.2?}, from {after:.2?} after the fault began");
-            let events = cluster.ctl(&["events"]);
-            events.ok().lines().rev().take(12).for_each(|event| println!("{event}"));
+            let answer = cluster.json(&["events"]);
+            let events = answer["events"].as_array().expect("a list");
+            for event in &events[events.len().saturating_sub(ORDERS_SHOWN)..] {
+                println!("  {} {}: {}", event["time"], event["text"], event["reason"]);
+            }
         }
         pauses.push(pause);
         cluster.wait_until_serving();
