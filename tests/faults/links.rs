@@ -20,10 +20,7 @@ const HEALED: Duration = Duration::from_secs(30);
 /// Cuts a node from two others. The node `spared` is none of them.
 fn cut_two(cluster: &Cluster, node: usize, spared: usize) {
     let is_other = |other: &usize| ![node, spared].contains(other);
-    for other in (0..cluster.nodes()).filter(is_other).take(2) {
-        cluster.network().cut(node, other);
-        cluster.network().cut(other, node);
-    }
+    cluster.network().separate(node, (0..cluster.nodes()).filter(is_other).take(2));
 }
 
 #[test]
@@ -57,7 +54,7 @@ fn programs_go_on_while_links_are_cut() {
         ("a node reaches no other node, but is reached", |cluster, seed| {
             let node = seed.millis(0..5).as_millis() as usize;
             let others = (0..cluster.nodes()).filter(|other| *other != node);
-            others.for_each(|other| cluster.network().cut(node, other));
+            cluster.network().cut(others.map(|other| (node, other)));
             node
         }),
         ("a minister and two nodes do not reach each other", |cluster, _| {

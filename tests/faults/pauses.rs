@@ -76,10 +76,8 @@ fn kill(cluster: &mut Cluster, node: usize) {
 
 fn cut(cluster: &mut Cluster, node: usize) {
     let president = cluster.president();
-    for other in (0..cluster.nodes()).filter(|other| ![node, president].contains(other)) {
-        cluster.network().cut(node, other);
-        cluster.network().cut(other, node);
-    }
+    let others = (0..cluster.nodes()).filter(|other| ![node, president].contains(other));
+    cluster.network().separate(node, others);
     sleep(LASTS);
     cluster.network().heal();
 }

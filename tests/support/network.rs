@@ -28,6 +28,13 @@ fn ip(arguments: &str) {
     Program::new("ip").args(arguments.split(' ')).ok();
 }
 
+/// Runs `ip` several times from one process. A child of the test closes the test's files when it starts, and that waits for
+/// the mount. With a child for each link, the next link would be cut only after a failover.
+fn ip_at_once(calls: impl IntoIterator<Item = String>) {
+    let lines: Vec<String> = calls.into_iter().map(|arguments| format!("ip {arguments}")).collect();
+    Program::script(&lines.join("\n")).ok();
+}
+
 impl Network {
     /// Moves this thread and its children into a new network namespace, and connects the namespaces of
     /// the nodes with it. Needs root, and [`sandbox::enter_mount_namespace`] before.
@@ -76,10 +83,17 @@ impl Network {
         ip(&format!("link set v{node} down"));
     }
 
-    /// Loses what one node sends to another. The other direction works.
-    pub fn cut(&self, from: usize, to: usize) {
-        let to = Network::address(to);
-        ip(&format!("-n n{from} neigh replace {to} lladdr {NOWHERE} dev eth0 nud permanent"));
+    /// Loses what the first node of each pair sends to the second. The other direction works.
+    pub fn cut(&self, links: impl IntoIterator<Item = (usize, usize)>) {
+        ip_at_once(links.into_iter().map(|(from, to)| {
+            let to = Network::address(to);
+            format!("-n n{from} neigh replace {to} lladdr {NOWHERE} dev eth0 nud permanent")
+        }));
+    }
+
+    /// Cuts a node from others, in both directions.
+    pub fn separate(&self, node: usize, others: impl IntoIterator<Item = usize>) {
+        self.cut(others.into_iter().flat_map(|other| [(node, other), (other, node)]));
     }
 
     /// Loses what the test, its mounts and `ministryctl` send to a node.
