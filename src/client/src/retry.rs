@@ -138,4 +138,12 @@ mod tests {
         let followed: Vec<_> = (0..3).map(|_| backoff.follow_hint()).collect();
         assert_eq!(followed, [true, true, false]);
     }
+
+    #[test]
+    fn clients_that_fail_together_retry_at_different_times() {
+        let first = |seed| Backoff::new().wait(&Mutex::new(SmallRng::seed_from_u64(seed)));
+        let waits: Vec<_> = (0..100).map(first).collect();
+        let spread = *waits.iter().max().unwrap() - *waits.iter().min().unwrap();
+        assert!(spread > WAIT_MIN / 3, "{spread:?}");
+    }
 }

@@ -119,6 +119,7 @@ struct Inner {
     replicas: Mutex<BTreeMap<MinistryId, Replica>>,
     faults: Mutex<VecDeque<Fault>>,
     lost_replies: Mutex<BTreeMap<Call, usize>>,
+    answered: Mutex<BTreeMap<Call, usize>>,
     answers_unlogged: AtomicBool,
     denies_recalls: AtomicBool,
     loses_reclaimed: AtomicBool,
@@ -156,6 +157,7 @@ impl Cluster {
             replicas: Mutex::default(),
             faults: Mutex::default(),
             lost_replies: Mutex::default(),
+            answered: Mutex::default(),
             answers_unlogged: AtomicBool::new(false),
             denies_recalls: AtomicBool::new(false),
             loses_reclaimed: AtomicBool::new(false),
@@ -334,7 +336,13 @@ impl Cluster {
         if is_lost {
             std::future::pending::<()>().await;
         }
+        *self.inner.answered.lock().entry(call).or_default() += 1;
         reply
+    }
+
+    /// Returns how many replies to a call were not lost.
+    pub fn answered(&self, call: Call) -> usize {
+        self.inner.answered.lock().get(&call).copied().unwrap_or(0)
     }
 
     /// Returns the number of faults that were not applied yet.

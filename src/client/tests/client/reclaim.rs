@@ -76,6 +76,26 @@ async fn nothing_is_answered_before_the_writes_of_an_ended_session_are_told() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_append_does_not_use_the_turn_of_a_replaced_minister() {
+    let cluster = Cluster::start();
+    let (creator, _) = cluster.client().await;
+    let file = open(&creator).await;
+    creator.write(&file, 0, Bytes::from(vec![7; 2 * INLINE_BYTES_MAX])).await.unwrap();
+
+    let (client, _) = cluster.client().await;
+    let flags = OpenFlags { append: true, ..OpenFlags::READ_WRITE };
+    let (_, file) = client.create_and_open(&root(), ROOT, b"f", 0o644, flags, false).await.unwrap();
+    // The append has its turn, and then waits for its write right.
+    cluster.lose_replies(Call::WriteRights, 1);
+    tokio::join!(write(&client, &file), async {
+        tokio::time::sleep(ATTEMPT_TIMEOUT / 2).await;
+        assert_eq!(cluster.answered(Call::AppendTurn), 1);
+        replace_minister(&cluster);
+    });
+    assert_eq!(cluster.answered(Call::AppendTurn), 2, "the next minister may give the turn again");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_reply_of_any_call_may_be_lost() {
     let cluster = Cluster::start();
     cluster.answer_unlogged();
