@@ -65,10 +65,17 @@ struct FrameBuffer(Vec<u8>);
 impl Flavor for FrameBuffer {
     type Output = Vec<u8>;
 
+    // Called for each byte of an id, from other crates.
+    #[inline]
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.try_extend(&[byte])
+        if self.0.len() >= CONTROL_FRAME_BYTES_MAX {
+            return Err(postcard::Error::SerializeBufferFull);
+        }
+        self.0.push(byte);
+        Ok(())
     }
 
+    #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         if self.0.len() + bytes.len() > CONTROL_FRAME_BYTES_MAX {
             return Err(postcard::Error::SerializeBufferFull);
