@@ -34,6 +34,7 @@ pub(super) async fn block(
     let in_sync = shared.in_sync_slaves(object.pg, since);
     let mut members = shared.slaves_for_levelling(object.pg, since);
     members.sort_by_key(|node| !in_sync.contains(node));
+    let mut unconfirmed = 0;
     for node in members {
         let action = DataAction::Fetch { offset, length: BLOCK_BYTES as u32 };
         let request = DataRequest {
@@ -53,6 +54,7 @@ pub(super) async fn block(
         if !in_sync.contains(&node)
             && !shared.local.is_original(object, block, copy.clone()).await?
         {
+            unconfirmed += 1;
             continue;
         }
         shared.effects.forget(object);
@@ -62,7 +64,8 @@ pub(super) async fn block(
         metrics::counter!("ministry_storekeeper_repaired_blocks_total").increment(1);
         return Ok(true);
     }
-    tracing::error!(inode = %object.inode, block, "no member has a good copy of a damaged block");
+    tracing::error!(inode = %object.inode, block, unconfirmed,
+        "no member has a good copy of a damaged block");
     Ok(false)
 }
 
