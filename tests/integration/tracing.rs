@@ -114,6 +114,7 @@ fn a_profile_shows_the_operations_of_a_mount_and_their_waits() {
     let number = |value: &Value| value.as_f64().unwrap();
     assert!(number(&syncs["waits"]["storage"]) <= number(&syncs["seconds"]), "{syncs}");
     assert!(number(&syncs["p50_seconds"]) <= 1.02 * number(&profile["slowest"][0]["seconds"]));
+    assert_eq!(profile["leases"]["write"], 1, "the file is being written: {profile}");
     let refused = cluster.plain_ctl().args(["profile", text(&cluster.scratch())]).fails();
     assert!(refused.err.contains("is not a mount point of Ministry"), "{refused}");
 }

@@ -250,6 +250,15 @@ impl DataCache {
         self.inner.lock().files.contains_key(&inode)
     }
 
+    /// Returns the bytes of a file that may be cached.
+    pub fn allowed(&self, inode: InodeId) -> Regions {
+        match self.inner.lock().files.get(&inode).map(|file| &file.part) {
+            None => Regions::default(),
+            Some(None) => Regions::from(0..u64::MAX),
+            Some(Some(part)) => part.regions.clone(),
+        }
+    }
+
     /// Removes files, because their leases end.
     pub fn forbid(&self, inodes: &[InodeId]) {
         let mut inner = self.inner.lock();

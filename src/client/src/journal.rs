@@ -277,6 +277,17 @@ impl Journal {
         self.is_on && self.inner.lock().here.contains(&inode)
     }
 
+    /// Returns whether an inode is here, and certainly nobody else has used it.
+    pub fn changes(&self, inode: InodeId) -> bool {
+        let inner = self.inner.lock();
+        inner.here.contains(&inode) && !inner.is_doubtful
+    }
+
+    /// Returns the inodes that are here.
+    pub fn inodes(&self) -> Vec<InodeId> {
+        self.inner.lock().here.iter().copied().collect()
+    }
+
     /// Allows to cache the data of a file, if it is here. Returns whether it may be cached.
     pub fn allow_data(&self, inode: InodeId, cache: &RecordCache) -> bool {
         if !self.is_on {

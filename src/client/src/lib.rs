@@ -40,6 +40,7 @@
 //! | `write_behind` | written data that storage does not have yet |
 //! | `verifiers` | unsynced data that storage may have lost |
 //! | `leases` | who has leases on an object, for operators |
+//! | `held_leases` | the leases that this client relies on |
 //! | `reports` | batches of write reports to the minister |
 //! | `retry` | outcomes of an attempt, and backoff |
 //! | [`data_path`], [`file_data`] | the chunks of files, on storage nodes |
@@ -72,6 +73,7 @@ pub mod write;
 
 mod calls;
 mod data_cache;
+mod held_leases;
 mod leases;
 mod map_cache;
 mod reachability;
@@ -93,6 +95,7 @@ mod write_rights;
 
 pub use client::{Caching, Client, ClientConfig, ConnectError, DataSetup};
 pub use file_data::FileData;
+pub use held_leases::{HeldLease, HeldLeases, LeaseCounts};
 pub use locks::{LockRequest, WaitFor};
 pub use ministry_transport::trace;
 pub use names::{Listing, NewMode, NewObject};

@@ -383,6 +383,18 @@ impl RecordCache {
         self.inner.lock().inodes.get(&inode).is_some_and(|cached| cached.inode.is_some())
     }
 
+    /// Returns whether [`RecordCache::answer`] would use the record of an inode.
+    pub fn answers_about(&self, inode: InodeId) -> bool {
+        let inner = self.inner.lock();
+        let is_usable = |cached: &Cached| cached.inode.is_some() && cached.changes == 0;
+        inner.reign.is_some() && inner.inodes.get(&inode).is_some_and(is_usable)
+    }
+
+    /// Returns the number of cached inodes.
+    pub fn inode_count(&self) -> usize {
+        self.inner.lock().inodes.len()
+    }
+
     /// Returns the data cache.
     pub fn data(&self) -> Arc<DataCache> {
         Arc::clone(&self.inner.lock().data)

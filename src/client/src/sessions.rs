@@ -282,6 +282,11 @@ impl Sessions {
         self.leases.lasts(session.id)
     }
 
+    /// Returns the sessions for which [`Sessions::is_reliable`] holds.
+    pub fn reliable(&self) -> Vec<Arc<Session>> {
+        self.table.lock().values().filter(|session| self.is_reliable(session)).cloned().collect()
+    }
+
     /// Does some work while the lease on a session is valid. Checks that before each poll, because the process
     /// may have been stopped in between. `None`: the lease has expired, and the work was dropped.
     pub async fn while_reliable<F: Future>(&self, session: &Session, work: F) -> Option<F::Output> {

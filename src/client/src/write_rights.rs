@@ -300,6 +300,20 @@ impl WriteRights {
         }
     }
 
+    /// Returns the bytes of a file that a change may begin to write, and whether the client has them for itself.
+    pub fn usable(&self, inode: InodeId) -> (Regions, bool) {
+        let inner = self.inner.lock();
+        let right =
+            inner.rights.get(&inode).filter(|right| right.is_declared && inner.reign.is_some());
+        let Some(Right { regions, alone, .. }) = right else { return (Regions::default(), false) };
+        (regions.clone().unwrap_or_else(|| WHOLE_FILE.into()), alone.is_some())
+    }
+
+    /// Returns the files with a right.
+    pub fn inodes(&self) -> Vec<InodeId> {
+        self.inner.lock().rights.keys().copied().collect()
+    }
+
     /// Records that a program has closed a file.
     pub fn closed(&self, inode: InodeId) {
         if let Some(right) = self.inner.lock().rights.get_mut(&inode) {

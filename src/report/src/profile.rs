@@ -16,6 +16,20 @@ pub struct ProfileOut {
     pub operations: Vec<OperationOut>,
     /// The slowest calls, slowest first.
     pub slowest: Vec<CallOut>,
+    /// The leases of the mount at the end.
+    #[serde(default)]
+    pub leases: LeaseCountsOut,
+}
+
+/// Numbers of objects, by what a mount may do with them. An object can count more than once.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseCountsOut {
+    /// Objects whose attributes are cached.
+    pub read: usize,
+    /// Files with a right to change their data.
+    pub write: usize,
+    /// Objects that the mount changes before it tells the minister.
+    pub own: usize,
 }
 
 /// All calls of one operation.

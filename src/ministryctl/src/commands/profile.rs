@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use ministry_report::profile::{ProfileOut, WaitsOut};
+use ministry_report::profile::{LeaseCountsOut, ProfileOut, WaitsOut};
 
 use super::print;
 use crate::cli::{Global, ProfileArgs};
@@ -23,7 +23,12 @@ pub async fn run(global: &Global, args: &ProfileArgs) -> Result<(), Failure> {
 
 fn page(profile: &ProfileOut) -> String {
     let calls: u64 = profile.operations.iter().map(|operation| operation.calls).sum();
-    let head = format!("{calls} calls were answered in {:.1} s\n", profile.seconds);
+    let LeaseCountsOut { read, write, own } = profile.leases;
+    let head = format!(
+        "{calls} calls were answered in {:.1} s\n\
+         leases at the end: {read} objects cached, {write} files to write, {own} objects of its own\n",
+        profile.seconds
+    );
     if calls == 0 {
         return head;
     }

@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use ministry_client::trace::Waits;
+use ministry_client::{HeldLeases, LeaseCounts};
 use ministry_fuse::profile::{Profile, Profiler};
-use ministry_report::profile::{CallOut, OperationOut, ProfileOut};
+use ministry_report::profile::{CallOut, LeaseCountsOut, OperationOut, ProfileOut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
@@ -36,7 +37,11 @@ pub struct ProfileSocket {
 
 impl ProfileSocket {
     /// Serves profiles of the mount with this device number.
-    pub fn serve(device: &str, profiler: Arc<Profiler>) -> Option<ProfileSocket> {
+    pub fn serve(
+        device: &str,
+        profiler: Arc<Profiler>,
+        leases: HeldLeases,
+    ) -> Option<ProfileSocket> {
         let path = path_of(device)?;
         // A mount that was killed has left its socket.
         let _ = std::fs::remove_file(&path);
@@ -54,7 +59,7 @@ impl ProfileSocket {
                     continue;
                 };
                 while answers.try_join_next().is_some() {}
-                answers.spawn(answer(stream, Arc::clone(&profiler)));
+                answers.spawn(answer(stream, Arc::clone(&profiler), leases.clone()));
             }
         });
         Some(ProfileSocket { path, _task: task })
@@ -67,21 +72,25 @@ impl Drop for ProfileSocket {
     }
 }
 
-async fn answer(mut stream: UnixStream, profiler: Arc<Profiler>) -> io::Result<()> {
+async fn answer(
+    mut stream: UnixStream,
+    profiler: Arc<Profiler>,
+    leases: HeldLeases,
+) -> io::Result<()> {
     let is_allowed = stream.peer_cred()?.uid() == rustix::process::geteuid().as_raw();
     let answer = if !is_allowed {
         Err("only the user who has mounted it can profile a mount")
     } else if let Some(recording) = profiler.begin() {
         let began = Instant::now();
         let _end = stream.read(&mut [0]).await?;
-        Ok(summary(&recording.end(), began.elapsed()))
+        Ok(summary(&recording.end(), began.elapsed(), leases.counts()))
     } else {
         Err("another profile of this mount is running: try again when it has ended")
     };
     stream.write_all(&serde_json::to_vec(&answer)?).await
 }
 
-fn summary(profile: &Profile, time: Duration) -> ProfileOut {
+fn summary(profile: &Profile, time: Duration, leases: LeaseCounts) -> ProfileOut {
     let waits = |waits: &Waits| {
         waits.stages().map(|(word, time)| (word.to_owned(), time.as_secs_f64())).collect()
     };
@@ -104,7 +113,8 @@ fn summary(profile: &Profile, time: Duration) -> ProfileOut {
         errno: one.errno,
         waits: waits(&one.waits),
     });
-    ProfileOut { seconds: time.as_secs_f64(), operations, slowest: slowest.collect() }
+    let leases = LeaseCountsOut { read: leases.read, write: leases.write, own: leases.own };
+    ProfileOut { seconds: time.as_secs_f64(), operations, slowest: slowest.collect(), leases }
 }
 
 /// Profiles the mount on `directory` until `end` completes. Then waits up to `patience` for the answer.

@@ -185,7 +185,7 @@ async fn mount_and_wait(
         .context("cannot start the mount")?
         .map_err(explain)?;
     let presence = Presence::announce(mount.device());
-    let profiles = ProfileSocket::serve(mount.device(), mount.profiler());
+    let profiles = ProfileSocket::serve(mount.device(), mount.profiler(), client.held_leases());
     tracing::info!(path = %mount.path().display(), device = mount.device(), "mounted");
     if reporting {
         background::report_mounted();
