@@ -20,7 +20,7 @@
 //! If the last node that was in sync is wiped, all changes since the next one left may be undone.
 //!
 //! A flipped bit is never served, unless all nodes lose power before it is found: recovery takes it for an unsynced
-//! change. A page may become unreadable if a bit flips while no other node is in sync.
+//! change. A page may become unreadable if a bit flips while no other node is in sync. Then a change of a part of its block fails too.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -359,6 +359,12 @@ impl Files {
             // A part of it may be done.
             Err(FsError::NoSpace) if self.full_until.is_some() => {
                 self.counts.without_space += 1;
+                return false;
+            }
+            // The rest of a damaged block is needed for its checksum.
+            Err(FsError::Damaged)
+                if self.all[file].may_be_damaged && self.all[file].is_unaligned() =>
+            {
                 return false;
             }
             // Changes in an own directory are lost with the session, possibly with the creation of the file.
