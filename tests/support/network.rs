@@ -28,8 +28,8 @@ fn ip(arguments: &str) {
     Program::new("ip").args(arguments.split(' ')).ok();
 }
 
-/// Runs `ip` several times from one process. A child of the test closes the test's files when it starts, and that waits for
-/// the mount. With a child for each link, the next link would be cut only after a failover.
+/// Runs `ip` several times from one process. While a mount waits for a failover, starting a child has taken up to 0.8 s,
+/// probably because it closes the test's files. With a child for each link, the next link was cut only after that.
 fn ip_at_once(calls: impl IntoIterator<Item = String>) {
     let lines: Vec<String> = calls.into_iter().map(|arguments| format!("ip {arguments}")).collect();
     Program::script(&lines.join("\n")).ok();
