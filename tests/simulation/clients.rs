@@ -12,6 +12,8 @@ use ministry_types::{Caller, FileKind, FsError, InodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, RngCore, SeedableRng};
 use std::sync::Arc;
+use tokio::spawn;
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::appends;
@@ -20,9 +22,11 @@ use crate::history::{Directory, History, Item, Listing, Name, REGISTER_WRITER, S
 use crate::locks;
 use crate::network::{Link, address};
 use crate::operator::Operator;
+use crate::oracle;
 use crate::shelf::{self, Shelf};
 use crate::trace;
 use crate::trees;
+use crate::workloads::Workload;
 use crate::world::node_count;
 
 /// Parallel tasks of one client that make changes.
@@ -70,7 +74,10 @@ pub async fn connect_by(
             cache,
         };
         match Client::connect(config).await {
-            Ok(client) => return client,
+            Ok(client) => {
+                oracle::watch(&client);
+                return client;
+            }
             Err(error) => trace::note(format_args!("not connected: {error}")),
         }
         sleep(AGAIN).await;
@@ -146,56 +153,20 @@ pub async fn work(
     shared.with(|history| history.write_later[number] = cache == Caching::Full);
     let clock = Arc::new(WorldClock { drift: rng.random_range(-DRIFT_MAX..=DRIFT_MAX) });
     let client = connect_by(link.clone(), security.clone(), &mut rng, clock.clone(), cache).await;
-    let mut connect = async || {
-        connect_by(link.clone(), security.clone(), &mut rng, clock.clone(), Caching::Full).await
-    };
-    let (writer, unpacker) = (connect().await, connect().await);
     if rng.random_bool(0.2) {
         // A few records, so that leases are given up all the time.
         client.set_cache_size(3_000);
     }
     let mut tasks = Vec::new();
-    for worker in 0..WORKERS {
-        let worker = Worker {
-            name: format!("{number}.{worker}"),
-            client_number: number,
-            shared: shared.clone(),
-            client: client.clone(),
-            rng: SmallRng::seed_from_u64(rng.next_u64()),
-            items: Vec::new(),
-        };
-        tasks.push(tokio::spawn(worker.run()));
-    }
-    match number {
-        0 => tasks.push(tokio::spawn(move_token(shared.clone(), client.clone()))),
-        REGISTER_WRITER => tasks.push(tokio::spawn(write_register(shared.clone(), client.clone()))),
-        _ => {}
-    }
-    let common = files::write_common(
-        (number, clients),
-        shared.clone(),
-        client.clone(),
-        SmallRng::from_rng(&mut rng),
-    );
-    tasks.push(tokio::spawn(common));
-    for slot in (number..files::FILES).step_by(clients) {
-        let rng = SmallRng::seed_from_u64(rng.next_u64());
-        tasks.push(tokio::spawn(files::write(slot, shared.clone(), client.clone(), rng)));
-    }
-    let reader = files::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
-    tasks.push(tokio::spawn(reader));
-    let appender =
-        appends::work(number, shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
-    tasks.push(tokio::spawn(appender));
-    let writer = shelf::write(number, shared.clone(), writer, SmallRng::from_rng(&mut rng));
-    let reader = shelf::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
-    tasks.extend([tokio::spawn(writer), tokio::spawn(reader)]);
-    let writer = trees::write(number, shared.clone(), unpacker, SmallRng::from_rng(&mut rng));
-    let reader = trees::read(shared.clone(), client.clone(), SmallRng::from_rng(&mut rng));
-    tasks.extend([tokio::spawn(writer), tokio::spawn(reader)]);
-    for owner in 0..locks::OWNERS {
-        let rng = SmallRng::from_rng(&mut rng);
-        tasks.push(tokio::spawn(locks::work(owner, shared.clone(), client.clone(), rng)));
+    for workload in shared.with(|history| history.workloads.clone()) {
+        let mut further = None;
+        if matches!(workload, Workload::Shelf | Workload::Trees) {
+            let (link, security) = (link.clone(), security.clone());
+            further =
+                Some(connect_by(link, security, &mut rng, clock.clone(), Caching::Full).await);
+        }
+        let writer = further.as_ref().unwrap_or(&client);
+        tasks.extend(start(workload, (number, clients), &shared, (&client, writer), &mut rng));
     }
     for ended in join_all(tasks).await {
         assert!(ended.is_ok(), "a task of a client ends in order");
@@ -203,6 +174,61 @@ pub async fn work(
     client.shutdown().await;
     trace::note("the client has ended");
     shared.works(false);
+}
+
+/// Starts the tasks of one client for a workload. `writer`: the client itself, or a further one for this workload.
+fn start(
+    workload: Workload,
+    (number, clients): (usize, usize),
+    shared: &Shared,
+    (client, writer): (&Client, &Client),
+    rng: &mut SmallRng,
+) -> Vec<JoinHandle<()>> {
+    let mut rng = || SmallRng::from_rng(rng);
+    let (shared, client) = (|| shared.clone(), || client.clone());
+    let mut tasks = Vec::new();
+    match workload {
+        Workload::Names => {
+            for worker in 0..WORKERS {
+                let worker = Worker {
+                    name: format!("{number}.{worker}"),
+                    client_number: number,
+                    shared: shared(),
+                    client: client(),
+                    rng: rng(),
+                    items: Vec::new(),
+                };
+                tasks.push(spawn(worker.run()));
+            }
+            match number {
+                0 => tasks.push(spawn(move_token(shared(), client()))),
+                REGISTER_WRITER => tasks.push(spawn(write_register(shared(), client()))),
+                _ => {}
+            }
+        }
+        Workload::Files => {
+            let slots = (number..files::FILES).step_by(clients);
+            tasks.extend(slots.map(|slot| spawn(files::write(slot, shared(), client(), rng()))));
+            tasks.push(spawn(files::read(shared(), client(), rng())));
+        }
+        Workload::CommonFile => {
+            tasks.push(spawn(files::write_common((number, clients), shared(), client(), rng())));
+        }
+        Workload::Appends => tasks.push(spawn(appends::work(number, shared(), client(), rng()))),
+        Workload::Shelf => {
+            tasks.push(spawn(shelf::write(number, shared(), writer.clone(), rng())));
+            tasks.push(spawn(shelf::read(shared(), client(), rng())));
+        }
+        Workload::Trees => {
+            tasks.push(spawn(trees::write(number, shared(), writer.clone(), rng())));
+            tasks.push(spawn(trees::read(shared(), client(), rng())));
+        }
+        Workload::Locks => {
+            let owners = 0..locks::OWNERS;
+            tasks.extend(owners.map(|owner| spawn(locks::work(owner, shared(), client(), rng()))));
+        }
+    }
+    tasks
 }
 
 struct Worker {

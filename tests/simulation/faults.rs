@@ -15,6 +15,7 @@ use crate::history::Shared;
 use crate::network::{HostId, VERY_LATE, Weather};
 use crate::pages::PAGE_BYTES;
 use crate::trace;
+use crate::workloads::Workload;
 use crate::world::{World, node_count};
 
 /// Others may no longer wait for a client that is paused for so long, in milliseconds: a session's lifetime, less
@@ -176,7 +177,7 @@ impl Faults {
             0 => wanted.push(Fault::PauseClient(client, time)),
             1 => wanted.push(Fault::CutOffClient(client, nodes, draw_way(&mut rng), time)),
             // Rare, because the run takes twice as long.
-            _ if rng.random_bool(0.3) => {
+            _ if rng.random_bool(0.06) => {
                 wanted.push(Fault::CutOffClient(client, all_nodes(), Way::Out, VERY_LATE + 500));
             }
             _ => {}
@@ -503,13 +504,16 @@ impl Faults {
         (0..node_count()).find(holds)
     }
 
-    /// Returns the masters of all files that are being written.
+    /// Returns the masters of all files that are being written, or of all files if the run writes few of them.
     fn masters(&self, world: &World) -> BTreeSet<NodeId> {
         let Some(map) = (0..node_count()).find_map(|node| world.map(node)) else {
             return BTreeSet::new();
         };
         let master = |pg| Some(map.pgs.get(pg)?.master);
-        self.shared.with(|history| history.files.being_written().filter_map(master).collect())
+        self.shared.with(|history| match history.workloads.contains(&Workload::Files) {
+            true => history.files.being_written().filter_map(master).collect(),
+            false => history.files.groups().filter_map(master).collect(),
+        })
     }
 
     fn crash(&mut self, world: &mut World, node: usize, until: u64) {

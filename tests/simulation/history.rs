@@ -23,6 +23,7 @@ use crate::run::CLIENTS;
 use crate::shelf::Shelf;
 use crate::trace;
 use crate::trees::Tree;
+use crate::workloads::Workload;
 
 /// A name in one of the directories.
 pub type Name = (Directory, String);
@@ -95,6 +96,8 @@ pub struct Counts {
 /// The history; see the module.
 #[derive(Debug, Default)]
 pub struct History {
+    /// What the clients do.
+    pub workloads: Vec<Workload>,
     /// Inodes of the directories.
     pub directories: BTreeMap<Directory, InodeId>,
     /// All objects.

@@ -31,13 +31,16 @@ mod lock_holder;
 mod locks;
 mod network;
 mod operator;
+mod oracle;
 mod pages;
 mod replicas;
 mod run;
 mod scenarios;
 mod shelf;
+mod straggler;
 mod trace;
 mod trees;
+mod workloads;
 mod world;
 
 use std::collections::BTreeMap;
@@ -48,6 +51,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use scenarios::Scenario;
 use world::Mutant;
+
+/// The allocator of glibc takes a fifth of the time of a run.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Environment variable: the seed that a process runs.
 const SEED: &str = "MINISTRY_SEED";
@@ -69,10 +76,10 @@ const SCENARIO_SEEDS: &str = "MINISTRY_SCENARIO_SEEDS";
 const FIRST_SEED: &str = "MINISTRY_FIRST_SEED";
 /// Environment variable: number of parallel processes.
 const JOBS: &str = "MINISTRY_JOBS";
-/// Default number of seeds, for a few minutes on two busy cores.
-const SEEDS_SHORT: u64 = 45;
+/// Default number of seeds, for about six minutes on two cores.
+const SEEDS_SHORT: u64 = 200;
 /// The same for `tests/run --long`.
-const SEEDS_LONG: u64 = 200;
+const SEEDS_LONG: u64 = 500;
 /// Number of seeds that run twice.
 const PAIRS: u64 = 3;
 /// Events that must occur in at least one of the runs.
@@ -101,7 +108,11 @@ const WANTED: &[&str] = &[
     "files staged for the log",
     "full disk",
     "late messages of clients",
+    "late writes a minute after the eviction",
+    "late writes during faults",
     "leads handed over",
+    "leases checked at a change",
+    "leases compared",
     "leases evicted",
     "leases given up",
     "leases on regions",
@@ -161,6 +172,8 @@ fn run_apart(seed: u64, trace: &Path, settings: &[(&str, &str)]) -> Said {
         .args(["the_seed_of_the_environment", "--exact", "--nocapture", "--test-threads=1"])
         .env(SEED, seed.to_string())
         .env(TRACE, trace)
+        // The process ends soon. Returning pages to the kernel would take a tenth of its time.
+        .env("MIMALLOC_PURGE_DELAY", "-1")
         .envs(settings.iter().copied())
         .stdin(Stdio::null())
         .output()

@@ -136,6 +136,8 @@ struct Host {
     is_node: bool,
     waiting: VecDeque<u64>,
     acceptor: Option<Waker>,
+    /// Bytes to look for in its messages, and whether they have reached the process that they were sent to.
+    wanted: Option<(&'static [u8], bool)>,
 }
 
 struct Hub {
@@ -219,6 +221,16 @@ impl Network {
     /// Ends this partition.
     pub fn heal(&self, from: HostId, to: HostId) {
         self.with(|hub| hub.cut.remove(&(from, to)));
+    }
+
+    /// Looks for these bytes in all further messages of a host.
+    pub fn look_for(&self, from: HostId, bytes: &'static [u8]) {
+        self.with(|hub| hub.hosts[from].wanted = Some((bytes, false)));
+    }
+
+    /// Returns whether the bytes of [`Network::look_for`] have reached the process that they were sent to.
+    pub fn has_found(&self, from: HostId) -> bool {
+        self.with(|hub| hub.hosts[from].wanted.is_some_and(|(_, is_found)| is_found))
     }
 
     /// Sets the network conditions.
@@ -314,7 +326,11 @@ impl Hub {
 
     fn deliver(&mut self, now: u64) {
         self.now = now;
-        let ids: Vec<u64> = self.connections.keys().copied().collect();
+        let has_work = |end: &End| {
+            end.gone_since.is_some() || end.coming.front().is_some_and(|first| first.due <= now)
+        };
+        let busy = self.connections.iter().filter(|(_, ends)| ends.iter().any(has_work));
+        let ids: Vec<u64> = busy.map(|(id, _)| *id).collect();
         for id in ids {
             for to in 0..2 {
                 while self.deliver_next(id, to) {}
@@ -351,6 +367,13 @@ impl Hub {
         if is_late && !self.hosts[from_host].is_node && matches!(parcel, Parcel::Bytes(_)) {
             self.seen.late += 1;
             self.seen.very_late += u64::from(now - sent >= VERY_LATE);
+        }
+        // It may have closed the connection, which is one way to fence a client (decision 0034).
+        let is_same_process = self.hosts[to_host].life == ends[to].life;
+        if let (Some((wanted, is_found)), Parcel::Bytes(bytes)) =
+            (&mut self.hosts[from_host].wanted, &parcel)
+        {
+            *is_found |= is_same_process && bytes.windows(wanted.len()).any(|part| part == *wanted);
         }
         self.take_in(id, to, parcel);
         true

@@ -276,6 +276,11 @@ impl Files {
         self.all.iter().filter(|file| file.under_way > 0).flat_map(|file| file.groups)
     }
 
+    /// Returns the placement groups of all files.
+    pub fn groups(&self) -> impl Iterator<Item = PgId> {
+        self.all.iter().flat_map(|file| file.groups)
+    }
+
     /// Records that a group has lost all nodes that were in sync, and with them unsynced data.
     pub fn lost(&mut self, pg: PgId) {
         self.losses.insert(pg, trace::tick());

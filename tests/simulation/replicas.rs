@@ -11,13 +11,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ministry_namespace::Namespace;
+use ministry_namespace::{Covered, Namespace};
 use ministry_raft::Applied;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead, MemoryKv, Step, Visit};
-use ministry_types::{Epoch, LogPosition, MinistryId, NodeId};
+use ministry_types::{Attributes, Epoch, LogPosition, MinistryId, NodeId};
 use parking_lot::Mutex;
 
-use crate::trace;
+use crate::{oracle, trace};
 
 /// Tag of [`stray_key`]. The comparison in this module leaves the record out.
 const STRAY: u8 = 0xee;
@@ -29,6 +29,8 @@ struct Shown {
     states: BTreeMap<(u64, u64), (LogPosition, u64, String)>,
     reigns: BTreeMap<(u64, Epoch), NodeId>,
     compared: u64,
+    /// By group: the index of the newest entry that any member has applied.
+    newest: BTreeMap<u64, u64>,
 }
 
 /// State observed on all members. Clones share it.
@@ -53,6 +55,8 @@ impl Replicas {
     fn show(&self, group: u64, position: LogPosition, state: u64, host: &str) {
         let mut shown = self.shown.lock();
         let shown = &mut *shown;
+        let newest = shown.newest.entry(group).or_default();
+        *newest = position.index.0.max(*newest);
         match shown.states.entry((group, position.index.0)) {
             Entry::Vacant(first) => {
                 first.insert((position, state, host.to_owned()));
@@ -202,6 +206,27 @@ impl WatchedKv {
         self.inner.write(Batch { steps: vec![step] })
     }
 
+    /// Returns the objects that a batch changes, as they are before it, if no member has applied its entries yet.
+    fn newly_changed(&self, batch: &Batch) -> Vec<(Namespace, Attributes)> {
+        let keys = batch.steps.iter().filter_map(|step| match step {
+            Step::Put(key, _) => Some((group_of(key), key)),
+            Step::Delete(_) | Step::DeleteRange(..) => None,
+        });
+        let is_ahead = |group: u64| {
+            let index = self.state(group).map(|(position, _)| position.index.0);
+            group != 0
+                && index.is_some()
+                && index == self.replicas.shown.lock().newest.get(&group).copied()
+        };
+        let object = |(group, key): (u64, &Vec<u8>)| {
+            let rules = Namespace::new(group, MinistryId(group));
+            let Covered::Inode(inode) = rules.lease_of(key)? else { return None };
+            let found = rules.attributes(&self.inner, inode).ok()??;
+            Some((rules, found))
+        };
+        keys.filter(|(group, _)| is_ahead(*group)).filter_map(object).collect()
+    }
+
     /// Compares the state of a group after it has advanced.
     fn has_moved(&self, id: u64) {
         let Ok(Some(record)) = self.inner.get(&applied_key(id)) else { return };
@@ -263,7 +288,7 @@ impl KvRead for WatchedKv {
 
 impl Kv for WatchedKv {
     fn write(&self, batch: Batch) -> Result<(), KvError> {
-        let mut moved = None;
+        let (changed, mut moved) = (self.newly_changed(&batch), None);
         for step in batch.steps {
             if let Step::Put(key, _) = &step
                 && *key == applied_key(group_of(key))
@@ -274,6 +299,11 @@ impl Kv for WatchedKv {
         }
         if let Some(group) = moved {
             self.has_moved(group);
+        }
+        for (rules, old) in changed {
+            if let Some(new) = rules.attributes(&self.inner, old.inode)? {
+                oracle::check_change(&old, &new);
+            }
         }
         Ok(())
     }

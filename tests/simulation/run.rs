@@ -13,6 +13,7 @@ use ministry_types::placement::PlacementGroup;
 use ministry_types::placement::mix;
 use ministry_types::{ClientId, Epoch, Incarnation, MinistryId, NodeId, PgId};
 use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 
 use crate::clients;
 use crate::counters::Counters;
@@ -22,8 +23,11 @@ use crate::handovers;
 use crate::history::{History, Shared};
 use crate::network::{HostId, Link};
 use crate::operator;
+use crate::oracle;
 use crate::scenarios::Scenario;
+use crate::straggler::{DELAY_MAX, Straggler};
 use crate::trace;
+use crate::workloads::Workload;
 use crate::world::{Mutant, NODES_MIN, World, node_count};
 
 /// Number of clients.
@@ -44,6 +48,8 @@ const ENDS: u64 = 70_000;
 const AT_REST: u64 = 500;
 /// Interval between checks of the whole cluster.
 const LOOK: u64 = 10;
+/// Number of stragglers after the faults, until the write of one has reached storage.
+const STRAGGLERS_MAX: usize = 5;
 
 /// Events that are counted by log lines of the product.
 const LOGGED: &[(&str, &str)] = &[
@@ -77,6 +83,9 @@ pub struct Run {
     /// The nodes whose states were damaged on purpose.
     pub damaged: BTreeSet<NodeId>,
     faults: Option<Faults>,
+    /// The clients with a late write, and whether each has started during the faults.
+    stragglers: Vec<(Straggler, bool)>,
+    rng: SmallRng,
     /// The node that served a ministry in an epoch.
     served: BTreeMap<(MinistryId, Epoch), NodeId>,
     /// The presidents at the last check.
@@ -97,12 +106,21 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
     let nodes = NODES_MIN + if scenario.is_some() { 0 } else { [0, 0, 1, 0, 2][seed as usize % 5] };
     trace::note(format_args!("seed {seed}, {nodes} nodes"));
     let shared = Shared::default();
-    shared.with(|history| history.files.forgets_syncs = mutant == Some(Mutant::ForgetSync));
+    let mut rng = SmallRng::seed_from_u64(mix(!seed));
+    let has_all = scenario.is_some() || mutant.is_some();
+    let workloads = if has_all { Workload::all() } else { Workload::draw(&mut rng) };
+    trace::note(format_args!("workloads: {workloads:?}"));
+    shared.with(|history| {
+        history.workloads = workloads;
+        history.files.forgets_syncs = mutant == Some(Mutant::ForgetSync);
+    });
     let mut run = Run {
         world: World::new(seed, nodes, mutant),
         shared,
         damaged: BTreeSet::new(),
         faults: None,
+        stragglers: Vec::new(),
+        rng,
         served: BTreeMap::new(),
         presidents: BTreeSet::new(),
         departures: BTreeMap::new(),
@@ -191,7 +209,15 @@ impl Run {
             hosts,
             self.shared.clone(),
         ));
-        if !self.steps(TROUBLE) {
+        let before = self.rng.random_range(0..TROUBLE);
+        if !self.steps(before) {
+            return false;
+        }
+        // Not in each run, because every new minister waits for a client that is stopped.
+        if self.rng.random_bool(0.5) {
+            self.start_straggler(true);
+        }
+        if !self.steps(TROUBLE - before) {
             return false;
         }
         // Gives faults that wait for a victim more time.
@@ -220,13 +246,48 @@ impl Run {
             return false;
         }
         self.shared.stop();
-        self.until("the clients end", ENDS, |run| run.shared.working() == 0)
+        (self.faults.is_none() || self.deliver_late_write())
+            && self.until("the clients end", ENDS, |run| run.shared.working() == 0)
             && self.until("the members agree", HEALS, Run::members_agree)
+    }
+
+    fn start_straggler(&mut self, is_during_faults: bool) {
+        let delay = match self.rng.random_range(0..100) {
+            _ if !self.stragglers.is_empty() => 0,
+            0..5 => DELAY_MAX,
+            5..10 => self.rng.random_range(0..DELAY_MAX),
+            _ => self.rng.random_range(0..1_000),
+        };
+        let straggler = Straggler::start(&mut self.world, &mut self.rng, delay);
+        self.stragglers.push((straggler, is_during_faults));
+    }
+
+    /// Runs until a write of an evicted client has reached storage, and has changed nothing.
+    fn deliver_late_write(&mut self) -> bool {
+        let have_ended = |run: &Run| run.stragglers.iter().all(|(one, _)| one.has_ended());
+        for _ in 0..=STRAGGLERS_MAX {
+            if !self.until("the straggler's file is checked", DELAY_MAX + ENDS, have_ended) {
+                return false;
+            }
+            if self.late_writes(|_, _| true) > 0 {
+                return true;
+            }
+            self.start_straggler(false);
+        }
+        trace::breach("no late write has reached storage");
+        false
+    }
+
+    /// Counts those of the selected stragglers whose write has reached storage.
+    fn late_writes(&self, selects: fn(&Straggler, bool) -> bool) -> u64 {
+        let selected = self.stragglers.iter().filter(|(one, is_during)| selects(one, *is_during));
+        selected.filter(|(one, _)| one.has_arrived(&self.world)).count() as u64
     }
 
     fn has_enough_operations(&self) -> bool {
         let count = |history: &mut History| {
-            history.counts.done + history.counts.reads + history.files.counts.calls
+            let on_names = history.counts.done + history.counts.reads + history.shelf.operations();
+            on_names + history.files.counts.calls + history.lock_periods.len() as u64
         };
         self.shared.with(count) >= OPERATIONS_MIN
     }
@@ -280,6 +341,7 @@ impl Run {
         if let Some(faults) = &mut self.faults {
             faults.step(&mut self.world);
         }
+        self.stragglers.iter().for_each(|(straggler, _)| straggler.step(&mut self.world));
         self.world.step();
         self.look_at_groups();
         if self.world.tick().is_multiple_of(LOOK) {
@@ -318,6 +380,7 @@ impl Run {
     /// Checks the invariants that must always hold.
     fn look(&mut self) {
         self.world.look();
+        oracle::check_conflicts();
         for number in 0..node_count() {
             let id = self.world.id(number);
             let status = self.world.status(number);
@@ -472,6 +535,14 @@ impl Run {
             ("sendings stalled", seen.stalled),
             ("late messages of clients", seen.late),
             ("messages of clients a minute late", seen.very_late),
+            ("late writes", self.late_writes(|_, _| true)),
+            ("late writes during faults", self.late_writes(|_, is_during| is_during)),
+            (
+                "late writes a minute after the eviction",
+                self.late_writes(|one, _| one.delay == DELAY_MAX),
+            ),
+            ("leases checked at a change", oracle::counts().changes),
+            ("leases compared", oracle::counts().pairs),
             ("runs with seven nodes", u64::from(node_count() == 7)),
             ("ministries", self.map.ministries.len() as u64),
             ("states compared", self.world.replicas.compared()),

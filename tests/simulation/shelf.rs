@@ -96,6 +96,11 @@ impl Shelf {
         }
     }
 
+    /// Returns the number of changes and listings by its writers.
+    pub fn operations(&self) -> u64 {
+        self.floor as u64
+    }
+
     fn begin(&self) -> Begun {
         Begun { floor: self.floor, durable: self.durable, known_stops: self.known_stops }
     }

@@ -55,6 +55,11 @@ pub fn set_host(name: &str) {
     });
 }
 
+/// Returns the host that is running.
+pub fn host() -> String {
+    with(|trace| trace.host.clone()).unwrap_or_default()
+}
+
 /// Adds a line.
 pub fn note(text: impl fmt::Display) {
     with(|trace| {

@@ -74,6 +74,8 @@ struct Host {
     runtime: Option<Runtime>,
     paused_until: u64,
     behind: u64,
+    /// It never runs again, and keeps its connections.
+    is_frozen: bool,
 }
 
 /// The persistent state of a node, and the node while it is running.
@@ -183,7 +185,7 @@ impl World {
     }
 
     fn add_host(&mut self, name: String, is_node: bool) -> HostId {
-        self.hosts.push(Host { name, runtime: None, paused_until: 0, behind: 0 });
+        self.hosts.push(Host { name, runtime: None, paused_until: 0, behind: 0, is_frozen: false });
         self.network.add_host(is_node)
     }
 
@@ -257,6 +259,10 @@ impl World {
         for number in order {
             let host = &mut self.hosts[number];
             let Some(runtime) = &host.runtime else { continue };
+            // Clients that have ended have no tasks.
+            if host.is_frozen || runtime.metrics().num_alive_tasks() == 0 {
+                continue;
+            }
             if self.tick <= host.paused_until {
                 host.behind += 1;
                 continue;
@@ -382,6 +388,12 @@ impl World {
         trace::note(format_args!("{} is paused for {milliseconds} ms", self.hosts[host].name));
         let until = &mut self.hosts[host].paused_until;
         *until = (self.tick + milliseconds).max(*until);
+    }
+
+    /// Stops a client for the rest of the run. Its connections stay open.
+    pub fn freeze(&mut self, host: HostId) {
+        trace::note(format_args!("{} is stopped", self.hosts[host].name));
+        self.hosts[host].is_frozen = true;
     }
 
     /// Returns whether the node is powered on.

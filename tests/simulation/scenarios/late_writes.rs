@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_client::{Caching, Client, FileHandle, NewObject, OpenFlags};
+use ministry_client::{Caching, Client, NewObject, OpenFlags};
 use ministry_transport::Security;
 use ministry_types::{FsError, InodeId, MinistryId};
 use rand::rngs::SmallRng;
@@ -14,6 +14,7 @@ use crate::clients::{WorldClock, connect, connect_by, me};
 use crate::history::Shared;
 use crate::network::Link;
 use crate::run::Run;
+use crate::straggler::{BYTES, FIRST, LATE, Lease, NEWER, fill};
 use crate::trace;
 use crate::world::node_count;
 
@@ -24,21 +25,6 @@ const EXPIRED: u64 = 6_500;
 /// Files that are tried until the master of one has no office.
 const ATTEMPTS: u8 = 20;
 const CUT: &str = "the minister is cut from the master";
-/// Size of the file, which is stored in a chunk.
-const BYTES: usize = 8_192;
-/// The content before, of the late write, and of the other client.
-const FIRST: u8 = 1;
-const LATE: u8 = 2;
-const NEWER: u8 = 3;
-
-/// What the client of the late write has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Lease {
-    OwnFile,
-    WriteRight,
-    /// The minister does not know that it writes to a file there.
-    OwnDirectory,
-}
 
 /// What happens to the minister before the session ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,11 +71,6 @@ fn cut_from_master(run: &Run, minister: usize, inode: InodeId) {
     }
 }
 
-async fn fill(client: &Client, file: &FileHandle, content: u8) -> Result<(), FsError> {
-    client.write(file, 0, Bytes::from(vec![content; BYTES])).await?;
-    client.fsync(file, false).await
-}
-
 impl Case {
     fn play(self, run: &mut Run) -> bool {
         let shared = run.shared.clone();
@@ -104,7 +85,7 @@ impl Case {
         (0..node_count()).for_each(|node| run.world.network.cut(host, node));
         let is_sent = run.steps(200);
         // It does not run again, so it repeats nothing.
-        run.world.pause(host, u64::from(u32::MAX));
+        run.world.freeze(host);
         let minister = run.map().ministries[&MinistryId::ROOT].minister.expect("it is served");
         let node = run.world.number(minister).expect("a node");
         match self.minister {

@@ -1,0 +1,104 @@
+//! The lease oracle: it knows the leases of all clients, and checks them against each other and against the log.
+//!
+//! The workloads check the reads that they make. The oracle also finds a stale answer that nobody has asked for. It uses each client's own
+//! view ([`HeldLeases`]), by that client's clock. So it also sees a lease that the minister has forgotten.
+//!
+//! # Invariants
+//!
+//! * When a change is first applied anywhere, no client can answer about its objects from a cache ([`check_change`]).
+//! * No client caches bytes that another client may write.
+//! * No client has any lease on an object that another client changes in its journal.
+//! * If a client may write bytes later, no other client may write them or cache the attributes of the file.
+//!
+//! Sizes, times and inline data of files are logged after their writes have returned. Only the workloads check them.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use ministry_client::{Client, HeldLease, HeldLeases};
+use ministry_types::{Attributes, FileKind, InodeId};
+
+use crate::trace;
+
+#[derive(Default)]
+struct Oracle {
+    /// All clients, with the names of their hosts.
+    clients: Vec<(String, HeldLeases)>,
+    counts: OracleCounts,
+}
+
+/// Numbers of checks.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct OracleCounts {
+    /// Changed objects.
+    pub changes: u64,
+    /// Pairs of leases on one object, of which one allows changes.
+    pub pairs: u64,
+}
+
+thread_local! {
+    static ORACLE: RefCell<Oracle> = RefCell::default();
+}
+
+/// Adds a client of the running host.
+pub fn watch(client: &Client) {
+    ORACLE.with_borrow_mut(|oracle| oracle.clients.push((trace::host(), client.held_leases())));
+}
+
+/// Returns the numbers of checks so far.
+pub fn counts() -> OracleCounts {
+    ORACLE.with_borrow(|oracle| oracle.counts)
+}
+
+/// Returns whether a change of an object must take the leases on it back before it is logged.
+fn is_visible(old: &Attributes, new: &Attributes) -> bool {
+    let shown = |of: &Attributes| {
+        // The ctime of a directory grows with each change of its names.
+        let ctime = (of.kind == FileKind::Directory).then_some(of.ctime);
+        (of.permissions, of.uid, of.gid, of.links, ctime)
+    };
+    shown(old) != shown(new)
+}
+
+/// Checks a change of an object that no node has applied before.
+pub fn check_change(old: &Attributes, new: &Attributes) {
+    if !is_visible(old, new) {
+        return;
+    }
+    ORACLE.with_borrow_mut(|oracle| {
+        oracle.counts.changes += 1;
+        for (host, _) in oracle.clients.iter().filter(|(_, held)| held.on(old.inode).has_records) {
+            trace::breach(format_args!("{host} has a stale lease: {old:?} has become {new:?}"));
+        }
+    });
+}
+
+/// Returns whether the first lease allows a change that the second one would miss.
+fn excludes(writer: &HeldLease, other: &HeldLease) -> bool {
+    let is_kept_from_other = other.has_records || writer.writes.overlaps(&other.writes);
+    writer.is_own
+        || writer.writes.overlaps(&other.reads)
+        || (writer.writes_later && is_kept_from_other)
+}
+
+/// Checks that the leases of all clients fit together.
+pub fn check_conflicts() {
+    ORACLE.with_borrow_mut(|Oracle { clients, counts }| {
+        let inodes: BTreeSet<InodeId> =
+            clients.iter().flat_map(|(_, held)| held.changeable()).collect();
+        for inode in inodes {
+            let leases = clients.iter().map(|(host, held)| (host, held.on(inode)));
+            let leases: Vec<_> = leases.filter(|(_, lease)| *lease != HeldLease::default()).collect();
+            for (place, (host, lease)) in leases.iter().enumerate() {
+                for (other_host, other) in &leases[..place] {
+                    counts.pairs += 1;
+                    if excludes(lease, other) || excludes(other, lease) {
+                        trace::breach(format_args!(
+                            "leases on inode {inode} conflict: {host} has {lease:?}, {other_host} has {other:?}"
+                        ));
+                    }
+                }
+            }
+        }
+    });
+}
