@@ -448,8 +448,7 @@ impl BlockFiles {
                 })
                 .collect();
             if rewrite {
-                let written = self.data.write_at(&data, at * BLOCK);
-                written.map_err(|failure| self.data_failed("write")(failure.error))?;
+                self.write_again(at, &data, &new)?;
             }
             if rewrite || new != old {
                 self.write_sums(at, &new)?;
@@ -457,6 +456,22 @@ impl BlockFiles {
             at = to;
         }
         *self.counts.lock() = Counts::default();
+        Ok(())
+    }
+
+    /// Writes the data that was read from the block `first` on. Skips holes, because the disk may have no space for them.
+    fn write_again(&self, first: u64, data: &[u8], sums: &[u32]) -> Result<(), ChunkError> {
+        for ((number, block), sum) in (first..).zip(data.chunks(BLOCK_BYTES)).zip(sums) {
+            let offset = number * BLOCK;
+            if *sum == HOLE {
+                let next = self.data.next_data(offset).map_err(self.data_failed("search"))?;
+                if next.is_none_or(|next| next >= offset + BLOCK) {
+                    continue;
+                }
+            }
+            let written = self.data.write_at(block, offset);
+            written.map_err(|failure| self.data_failed("write")(failure.error))?;
+        }
         Ok(())
     }
 

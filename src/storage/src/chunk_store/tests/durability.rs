@@ -143,3 +143,27 @@ fn a_process_that_follows_a_failed_write_back_writes_everything_again() {
     disk.crash(None);
     assert_eq!(read(&open(&disk), 0, data.len()), data);
 }
+
+#[test]
+fn recovery_from_a_failed_sync_needs_no_space_for_holes() {
+    let disk = MemoryDisk::default();
+    let store = open(&disk);
+    let data = pattern(BLOCK_BYTES, 1);
+    let offsets = [0, REGION_BYTES - BLOCK, 3 * REGION_BYTES];
+    for offset in offsets {
+        store.write(OBJECT, offset, &data, None, &[]).unwrap();
+    }
+    disk.fail_syncs_after(0);
+    assert!(matches!(store.sync(OBJECT), Err(ChunkError::Fatal(_))));
+    drop(store);
+    disk.fail_syncs_after(u64::MAX);
+    let Usage { total, free, .. } = disk.usage().unwrap();
+    // One block is for the new copies of the logs.
+    disk.set_capacity(Some(total - free + BLOCK));
+    drop(open(&disk));
+    disk.crash(None);
+    let store = open(&disk);
+    for offset in offsets {
+        assert_eq!(read(&store, offset, BLOCK_BYTES), data);
+    }
+}
