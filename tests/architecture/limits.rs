@@ -126,13 +126,8 @@ fn what_is_called_a_maximum_says_what_happens_when_it_is_met() {
     let path = root().join("src/types/src/limits.rs");
     let source = std::fs::read_to_string(path).expect("the file of limits");
     // Limits of batches: further items go into the next batch.
-    let batches = [
-        "APPEND_BYTES_MAX",
-        "ELECTION_TIMEOUT_MAX",
-        "ELECTORS_MAX",
-        "ENTRY_BYTES_MAX",
-        "ENTRY_COMMANDS_MAX",
-    ];
+    let batches =
+        ["APPEND_BYTES_MAX", "ELECTION_TIMEOUT_MAX", "ENTRY_BYTES_MAX", "ENTRY_COMMANDS_MAX"];
     for limit in limits(&source) {
         let named = limit.name.ends_with("_MAX") && !batches.contains(&limit.name.as_str());
         let says = limit.when_met.is_some();

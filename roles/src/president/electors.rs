@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 
 use ministry_types::NodeId;
-use ministry_types::limits::ELECTORS_MAX;
 
 use super::view::{Decision, View};
 use crate::government::Order;
 
-/// Raises the number of electors to the largest odd number that the answering nodes allow, at most
-/// [`ELECTORS_MAX`]. Otherwise replaces one that is gone for good or drained, or one whose failure domain has too many.
+/// Brings the number of electors to that of the settings, or to the largest odd number that the answering nodes allow.
+/// Otherwise replaces one that is gone for good or drained, or one whose failure domain has too many.
 ///
 /// An elector that is down still counts for the majority. It is never removed without replacement,
-/// unless it is drained. The next electors must have a majority that answers.
+/// unless it is drained or there are too many. The next electors must have a majority that answers.
 pub fn plan(view: &View<'_>) -> Option<Decision> {
     let mut present = view.government.electors().clone();
     let answering = view.answering();
@@ -32,16 +31,20 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
         present.insert(view.me);
     }
     let usable = present.union(&registered).filter(|node| !is_drained(node)).count();
+    let wanted = view.recovery.electors;
     // Use an odd number: an even one tolerates no more failures.
-    let target = usable.min(ELECTORS_MAX).saturating_sub(1) | 1;
+    let target = usable.min(wanted).saturating_sub(1) | 1;
     let is_gone = |node: &NodeId| {
         is_drained(node) || view.silence(*node) >= view.recovery.replace_elector_after.get()
     };
     let outside: BTreeSet<NodeId> = registered.difference(&present).copied().collect();
     let without = |node: NodeId| present.iter().copied().filter(move |other| *other != node);
     let gone = || present.iter().copied().filter(is_gone);
+    let staying: BTreeSet<NodeId> = present.intersection(&registered).copied().collect();
     let (electors, why) = if view.government.electors().len() < target {
         (fill(view, present.clone(), outside, target), format!("{} nodes answer", answering.len()))
+    } else if present.len() > wanted && staying.len() >= wanted {
+        (fill(view, BTreeSet::new(), staying, wanted), format!("'recovery.electors' is {wanted}"))
     } else if let Some(leaving) = gone().find(is_drained).or_else(|| gone().next()) {
         let others = without(leaving).collect();
         let electors = if !outside.is_empty() {

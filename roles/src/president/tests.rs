@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::government::{MinistryCondition, NodeCondition, NodeProfile};
-use ministry_types::limits::{ELECTORS_MAX, HEARTBEAT_INTERVAL, SUSPECT_AFTER};
+use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER};
 use ministry_types::placement::PlacementGroup;
 use ministry_types::settings::RecoverySettings;
 use ministry_types::{
@@ -36,6 +36,7 @@ struct World {
     government: Government,
     last_reports: LastReports,
     vacancies: BTreeMap<MinistryId, Vacancy>,
+    recovery: RecoverySettings,
     index: u64,
     now: Timestamp,
 }
@@ -46,6 +47,7 @@ impl World {
             government: Government::default(),
             last_reports: BTreeMap::new(),
             vacancies: BTreeMap::new(),
+            recovery: RecoverySettings::default(),
             index: 0,
             now: Timestamp(1),
         };
@@ -109,7 +111,7 @@ impl World {
             government: &self.government,
             last_reports: &self.last_reports,
             vacancies: &self.vacancies,
-            recovery: Default::default(),
+            recovery: self.recovery,
             now: self.now,
         }
     }
@@ -210,7 +212,7 @@ fn appointments(decisions: &[Decision]) -> Vec<(MinistryId, NodeId)> {
 fn five_nodes_become_a_governed_cluster_and_then_nothing_is_due() {
     let mut world = World::new(5);
     world.settle();
-    assert_eq!(world.government.electors().len(), ELECTORS_MAX);
+    assert_eq!(world.government.electors().len(), 5);
     let root = &world.government.ministries()[&MinistryId::ROOT];
     assert_eq!(root.condition, MinistryCondition::Governed);
     assert!(!root.members.contains(&node(0)), "idle nodes come before the president");

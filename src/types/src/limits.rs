@@ -288,8 +288,6 @@ pub const INODE_RANGES_AHEAD: usize = 2;
 
 /// Members of a ministry; never fewer, so that one can fail.
 pub const MINISTRY_MEMBERS: usize = 3;
-/// Electors of the cluster log; the other nodes are learners.
-pub const ELECTORS_MAX: usize = 5;
 /// Replicas of a pool by default, and the least that can be set. A majority of them must answer.
 pub const REPLICAS: usize = 3;
 /// Replicas of a pool.

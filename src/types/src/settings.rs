@@ -51,6 +51,12 @@ pub enum SettingsError {
         /// The value of the setting.
         label: String,
     },
+    /// The number of electors is even or out of range.
+    #[error("'recovery.electors' is {electors}: give 3, 5 or 7")]
+    Electors {
+        /// The value of the setting.
+        electors: usize,
+    },
     /// A time of the section `recovery` is out of range.
     #[error("'recovery.{name}' is {seconds}: give at least {least} seconds, because {why}")]
     TooShort {
@@ -108,6 +114,8 @@ pub struct RecoverySettings {
     pub replace_clerk_after: Seconds,
     /// A clerk that answers, but lacks an entry of the log for this long, is replaced.
     pub replace_lagging_clerk_after: Seconds,
+    /// Number of electors: 3, 5 or 7. A cluster with fewer nodes has the largest odd number that it can.
+    pub electors: usize,
     /// An elector that does not answer for this long is replaced.
     pub replace_elector_after: Seconds,
     /// A node that does not answer, or whose disk hangs, for this long loses its placement groups.
@@ -134,6 +142,7 @@ impl Default for RecoverySettings {
     fn default() -> Self {
         RecoverySettings {
             replace_clerk_after: Seconds(30),
+            electors: 5,
             replace_elector_after: Seconds(300),
             move_data_after: Seconds(600),
             disk_hangs_after: Seconds(20),
@@ -150,8 +159,11 @@ impl Default for RecoverySettings {
 }
 
 impl RecoverySettings {
-    /// Checks the times and their relations.
+    /// Checks the values and their relations.
     pub fn check(&self) -> Result<(), SettingsError> {
+        if ![3, 5, 7].contains(&self.electors) {
+            return Err(SettingsError::Electors { electors: self.electors });
+        }
         let at_least = |name, Seconds(seconds), least, why| match seconds >= least {
             true => Ok(()),
             false => Err(SettingsError::TooShort { name, seconds, least, why }),
@@ -321,6 +333,12 @@ mod tests {
             "{error}"
         );
         assert!(with(|s| s.recovery.replace_clerk_after = Seconds(0)).is_err());
+    }
+
+    #[test]
+    fn there_are_three_five_or_seven_electors() {
+        let is_accepted = |count: &usize| with(|s| s.recovery.electors = *count).is_ok();
+        assert_eq!(Vec::from_iter((0..12).filter(is_accepted)), [3, 5, 7]);
     }
 
     #[test]

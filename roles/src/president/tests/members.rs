@@ -1,7 +1,7 @@
 //! Electors, clerks that lag, and the groups that a node has yet to receive.
 
 use super::*;
-use crate::president::{group_members, ministry_members};
+use crate::president::{electors, group_members, ministry_members};
 
 impl World {
     /// Registers a node that answers, or moves one.
@@ -43,6 +43,29 @@ fn a_rack_loses_its_majority_of_the_electors_when_other_racks_join() {
     world.work();
     assert_eq!((world.government.electors().len(), world.most_electors_in_a_rack()), (5, 2));
     assert!(world.government.electors().contains(&node(0)), "the president stays");
+}
+
+#[test]
+fn the_number_of_electors_follows_the_setting() {
+    let mut world = World::new(9);
+    (0..9).for_each(|i| world.put_in_rack(i, i / 3));
+    for (electors, in_a_rack) in [(7, 3), (3, 1), (5, 2)] {
+        world.recovery.electors = electors;
+        world.work();
+        assert_eq!(world.government.electors().len(), electors);
+        assert_eq!(world.most_electors_in_a_rack(), in_a_rack);
+        assert!(world.government.electors().contains(&node(0)), "the president stays");
+    }
+}
+
+#[test]
+fn only_electors_that_answer_stay_when_their_number_is_reduced() {
+    let mut world = World::new(5);
+    world.work();
+    world.recovery.electors = 3;
+    [1, 2].into_iter().for_each(|i| world.silence(i, SUSPECT_AFTER));
+    world.give(electors::plan(&world.view()).expect("there are too many").order);
+    assert_eq!(*world.government.electors(), BTreeSet::from([0, 3, 4].map(node)));
 }
 
 #[test]
