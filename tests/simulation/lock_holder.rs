@@ -8,14 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_client::{Caching, Client, FileHandle, LeaseClock, LockRequest, OpenFlags, WaitFor};
-use ministry_types::locks::{LockKind, LockMode, LockOwner, LockRange};
+use ministry_client::{Caching, Client, FileHandle, LeaseClock, OpenFlags};
 use ministry_types::{Caller, FsError, InodeId, MinistryId, NodeId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use crate::clients::{WorldClock, connect_by};
+use crate::locks::lock_whole;
 use crate::world::{NODES_MIN, World, node_count};
 use crate::{SEED, number, trace};
 
@@ -64,19 +63,6 @@ async fn until<T>(scene: &Scene, stage: impl Fn(&Stage) -> Option<T>) -> T {
     }
 }
 
-async fn lock(client: &Client, file: &FileHandle) {
-    let request = LockRequest {
-        inode: file.inode(),
-        handle: file.id(),
-        owner: LockOwner { number: 1, kind: LockKind::Flock },
-        pid: 1,
-        range: LockRange::WHOLE,
-        mode: LockMode::Exclusive,
-        wait: WaitFor::Lock { find_deadlock: false },
-    };
-    client.lock(&Caller::root(), &request, &CancellationToken::new()).await.expect("a lock");
-}
-
 /// Creates a large file that can be written without these nodes.
 async fn file_beside(client: &Client, members: &[NodeId]) -> FileHandle {
     let (caller, flags) = (Caller::root(), OpenFlags::READ_WRITE);
@@ -97,7 +83,7 @@ async fn file_beside(client: &Client, members: &[NodeId]) -> FileHandle {
 
 async fn hold(client: Client, members: Vec<NodeId>, scene: Scene) {
     let file = file_beside(&client, &members).await;
-    lock(&client, &file).await;
+    lock_whole(&client, &file).await.expect("a lock");
     *scene.lock() = Stage::Locked(file.inode());
     until(&scene, |stage| (*stage == Stage::Overwritten).then_some(())).await;
     let answer = client.write(&file, 0, bytes(7)).await;
@@ -113,7 +99,7 @@ async fn take_over(client: Client, scene: Scene) {
     };
     let inode = until(&scene, locked).await;
     let file = client.open(&Caller::root(), inode, OpenFlags::READ_WRITE).await.expect("a file");
-    lock(&client, &file).await;
+    lock_whole(&client, &file).await.expect("a lock");
     client.write(&file, 0, bytes(2)).await.expect("the holder of the lock writes");
     *scene.lock() = Stage::Overwritten;
     let answered = |stage: &Stage| match stage {

@@ -75,3 +75,17 @@ async fn turn(
     });
     client.unlock(&me(), inode, owner, range).await
 }
+
+/// Waits for an exclusive `flock` on a file.
+pub async fn lock_whole(client: &Client, file: &FileHandle) -> Result<(), FsError> {
+    let request = LockRequest {
+        inode: file.inode(),
+        handle: file.id(),
+        owner: LockOwner { number: 1, kind: LockKind::Flock },
+        pid: 1,
+        range: LockRange::WHOLE,
+        mode: LockMode::Exclusive,
+        wait: WaitFor::Lock { find_deadlock: false },
+    };
+    client.lock(&me(), &request, &CancellationToken::new()).await
+}

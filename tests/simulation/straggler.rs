@@ -16,16 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_client::{Caching, Client, FileHandle, LockRequest, NewObject, OpenFlags, WaitFor};
-use ministry_types::locks::{LockKind, LockMode, LockOwner, LockRange};
+use ministry_client::{Caching, Client, FileHandle, NewObject, OpenFlags};
 use ministry_types::{FsError, InodeId};
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use crate::clients::{WorldClock, connect_by, me};
+use crate::locks::lock_whole;
 use crate::network::HostId;
 use crate::trace;
 use crate::world::{World, node_count};
@@ -189,19 +188,6 @@ async fn until(progress: &Progress, is_reached: fn(Stage) -> bool) {
     }
 }
 
-async fn lock(client: &Client, file: &FileHandle) -> Result<(), FsError> {
-    let request = LockRequest {
-        inode: file.inode(),
-        handle: file.id(),
-        owner: LockOwner { number: 1, kind: LockKind::Flock },
-        pid: 1,
-        range: LockRange::WHOLE,
-        mode: LockMode::Exclusive,
-        wait: WaitFor::Lock { find_deadlock: false },
-    };
-    client.lock(&me(), &request, &CancellationToken::new()).await
-}
-
 async fn straggle(client: &Client, lease: Lease, progress: &Progress) {
     let (target, file) = insist("the straggler's file", || prepare(client, lease)).await;
     trace::note(format_args!("the straggler has {:?}", client.held_leases().on(target.inode)));
@@ -228,7 +214,7 @@ async fn prepare(client: &Client, lease: Lease) -> Result<(Target, FileHandle), 
     }
     let held = client.held_leases().on(created.inode);
     if !held.is_own && !held.writes_later {
-        lock(client, &file).await?;
+        lock_whole(client, &file).await?;
     }
     Ok((Target { directory, inode: created.inode }, file))
 }
@@ -244,7 +230,7 @@ async fn succeed(client: &Client, target: Target, takeover: Takeover, progress: 
     let take = || async move {
         let file = client.open(&me(), inode, OpenFlags::READ_WRITE).await?;
         let taken = async {
-            lock(client, &file).await?;
+            lock_whole(client, &file).await?;
             match takeover {
                 Takeover::Write => fill(client, &file, NEWER).await,
                 Takeover::Read | Takeover::Remove => client.read(&file, 0, BYTES).await.map(drop),
