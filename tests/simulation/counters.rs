@@ -21,6 +21,11 @@ impl Counters {
         counters
     }
 
+    /// Returns a counter without labels. It is cheaper to read than [`Counters::sum`].
+    pub fn one(&self, name: &str) -> Arc<AtomicU64> {
+        Arc::clone(self.counts.lock().entry(format!("{name} ")).or_default())
+    }
+
     /// Returns the sum of the counters with this name and, if given, this label value.
     pub fn sum(&self, name: &str, label: &str) -> u64 {
         let counts = self.counts.lock();

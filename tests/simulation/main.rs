@@ -52,7 +52,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use scenarios::Scenario;
 use world::Mutant;
 
-/// The allocator of glibc takes a fifth of the time of a run.
+/// A run allocates a lot, and is slower with the allocator of glibc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -76,7 +76,7 @@ const SCENARIO_SEEDS: &str = "MINISTRY_SCENARIO_SEEDS";
 const FIRST_SEED: &str = "MINISTRY_FIRST_SEED";
 /// Environment variable: number of parallel processes.
 const JOBS: &str = "MINISTRY_JOBS";
-/// Default number of seeds, for about six minutes on two cores.
+/// Default number of seeds.
 const SEEDS_SHORT: u64 = 200;
 /// The same for `tests/run --long`.
 const SEEDS_LONG: u64 = 500;
@@ -94,6 +94,7 @@ const WANTED: &[&str] = &[
     "crash of a master",
     "crash of the president",
     "cut-off of a client",
+    "electors reduced",
     "existing objects given",
     "failed sync",
     "file changes without space",
@@ -140,7 +141,7 @@ const WANTED: &[&str] = &[
 /// Number of seeds within which a deliberate bug must be detected.
 const MUTANT_SEEDS: u64 = 10;
 /// Seeds that once found a bug and are always run.
-const FOUND_SOMETHING: &[u64] = &[];
+const FOUND_SOMETHING: &[u64] = &[308];
 
 /// Runs one test at a time, because each uses all cores.
 static TURN: Mutex<()> = Mutex::new(());
@@ -172,7 +173,7 @@ fn run_apart(seed: u64, trace: &Path, settings: &[(&str, &str)]) -> Said {
         .args(["the_seed_of_the_environment", "--exact", "--nocapture", "--test-threads=1"])
         .env(SEED, seed.to_string())
         .env(TRACE, trace)
-        // The process ends soon. Returning pages to the kernel would take a tenth of its time.
+        // The process ends soon. Returning pages to the kernel would only cost time.
         .env("MIMALLOC_PURGE_DELAY", "-1")
         .envs(settings.iter().copied())
         .stdin(Stdio::null())

@@ -14,11 +14,20 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ministry_client::{Client, HeldLease, HeldLeases};
 use ministry_types::{Attributes, FileKind, InodeId};
 
+use crate::counters::Counters;
 use crate::trace;
+
+/// Interval between two comparisons of all leases, in milliseconds.
+const INTERVAL: u64 = 10;
+/// For this long after a recall, leases are compared each millisecond. A grant that has not waited for the recall conflicts
+/// only until the recall arrives.
+const AFTER_RECALL: u64 = 5;
 
 #[derive(Default)]
 struct Oracle {
@@ -81,8 +90,33 @@ fn excludes(writer: &HeldLease, other: &HeldLease) -> bool {
         || (writer.writes_later && is_kept_from_other)
 }
 
+/// Decides when the leases of all clients are compared. Doing it at each step would take too long.
+pub struct Comparisons {
+    recalls: Arc<AtomicU64>,
+    /// The number of recalls at the last step, and when it last grew.
+    seen: (u64, u64),
+}
+
+impl Comparisons {
+    /// Follows the recalls of all ministers.
+    pub fn new(counters: &Counters) -> Comparisons {
+        Comparisons { recalls: counters.one("ministry_minister_recalls_total"), seen: (0, 0) }
+    }
+
+    /// Compares the leases if that is due.
+    pub fn step(&mut self, now: u64) {
+        let recalls = self.recalls.load(Ordering::Relaxed);
+        if recalls > self.seen.0 {
+            self.seen = (recalls, now);
+        }
+        if now <= self.seen.1 + AFTER_RECALL || now.is_multiple_of(INTERVAL) {
+            check_conflicts();
+        }
+    }
+}
+
 /// Checks that the leases of all clients fit together.
-pub fn check_conflicts() {
+fn check_conflicts() {
     ORACLE.with_borrow_mut(|Oracle { clients, counts }| {
         let inodes: BTreeSet<InodeId> =
             clients.iter().flat_map(|(_, held)| held.changeable()).collect();

@@ -55,6 +55,7 @@ const STRAGGLERS_MAX: usize = 5;
 const LOGGED: &[(&str, &str)] = &[
     ("snapshots installed", "ministry_raft::state_machine_adapter: installing"),
     ("blocks repaired", "repaired a damaged block"),
+    ("electors reduced", "'recovery.electors' is"),
     ("groups resumed", "goes on with an outdated member"),
     ("leads handed over", "handed over to the appointed minister"),
     ("late sessions caught up", "a late session has caught up"),
@@ -94,6 +95,7 @@ pub struct Run {
     departures: BTreeMap<(PgId, NodeId), u64>,
     accessions: u64,
     counters: Counters,
+    comparisons: oracle::Comparisons,
     /// The newest cluster map that a node has adopted.
     map: Arc<ClusterMap>,
     /// When that was.
@@ -114,6 +116,7 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
         history.workloads = workloads;
         history.files.forgets_syncs = mutant == Some(Mutant::ForgetSync);
     });
+    let counters = Counters::begin();
     let mut run = Run {
         world: World::new(seed, nodes, mutant),
         shared,
@@ -125,7 +128,8 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
         presidents: BTreeSet::new(),
         departures: BTreeMap::new(),
         accessions: 0,
-        counters: Counters::begin(),
+        comparisons: oracle::Comparisons::new(&counters),
+        counters,
         map: Arc::default(),
         map_since: 0,
     };
@@ -344,6 +348,7 @@ impl Run {
         self.stragglers.iter().for_each(|(straggler, _)| straggler.step(&mut self.world));
         self.world.step();
         self.look_at_groups();
+        self.comparisons.step(self.world.tick());
         if self.world.tick().is_multiple_of(LOOK) {
             self.look();
         }
@@ -380,7 +385,6 @@ impl Run {
     /// Checks the invariants that must always hold.
     fn look(&mut self) {
         self.world.look();
-        oracle::check_conflicts();
         for number in 0..node_count() {
             let id = self.world.id(number);
             let status = self.world.status(number);

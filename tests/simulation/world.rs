@@ -286,7 +286,13 @@ impl World {
         let (incarnation, seed) = (self.rng.next_u64(), self.rng.next_u64());
         trace::set_host(&self.hosts[number].name.clone());
         trace::note(format_args!("starts as {}", self.machines[number].id.short()));
-        let parts = self.parts(number, link, incarnation, seed);
+        let parts = match self.parts(number, link, incarnation, seed) {
+            Ok(parts) => parts,
+            Err(error) => {
+                let usage = self.machines[number].disk.usage();
+                return trace::breach(format_args!("a store does not open: {error}, {usage:?}"));
+            }
+        };
         let running = Arc::clone(&self.machines[number].running);
         runtime.spawn(async move {
             match Node::start(parts).await {
@@ -298,7 +304,13 @@ impl World {
         trace::set_host("world");
     }
 
-    fn parts(&mut self, number: usize, link: Link, incarnation: u64, seed: u64) -> Parts {
+    fn parts(
+        &mut self,
+        number: usize,
+        link: Link,
+        incarnation: u64,
+        seed: u64,
+    ) -> Result<Parts, ChunkError> {
         let cluster = self.cluster;
         let name = self.hosts[number].name.clone();
         let replicas = self.replicas.clone();
@@ -311,8 +323,14 @@ impl World {
         machine.incarnation = Some(Incarnation(incarnation));
         let disk = Arc::new(machine.disk.clone());
         let chunks = ChunkStore::open(disk, ChunkStoreOptions::new(Incarnation(incarnation)));
-        let chunks = Arc::new(chunks.expect("the chunk store opens after every crash"));
+        let chunks = Arc::new(chunks?);
         machine.chunks = Some(Arc::clone(&chunks));
+        let mut recovery =
+            RecoverySettings { compare_states_every: Seconds(2), ..Default::default() };
+        if node_count() > NODES_MIN {
+            // The processes differ, so most new presidents change the electors.
+            recovery.electors = [3, 5, 7][seed as usize % 3];
+        }
         let peer = PeerIdentity { cluster, subject: Subject::Node(machine.id) };
         let profile = NodeProfile {
             address: address(number),
@@ -329,7 +347,7 @@ impl World {
             authority: "no certificates in here".to_owned(),
             initial_nodes: node_count() as u32,
         });
-        Parts {
+        Ok(Parts {
             me: machine.id,
             profile,
             security: Arc::new(Security::plain_for_simulation(peer)),
@@ -342,14 +360,14 @@ impl World {
             chunks,
             threads: Threads::InPlace,
             raft: Settings { compaction: COMPACTION, ..Settings::simulation(seed) },
-            recovery: RecoverySettings { compare_states_every: Seconds(2), ..Default::default() },
+            recovery,
             // So that some ministers evict leases.
             leased_inodes_max: if seed.is_multiple_of(5) { 64 } else { LEASED_INODES_MAX },
             founding,
             seeds: (0..node_count()).filter(|other| *other != number).map(address).collect(),
             device: name,
             fatal: machine.fatal.clone(),
-        }
+        })
     }
 
     /// Crashes a node. It loses power or, with `announced`, its process is killed and its kernel
