@@ -133,16 +133,14 @@ impl UnloggedTable {
     /// Returns whether the file has no unlogged writes and no change in progress.
     pub fn is_clean(&self, inode: InodeId) -> bool {
         let inner = self.inner.lock();
-        let is_written = inner.unlogged.get(&inode).is_some_and(|unlogged| unlogged.is_written());
-        !is_written && !inner.in_flight.contains_key(&inode)
+        !inner.is_written(inode) && !inner.in_flight.contains_key(&inode)
     }
 
     /// Returns the unlogged changes of a file, if there are any. `None` while another change of the
     /// file is being logged. Entries that only settle these changes do not count.
     pub fn at_rest(&self, inode: InodeId) -> Option<Option<Arc<Unlogged>>> {
         let inner = self.inner.lock();
-        let is_changing = inner.in_flight.get(&inode).is_some_and(|one| one.changes > 0);
-        (!is_changing).then(|| inner.unlogged.get(&inode).cloned())
+        (!inner.is_changing(inode)).then(|| inner.unlogged.get(&inode).cloned())
     }
 
     /// Returns the stored reply to a request, or that its slot has seen a later one.
@@ -164,7 +162,7 @@ impl UnloggedTable {
         if let Some(known) = inner.answered(id) {
             return Ok(Some(known));
         }
-        if inner.in_flight.get(&inode).is_some_and(|in_flight| in_flight.changes > 0) {
+        if inner.is_changing(inode) {
             return Ok(None);
         }
         if !inner.has_room() || inner.builds_on_another(operation, session) {
@@ -248,10 +246,10 @@ impl UnloggedTable {
     }
 
     /// Records the access time of an object. Skipped while a change is in progress, because it is
-    /// not worth a wait, and if many files were read, because writes need the space.
+    /// not worth a wait, and if many files were read, because writes need the space. Settling is no change.
     pub fn access(&self, inode: InodeId, now: Timestamp) {
         let mut inner = self.inner.lock();
-        if inner.in_flight.contains_key(&inode) || inner.unlogged.size() >= ACCESSED_FILES_MAX {
+        if inner.is_changing(inode) || inner.unlogged.size() >= ACCESSED_FILES_MAX {
             return;
         }
         let unlogged = match inner.unlogged.get(&inode) {
@@ -320,7 +318,7 @@ impl UnloggedTable {
         let mut inner = self.inner.lock();
         for inode in inodes {
             if done {
-                debug_assert!(!inner.unlogged.contains_key(&inode), "it was settled before");
+                debug_assert!(!inner.is_written(inode), "it was settled before");
                 inner.end(inode, false);
             } else {
                 inner.doubtful.push(inode);
@@ -381,6 +379,15 @@ impl Inner {
     /// Returns the number of the newest write. Writes of earlier reigns share the first number.
     fn last_number(&self) -> u64 {
         RECLAIMED_WRITES + self.numbered
+    }
+
+    /// Returns whether a change of the file is being logged. Entries that only settle do not count.
+    fn is_changing(&self, inode: InodeId) -> bool {
+        self.in_flight.get(&inode).is_some_and(|in_flight| in_flight.changes > 0)
+    }
+
+    fn is_written(&self, inode: InodeId) -> bool {
+        self.unlogged.get(&inode).is_some_and(|unlogged| unlogged.is_written())
     }
 
     fn has_room(&self) -> bool {

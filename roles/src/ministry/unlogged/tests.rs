@@ -353,3 +353,17 @@ fn times_of_access_leave_places_for_writes() {
     let outcome = world.write(id(ONE, 2), &append(world.file, "one"));
     assert!(matches!(outcome, WriteOutcome::Answered(Ok(_), Some(_))), "{outcome:?}");
 }
+
+#[test]
+fn a_read_sets_the_access_time_while_a_write_is_settled() {
+    let world = World::new();
+    world.write(id(ONE, 2), &append(world.file, "one"));
+    let begun = world.unlogged.begin_settling(world.file);
+    world.unlogged.access(world.file, Timestamp(2_000));
+    let unlogged = begun.unlogged.iter().map(|one| (**one).clone()).collect();
+    world.apply(&Command::Settle { epoch: REIGN.epoch, unlogged, then: None });
+    begun.logged();
+    world.settle();
+    let found = world.namespace.attributes(&world.state, world.file).unwrap().unwrap();
+    assert_eq!((found.size, found.atime), (3, Timestamp(2_000)));
+}
