@@ -29,7 +29,7 @@ impl StatusSource {
         let raft = self.log.group.status();
         let of_president = |view: &View<'_>| {
             let reports = view.last_reports.values().filter_map(|last| {
-                Some(ReceivedReport { report: last.report.clone()?, age: last.silence })
+                Some(ReceivedReport { report: last.report.as_deref()?.clone(), age: last.silence })
             });
             (reports.collect(), group_members::queued(view))
         };

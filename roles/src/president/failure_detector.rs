@@ -51,7 +51,7 @@ struct Inner {
 struct Known {
     /// Start of the last round that the node answered, or of the first round that polled it.
     heard: Duration,
-    report: Option<NodeReport>,
+    report: Option<Arc<NodeReport>>,
     /// Start of the last round in which it was suspected.
     suspected: Option<Duration>,
 }
@@ -127,7 +127,9 @@ impl FailureDetector {
                 || known.storage != report.storage
                 || standing(known) != standing(&report)
         });
-        inner.nodes.insert(report.node, Known { heard: asked, report: Some(report), suspected });
+        inner
+            .nodes
+            .insert(report.node, Known { heard: asked, report: Some(report.into()), suspected });
         news
     }
 

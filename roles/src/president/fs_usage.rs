@@ -102,7 +102,7 @@ mod tests {
                 storage,
                 unreached: Default::default(),
             };
-            (node, LastReport { report: Some(report), silence: Duration::ZERO })
+            (node, LastReport { report: Some(report.into()), silence: Duration::ZERO })
         };
         disks.iter().enumerate().map(last).collect()
     }

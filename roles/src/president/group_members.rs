@@ -122,6 +122,10 @@ impl<'a> Mover<'a> {
         if !knows_members {
             return None;
         }
+        let wanted = self.wanted(pg, group);
+        if wanted == group.members {
+            return None;
+        }
         let (mut members, mut in_sync) = (group.members.clone(), group.in_sync.clone());
         let replication = self.view.government.pools().of_group(pg);
         let is_useless = |node: &NodeId| {
@@ -134,7 +138,6 @@ impl<'a> Mover<'a> {
             self.reasons.insert(format!("node {node} does not answer and has no complete data"));
             return Some((members, in_sync));
         }
-        let wanted = self.wanted(pg, group);
         if wanted.len() < replication.nodes_min().min(group.members.len()) {
             return None;
         }
@@ -184,8 +187,11 @@ impl<'a> Mover<'a> {
         let can_have = |candidate: &&Candidate| {
             group.members.contains(&candidate.node) || has_room(self.view, candidate.node)
         };
-        let candidates: Vec<Candidate> = self.candidates.iter().filter(can_have).cloned().collect();
-        members(pg, &candidates, self.view.government.pools().of_group(pg).max)
+        members(
+            pg,
+            self.candidates.iter().filter(can_have),
+            self.view.government.pools().of_group(pg).max,
+        )
     }
 
     /// Returns why a node becomes a member.

@@ -81,7 +81,7 @@ impl World {
     }
 
     fn answer(&mut self, i: u8, groups: Vec<GroupReport>) {
-        let last = LastReport { report: Some(report(i, groups)), silence: Duration::ZERO };
+        let last = LastReport { report: Some(report(i, groups).into()), silence: Duration::ZERO };
         self.last_reports.insert(node(i), last);
     }
 
@@ -151,6 +151,12 @@ impl World {
             self.answer(member.0[0], vec![report]);
         }
         self.vacancies.remove(&ministry);
+    }
+}
+
+impl LastReport {
+    fn report_mut(&mut self) -> Option<&mut NodeReport> {
+        self.report.as_mut().map(std::sync::Arc::make_mut)
     }
 }
 
@@ -264,7 +270,7 @@ fn the_successor_is_the_member_with_the_last_entry_whatever_is_known_to_be_commi
 #[test]
 fn an_appointment_says_why_the_other_members_were_not_chosen() {
     let (mut world, minister, [ahead, behind], _) = World::governed();
-    let report = world.last_reports.get_mut(&node(ahead)).and_then(|last| last.report.as_mut());
+    let report = world.last_reports.get_mut(&node(ahead)).and_then(|last| last.report_mut());
     report.unwrap().groups[0].last_log.index.0 += 1;
     world.silence(minister, SUSPECT_AFTER);
     let appointment =
@@ -557,7 +563,7 @@ fn groups(world: &World) -> Vec<(u8, Vec<u8>)> {
 
 impl World {
     fn restart(&mut self, i: u8, incarnation: u64) {
-        let report = self.last_reports.get_mut(&node(i)).and_then(|last| last.report.as_mut());
+        let report = self.last_reports.get_mut(&node(i)).and_then(|last| last.report_mut());
         report.expect("a node of this world").incarnation = Incarnation(incarnation);
     }
 
@@ -569,14 +575,14 @@ impl World {
                 let incarnation = Incarnation(incarnation);
                 let offer = Offer { pg, epoch, node: node(i), incarnation, is_withdrawn };
                 let master = self.last_reports.get_mut(&group.master).expect("it answers");
-                let report = master.report.as_mut().expect("it answers");
+                let report = master.report_mut().expect("it answers");
                 report.storage.offers.push(offer);
             }
         }
     }
 
     fn forget_offers(&mut self) {
-        let reports = self.last_reports.values_mut().filter_map(|last| last.report.as_mut());
+        let reports = self.last_reports.values_mut().filter_map(|last| last.report_mut());
         reports.for_each(|report| report.storage.offers.clear());
     }
 }
@@ -665,7 +671,7 @@ impl World {
             });
             let offers = offers.collect();
             let last = self.last_reports.get_mut(id).expect("it answers");
-            let report = last.report.as_mut().expect("it answers");
+            let report = last.report_mut().expect("it answers");
             report.storage = StorageReport { offers, epoch: newest, ..StorageReport::default() };
         }
     }
@@ -674,7 +680,7 @@ impl World {
         for (id, ministry) in self.government.ministries().clone() {
             let last = ministry.minister.and_then(|node| self.last_reports.get_mut(&node));
             let Some(last) = last.filter(|last| last.answers()) else { continue };
-            let groups = last.report.as_mut().into_iter().flat_map(|report| &mut report.groups);
+            let groups = last.report_mut().into_iter().flat_map(|report| &mut report.groups);
             for report in groups.filter(|report| report.group == id.group()) {
                 report.voters = ministry.wanted_members();
             }
@@ -764,7 +770,7 @@ fn after_a_rift(away: &[usize], unreached: &[usize]) -> (bool, Vec<usize>) {
     if !away.is_empty() {
         world.plan().into_iter().for_each(|decision| world.give(decision.order));
     }
-    let master = world.last_reports.get_mut(&group.master).and_then(|last| last.report.as_mut());
+    let master = world.last_reports.get_mut(&group.master).and_then(|last| last.report_mut());
     let silent = unreached.iter().map(|slave| slaves[*slave]).collect();
     master.expect("it answers").storage.silent = silent;
     world.plan().into_iter().for_each(|decision| world.give(decision.order));

@@ -1,6 +1,7 @@
 //! The input of the president's decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER, UNREACHED_FOR};
@@ -14,7 +15,7 @@ use crate::government::{Government, Ministry, Order};
 #[derive(Debug, Clone)]
 pub struct LastReport {
     /// Its last report. `None`: it was polled, but has not answered this president yet.
-    pub report: Option<NodeReport>,
+    pub report: Option<Arc<NodeReport>>,
     /// How long it has not answered, excluding time in which the president was paused.
     pub silence: Duration,
 }
@@ -112,7 +113,7 @@ impl View<'_> {
 
     /// Returns the last report of a node, if the node answers.
     pub fn report(&self, node: NodeId) -> Option<&NodeReport> {
-        self.last_reports.get(&node).filter(|last| last.answers())?.report.as_ref()
+        self.last_reports.get(&node).filter(|last| last.answers())?.report.as_deref()
     }
 
     /// Returns the number of clients that report that they do not reach a node.

@@ -3,6 +3,7 @@
 //! Ids of bytes are printed as lower-case hexadecimal. [`NodeId`] has a short form (its first eight
 //! digits) for tables and logs. Commands accept any unambiguous prefix.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -36,11 +37,34 @@ fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], ParseIdError> {
     Ok(bytes)
 }
 
+/// Compares ids in the order of their bytes. They are the keys of many maps, and the derived order calls `memcmp`.
+#[inline]
+fn compare<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Ordering {
+    const { assert!(N.is_multiple_of(size_of::<u64>())) };
+    let [one, other] =
+        [one, other].map(|id| id.as_chunks().0.iter().copied().map(u64::from_be_bytes));
+    one.cmp(other)
+}
+
 macro_rules! byte_identity {
     ($(#[$doc:meta])* $name:ident, $length:expr) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, Default)]
         pub struct $name(pub [u8; $length]);
+
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &Self) -> Ordering {
+                compare(&self.0, &other.0)
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -98,7 +122,8 @@ byte_identity!(
 impl NodeId {
     /// Returns the first eight digits, for tables and logs.
     pub fn short(&self) -> String {
-        self.to_string()[..8].to_owned()
+        let [a, b, c, d, ..] = self.0;
+        format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
     }
 }
 
@@ -201,6 +226,14 @@ impl InodeId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_have_the_order_of_their_bytes() {
+        let id = |place| NodeId(std::array::from_fn(|at| u8::from(at == place)));
+        for (one, other) in (0..32).flat_map(|one| (0..32).map(move |other| (id(one), id(other)))) {
+            assert_eq!(one.cmp(&other), one.0.cmp(&other.0));
+        }
+    }
 
     #[test]
     fn an_identity_reads_back_what_it_prints() {

@@ -228,17 +228,26 @@ pub struct Candidate {
 
 /// Returns the `replicas` members of a group, master first. They are in distinct failure domains if
 /// there are enough, else on distinct nodes. With fewer candidates, there are fewer members.
-pub fn members(pg: PgId, candidates: &[Candidate], replicas: usize) -> Vec<NodeId> {
+pub fn members<'a>(
+    pg: PgId,
+    candidates: impl IntoIterator<Item = &'a Candidate>,
+    replicas: usize,
+) -> Vec<NodeId> {
     let mut scored: Vec<(f64, &Candidate)> = candidates
-        .iter()
+        .into_iter()
         .filter(|candidate| candidate.weight > 0.0)
         .map(|candidate| (score(pg, candidate), candidate))
         .collect();
     scored.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.node.cmp(&b.1.node)));
-    let mut domains = BTreeSet::new();
-    let (first, rest): (Vec<_>, Vec<_>) =
-        scored.iter().partition(|(_, candidate)| domains.insert(candidate.failure_domain.as_str()));
-    first.into_iter().chain(rest).take(replicas).map(|(_, candidate)| candidate.node).collect()
+    let replicas = replicas.min(scored.len());
+    for chosen in 1..replicas {
+        let (before, rest) = scored.split_at_mut(chosen);
+        let is_used = |domain| before.iter().any(|(_, other)| other.failure_domain == domain);
+        let next =
+            rest.iter().position(|(_, candidate)| !is_used(candidate.failure_domain.as_str()));
+        rest[..=next.unwrap_or(0)].rotate_right(1);
+    }
+    scored[..replicas].iter().map(|(_, candidate)| candidate.node).collect()
 }
 
 /// Returns the node's score for the group: `-weight / ln(u)` with `u` uniform in (0, 1).

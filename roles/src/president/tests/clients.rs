@@ -5,7 +5,7 @@ use super::*;
 impl World {
     /// Lets the president's own node report how many clients do not reach these nodes.
     fn unreached(&mut self, counts: &[(u8, u32)]) {
-        let report = self.last_reports.get_mut(&node(0)).and_then(|last| last.report.as_mut());
+        let report = self.last_reports.get_mut(&node(0)).and_then(|last| last.report_mut());
         report.unwrap().unreached = counts.iter().map(|(i, count)| (node(*i), *count)).collect();
     }
 

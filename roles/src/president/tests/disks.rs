@@ -6,7 +6,7 @@ use crate::president::disks::SHARES_APART;
 impl World {
     fn report_of(&mut self, i: u8) -> &mut NodeReport {
         let last = self.last_reports.get_mut(&node(i)).expect("a node of this world");
-        last.report.as_mut().expect("it has answered")
+        last.report_mut().expect("it has answered")
     }
 
     fn groups_of(&self, i: u8) -> u64 {

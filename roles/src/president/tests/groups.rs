@@ -110,7 +110,7 @@ fn a_group_gets_a_new_verifier_only_if_no_restarted_member_has_all_changes() {
     let (mut world, ..) = World::governed();
     for i in 0..5 {
         world.restart(i, 2);
-        let report = world.last_reports.get_mut(&node(i)).and_then(|last| last.report.as_mut());
+        let report = world.last_reports.get_mut(&node(i)).and_then(|last| last.report_mut());
         report.expect("it answers").storage.unsynced.all = i != 4;
     }
     world.settle();
@@ -130,7 +130,7 @@ fn only_an_orderly_stop_of_the_process_that_was_in_sync_keeps_the_verifier() {
         for i in 0..5 {
             let first = world.last_reports[&node(i)].report.as_ref().map(|last| last.incarnation);
             world.restart(i, 3);
-            let report = world.last_reports.get_mut(&node(i)).and_then(|last| last.report.as_mut());
+            let report = world.last_reports.get_mut(&node(i)).and_then(|last| last.report_mut());
             let unsynced = &mut report.expect("it answers").storage.unsynced;
             unsynced.all = true;
             unsynced.closed_by = if was_in_sync { first } else { Some(Incarnation(2)) };

@@ -9,7 +9,7 @@ impl World {
     /// Lets members report digests (index, hash). Returns the member that is known to differ then.
     fn compare(&mut self, members: [u8; 3], digests: [(u64, u8); 3]) -> Option<(u8, u64)> {
         for (i, (index, hash)) in members.into_iter().zip(digests) {
-            let report = self.last_reports.get_mut(&node(i)).and_then(|last| last.report.as_mut());
+            let report = self.last_reports.get_mut(&node(i)).and_then(|last| last.report_mut());
             let digest = StateDigest { index: LogIndex(index), hash: [hash; 16] };
             report.expect("it answers").groups[0].digest = Some(digest);
         }

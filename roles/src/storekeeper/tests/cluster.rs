@@ -567,7 +567,7 @@ impl President {
                 storage: keeper.map(|keeper| keeper.report()).unwrap_or_default(),
             };
             let silence = known.heard.elapsed();
-            reports.insert(*id, LastReport { report: Some(report), silence });
+            reports.insert(*id, LastReport { report: Some(report.into()), silence });
         }
         let government = self.government.lock().clone();
         let view = View {
