@@ -206,6 +206,17 @@ enum Sender<'a> {
     Levels,
 }
 
+impl Sender<'_> {
+    /// Returns after how many bytes its sequential writes start their writeback.
+    fn writeback_bytes(self) -> u64 {
+        match self {
+            Sender::Knows(_) => 8 << 20,
+            // The syncs of clients wait behind each batch.
+            Sender::Levels => REGION_BYTES,
+        }
+    }
+}
+
 /// The store. See the module.
 #[derive(Debug)]
 pub struct ChunkStore {
@@ -325,7 +336,7 @@ impl ChunkStore {
             // Even after a failure, because a part may be written.
             object.changed();
             let newly_allocated = result? * BLOCK;
-            let to_write_out = files.streamed(offset, data.len() as u64);
+            let to_write_out = files.streamed(offset, data.len() as u64, sender.writeback_bytes());
             drop(state);
             if let Some(part) = to_write_out {
                 part.start();

@@ -30,8 +30,6 @@ use crate::disk::{Disk, DiskFile, SpaceReservation};
 
 /// Maximum number of chunks per file whose allocation is cached.
 const COUNTED_CHUNKS_MAX: usize = 1024;
-/// Sequential writes start writeback after this number of bytes.
-const WRITE_OUT_BYTES: u64 = 8 << 20;
 /// Parts of a sequential stream arrive concurrently. Writes within this distance belong together.
 const STREAM_GAP: u64 = 2 << 20;
 /// Number of checksums that are read at a time.
@@ -250,9 +248,9 @@ impl BlockFiles {
         found.map_or(Err(ChunkError::NoSpace), |claim| Ok(Some(claim)))
     }
 
-    /// Tracks sequential writes. Returns a range once it is long enough for writeback. Without
+    /// Tracks sequential writes. Returns a range for writeback once it has `batch` bytes. Without
     /// this, the kernel collects gigabytes of dirty pages, and the final sync has to wait for them.
-    pub(super) fn streamed(&mut self, offset: u64, length: u64) -> Option<ToWriteOut> {
+    pub(super) fn streamed(&mut self, offset: u64, length: u64, batch: u64) -> Option<ToWriteOut> {
         let end = offset + length;
         let (from, to) =
             (self.stream.start.saturating_sub(STREAM_GAP), self.stream.end + STREAM_GAP);
@@ -262,7 +260,7 @@ impl BlockFiles {
         } else {
             offset..end
         };
-        if self.stream.end - self.stream.start < WRITE_OUT_BYTES {
+        if self.stream.end - self.stream.start < batch {
             return None;
         }
         let bytes = std::mem::replace(&mut self.stream, end..end);

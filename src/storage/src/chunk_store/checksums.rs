@@ -26,6 +26,8 @@ const COPY_BYTES: usize = 24;
 pub(super) const HEADER_USED: usize = 2 * COPY_BYTES;
 /// Stored for a block whose CRC-32C is 0, because 0 means a hole.
 const ZERO_CRC: u32 = 0xffff_ffff;
+/// The CRC-32C of a block of zeros.
+const CRC_OF_ZEROS: u32 = 0x98f9_4189;
 
 /// Returns the stored form of a CRC-32C.
 pub(super) fn written_down(crc: u32) -> u32 {
@@ -34,7 +36,7 @@ pub(super) fn written_down(crc: u32) -> u32 {
 
 /// Returns the stored checksum of an allocated block of zeros.
 pub(super) fn zero_sum() -> u32 {
-    written_down(crc_padded(&[]))
+    written_down(CRC_OF_ZEROS)
 }
 
 /// Returns a stored checksum that a block does not fit, also after a flipped bit.
@@ -59,7 +61,7 @@ pub(super) fn is_spoiled(data: &[u8], path: &str, block: u64) -> bool {
 /// end of the file. The rest counts as zeros.
 pub(super) fn fits(block: &[u8], sum: u32) -> Option<u32> {
     if sum == HOLE {
-        return is_zero(block).then(|| crc_padded(&[]));
+        return is_zero(block).then_some(CRC_OF_ZEROS);
     }
     let crc = crc_padded(block);
     (written_down(crc) == sum).then_some(crc)
@@ -199,6 +201,7 @@ mod tests {
     fn a_short_block_counts_as_filled_with_zeros() {
         let mut whole = vec![3; BLOCK_BYTES];
         whole[100..].fill(0);
+        assert_eq!(crc_padded(&[]), CRC_OF_ZEROS);
         assert_eq!(crc_padded(&whole[..100]), crc32c::crc32c(&whole));
         assert!(fits(&whole[..100], written_down(crc32c::crc32c(&whole))).is_some());
         assert!(fits(&[], HOLE).is_some() && fits(&[0; 17], HOLE).is_some());

@@ -10,6 +10,7 @@
 //! No call here truncates. The master must keep other changes away from the blocks that it compares
 //! and copies, and from the whole object while it sets the truncate sequence.
 
+use std::iter::repeat;
 use std::ops::Range;
 
 use ministry_types::limits::FILE_BYTES_MAX;
@@ -147,12 +148,29 @@ impl ChunkStore {
             let Some(files) = &state.files else {
                 return Ok(vec![HOLE_DIGEST; length / BLOCK as usize]);
             };
-            let are_holes = files.holes(blocks.clone())?;
-            let data = files.read(blocks.start, blocks.end)?.data;
+            // Most files are much shorter than the range.
+            let end = files.end()?.div_ceil(BLOCK).clamp(blocks.start, blocks.end);
+            let are_holes = files.holes(blocks.start..end)?;
+            let data = files.read(blocks.start, end)?.data;
             drop(state);
             let blocks = data.chunks(BLOCK as usize).zip(are_holes);
             let digest = |(block, is_hole)| if is_hole { HOLE_DIGEST } else { digest_of(block) };
-            Ok(blocks.map(digest).collect())
+            Ok(blocks
+                .map(digest)
+                .chain(repeat(HOLE_DIGEST))
+                .take(length / BLOCK as usize)
+                .collect())
+        })
+    }
+
+    /// Returns whether none of these blocks is a hole.
+    pub fn is_dense(&self, object: ObjectId, blocks: Range<u64>) -> Result<bool, ChunkError> {
+        self.watched(|| {
+            self.refuse_purged(object)?;
+            let object = self.objects.get(object);
+            let state = self.settled(&object, Sender::Levels)?;
+            let Some(files) = &state.files else { return Ok(false) };
+            Ok(files.find(blocks, true)?.is_none())
         })
     }
 
