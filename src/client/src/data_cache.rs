@@ -16,7 +16,8 @@
 //!
 //! # Failure modes
 //!
-//! When the cache is full, the blocks leave that were not used for the longest time.
+//! When the cache is full, the blocks leave that were not used for the longest time. Blocks that were read together
+//! share one buffer. It counts with its full size until the last of them has left.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -97,8 +98,31 @@ impl CachedFile {
 
 #[derive(Debug)]
 struct Block {
-    data: Bytes,
+    extent: Arc<Extent>,
     used: u64,
+}
+
+/// The buffer of one or more blocks. Only blocks refer to it while the cache is not locked.
+#[derive(Debug)]
+struct Extent {
+    /// Offset of the first block in the file.
+    offset: u64,
+    data: Bytes,
+}
+
+impl Extent {
+    fn end(&self) -> u64 {
+        self.offset + self.data.len() as u64
+    }
+
+    /// Returns the bytes of the file that it has of one of its blocks.
+    fn block(&self, number: u64) -> Range<u64> {
+        number * CACHE_BLOCK..self.end().min((number + 1) * CACHE_BLOCK)
+    }
+
+    fn slice(&self, bytes: Range<u64>) -> Bytes {
+        self.data.slice((bytes.start - self.offset) as usize..(bytes.end - self.offset) as usize)
+    }
 }
 
 /// A read of storage that may add blocks.
@@ -131,7 +155,7 @@ fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
     one.start < other.end && other.start < one.end
 }
 
-/// Splits data at the borders of blocks. Copies the parts, so that none of them keeps all the data in memory.
+/// Splits written data at the borders of blocks. Copies the parts, because the data may lie in a larger buffer.
 fn parts(offset: u64, data: &Bytes) -> Vec<(u64, Bytes)> {
     let end = offset + data.len() as u64;
     if blocks(&(offset..end)).count() <= 1 {
@@ -158,34 +182,39 @@ impl Inner {
 
     fn remove_file(&mut self, inode: InodeId) {
         if let Some(file) = self.files.remove(&inode) {
-            self.count_removed(file.blocks.values());
+            self.count_removed(file.blocks.into_values());
         }
     }
 
-    fn count_removed<'a>(&mut self, blocks: impl IntoIterator<Item = &'a Block>) {
+    fn count_removed(&mut self, blocks: impl IntoIterator<Item = Block>) {
         for block in blocks {
             self.order.remove(&block.used);
-            self.bytes -= block.data.len();
+            self.release(block.extent);
         }
     }
 
-    fn put(&mut self, inode: InodeId, number: u64, data: Bytes) {
-        let used = self.tick();
-        let bytes = number * CACHE_BLOCK..number * CACHE_BLOCK + data.len() as u64;
-        let Some(file) = self.files.get_mut(&inode).filter(|file| file.covers(&bytes)) else {
-            return;
-        };
+    fn release(&mut self, extent: Arc<Extent>) {
+        self.bytes -= Arc::into_inner(extent).map_or(0, |freed| freed.data.len());
+    }
+
+    /// Adds the blocks from number `first` on.
+    fn put(&mut self, inode: InodeId, first: u64, data: Bytes) {
         self.bytes += data.len();
-        let before = file.blocks.insert(number, Block { data, used });
-        self.order.insert(used, (inode, number));
-        self.count_removed(&before);
+        let extent = Arc::new(Extent { offset: first * CACHE_BLOCK, data });
+        for number in blocks(&(extent.offset..extent.end())) {
+            let used = self.tick();
+            let file = self.files.get_mut(&inode).filter(|file| file.covers(&extent.block(number)));
+            let Some(file) = file else { continue };
+            let before = file.blocks.insert(number, Block { extent: Arc::clone(&extent), used });
+            self.order.insert(used, (inode, number));
+            self.count_removed(before);
+        }
+        self.release(extent);
         while self.bytes > self.size()
             && let Some((_, (inode, number))) = self.order.pop_first()
         {
-            let file = self.files.get_mut(&inode);
-            if let Some(block) = file.and_then(|file| file.blocks.remove(&number)) {
-                self.bytes -= block.data.len();
-            }
+            let oldest = self.files.get_mut(&inode).and_then(|file| file.blocks.remove(&number));
+            self.count_removed(oldest);
         }
     }
 }
@@ -273,7 +302,7 @@ impl DataCache {
         inner.bytes = 0;
     }
 
-    /// Returns bytes of a file, if all are cached.
+    /// Returns bytes of a file, if all are cached. They are not copied if they came in one read of storage.
     pub fn read(&self, inode: InodeId, truncate_sequence: u64, bytes: Range<u64>) -> Option<Bytes> {
         let mut parts = Vec::new();
         {
@@ -283,15 +312,20 @@ impl DataCache {
             if file.truncate_sequence != truncate_sequence {
                 return None;
             }
+            // The extent of the last part, and where that part begins.
+            let mut last = (std::ptr::null(), 0);
             for number in blocks(&bytes) {
                 let block = file.blocks.get_mut(&number)?;
-                let start = number * CACHE_BLOCK;
-                let from = bytes.start.saturating_sub(start) as usize;
-                let to = (bytes.end - start).min(CACHE_BLOCK) as usize;
-                if to > block.data.len() {
+                let to = bytes.end.min((number + 1) * CACHE_BLOCK);
+                if to > block.extent.end() {
                     return None;
                 }
-                parts.push(block.data.slice(from..to));
+                if last.0 == Arc::as_ptr(&block.extent) {
+                    parts.pop();
+                } else {
+                    last = (Arc::as_ptr(&block.extent), bytes.start.max(number * CACHE_BLOCK));
+                }
+                parts.push(block.extent.slice(last.1..to));
                 inner.order.remove(&block.used);
                 inner.clock += 1;
                 block.used = inner.clock;
@@ -326,7 +360,7 @@ impl DataCache {
             outdated = std::mem::take(&mut file.blocks);
         }
         let fill = Fill { inode, id: file.id, truncate_sequence, version: file.version };
-        inner.count_removed(outdated.values());
+        inner.count_removed(outdated.into_values());
         Some(fill)
     }
 
@@ -334,16 +368,13 @@ impl DataCache {
     /// and otherwise whether the bytes are cached now.
     pub fn fill(&self, fill: Fill, offset: u64, data: &Bytes) -> Option<bool> {
         let Fill { inode, id, truncate_sequence, version } = fill;
-        let parts = parts(offset, data);
         let mut inner = self.inner.lock();
         let file = inner.files.get(&inode).filter(|file| file.id == id)?;
         let read = blocks(&(offset..offset + data.len() as u64));
         let is_current =
             file.truncate_sequence == truncate_sequence && file.is_unchanged(&read, version);
         if is_current {
-            for (from, part) in parts {
-                inner.put(inode, from / CACHE_BLOCK, part);
-            }
+            inner.put(inode, offset / CACHE_BLOCK, data.clone());
         }
         metrics::gauge!("ministry_client_cached_data_bytes").set(inner.bytes as f64);
         Some(is_current)
@@ -357,15 +388,13 @@ impl DataCache {
         if let Some(file) = inner.files.get_mut(&inode) {
             file.note_change(blocks(&bytes));
             here = Some((file.id, file.version));
-            let numbers = file.blocks.range(blocks(&bytes)).map(|(number, _)| *number);
-            let numbers: Vec<u64> = numbers.collect();
-            for number in numbers {
-                let block = file.blocks.remove(&number).expect("it was found");
-                removed.insert(number, block);
+            let touched: BTreeMap<_, _> =
+                file.blocks.extract_if(blocks(&bytes), |_, _| true).collect();
+            for (number, Block { extent, .. }) in &touched {
+                removed.insert(*number, extent.slice(extent.block(*number)));
             }
-            inner.count_removed(removed.values());
+            inner.count_removed(touched.into_values());
         }
-        let removed = removed.into_iter().map(|(number, block)| (number, block.data)).collect();
         CacheChange { cache: Arc::clone(self), inode, blocks: blocks(&bytes), file: here, removed }
     }
 }

@@ -113,3 +113,21 @@ fn a_read_adds_its_blocks_while_this_client_changes_others() {
     cache.begin_change(FILE, elsewhere).written(1, CACHE_BLOCK, &Bytes::from_static(b"x"));
     assert_eq!(cache.fill(reading, 0, &data), Some(false), "the file was truncated");
 }
+
+#[test]
+fn blocks_that_were_read_together_share_their_buffer() {
+    let (cache, length) = (cache(), 3 * CACHE_BLOCK + 5);
+    let data = Bytes::from_iter((0..length).map(|at| (at % 251) as u8));
+    let reading = cache.begin_fill(FILE, 0, &(0..length)).unwrap();
+    cache.fill(reading, 0, &data);
+    assert_eq!(cache.read(FILE, 0, 1..length).unwrap().as_ptr_range(), data[1..].as_ptr_range());
+
+    let (at, mut changed) = (CACHE_BLOCK + 1, data.to_vec());
+    cache.begin_change(FILE, at..at + 1).written(0, at, &Bytes::from_static(&[255]));
+    changed[at as usize] = 255;
+    assert!(read(&cache, 0..length) == Some(changed), "the buffer still has the old byte");
+    drop(cache.begin_change(FILE, 0..3 * CACHE_BLOCK));
+    assert_eq!(cache.inner.lock().bytes, data.len(), "the last block keeps the buffer");
+    cache.forbid(&[FILE]);
+    assert_eq!(cache.inner.lock().bytes, 0);
+}
