@@ -32,6 +32,10 @@ use crate::identity::Identity;
 use crate::name::{self, IdentityError, NODE_SERVER_NAME};
 use crate::stream::BoxedStream;
 
+/// Encrypted bytes that wait for the socket. With the 64 KiB of rustls, a MiB of file data costs 16 system calls,
+/// and each wakes the receiver.
+const SEND_BUFFER_BYTES_MAX: usize = 256 << 10;
+
 /// The identity cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
 #[error("the identity cannot be used for TLS: {0}; join the cluster again")]
@@ -135,7 +139,8 @@ impl Security {
             return Accepted::Failed { stream, reason, silent: false };
         };
         match TlsAcceptor::from(server).accept(stream).into_fallible().await {
-            Ok(tls) => {
+            Ok(mut tls) => {
+                tls.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES_MAX));
                 let certificates = tls.get_ref().1.peer_certificates();
                 let holder = certificates.and_then(|chain| chain.first());
                 let peer = holder.map(|certificate| name::identify(certificate)).transpose();
@@ -181,10 +186,11 @@ pub(crate) async fn connect_tls(
     config: Arc<ClientConfig>,
 ) -> Result<(BoxedStream, PeerIdentity), String> {
     let server_name = ServerName::try_from(NODE_SERVER_NAME).map_err(|error| error.to_string())?;
-    let tls = TlsConnector::from(config)
+    let mut tls = TlsConnector::from(config)
         .connect(server_name, stream)
         .await
         .map_err(|error| tls_reason(&error))?;
+    tls.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES_MAX));
     let certificates = tls.get_ref().1.peer_certificates();
     let certificate = certificates
         .and_then(|chain| chain.first())
@@ -249,7 +255,13 @@ pub(crate) fn anonymous_client(
 
 /// Returns the cryptography provider, explicitly, so that no feature of a crate replaces it.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = rustls::crypto::ring::default_provider();
+    // File data is encrypted at each hop, and AES-128 has 10 rounds instead of 14. The key exchange and the
+    // certificates have 128 bits of security too.
+    provider
+        .cipher_suites
+        .sort_by_key(|one| one.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
+    Arc::new(provider)
 }
 
 pub(crate) fn roots(
