@@ -19,7 +19,7 @@ use bytes::Bytes;
 use ministry_transport::data_stream::frames::{FrameReader, FrameWriter};
 use ministry_transport::{BoxedStream, PeerIdentity};
 use ministry_types::limits::DATA_REQUESTS_PER_STREAM_MAX;
-use ministry_wire::data::{DataError, DataRequest, FrameError, FrameLengths};
+use ministry_wire::data::{DataAction, DataError, DataRequest, FrameError, FrameLengths};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
@@ -170,6 +170,9 @@ fn place(
     shared.requests.fetch_add(is_of_client.into(), Ordering::Relaxed);
     if is_of_client {
         shared.request_arrived.notify_one();
+    }
+    if is_of_client || matches!(request.action, DataAction::Write { .. }) {
+        shared.pacing.note_client();
     }
     validate_request(&map, caller.peer(), request, payload)?;
     let claim = claim(request, payload);

@@ -2,7 +2,8 @@
 //!
 //! [`super::takeover`] uses it for changes that were interrupted, [`super::catch_up`] for everything
 //! that a member may have missed. The members send digests of their blocks, and the master sends the
-//! blocks that differ. Holes stay holes.
+//! blocks that differ. Holes stay holes. A returning member gets whole regions without a comparison
+//! where it has no data.
 //!
 //! # Invariants
 //!
@@ -37,12 +38,9 @@ use bytes::Bytes;
 use ministry_storage::{Digest, HOLE_DIGEST};
 use ministry_types::limits::{BLOCK_BYTES, FILE_BYTES_MAX};
 use ministry_types::{Epoch, NodeId, ObjectId, TruncateMark};
-use ministry_wire::data::{
-    Alignment, DataAction, DataError, DataOutcome, DataRequest, Unfinished, checksums,
-};
-use tokio::time::Instant;
+use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 
-use super::local::DAMAGED_DIGEST;
+use super::local::{Blocks, DAMAGED_DIGEST};
 use super::progress::Progress;
 use super::range_locks::Claim;
 use super::replication::{Delivery, deliver};
@@ -109,8 +107,7 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    /// Returns whether clients go first: while they are active, the work takes at most half of the
-    /// time.
+    /// Returns whether clients go first ([`super::pacing`]).
     fn gives_way(&self) -> bool {
         !matches!(self, Purpose::Interrupted(_))
     }
@@ -133,6 +130,10 @@ struct Region {
     copied: u64,
     /// Where the next data may begin at any of the nodes.
     next: Option<u64>,
+    /// The members have no data between the region and this offset.
+    empty_until: u64,
+    /// All data of the master lies before this offset.
+    end: u64,
     /// A member had another truncate sequence.
     was_aligned: bool,
 }
@@ -156,16 +157,17 @@ impl Levelling<'_> {
         ranges: &[Range<u64>],
         members: impl Fn() -> Vec<NodeId>,
     ) -> Result<u64, Failure> {
-        let mut ranges = ranges;
+        let (mut ranges, mut last) = (ranges, Region::default());
         // The members record what is compared after an interruption. A region without bytes stands
         // for a truncation there, so it is compared only if there was one.
         let was_truncated = ranges.iter().any(Range::is_empty);
         if was_truncated || !matches!(self.purpose, Purpose::Interrupted(_)) {
             // Aligns the truncations, also if there is nothing to compare.
-            let Some(first) = self.region(0..0, &members()).await? else { return Ok(0) };
+            let Some(first) = self.region(0..0, &members(), &last).await? else { return Ok(0) };
             if first.was_aligned && matches!(self.purpose, Purpose::CatchUp) {
                 ranges = std::slice::from_ref(&ALL_BYTES);
             }
+            last = first;
         }
         let mut copied = 0;
         for bytes in ranges {
@@ -173,33 +175,24 @@ impl Levelling<'_> {
             while at < bytes.end {
                 let end = (at / REGION_BYTES + 1).saturating_mul(REGION_BYTES);
                 let end = end.min(bytes.end.checked_next_multiple_of(BLOCK).unwrap_or(u64::MAX));
-                let requests = || self.shared.requests.load(Ordering::Relaxed);
-                let (begun, before) = (Instant::now(), requests());
-                let (region, members) = (at..end.min(FILE_BYTES_MAX), members());
+                let region = at..end.min(FILE_BYTES_MAX);
                 let length = region.end - region.start;
-                if members.is_empty() && matches!(self.purpose, Purpose::CatchUp) {
+                if members().is_empty() && matches!(self.purpose, Purpose::CatchUp) {
                     // It has failed.
                     return Ok(copied);
                 }
-                let Some(region) = self.region(region, &members).await? else {
-                    return Ok(copied);
-                };
+                let work = async { self.region(region, &members(), &last).await };
+                let data_bytes = length.min(last.end.saturating_sub(at));
+                let Some(region) = self.paced(data_bytes, work).await? else { return Ok(copied) };
                 copied += region.copied;
                 if let Some(progress) = self.progress {
                     progress.count(length, region.copied);
                 }
-                if self.purpose.gives_way() && requests() != before {
-                    tokio::time::sleep(begun.elapsed()).await;
-                }
-                // Without enough copies, `fsync` waits for this member.
-                let (shared, pg) = (self.shared, self.object.pg);
-                let is_urgent = || {
-                    shared.enough_copies(pg, shared.in_sync_slaves(pg, self.since).len()).is_err()
-                };
-                if matches!(self.purpose, Purpose::CatchUp) && !is_urgent() {
+                if matches!(self.purpose, Purpose::CatchUp) && !self.is_urgent() {
                     self.shared.pacing.after(region.copied).await;
                 }
-                match region.next {
+                last = region;
+                match last.next {
                     Some(next) => at = next.max(end),
                     None => break,
                 }
@@ -208,12 +201,34 @@ impl Levelling<'_> {
         Ok(copied)
     }
 
-    /// Makes one region equal. An empty region only aligns the truncations. `None`: the file was
-    /// removed.
+    /// Returns whether clients wait for this work.
+    fn is_urgent(&self) -> bool {
+        let (shared, pg) = (self.shared, self.object.pg);
+        match self.purpose {
+            Purpose::Interrupted(_) => true,
+            Purpose::CatchUp => {
+                shared.enough_copies(pg, shared.in_sync_slaves(pg, self.since).len()).is_err()
+            }
+            Purpose::Scrub => false,
+        }
+    }
+
+    /// Does the work on a region with so much data. Clients go first, unless they wait for it.
+    async fn paced<T>(&self, data_bytes: u64, work: impl Future<Output = T>) -> T {
+        if self.is_urgent() {
+            work.await
+        } else {
+            self.shared.pacing.give_way(data_bytes, work).await
+        }
+    }
+
+    /// Makes one region equal. An empty region only aligns the truncations. `last` is the result for the region before.
+    /// Returns `None` if the file was removed.
     async fn region(
         &self,
         bytes: Range<u64>,
         members: &[NodeId],
+        last: &Region,
     ) -> Result<Option<Region>, Failure> {
         let Levelling { shared, object, .. } = *self;
         let ObjectId { inode, pg } = object;
@@ -240,7 +255,7 @@ impl Levelling<'_> {
         let number = change.as_ref().map_or(0, |change| change.number());
         let mut repaired = 0;
         let result = loop {
-            match self.copy(&bytes, members, number).await {
+            match self.copy(&bytes, members, number, last).await {
                 Ok(Copied::All(region)) => {
                     break Some(Region { copied: repaired + region.copied, ..region });
                 }
@@ -274,12 +289,39 @@ impl Levelling<'_> {
         Ok(())
     }
 
+    /// Copies a whole region to returning members that had no data there. They may have got some since, and that is
+    /// replaced too. `None`: the region must be compared.
+    async fn fill(
+        &self,
+        bytes: &Range<u64>,
+        members: &[NodeId],
+        last: &Region,
+    ) -> Result<Option<Region>, Failure> {
+        let is_missing = !bytes.is_empty() && bytes.end <= last.empty_until.min(last.end);
+        if !is_missing || !matches!(self.purpose, Purpose::CatchUp) {
+            return Ok(None);
+        }
+        let _room = self.shared.copying.acquire().await.ok();
+        let Some(blocks) = self.shared.local.read_dense(self.object, bytes.clone()).await else {
+            return Ok(None);
+        };
+        let mut copied = 0;
+        for node in members {
+            copied += self.send_blocks(*node, blocks.clone(), 0).await?;
+        }
+        Ok(Some(Region { copied, next: Some(bytes.end), ..*last }))
+    }
+
     async fn copy(
         &self,
         bytes: &Range<u64>,
         members: &[NodeId],
         number: u64,
+        last: &Region,
     ) -> Result<Copied, Failure> {
+        if let Some(region) = self.fill(bytes, members, last).await? {
+            return Ok(Copied::All(region));
+        }
         let (local, object) = (&self.shared.local, self.object);
         let truncates = match &self.purpose {
             Purpose::Interrupted(truncates) => truncates.as_slice(),
@@ -305,7 +347,8 @@ impl Levelling<'_> {
             Purpose::Scrub => bytes.is_empty().then_some(at_most),
             Purpose::CatchUp => bytes.is_empty().then_some(exactly),
         };
-        let mut region = Region { next: mine.next, ..Region::default() };
+        let mut region =
+            Region { next: mine.next, empty_until: u64::MAX, end: mine.end, ..Region::default() };
         let blocks = ((bytes.end - bytes.start) / BLOCK) as u32;
         for node in members {
             let action = DataAction::Compare { offset: bytes.start, blocks, align };
@@ -315,6 +358,7 @@ impl Levelling<'_> {
                 return Err(Failure::Failed(format!("unexpected reply {outcome:?}")));
             };
             region.was_aligned |= was_aligned;
+            region.empty_until = region.empty_until.min(theirs.unwrap_or(u64::MAX));
             region.next = match (region.next, theirs) {
                 (Some(mine), Some(theirs)) => Some(mine.min(theirs)),
                 (mine, theirs) => mine.or(theirs),
@@ -384,15 +428,8 @@ impl Levelling<'_> {
                 false => None,
             };
             // To make a hole does not repair a damaged block, but to write it does.
-            let payload = self.shared.local.read_as_is(self.object, bytes.clone()).await?;
-            copied = payload.len() as u64;
-            let checksums = checksums(bytes.start, &payload);
-            let end = Some(self.shared.local.data_bytes(self.object).await?)
-                .filter(|end| bytes.contains(end));
-            let action = DataAction::Restore { offset: bytes.start, length, checksums, end };
-            self.send(node, action, payload, number).await?;
-            metrics::counter!("ministry_storekeeper_copied_bytes_total").increment(copied);
-            self.shared.copied_bytes.fetch_add(copied, Ordering::Relaxed);
+            let blocks = self.shared.local.read_blocks(self.object, bytes.clone()).await?;
+            copied = self.send_blocks(node, blocks, number).await?;
         }
         if is_hole {
             let action = DataAction::Restore {
@@ -403,6 +440,20 @@ impl Levelling<'_> {
             };
             self.send(node, action, Bytes::new(), number).await?;
         }
+        Ok(copied)
+    }
+
+    /// Sends blocks to a member. Returns their number of bytes.
+    async fn send_blocks(
+        &self,
+        node: NodeId,
+        (action, payload): Blocks,
+        number: u64,
+    ) -> Result<u64, Failure> {
+        let copied = payload.len() as u64;
+        self.send(node, action, payload, number).await?;
+        metrics::counter!("ministry_storekeeper_copied_bytes_total").increment(copied);
+        self.shared.copied_bytes.fetch_add(copied, Ordering::Relaxed);
         Ok(copied)
     }
 

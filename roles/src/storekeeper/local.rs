@@ -73,7 +73,12 @@ pub(super) struct Digested {
     pub(super) sequence: Option<u64>,
     /// Where data may begin next behind the range. `None`: nowhere.
     pub(super) next: Option<u64>,
+    /// All data of the object lies before this offset.
+    pub(super) end: u64,
 }
+
+/// Whole blocks for another member: a [`DataAction::Restore`] and its payload.
+pub(super) type Blocks = (DataAction, Bytes);
 
 pub(super) struct Local {
     store: Arc<ChunkStore>,
@@ -438,14 +443,21 @@ impl Local {
     }
 
     /// Reads whole blocks for another member.
-    pub(super) async fn read_as_is(
+    pub(super) async fn read_blocks(
         &self,
         object: ObjectId,
         bytes: Range<u64>,
-    ) -> Result<Bytes, DataError> {
-        let length = (bytes.end - bytes.start) as usize;
-        let read = move |store: &ChunkStore| store.read_as_is(object, bytes.start, length);
-        Ok(self.run(&self.work, Some(object.inode), read).await?.data)
+    ) -> Result<Blocks, DataError> {
+        self.run(&self.work, Some(object.inode), move |store| blocks(store, object, bytes)).await
+    }
+
+    /// As [`Local::read_blocks`]. `None`: one of the blocks is a hole, or cannot be read.
+    pub(super) async fn read_dense(&self, object: ObjectId, bytes: Range<u64>) -> Option<Blocks> {
+        let read = move |store: &ChunkStore| {
+            let is_dense = store.is_dense(object, bytes.start / BLOCK..bytes.end / BLOCK)?;
+            is_dense.then(|| blocks(store, object, bytes)).transpose()
+        };
+        self.run(&self.work, Some(object.inode), read).await.ok()?
     }
 
     /// Returns the objects of these groups in the first existing folder from `folder` on.
@@ -457,12 +469,6 @@ impl Local {
         let list = move |store: &ChunkStore| store.list(folder, |pg| pgs.contains(&pg));
         let listed = self.run(&self.work, None, list).await?;
         Ok(listed.map(|listed| (listed.folder, listed.objects)))
-    }
-
-    /// Returns the length of an object's data file.
-    pub(super) async fn data_bytes(&self, object: ObjectId) -> Result<u64, DataError> {
-        self.run(&self.work, Some(object.inode), move |store: &ChunkStore| store.data_bytes(object))
-            .await
     }
 
     /// Returns the number of folders with objects.
@@ -566,13 +572,23 @@ fn truncate(
     }
 }
 
+/// Reads whole blocks for another member.
+fn blocks(store: &ChunkStore, object: ObjectId, bytes: Range<u64>) -> Result<Blocks, ChunkError> {
+    let (offset, length) = (bytes.start, (bytes.end - bytes.start) as u32);
+    let read = store.read_as_is(object, offset, length as usize)?;
+    let end = Some(store.data_bytes(object)?).filter(|end| bytes.contains(end));
+    Ok((DataAction::Restore { offset, length, checksums: read.checksums, end }, read.data))
+}
+
 /// Returns the digests of a range of blocks.
 fn digested(
     store: &ChunkStore,
     object: ObjectId,
     bytes: Range<u64>,
 ) -> Result<Digested, ChunkError> {
-    let sequence = store.describe(object)?.map(|object| object.truncate_sequence);
+    let found = store.describe(object)?;
+    let (sequence, end) =
+        found.map_or((None, 0), |found| (Some(found.truncate_sequence), found.end));
     let blocks = bytes.start / BLOCK..bytes.end / BLOCK;
     let digests = match store.digests(object, blocks.clone()) {
         Err(ChunkError::Damaged { .. }) => {
@@ -584,7 +600,7 @@ fn digested(
         }
         result => result?,
     };
-    Ok(Digested { digests, sequence, next: store.next_data(object, bytes.end)? })
+    Ok(Digested { digests, sequence, next: store.next_data(object, bytes.end)?, end })
 }
 
 fn to_wire(error: ChunkError) -> DataError {

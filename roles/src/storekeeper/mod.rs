@@ -153,7 +153,7 @@ struct Shared {
     /// Limits the regions that are copied to other members at the same time.
     copying: Semaphore,
     pacing: Pacing,
-    /// Number of requests of clients, which have priority over work in the background.
+    /// Number of requests of clients.
     requests: AtomicU64,
     /// Wakes [`contacts`] for such a request.
     request_arrived: Notify,

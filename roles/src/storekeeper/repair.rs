@@ -105,7 +105,7 @@ pub(super) async fn before_change(
     for edge in edges.into_iter().filter(|edge| !edge.is_multiple_of(size)) {
         let first = edge / size * size;
         if let Err(DataError::Damaged { block }) =
-            shared.local.read_as_is(object, first..first + size).await
+            shared.local.read_blocks(object, first..first + size).await
         {
             for_client(shared, since, request, block).await?;
         }

@@ -97,7 +97,11 @@ async fn only_what_changed_is_compared_unless_the_disk_was_replaced() {
         match round {
             // A truncated file is compared as a whole.
             1 | 2 => assert!(read < all, "{read} of {all} bytes were read"),
-            _ => assert!(read > all, "only {read} bytes were read"),
+            // All that is left is read, and most of it only once.
+            _ => assert!(
+                (all * 5 / 6..all * 5 / 4).contains(&read),
+                "{read} of {all} bytes were read"
+            ),
         }
     }
 }
@@ -235,4 +239,21 @@ async fn a_file_is_removed_everywhere_if_only_a_returning_member_knows_of_its_re
     cluster.start(away);
     cluster.until_whole().await;
     assert!(cluster.stores.values().all(|store| store.is_purged(inode)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_member_gets_neither_filled_holes_nor_damaged_blocks() {
+    let cluster = Cluster::new(3);
+    cluster.govern();
+    let (client, inode, away) = (cluster.client(1), cluster.inode_in(0), cluster.members(0)[2]);
+    client.write(inode, 0, bytes(1, FILE_BYTES), CHUNK, &[], soon()).await.unwrap();
+    client.space(inode, 4096..8192, SpaceChange::Punch, CHUNK, &[], soon()).await.unwrap();
+    let mut absence = Absence { cluster, away, inodes: vec![inode] };
+    absence.leave().await;
+    damage(&absence.cluster, 0, inode, 2 << 20);
+    absence.cluster.disks.insert(away, MemoryDisk::default());
+    absence.come_back().await;
+    let allocated =
+        absence.cluster.stores[&away].allocated(ObjectId { inode, pg: PgId(0) }, 0, CHUNK);
+    assert_eq!(allocated, Ok(FILE_BYTES as u64 - 4096));
 }
