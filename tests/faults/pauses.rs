@@ -34,7 +34,7 @@ const PLACES: [(Kind, &str); 4] = [
 type Fault = fn(&mut Cluster);
 
 /// Name, rounds in a short run, and the fault. Other tests have the faults without such rounds.
-const FAULTS: [(&str, u64, Fault); 10] = [
+const FAULTS: [(&str, u64, Fault); 11] = [
     ("no fault", 0, |_| sleep(LASTS)),
     ("killed minister", 0, |cluster| kill(cluster, cluster.minister(1))),
     ("killed president", 0, |cluster| kill(cluster, cluster.president())),
@@ -49,6 +49,12 @@ const FAULTS: [(&str, u64, Fault); 10] = [
         cut(cluster, without_office(cluster))
     }),
     ("minister cut from all but the president", 0, |cluster| cut(cluster, cluster.minister(1))),
+    ("minister that receives only from the president", 0, |cluster| {
+        let node = cluster.minister(1);
+        cluster.network().cut(peers(cluster, node).map(|other| (other, node)));
+        sleep(LASTS);
+        cluster.network().heal();
+    }),
     ("slow node", 1, |cluster| {
         let calls = "pwrite64,pread64,fdatasync";
         let _slow = cluster.delay_calls(without_office(cluster), calls, Duration::from_millis(50));
@@ -74,10 +80,14 @@ fn kill(cluster: &mut Cluster, node: usize) {
     cluster.start_node(node);
 }
 
-fn cut(cluster: &mut Cluster, node: usize) {
+/// Returns the other nodes, without the president.
+fn peers(cluster: &Cluster, node: usize) -> impl Iterator<Item = usize> {
     let president = cluster.president();
-    let others = (0..cluster.nodes()).filter(|other| ![node, president].contains(other));
-    cluster.network().separate(node, others);
+    (0..cluster.nodes()).filter(move |other| ![node, president].contains(other))
+}
+
+fn cut(cluster: &mut Cluster, node: usize) {
+    cluster.network().separate(node, peers(cluster, node));
     sleep(LASTS);
     cluster.network().heal();
 }
