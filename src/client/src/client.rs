@@ -149,7 +149,7 @@ impl Client {
     ) -> Result<Client, ConnectError> {
         let ClientConfig { security, connector, addresses: seeds, mut rng, clock, cache } = config;
         let revocations = Revocations::default();
-        let dialer = Dialer::new(connector, security, revocations.clone());
+        let dialer = Dialer::new(Arc::clone(&connector), security, revocations.clone());
         let peers = Peers::new(Arc::new(dialer));
         let first = first_map(&peers, &seeds).await?;
         let maps = Arc::new(MapCache::new(first, peers.clone(), revocations));
@@ -173,7 +173,8 @@ impl Client {
         });
         let pollers = pollers.map(|poller| AbortOnDropHandle::new(tokio::spawn(poller.run())));
         let mut tasks: Vec<AbortOnDropHandle<()>> = pollers.collect();
-        let probing = reachability::run(Arc::clone(&maps), peers.clone(), Arc::clone(&suspects));
+        let probing =
+            reachability::run(Arc::clone(&maps), peers.clone(), connector, Arc::clone(&suspects));
         tasks.push(AbortOnDropHandle::new(tokio::spawn(probing)));
         let ministries = Arc::new(Ministries::new(maps, peers.clone(), suspects, Arc::clone(&rng)));
         let leases = SessionLeases::new(clock);

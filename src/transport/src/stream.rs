@@ -50,6 +50,9 @@ pub trait Listener: Send + Sync + 'static {
     fn local_address(&self) -> io::Result<SocketAddr>;
 }
 
+/// Connections that the kernel accepts before the node does. All clients connect to a new minister at once. With the
+/// default of 128, the others would wait for a second and count the node as unreachable.
+const BACKLOG: i32 = 4096;
 /// Buffer for the reads of a connection.
 const READ_BUFFER_BYTES: usize = 32 << 10;
 /// Idle time before the kernel sends a TCP keep-alive probe, and the interval between probes. They
@@ -112,7 +115,9 @@ pub struct TcpAccept {
 impl TcpAccept {
     /// Listens at `address`. Port 0 selects a free port.
     pub async fn bind(address: SocketAddr) -> io::Result<TcpAccept> {
-        Ok(TcpAccept { listener: TcpListener::bind(address).await? })
+        let listener = TcpListener::bind(address).await?;
+        SockRef::from(&listener).listen(BACKLOG)?;
+        Ok(TcpAccept { listener })
     }
 }
 
