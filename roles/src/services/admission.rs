@@ -12,7 +12,7 @@
 //! # Failure modes
 //!
 //! At the limit, a request is rejected at once with a retry delay. The delay grows while the
-//! rejections alone would keep the node busy. Requests do not queue here, because that takes memory
+//! rejections alone would keep the node busy. Requests do not wait for room, because that takes memory
 //! and makes them stale.
 
 use std::sync::Arc;
@@ -47,6 +47,8 @@ pub(crate) struct Admission {
     requests: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     refusals: Mutex<Refusals>,
+    /// One permit, see [`Admission::take_turn`].
+    turn: Semaphore,
 }
 
 /// Recent rejections, and the current retry delay.
@@ -86,6 +88,7 @@ impl Default for Admission {
         Admission {
             requests: Arc::new(Semaphore::new(CLIENT_REQUESTS_PER_NODE_MAX)),
             bytes: Arc::new(Semaphore::new(CLIENT_REQUEST_BYTES_PER_NODE_MAX)),
+            turn: Semaphore::new(1),
             refusals: Mutex::new(Refusals {
                 since: Instant::now(),
                 count: 0,
@@ -96,6 +99,19 @@ impl Default for Admission {
 }
 
 impl Admission {
+    /// Waits until an admitted query may begin. A listing takes milliseconds of the runtime, so the runtime polls its
+    /// sockets before each. Otherwise many listings in a row delay the president's poll, and the node counts as dead.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub(crate) async fn take_turn(&self, query: &Query) {
+        if matches!(query, Query::List { .. }) {
+            let _turn = self.turn.acquire().await;
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Admits a request that needs `bytes` in addition to [`REQUEST_BYTES`].
     pub(crate) fn admit(&self, bytes: usize) -> Result<Admitted, Refusal> {
         let bytes = u32::try_from(REQUEST_BYTES.saturating_add(bytes)).unwrap_or(u32::MAX);
@@ -181,5 +197,18 @@ mod tests {
         assert!(admission.admit(0).is_ok(), "a small one still fits");
         drop(held);
         assert!(admission.admit(CLIENT_REQUEST_BYTES_PER_NODE_MAX / 2).is_ok());
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_between_two_listings() {
+        let (admission, access) = (Admission::default(), AccessTimes::Never);
+        let query =
+            Query::List { inode: InodeId(1), after: 0, entries_max: 9, attributes: true, access };
+        let listing = || async {
+            admission.take_turn(&query).await;
+            tokio::spawn(async {}).abort_handle()
+        };
+        let (after_first, _) = tokio::join!(biased; listing(), listing());
+        assert!(after_first.is_finished());
     }
 }

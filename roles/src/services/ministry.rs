@@ -210,6 +210,7 @@ impl Ministry for MinistryService {
             let (replica, _room) = self.admit((request.ministry, request.session), bytes).await?;
             self.activity
                 .count(request.caller.uid, request.query.routing_inode(), |load| load.queries += 1);
+            self.shared.admission.take_turn(&request.query).await;
             replica.query(request, self.client()).await
         });
         counted(operation, |reply| reply.result.is_err(), served).await
