@@ -194,7 +194,7 @@ impl History {
     /// last data that it writes up to the time `until`.
     pub fn stopped(&mut self, client: usize, until: u64) {
         self.was_stopped[client] = true;
-        self.shelf.stopped();
+        self.shelf.stopped(client, until);
         if client == REGISTER_WRITER {
             self.register_stops.push((trace::tick()..until, self.register.1.issued));
         }

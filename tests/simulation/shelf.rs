@@ -5,7 +5,8 @@
 //! acknowledged before the read began.
 //!
 //! If a client is stopped for long, its last changes may be lost. Until a writer has looked at the shelf again, a read
-//! may then show any state since the last one that was synced, or that a reader has seen.
+//! may then show any state since the last one that was synced, or that a reader has seen. The same holds for a turn that begins
+//! while its writer is cut off from some nodes, because the next minister may be one of these.
 //!
 //! The writers are further clients on the same hosts, so that their lost changes fail no other call.
 
@@ -70,6 +71,12 @@ pub struct Shelf {
     stops: u64,
     /// That number when a writer has last looked at the shelf.
     known_stops: u64,
+    /// When the long stops of each client end.
+    stopped_until: [u64; CLIENTS],
+    /// The last turn began during a long stop of its writer.
+    is_exposed: bool,
+    /// The last change of such a turn. It may be made after the earlier ones were lost.
+    exposed_change: Option<Change>,
 }
 
 /// What was certain when a read began.
@@ -78,6 +85,7 @@ struct Begun {
     floor: usize,
     durable: usize,
     known_stops: u64,
+    is_exposed: bool,
 }
 
 impl Shelf {
@@ -87,7 +95,8 @@ impl Shelf {
     }
 
     /// Records that a client is stopped for so long that its last changes may be lost.
-    pub fn stopped(&mut self) {
+    pub fn stopped(&mut self, client: usize, until: u64) {
+        self.stopped_until[client] = self.stopped_until[client].max(until);
         self.stops += 1;
         if let Some(change) = &self.pending {
             // It may be made after the loss.
@@ -102,19 +111,29 @@ impl Shelf {
     }
 
     fn begin(&self) -> Begun {
-        Begun { floor: self.floor, durable: self.durable, known_stops: self.known_stops }
+        let Shelf { floor, durable, known_stops, is_exposed, .. } = *self;
+        Begun { floor, durable, known_stops, is_exposed }
+    }
+
+    /// Returns whether a read must show all changes that were acknowledged before it.
+    fn is_complete(&self, begun: Begun) -> bool {
+        self.stops == begun.known_stops && !begun.is_exposed
     }
 
     /// Returns the index of the oldest state that a read may show.
     fn oldest(&self, begun: Begun) -> usize {
-        if self.stops == begun.known_stops { begun.floor.max(begun.durable) } else { begun.durable }
+        if self.is_complete(begun) { begun.floor.max(begun.durable) } else { begun.durable }
     }
 
     /// Checks a state that is in the log.
     fn seen(&mut self, begun: Begun, found: &State) {
         let oldest = self.oldest(begun);
+        let follows_loss = |change: &Change| {
+            self.states[oldest..].iter().any(|state| change.after(state).as_ref() == Some(found))
+        };
         match self.states[oldest..].iter().position(|state| state == found) {
             Some(offset) => self.durable = self.durable.max(oldest + offset),
+            None if begun.is_exposed && self.exposed_change.as_ref().is_some_and(follows_loss) => {}
             None => trace::breach(format_args!(
                 "the shelf has {found:?}, which is no state since {:?}",
                 self.states[oldest]
@@ -149,7 +168,7 @@ async fn check_removed(shared: &Shared, client: &Client) -> Result<(), FsError> 
         Err(FsError::Stale) => 0,
         found => found?.links,
     };
-    if links > 0 && shared.with(|history| history.shelf.stops == begun.known_stops) {
+    if links > 0 && shared.with(|history| history.shelf.is_complete(begun)) {
         trace::breach(format_args!("inode {file} has a name after its removal in state {index}"));
     }
     Ok(())
@@ -213,6 +232,7 @@ impl Writer {
             shelf.states.push(state.clone());
             (shelf.floor, shelf.durable) = (shelf.states.len() - 1, shelf.states.len() - 1);
             (shelf.known_stops, shelf.pending, shelf.removed) = (stops, None, None);
+            shelf.is_exposed = trace::tick() < shelf.stopped_until[shelf.turn];
         });
         for _ in 0..self.rng.random_range(1..120) {
             if self.shared.is_stopping() || self.with(|shelf| shelf.stops != stops) {
@@ -251,6 +271,9 @@ impl Writer {
         let index = self.with(|shelf| {
             shelf.states.push(after.clone());
             shelf.pending = Some(change.clone());
+            if shelf.is_exposed {
+                shelf.exposed_change = Some(change.clone());
+            }
             shelf.states.len() - 1
         });
         let made = self.carry_out(shelf, &change).await;
