@@ -190,12 +190,15 @@ enum State {
 /// Detects connections that no longer answer.
 #[derive(Debug, Default)]
 struct Health {
+    /// Number of replies so far. It wraps.
+    replies: AtomicU32,
     timeouts: AtomicU32,
     give_up: Notify,
 }
 
 impl Health {
     fn answered(&self) {
+        self.replies.fetch_add(1, Ordering::Relaxed);
         self.timeouts.store(0, Ordering::Relaxed);
     }
 
@@ -264,6 +267,7 @@ impl Peers {
         let (channel, health) = timeout_at(deadline, connecting)
             .await
             .map_err(|_| CallError::NoConnection { target, after: limit })??;
+        let replies = health.replies.load(Ordering::Relaxed);
         let answer = timeout_at(deadline, request(C::from(channel), far_context())).await;
         match answer {
             Ok(Ok(answer)) => {
@@ -274,7 +278,10 @@ impl Peers {
             }
             Ok(Err(error)) => Err(self.call_error(target, limit, error, &health)),
             Err(_) => {
-                health.timed_out();
+                // The connection works if it has brought other replies meanwhile.
+                if health.replies.load(Ordering::Relaxed) == replies {
+                    health.timed_out();
+                }
                 Err(CallError::TimedOut { target, after: limit })
             }
         }

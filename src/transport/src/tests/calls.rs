@@ -219,6 +219,20 @@ async fn a_connection_that_swallows_calls_is_replaced() {
 }
 
 #[tokio::test]
+async fn a_connection_stays_if_it_answers_while_other_calls_time_out() {
+    let authority = cluster();
+    let server = start(identity(&authority, Role::Node), Arc::new(EchoHandler::default())).await;
+    let (peers, target) = (peers(&authority), Target::any(server.address));
+    assert_eq!(connection(&peers, target).await, Ok(0));
+    let slow = (0..TIMEOUTS_MAX).map(|_| never(&peers, target, Duration::from_millis(20)));
+    let mut slow = futures::future::join_all(slow);
+    assert!(futures::poll!(&mut slow).is_pending());
+    assert_eq!(connection(&peers, target).await, Ok(0));
+    slow.await;
+    assert_eq!(connection(&peers, target).await, Ok(0));
+}
+
+#[tokio::test]
 async fn calls_work_again_after_the_server_came_back() {
     let authority = cluster();
     let node = identity(&authority, Role::Node);
@@ -300,6 +314,14 @@ async fn a_caller_that_gives_up_leaves_the_attempt_to_others() {
     assert!(matches!(error, CallError::NoConnection { .. }) && error.was_not_done(), "{error}");
     connection(&peers, target).await.unwrap_err();
     assert_eq!(nowhere.attempts.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test]
+async fn the_kernel_accepts_hundreds_of_connections_for_a_busy_server() {
+    let listener = TcpAccept::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+    let address = listener.local_address().unwrap();
+    let all = futures::future::try_join_all((0..300).map(|_| TcpConnector.connect(address)));
+    timeout(SOON, all).await.expect("none waits for the server").unwrap();
 }
 
 #[tokio::test]
