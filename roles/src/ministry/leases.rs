@@ -74,8 +74,8 @@ const EVICTIONS_MAX: usize = 1 << 15;
 #[derive(Debug)]
 pub(super) struct LeaseTable {
     inner: Mutex<Inner>,
-    /// Wakes the changes that wait for a confirmation or a name.
-    progress: Notify,
+    /// Wakes the changes that wait for a name.
+    names_freed: Notify,
     /// Signals a change with an unknown outcome.
     doubt: Notify,
 }
@@ -346,7 +346,7 @@ impl Drop for Change<'_> {
         }
         inner.end(&extent);
         if !extent.names.is_empty() {
-            self.table.progress.notify_waiters();
+            self.table.names_freed.notify_waiters();
         }
     }
 }
@@ -355,7 +355,7 @@ impl LeaseTable {
     /// Creates a table that leases at most so many inodes.
     pub fn new(holders_max: usize) -> LeaseTable {
         let inner = Mutex::new(Inner { holders_max, ..Inner::default() });
-        LeaseTable { inner, progress: Notify::new(), doubt: Notify::new() }
+        LeaseTable { inner, names_freed: Notify::new(), doubt: Notify::new() }
     }
 
     /// Returns the present moment, for [`LeaseTable::grant`].
@@ -370,9 +370,9 @@ impl LeaseTable {
         deadline: Instant,
     ) -> Result<Change<'_>, Refusal> {
         loop {
-            let progress = self.progress.notified();
-            tokio::pin!(progress);
-            progress.as_mut().enable();
+            let freed = self.names_freed.notified();
+            tokio::pin!(freed);
+            freed.as_mut().enable();
             {
                 let mut inner = self.inner.lock();
                 if names.iter().all(|name| !inner.names.contains(name)) {
@@ -388,7 +388,7 @@ impl LeaseTable {
                     });
                 }
             }
-            if timeout_at(deadline, progress).await.is_err() {
+            if timeout_at(deadline, freed).await.is_err() {
                 return Err(busy());
             }
         }
@@ -475,7 +475,7 @@ impl LeaseTable {
             }
         }
         drop(inner);
-        self.progress.notify_waiters();
+        self.names_freed.notify_waiters();
     }
 
     /// Ends leases that a client has given up: on each inode, those up to a grant.

@@ -43,6 +43,8 @@ pub(super) struct Recalls {
     lock_leases: BTreeMap<(InodeId, u64), u64>,
     /// Wakes the client's open request.
     wake: Arc<Notify>,
+    /// Wakes the changes that wait for this client. Thousands can wait for a stopped one, so other events must not wake them.
+    progress: Arc<Notify>,
     /// When the client last sent changes. It has to send all before it confirms a recall.
     journaled: Option<Instant>,
 }
@@ -97,8 +99,9 @@ impl LeaseTable {
 
     /// Ends all leases of a session that has ended. Its own directories stay until [`LeaseTable::forget_own`].
     pub fn forget_session(&self, session: SessionId) {
-        self.inner.lock().sessions.remove(&session);
-        self.progress.notify_waiters();
+        if let Some(recalls) = self.inner.lock().sessions.remove(&session) {
+            recalls.progress.notify_waiters();
+        }
     }
 
     /// Records that a client no longer uses the leases of its earlier caches.
@@ -133,9 +136,9 @@ impl LeaseTable {
                 .record(since.elapsed().as_secs_f64());
             confirmed.push(inode);
         }
+        recalls.progress.notify_waiters();
         confirmed.iter().for_each(|inode| inner.prune(*inode));
         inner.end_confirmed(session, &confirmed);
-        self.progress.notify_waiters();
     }
 
     /// Waits until a session has confirmed a recall, or its leases have ended.
@@ -147,16 +150,15 @@ impl LeaseTable {
     ) -> Result<(), Refusal> {
         let _waiting = trace::waiting(Stage::Recall);
         loop {
-            let progress = self.progress.notified();
-            tokio::pin!(progress);
-            progress.as_mut().enable();
-            let done = {
-                let inner = self.inner.lock();
-                let recalls = inner.sessions.get(&recall.session);
-                recalls.is_none_or(|recalls| recalls.has_confirmed(recall))
+            // Created under the lock, so that it receives each later notification.
+            let progress = match self.inner.lock().sessions.get(&recall.session) {
+                Some(recalls) if !recalls.has_confirmed(recall) => {
+                    Arc::clone(&recalls.progress).notified_owned()
+                }
+                _ => return Ok(()),
             };
             let now = Instant::now();
-            let Some(lapse) = lapses(recall.session).filter(|lapse| !done && *lapse > now) else {
+            let Some(lapse) = lapses(recall.session).filter(|lapse| *lapse > now) else {
                 return Ok(());
             };
             if now >= deadline {

@@ -324,3 +324,31 @@ async fn an_existing_object_is_not_given_while_it_is_changed_owned_or_recalled()
     drop(mine);
     assert!(!table.give(WRITER, FILE, table.now()), "nor to its creator, who repeats the request");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_is_woken_only_by_the_client_that_it_waits_for() {
+    let ends: [fn(&LeaseTable); 2] =
+        [|table| table.confirm(READER, 1, Vec::new()), |table| table.forget_session(READER)];
+    for end in ends {
+        let table = LeaseTable::default();
+        assert!(ask(&table, READER, table.now()));
+        let checks = std::cell::Cell::new(0);
+        let lapses = |_| {
+            checks.set(checks.get() + 1);
+            Some(Instant::now() + SESSION_TIMEOUT)
+        };
+        let mut change = table.begin(Vec::new(), in_a_second()).await.unwrap();
+        let mut waiting =
+            Box::pin(change.take_back(vec![FILE], Author::Any, lapses, in_a_second()));
+        assert!(waiting.as_mut().now_or_never().is_none());
+
+        table.begin_cache(WRITER, 1);
+        table.confirm(WRITER, 0, Vec::new());
+        drop(table.begin(vec![(InodeId::ROOT, Name::default())], in_a_second()).await);
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert_eq!(checks.get(), 1);
+
+        end(&table);
+        assert!(waiting.now_or_never().is_some());
+    }
+}
