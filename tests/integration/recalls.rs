@@ -1,6 +1,6 @@
 //! Two mounts make calls that hold kernel locks, while each takes the other's leases back.
 //!
-//! A deadlock between them would last until a session expires. The test fails if a call takes nearly so long.
+//! A deadlock between them would last until a session expires. The test fails if a round takes a second.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -10,12 +10,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ministry_tests::sizes::size;
-use ministry_types::limits::SESSION_TIMEOUT;
+use ministry_tests::stalls::Stalls;
 
 use crate::own_directories::cluster;
 
 /// Size of the shared file, which is in chunks.
 const BYTES: usize = 16 << 10;
+/// Longest time of a round, without the time in which the machine stood still.
+const ROUND_MAX: Duration = Duration::from_secs(1);
 /// Rounds in one directory. In the first one, a mount has the directory for itself.
 const ROUNDS_PER_DIRECTORY: u64 = 10;
 
@@ -95,12 +97,13 @@ fn no_pair_of_calls_deadlocks_with_recalls() {
             let new = [&here, &there][turn as usize % 2].join(&name);
             fs::create_dir(&new).unwrap();
             fs::write(new.join("file"), [0; BYTES]).unwrap();
+            let stalls = Stalls::watch();
             let took = std::thread::scope(|scope| {
                 let theirs = scope.spawn(|| repeat(CALLS[other].1, &there.join(&name), "theirs"));
                 repeat(CALLS[one].1, &here.join(&name), "ours").max(theirs.join().unwrap())
             });
             assert!(
-                took < SESSION_TIMEOUT * 4 / 5,
+                took < ROUND_MAX + stalls.total(),
                 "{} and {}: {took:?}",
                 CALLS[one].0,
                 CALLS[other].0
