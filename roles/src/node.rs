@@ -23,7 +23,9 @@ use futures::future::BoxFuture;
 use ministry_raft::{Fatal, GroupKind, Groups, NodeLog, Settings, SnapshotSpool};
 use ministry_storage::ChunkStore;
 use ministry_transport::data_stream::DataStreams;
-use ministry_transport::{Connector, Dialer, Listener, Peers, Revocations, Security, Server};
+use ministry_transport::{
+    Connector, Dialer, Listener, Peers, Revocations, Security, Server, TimeSlices,
+};
 use ministry_types::government::NodeProfile;
 use ministry_types::kv::Kv;
 use ministry_types::settings::RecoverySettings;
@@ -157,6 +159,7 @@ impl Node {
             Arc::new(move |reason: &str| fatal.report(reason)),
         ));
         let disk = Arc::new(DiskSpace::default());
+        let client_slices = Arc::new(TimeSlices::of_current_runtime());
         let context = ReplicaContext {
             me,
             incarnation: incarnation.0,
@@ -167,6 +170,7 @@ impl Node {
             threads,
             compare_every: parts.recovery.compare_states_every.get(),
             leased_inodes_max: parts.leased_inodes_max,
+            client_slices: Arc::clone(&client_slices),
             disk: Arc::clone(&disk),
         };
         let replicas = Arc::new(Replicas::new(context, groups.clone(), Arc::clone(&kv)));
@@ -207,6 +211,7 @@ impl Node {
             Arc::clone(&calls),
             Arc::clone(&status),
             Arc::clone(&storekeeper),
+            client_slices,
         ));
 
         let mut tasks = JoinSet::new();

@@ -13,11 +13,11 @@ use ministry_types::limits::{CLIENT_REQUESTS_PER_NODE_MAX, SLOTS_PER_SESSION};
 use ministry_types::{Caller, FsError, InodeId};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
 /// Number of clients with their own connections, because a single client limits its requests. Their
-/// changes alone, one per slot, are four times what a node accepts. So all arrive long before a
-/// quarter of them is logged, even on a fast machine.
+/// changes alone, one per slot, are four times what a node accepts.
 const CLIENTS: usize = 4 * CLIENT_REQUESTS_PER_NODE_MAX / SLOTS_PER_SESSION as usize;
 /// Total number of requests, all started at once.
 const REQUESTS: usize = 10 * CLIENT_REQUESTS_PER_NODE_MAX;
@@ -27,9 +27,17 @@ const QUESTION_EVERY: usize = 4;
 const LISTING_EVERY: usize = 16;
 /// Number of names in the listed directory.
 const NAMES: usize = 1000;
-/// Maximum memory of all five nodes under overload: the request limit of one node plus the memory
+/// Maximum memory of all nodes under overload: the request limit of one node plus the memory
 /// that they use when idle.
 const MEMORY_MAX: u64 = 1200 << 20;
+/// Metric for the number of reigns that a node has begun.
+const REIGNS: &str = "ministry_minister_accession_seconds_count";
+/// The load must cause no failover. The host of a virtual machine can cause some, if it stops a core.
+const FAILOVERS_MAX: f64 = 2.0;
+
+fn total(cluster: &Cluster, metric: &str) -> f64 {
+    (0..cluster.nodes()).map(|node| cluster.metric(node, metric)).sum()
+}
 
 fn addresses(identity: &Path) -> Vec<SocketAddr> {
     let text = std::fs::read_to_string(identity.join("addresses")).expect("the addresses");
@@ -64,7 +72,7 @@ fn watch_memory(cluster: &Cluster, done: &AtomicBool) -> u64 {
 async fn storm(clients: &[Client], folder: InodeId, busy: &AtomicU64) {
     let mut requests = JoinSet::new();
     for number in 0..REQUESTS {
-        let client = clients[number % clients.len()].clone();
+        let client = clients[number * clients.len() / REQUESTS].clone();
         requests.spawn(async move {
             let caller = Caller::root();
             if !number.is_multiple_of(QUESTION_EVERY) {
@@ -90,11 +98,25 @@ async fn storm(clients: &[Client], folder: InodeId, busy: &AtomicU64) {
     }
 }
 
+/// Returns a client with a lease on the folder, and its runtime, which nobody runs. Changes wait until the lease lapses, so
+/// they reach the limit of a node however fast it is.
+fn stopped_reader(identity: &Path, folder: InodeId) -> (Client, Runtime) {
+    let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let client = runtime.block_on(connect(identity, CLIENTS as u64));
+    // After a recall, only the second query gets a lease.
+    for _ in 0..2 {
+        runtime.block_on(client.getattr(&Caller::root(), folder)).expect("attributes");
+    }
+    (client, runtime)
+}
+
 /// Overloads the minister for some seconds.
 pub fn provoke(cluster: &Cluster) {
     let identity = cluster.new_client("storm");
-    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
-        let (clients, folder) = prepare(&identity).await;
+    let runtime = Runtime::new().expect("a runtime");
+    let (clients, folder) = runtime.block_on(prepare(&identity));
+    let _reader = stopped_reader(&identity, folder);
+    runtime.block_on(async {
         storm(&clients, folder, &AtomicU64::new(0)).await;
         futures::future::join_all(clients.iter().map(Client::shutdown)).await;
     });
@@ -120,24 +142,28 @@ async fn prepare(identity: &Path) -> (Vec<Client>, InodeId) {
 fn ten_times_the_load_is_slow_and_nothing_worse() {
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let identity = cluster.new_client("storm");
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let runtime = Runtime::new().expect("a runtime");
     let (clients, folder) = runtime.block_on(prepare(&identity));
     let (busy, done, began) = (AtomicU64::new(0), AtomicBool::new(false), Instant::now());
+    let reigns = total(&cluster, REIGNS);
+    let _reader = stopped_reader(&identity, folder);
     let most = std::thread::scope(|scope| {
         let watch = scope.spawn(|| watch_memory(&cluster, &done));
         runtime.block_on(storm(&clients, folder, &busy));
         done.store(true, Ordering::Relaxed);
         watch.join().expect("the watch does not panic")
     });
-    let refused: f64 =
-        (0..cluster.nodes()).map(|node| cluster.metric(node, "ministry_minister_busy_total")).sum();
+    let refused = total(&cluster, "ministry_minister_busy_total");
+    let failovers = total(&cluster, REIGNS) - reigns;
     println!(
-        "{REQUESTS} requests at once: {:?}, {refused} refused, {} given up, at most {} MiB",
+        "{REQUESTS} requests at once: {:?}, {refused} refused, {} given up, {failovers} failovers, at most {} MiB",
         began.elapsed(),
         busy.load(Ordering::Relaxed),
         most >> 20
     );
     assert!(most < MEMORY_MAX, "{} MiB of memory", most >> 20);
+    assert!(reigns > 0.0, "{REIGNS} does not count");
+    assert!(failovers <= FAILOVERS_MAX, "the load caused {failovers} failovers");
     // Later requests are served as usual.
     let began = Instant::now();
     std::fs::write(cluster.mount(0).join("after"), "content").unwrap();

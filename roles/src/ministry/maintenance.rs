@@ -28,6 +28,8 @@ use crate::disconnect;
 const ROUND: Duration = Duration::from_millis(200);
 /// The same while the ministry has no sessions and no work.
 const IDLE_ROUND: Duration = Duration::from_secs(1);
+/// Silence after which a session expires on an overloaded node, where its keep-alives may be unread. Its leases lapse as usual.
+const SILENCE_IN_OVERLOAD: Duration = Duration::from_secs(30);
 /// Files truncated or purged in one round.
 const FILES_PER_ROUND: usize = 512;
 /// Files truncated or purged concurrently.
@@ -122,7 +124,9 @@ impl Replica {
             self.sessions.out_of_reach();
             return Ok(());
         }
-        for session in self.sessions.end_silent(SESSION_TIMEOUT, Instant::now()) {
+        let is_overloaded = self.context.client_slices.was_congested_within(SESSION_TIMEOUT);
+        let silence = if is_overloaded { SILENCE_IN_OVERLOAD } else { SESSION_TIMEOUT };
+        for session in self.sessions.end_silent(silence, Instant::now()) {
             tracing::info!(ministry = %self.ministry, %session, "session expired");
             self.forget_expired(&self.reign_state(), session);
         }

@@ -9,9 +9,9 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use ministry_namespace::{Command, CommandReply};
 use ministry_raft::{Group, ProposeError, Proposed, RaftError, ReadError};
-use ministry_transport::Peers;
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::trace::{self, Stage};
+use ministry_transport::{Peers, TimeSlices};
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SESSION_TIMEOUT};
 use ministry_types::{
@@ -61,6 +61,8 @@ pub struct ReplicaContext {
     pub compare_every: Duration,
     /// Number of inodes of one ministry that clients may cache.
     pub leased_inodes_max: usize,
+    /// Runs the requests of clients, and knows whether they wait for long.
+    pub client_slices: Arc<TimeSlices>,
 }
 
 /// One ministry on one node.
@@ -321,6 +323,11 @@ impl Replica {
             return Err(Refusal::UnknownSession);
         }
         Ok((epoch, self.reign_state()))
+    }
+
+    /// Records that a request of a session was not admitted. It still shows that the client is alive.
+    pub fn note_refused(&self, session: SessionId, client: ClientId) {
+        self.sessions.heard(session, client, Instant::now());
     }
 
     /// Returns whether this node is the minister, and its reclaim is complete.

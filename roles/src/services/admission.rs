@@ -12,8 +12,11 @@
 //! # Failure modes
 //!
 //! At the limit, a request is rejected at once with a retry delay. The delay grows while the
-//! rejections alone would keep the node busy. Requests do not wait for room, because that takes memory
+//! rejections alone would keep the node busy. Requests do not queue here, because that takes memory
 //! and makes them stale.
+//!
+//! Requests are also rejected while they wait too long for CPU time, as in CoDel (Nichols and Jacobson, 2012). Otherwise
+//! each reply would come after its client has given the attempt up, and the node would only work on repetitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +43,31 @@ const RETRY_AFTER_MAX: Duration = ATTEMPT_TIMEOUT;
 const COUNTED_FOR: Duration = Duration::from_millis(100);
 /// Rejections per interval that cost a node little. With more, it would be busy rejecting.
 const REFUSALS_CHEAP: u32 = 500;
+/// Wait for CPU time from which all requests are rejected. A request waits several times, and a client's probe
+/// must return within 500 ms.
+const DELAY_MAX: Duration = Duration::from_millis(200);
+/// Wait for CPU time from which listings are limited. One costs as much as hundreds of other requests.
+const LISTING_DELAY_MAX: Duration = Duration::from_millis(50);
+/// Interval between two listings then.
+const LISTING_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What a request needs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cost {
+    /// Memory in addition to [`REQUEST_BYTES`].
+    pub bytes: usize,
+    is_listing: bool,
+}
+
+impl Cost {
+    pub(crate) fn of_change(operation: &Operation) -> Cost {
+        Cost { bytes: change_bytes(operation), is_listing: false }
+    }
+
+    pub(crate) fn of_query(query: &Query) -> Cost {
+        Cost { bytes: answer_bytes(query), is_listing: matches!(query, Query::List { .. }) }
+    }
+}
 
 /// Limits the number and memory of client requests on one node.
 #[derive(Debug)]
@@ -47,8 +75,8 @@ pub(crate) struct Admission {
     requests: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     refusals: Mutex<Refusals>,
-    /// One permit, see [`Admission::take_turn`].
-    turn: Semaphore,
+    /// When the next listing is admitted, while listings are limited.
+    next_listing: Mutex<Instant>,
 }
 
 /// Recent rejections, and the current retry delay.
@@ -88,7 +116,7 @@ impl Default for Admission {
         Admission {
             requests: Arc::new(Semaphore::new(CLIENT_REQUESTS_PER_NODE_MAX)),
             bytes: Arc::new(Semaphore::new(CLIENT_REQUEST_BYTES_PER_NODE_MAX)),
-            turn: Semaphore::new(1),
+            next_listing: Mutex::new(Instant::now()),
             refusals: Mutex::new(Refusals {
                 since: Instant::now(),
                 count: 0,
@@ -99,19 +127,6 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// Waits until an admitted query may begin. A listing takes milliseconds of the runtime, so the runtime polls its
-    /// sockets before each. Otherwise many listings in a row delay the president's poll, and the node counts as dead.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
-    pub(crate) async fn take_turn(&self, query: &Query) {
-        if matches!(query, Query::List { .. }) {
-            let _turn = self.turn.acquire().await;
-            tokio::task::yield_now().await;
-        }
-    }
-
     /// Admits a request that needs `bytes` in addition to [`REQUEST_BYTES`].
     pub(crate) fn admit(&self, bytes: usize) -> Result<Admitted, Refusal> {
         let bytes = u32::try_from(REQUEST_BYTES.saturating_add(bytes)).unwrap_or(u32::MAX);
@@ -119,13 +134,32 @@ impl Admission {
         let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(bytes);
         match (request, bytes) {
             (Ok(request), Ok(bytes)) => Ok(Admitted { _request: request, _bytes: bytes }),
-            _ => Err(Refusal::Busy { retry_after: self.refusals.lock().count(Instant::now()) }),
+            _ => Err(self.busy()),
         }
+    }
+
+    /// Admits a request if the node also has CPU time for it. `delay`: how long requests wait for that at present.
+    pub(crate) fn admit_in_time(&self, cost: Cost, delay: Duration) -> Result<Admitted, Refusal> {
+        if delay >= DELAY_MAX {
+            return Err(self.busy());
+        }
+        if cost.is_listing && delay >= LISTING_DELAY_MAX {
+            let (mut next, now) = (self.next_listing.lock(), Instant::now());
+            if now < *next {
+                return Err(self.busy());
+            }
+            *next = now + LISTING_INTERVAL;
+        }
+        self.admit(cost.bytes)
+    }
+
+    fn busy(&self) -> Refusal {
+        Refusal::Busy { retry_after: self.refusals.lock().count(Instant::now()) }
     }
 }
 
 /// Returns the memory for a change's data, which is held twice: as received and as a command.
-pub(crate) fn change_bytes(operation: &Operation) -> usize {
+fn change_bytes(operation: &Operation) -> usize {
     let brought = match operation {
         Operation::WriteInline { data, .. } => data.len(),
         Operation::SetXattr { value, .. } => value.len(),
@@ -136,7 +170,7 @@ pub(crate) fn change_bytes(operation: &Operation) -> usize {
 }
 
 /// Returns the maximum size of the reply to a query, in addition to a small file.
-pub(crate) fn answer_bytes(query: &Query) -> usize {
+fn answer_bytes(query: &Query) -> usize {
     match query {
         Query::List { attributes: true, .. } => LISTING_BYTES_MAX + LISTING_ATTRIBUTES_BYTES,
         Query::List { .. } => LISTING_BYTES_MAX,
@@ -184,6 +218,22 @@ mod tests {
         assert!(single < told[12], "{single:?}");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_node_without_cpu_time_limits_listings_first_and_then_rejects_everything() {
+        let admission = Admission::default();
+        let admitted = |is_listing, delay| {
+            let cost = Cost { bytes: 0, is_listing };
+            (0..10).filter(|_| admission.admit_in_time(cost, delay).is_ok()).count()
+        };
+        assert_eq!(admitted(true, Duration::ZERO), 10);
+        for _ in 0..2 {
+            assert_eq!(admitted(true, LISTING_DELAY_MAX), 1);
+            assert_eq!(admitted(false, LISTING_DELAY_MAX), 10);
+            tokio::time::sleep(LISTING_INTERVAL).await;
+        }
+        assert_eq!(admitted(false, DELAY_MAX), 0);
+    }
+
     #[test]
     fn what_is_let_in_is_bounded_in_bytes() {
         let admission = Admission::default();
@@ -197,18 +247,5 @@ mod tests {
         assert!(admission.admit(0).is_ok(), "a small one still fits");
         drop(held);
         assert!(admission.admit(CLIENT_REQUEST_BYTES_PER_NODE_MAX / 2).is_ok());
-    }
-
-    #[tokio::test]
-    async fn other_tasks_run_between_two_listings() {
-        let (admission, access) = (Admission::default(), AccessTimes::Never);
-        let query =
-            Query::List { inode: InodeId(1), after: 0, entries_max: 9, attributes: true, access };
-        let listing = || async {
-            admission.take_turn(&query).await;
-            tokio::spawn(async {}).abort_handle()
-        };
-        let (after_first, _) = tokio::join!(biased; listing(), listing());
-        assert!(after_first.is_finished());
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_transport::PeerIdentity;
+use ministry_transport::{PeerIdentity, TimeSlices};
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT};
 use ministry_types::locks::LockProgress;
@@ -27,7 +27,7 @@ use crate::cluster_log::ClusterLog;
 use crate::ministry::Replica;
 use crate::replicas::Replicas;
 use crate::reporter::KnownUsage;
-use crate::services::admission::{Admission, Admitted, answer_bytes, change_bytes};
+use crate::services::admission::{Admission, Admitted, Cost};
 
 /// What the connections of all clients share.
 pub(super) struct Ministries {
@@ -35,6 +35,7 @@ pub(super) struct Ministries {
     pub replicas: Arc<Replicas>,
     pub usage: KnownUsage,
     pub client_reports: Arc<ClientReports>,
+    pub slices: Arc<TimeSlices>,
     pub admission: Admission,
     /// For requests that wait for a new minister, so that they do not take the places of other ministries.
     pub waiting: Admission,
@@ -84,18 +85,20 @@ impl MinistryService {
         Ok(replica)
     }
 
-    /// Admits a request that needs this much memory, when the minister serves its session.
+    /// Admits a request when the minister serves its session.
     async fn admit(
         &self,
         (ministry, session): (MinistryId, SessionId),
-        bytes: usize,
+        cost: Cost,
     ) -> Result<(Arc<Replica>, Admitted), Refusal> {
         let replica = self.find(ministry)?;
         if !replica.is_open() {
-            let _room = self.shared.waiting.admit(bytes)?;
+            let _room = self.shared.waiting.admit(cost.bytes)?;
             Box::pin(replica.await_open(session, self.client())).await?;
         }
-        Ok((replica, self.shared.admission.admit(bytes)?))
+        let room = self.shared.admission.admit_in_time(cost, self.shared.slices.delay());
+        let room = room.inspect_err(|_| replica.note_refused(session, self.client()))?;
+        Ok((replica, room))
     }
 }
 
@@ -178,9 +181,8 @@ impl Ministry for MinistryService {
     async fn change(self, _: Context, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
         let operation = request.operation.word();
         let served = Box::pin(async {
-            let bytes = change_bytes(&request.operation);
-            let (replica, _room) =
-                self.admit((request.ministry, request.id.session), bytes).await?;
+            let cost = Cost::of_change(&request.operation);
+            let (replica, _room) = self.admit((request.ministry, request.id.session), cost).await?;
             self.activity.count(request.caller.uid, request.operation.routing_inode(), |load| {
                 load.changes += 1
             });
@@ -206,11 +208,10 @@ impl Ministry for MinistryService {
     async fn query(self, _: Context, request: QueryRequest) -> Result<QueryReply, Refusal> {
         let operation = request.query.word();
         let served = Box::pin(async {
-            let bytes = answer_bytes(&request.query);
-            let (replica, _room) = self.admit((request.ministry, request.session), bytes).await?;
+            let cost = Cost::of_query(&request.query);
+            let (replica, _room) = self.admit((request.ministry, request.session), cost).await?;
             self.activity
                 .count(request.caller.uid, request.query.routing_inode(), |load| load.queries += 1);
-            self.shared.admission.take_turn(&request.query).await;
             replica.query(request, self.client()).await
         });
         counted(operation, |reply| reply.result.is_err(), served).await

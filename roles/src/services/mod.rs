@@ -16,7 +16,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_raft::Groups;
 use ministry_transport::server::{Handler, Incoming};
-use ministry_transport::{Service, serve};
+use ministry_transport::{Service, TimeSlices, serve, serve_in_slices};
 use ministry_wire::admin::Admin as _;
 use ministry_wire::join::Join as _;
 use ministry_wire::minister::Ministry as _;
@@ -45,12 +45,14 @@ impl ServiceRouter {
         calls: Arc<NodeCalls>,
         status: Arc<StatusSource>,
         storekeeper: Arc<Storekeeper>,
+        client_slices: Arc<TimeSlices>,
     ) -> ServiceRouter {
         let ministries = Arc::new(ministry::Ministries {
             log: status.log.clone(),
             replicas: Arc::clone(&calls.replicas),
             usage: status.usage.clone(),
             client_reports: Arc::clone(&calls.reporter.client_reports),
+            slices: client_slices,
             admission: admission::Admission::default(),
             waiting: admission::Admission::default(),
         });
@@ -89,7 +91,8 @@ impl ServiceRouter {
                     peer,
                     activity,
                 };
-                serve(incoming.stream, service.serve(), Serve::serve).boxed()
+                let slices = Arc::clone(&self.ministries.slices);
+                serve_in_slices(incoming.stream, service.serve(), Serve::serve, slices).boxed()
             }
             Service::Admin => {
                 let service = admin::AdminService {

@@ -11,6 +11,7 @@
 //! | [`security`] | TLS settings, replaceable while connections are open |
 //! | [`server`], [`dial`] | the two ends of a handshake |
 //! | [`serve`](mod@serve), [`peers`] | tarpc over connections: server and client |
+//! | [`TimeSlices`] | gives the requests of clients a low priority |
 //! | [`join`] | exchanges a join token for an identity |
 //! | [`revocations`] | closes the connections of revoked peers |
 //!
@@ -35,6 +36,7 @@ pub mod serve;
 pub mod server;
 pub mod stream;
 mod suspects;
+mod time_slices;
 pub mod token;
 pub mod trace;
 
@@ -45,10 +47,11 @@ pub use ministry_wire::hello::{PeerIdentity, Role, Service, Subject};
 pub use peers::{CallError, Peers, Target};
 pub use revocations::{Revocations, RevokedIds};
 pub use security::Security;
-pub use serve::serve;
+pub use serve::{serve, serve_in_slices};
 pub use server::{Handler, Incoming, Server};
 pub use stream::{BoxedStream, Connector, Listener, TcpAccept, TcpConnector};
 pub use suspects::Suspects;
+pub use time_slices::TimeSlices;
 pub use token::JoinToken;
 
 /// Name of this program in a hello.

@@ -25,7 +25,9 @@
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use ministry_types::limits::CONTROL_REQUESTS_PER_CONNECTION_MAX;
@@ -39,11 +41,43 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::stream::BoxedStream;
+use crate::time_slices::{SLICE, TimeSlices};
 use crate::trace::{self, TraceId};
 
 /// Answers requests until the connection ends.
 pub async fn serve<S, Req, Resp, F, Fut>(stream: BoxedStream, service: S, run: F)
 where
+    S: Clone + Send + 'static,
+    Req: DeserializeOwned + RequestName + Send + 'static,
+    Resp: Serialize + Send + 'static,
+    F: Fn(S, Context, Req) -> Fut + Clone + Send + 'static,
+    Fut: Future<Output = Result<Resp, ServerError>> + Send + 'static,
+{
+    answer(stream, service, run, None).await;
+}
+
+/// Answers requests like [`serve`], with a lower priority than the other tasks of the runtime.
+pub async fn serve_in_slices<S, Req, Resp, F, Fut>(
+    stream: BoxedStream,
+    service: S,
+    run: F,
+    slices: Arc<TimeSlices>,
+) where
+    S: Clone + Send + 'static,
+    Req: DeserializeOwned + RequestName + Send + 'static,
+    Resp: Serialize + Send + 'static,
+    F: Fn(S, Context, Req) -> Fut + Clone + Send + 'static,
+    Fut: Future<Output = Result<Resp, ServerError>> + Send + 'static,
+{
+    slices.run(Box::pin(answer(stream, service, run, Some(&slices)))).await;
+}
+
+async fn answer<S, Req, Resp, F, Fut>(
+    stream: BoxedStream,
+    service: S,
+    run: F,
+    slices: Option<&Arc<TimeSlices>>,
+) where
     S: Clone + Send + 'static,
     Req: DeserializeOwned + RequestName + Send + 'static,
     Resp: Serialize + Send + 'static,
@@ -58,7 +92,13 @@ where
     let mut requests = std::pin::pin!(requests);
     let mut running = JoinSet::new();
     let mut times: BTreeMap<String, metrics::Histogram> = BTreeMap::new();
+    let mut worked = Duration::ZERO;
     loop {
+        // A connection with many requests in its buffer would answer them all in one poll.
+        if slices.is_some() && worked >= SLICE {
+            worked = Duration::ZERO;
+            tokio::task::yield_now().await;
+        }
         let request = tokio::select! {
             biased;
             Some(ended) = running.join_next() => {
@@ -70,6 +110,7 @@ where
         };
         match request {
             Some(Ok(request)) => {
+                let begun = Instant::now();
                 let (service, run) = (service.clone(), run.clone());
                 let answer =
                     tarpc::server::serve(move |context, message| run(service, context, message));
@@ -77,7 +118,6 @@ where
                 let traced = TraceId::of(&request.get().context)
                     .map(|id| (id, request.get().message.name().to_owned()));
                 let work = async move {
-                    let begun = Instant::now();
                     let work = std::pin::pin!(request.execute(answer));
                     match traced {
                         None => work.await,
@@ -88,10 +128,15 @@ where
                 let mut work = AssertUnwindSafe(work).catch_unwind().boxed();
                 // Most queries are answered from memory at once. These need no task and do not wake
                 // another thread.
-                match futures::poll!(&mut work) {
-                    Poll::Ready(ended) => report_panic(ended),
-                    Poll::Pending => drop(running.spawn(work)),
+                match (futures::poll!(&mut work), slices) {
+                    (Poll::Ready(ended), _) => report_panic(ended),
+                    (Poll::Pending, None) => drop(running.spawn(work)),
+                    (Poll::Pending, Some(slices)) => {
+                        let slices = Arc::clone(slices);
+                        running.spawn(async move { slices.run(work).await });
+                    }
                 }
+                worked += begun.elapsed();
             }
             Some(Err(error)) => {
                 tracing::debug!(%error, "connection broke");
