@@ -169,11 +169,12 @@ impl BlockFiles {
         Ok(data)
     }
 
-    /// Returns whether a copy has the content that a damaged block had: it fits the checksum, or it equals the data and
-    /// only one bit of the checksum is wrong. Equal data alone may be outdated at both nodes, after a lost write.
+    /// Returns whether a copy has the content that a damaged block had: it fits the checksum, apart from at most one bit. Another
+    /// block does so with a probability of 33 in 2³². Equal data alone may be outdated at both nodes, after a lost write.
     pub(super) fn was(&self, block: u64, copy: &[u8]) -> Result<bool, ChunkError> {
         let sum = self.sum(block)?;
-        if sum != HOLE && fits(copy, sum).is_some() {
+        let is_near = |bit: u32| fits(copy, sum ^ (1 << bit)).is_some();
+        if (sum != HOLE && fits(copy, sum).is_some()) || (0..u32::BITS).any(is_near) {
             return Ok(true);
         }
         let data = self.unverified(block)?;
@@ -182,8 +183,7 @@ impl BlockFiles {
         }
         // A lost checksum looks like that of a hole too.
         let is_hole = sum == HOLE && data.iter().map(|byte| byte.count_ones()).sum::<u32>() <= 1;
-        let is_near = |bit: u32| fits(copy, sum ^ (1 << bit)).is_some();
-        Ok((is_hole && is_zero(copy)) || (data == copy && (0..u32::BITS).any(is_near)))
+        Ok(is_hole && is_zero(copy))
     }
 
     /// Gives a block the checksum of another replica, and data that does not fit it. A wrong checksum alone is not

@@ -527,6 +527,8 @@ fn only_the_former_content_is_confirmed_as_a_copy_of_a_damaged_block() {
         |block| [&data, &other, &zeros].map(|copy| store.is_original(OBJECT, block, copy).unwrap());
     assert_eq!([0, 1].map(confirmed), [[true, false, false]; 2]);
     assert_eq!([2, 3].map(confirmed), [[false; 3], [false, false, true]]);
+    assert!(disk.damage(&format!("{path}.data"), BLOCK + 77, 4));
+    assert_eq!(confirmed(1), [true, false, false], "both its data and its checksum are damaged");
 
     for checksum in [store.stored_checksum(OBJECT, 4).unwrap(), crc32c::crc32c(&other)] {
         store.spoil(OBJECT, 4, checksum).unwrap();
