@@ -157,7 +157,7 @@ metrics_table! {
     "ministry_minister_refills_total" Counter Count Stable []
         "States of ministries that this node replaced, because they differed from those of the other members.";
     "ministry_minister_busy_total" Counter Count Stable []
-        "Client requests that were rejected because this node had too many in progress.";
+        "Client requests that were rejected because this node had too many, or no CPU time.";
     "ministry_minister_sessions_expired_total" Counter Count Stable []
         "Sessions that expired because their client sent no keep-alive.";
     "ministry_minister_writes_lost_total" Counter Count Stable []
