@@ -154,9 +154,12 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     prometheus.wait_for("sum(up) == 4");
     let node = cluster.id(0)[..8].to_owned();
     queries(&node, false).for_each(|query| prometheus.wait_for(&query));
-    work(&cluster);
     for record in RECORDS.lines().filter_map(|line| line.trim().strip_prefix("- record: ")) {
-        prometheus.wait_for(record);
+        // The comparison excludes NaN, which is the quantile of a histogram without events.
+        wait::until_true(MINUTE, record, || {
+            work(&cluster);
+            prometheus.has_data(&format!("{record} >= 0")) == Some(true)
+        });
     }
     prometheus.is_quiet();
 
@@ -316,6 +319,7 @@ fn lose_a_write(cluster: &mut Cluster, prometheus: &mut Prometheus) {
     });
     assert!(has_lost, "the write was always logged in time");
     prometheus.fires(&["WritesLost"], || {});
+    prometheus.wait_for("increase(ministry_minister_accession_seconds_count[1m]) > 0");
     prometheus.fires(&["ManyAppointments"], || {
         let minister = cluster.minister(1);
         cluster.pause_node(minister);

@@ -22,7 +22,6 @@ impl Gauges {
     pub fn new() -> Gauges {
         // Prometheus sees no increase in a series that appears with its first event.
         metrics::counter!("ministry_president_orders_total", "order" => "appoint").increment(0);
-        let _shown = metrics::histogram!("ministry_president_vacancy_seconds");
         let groups = ["whole", "degraded", "waiting"]
             .map(|state| gauge!("ministry_president_placement_groups", "state" => state));
         Gauges {

@@ -307,17 +307,20 @@ pub enum Process {
     Mount,
 }
 
-/// Shows the process's counters without labels as 0. Prometheus sees no increase in a counter that appears
-/// with its first event, so an alert would miss that event.
-pub fn start_counters(process: Process) {
-    for metric in
-        ALL.iter().filter(|metric| metric.kind == Kind::Counter && metric.labels.is_empty())
-    {
+/// Shows the process's counters and histograms without labels as 0. Prometheus sees no increase in a
+/// series that appears with its first event, so alerts and panels would miss that event.
+pub fn start_at_zero(process: Process) {
+    for metric in ALL.iter().filter(|metric| metric.labels.is_empty()) {
         let is_of_mount = ["ministry_client_", "ministry_fuse_"]
             .iter()
             .any(|start| metric.name.starts_with(start));
-        if is_of_mount == (process == Process::Mount) {
-            metrics::counter!(metric.name).increment(0);
+        if is_of_mount != (process == Process::Mount) {
+            continue;
+        }
+        match metric.kind {
+            Kind::Counter => metrics::counter!(metric.name).increment(0),
+            Kind::Histogram => drop(metrics::histogram!(metric.name)),
+            Kind::Gauge => {}
         }
     }
 }

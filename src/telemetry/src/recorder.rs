@@ -59,7 +59,7 @@ pub fn recorder() -> Result<PrometheusRecorder, RecorderError> {
 pub fn install(process: Process) -> Result<PrometheusHandle, RecorderError> {
     let handle = builder()?.install_recorder()?;
     names::describe_all();
-    names::start_counters(process);
+    names::start_at_zero(process);
     Ok(handle)
 }
 
@@ -84,6 +84,16 @@ mod tests {
         for buckets in [&SECONDS_BUCKETS[..], &BYTES_BUCKETS, &COUNT_BUCKETS] {
             assert!(buckets.is_sorted_by(|a, b| a < b));
         }
+    }
+
+    #[test]
+    fn counters_and_histograms_are_shown_before_their_first_event() {
+        let recorder = recorder().unwrap();
+        metrics::with_local_recorder(&recorder, || names::start_at_zero(Process::Node));
+        let page = recorder.handle().render();
+        assert!(page.contains("ministry_minister_writes_lost_total 0"), "{page}");
+        assert!(page.contains("ministry_minister_accession_seconds_count 0"), "{page}");
+        assert!(!page.contains("ministry_client_"), "{page}");
     }
 
     #[test]
