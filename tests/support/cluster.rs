@@ -565,6 +565,7 @@ impl Cluster {
         });
     }
 
+    /// Writes to stderr, so that the report of a failure begins with its cause.
     fn show_logs(&self) {
         let mut logs: Vec<PathBuf> = std::fs::read_dir(self.top.join("log"))
             .into_iter()
@@ -576,9 +577,9 @@ impl Cluster {
         for log in logs {
             let text = std::fs::read_to_string(&log).unwrap_or_default();
             let lines: Vec<&str> = text.lines().collect();
-            println!("== {} ({} lines)", log.display(), lines.len());
+            eprintln!("== {} ({} lines)", log.display(), lines.len());
             for line in lines.iter().skip(lines.len().saturating_sub(LINES_SHOWN)) {
-                println!("{line}");
+                eprintln!("{line}");
             }
         }
     }
