@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use ministry_namespace::Command;
 use ministry_raft::Fatal;
-use ministry_types::limits::SESSION_TIMEOUT;
+use ministry_types::limits::{SESSION_TIMEOUT, SESSION_TIMEOUT_IN_OVERLOAD};
 use ministry_types::{ClientId, Epoch, InodeId, SessionId};
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -28,8 +28,6 @@ use crate::disconnect;
 const ROUND: Duration = Duration::from_millis(200);
 /// The same while the ministry has no sessions and no work.
 const IDLE_ROUND: Duration = Duration::from_secs(1);
-/// Silence after which a session expires on an overloaded node, where its keep-alives may be unread. Its leases lapse as usual.
-const SILENCE_IN_OVERLOAD: Duration = Duration::from_secs(30);
 /// Files truncated or purged in one round.
 const FILES_PER_ROUND: usize = 512;
 /// Files truncated or purged concurrently.
@@ -125,7 +123,7 @@ impl Replica {
             return Ok(());
         }
         let is_overloaded = self.context.client_slices.was_congested_within(SESSION_TIMEOUT);
-        let silence = if is_overloaded { SILENCE_IN_OVERLOAD } else { SESSION_TIMEOUT };
+        let silence = if is_overloaded { SESSION_TIMEOUT_IN_OVERLOAD } else { SESSION_TIMEOUT };
         for session in self.sessions.end_silent(silence, Instant::now()) {
             tracing::info!(ministry = %self.ministry, %session, "session expired");
             self.forget_expired(&self.reign_state(), session);

@@ -10,6 +10,7 @@
 //! ```
 //!
 //! The closure exposes the service's own future to the compiler, which must see that it is `Send`.
+//! The service for clients' metadata requests uses [`serve_in_slices`], which has a lower priority.
 //!
 //! # Invariants
 //!

@@ -167,6 +167,8 @@ pub const QUESTIONS_PER_SESSION: usize = 256;
 pub const SESSIONS_PER_MINISTRY_MAX: usize = 100_000;
 /// A session expires when its client sends nothing for this long.
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Replaces `SESSION_TIMEOUT` on an overloaded node, where keep-alives may be unread. Leases lapse as usual.
+pub const SESSION_TIMEOUT_IN_OVERLOAD: Duration = Duration::from_secs(30);
 /// Interval at which a client renews its sessions.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a minister logs the unlogged changes of files. A longer interval needs fewer
