@@ -1,12 +1,14 @@
-//! `ministryctl scrub` of a path and of a node.
+//! `ministryctl scrub` of a path and of a node, and the repair of a block by hand.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 
-use ministry_tests::{Cluster, tree};
+use ministry_tests::{Cluster, Plan, Program, tree};
 
-use crate::text;
+use crate::{errno, text};
+
+const RUNBOOK: &str = include_str!("../../docs/operations/runbooks/damaged-blocks.md");
 
 #[test]
 fn a_scrub_repairs_what_it_is_asked_for_and_nothing_else() {
@@ -39,4 +41,42 @@ fn a_scrub_repairs_what_it_is_asked_for_and_nothing_else() {
     assert_eq!(intact_after(&["--node", cluster.id(without[0])]), [true, true, false]);
     assert_eq!(intact_after(&["--node", cluster.id(with[0])]), [true; 3]);
     assert!(cluster.ctl(&["scrub", "--fs-path", "/absent"]).fails().err.contains("/absent"));
+}
+
+#[test]
+fn the_runbook_restores_a_block_that_only_a_returning_node_had() {
+    const LAST_BLOCK: u64 = 9;
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    cluster.wait_until_healthy();
+    let content = tree::bytes(1, 40_000);
+    let file = File::create(cluster.mount(0).join("file")).unwrap();
+    let write = || file.write_all_at(&content, 0).and_then(|()| file.sync_all()).unwrap();
+    write();
+    cluster.stop_node(2);
+    // The node misses this write, so its blocks are compared when it returns.
+    write();
+    let inode = file.metadata().unwrap().ino();
+    drop(file);
+    let replicas = cluster.objects_of(inode);
+    for data in replicas.iter().filter(|path| !path.starts_with(cluster.data(2))) {
+        for (extension, at) in [("data", 4096 * LAST_BLOCK), ("sum", 4096 + 4 * LAST_BLOCK)] {
+            let replica = File::options().write(true).open(data.with_extension(extension));
+            replica.unwrap().write_all_at(b"junk", at).unwrap();
+        }
+    }
+    cluster.start_node(2);
+    cluster.wait_until_healthy();
+    let uncached = cluster.add_mount_with("cache=none");
+    let path = cluster.mount(uncached).join("file");
+    assert_eq!(errno(fs::read(&path).map(drop)), libc::EIO);
+
+    let script = RUNBOOK.split("```").find_map(|part| part.strip_prefix("sh\n")).unwrap();
+    Program::script(script)
+        .env("MOUNT", cluster.mount(0))
+        .env("DATA", cluster.data(2))
+        .env("INODE", inode.to_string())
+        .env("BLOCK", LAST_BLOCK.to_string())
+        .ok();
+    assert!(fs::read(path).unwrap() == content);
+    assert!(replicas.iter().all(|replica| fs::read(replica).unwrap().starts_with(&content)));
 }

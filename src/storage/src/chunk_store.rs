@@ -7,6 +7,7 @@
 //! ```text
 //! objects/ab/cd/<inode>.<pg>.data    the data
 //! objects/ab/cd/<inode>.<pg>.sum     header (magic, format, truncate sequence), then the checksums
+//! spoiled/<inode>.<block>            former data of spoiled blocks, for the operator
 //! intents                            regions whose checksums may be outdated (see that module)
 //! tombstones                         inodes that were purged
 //! processes                          the processes that have opened the store
@@ -53,6 +54,7 @@ mod recovery;
 mod salvage;
 mod scrub_state;
 mod space;
+mod spoiled;
 #[cfg(test)]
 mod tests;
 mod tombstones;

@@ -19,7 +19,7 @@ use ring::digest::{SHA256, digest};
 
 use super::checksums::{BLOCK, HOLE};
 use super::object::{folder_parts, object_path};
-use super::{ChunkError, ChunkStore, ReadOut, Regions, Sender, Written, check_range};
+use super::{ChunkError, ChunkStore, ReadOut, Regions, Sender, Written, check_range, spoiled};
 
 /// The first 128 bits of the SHA-256 of a block, or [`HOLE_DIGEST`].
 ///
@@ -320,8 +320,8 @@ impl ChunkStore {
         })
     }
 
-    /// Makes a block damaged, because it may be outdated and no member has a good copy. Its data is replaced. It gets the
-    /// checksum of the master, which can confirm a copy later.
+    /// Makes a block damaged, because it may be outdated and no member has a good copy. Its data moves to the
+    /// folder `spoiled`. It gets the checksum of the master, which can confirm a copy later.
     pub fn spoil(&self, id: ObjectId, block: u64, checksum: u32) -> Result<(), ChunkError> {
         self.watched(|| {
             let offset = block.saturating_mul(BLOCK);
@@ -331,7 +331,9 @@ impl ChunkStore {
             let is_new = !self.has_files(&object)?;
             let _intent = self.begin_write(id, Regions::of_bytes(offset, BLOCK), is_new)?;
             let mut state = self.settled_to_change(&object, Sender::Levels, true)?;
-            let result = state.files.as_mut().map_or(Ok(()), |files| files.spoil(block, checksum));
+            let Some(files) = &mut state.files else { return Ok(()) };
+            spoiled::keep(&*self.disk, files, id.inode, block)?;
+            let result = files.spoil(block, checksum);
             object.changed();
             result
         })

@@ -213,3 +213,21 @@ fn a_spoiled_block_stays_damaged_after_a_loss_of_power_until_it_is_written() {
     disk.crash(None);
     assert_eq!(read(&open(&disk), 0, BLOCK_BYTES), old);
 }
+
+#[test]
+fn the_data_of_a_spoiled_block_survives_a_second_spoiling_and_a_loss_of_power() {
+    let disk = MemoryDisk::default();
+    let store = open(&disk);
+    let data = pattern(BLOCK_BYTES, 1);
+    store.write(OBJECT, 12 * BLOCK, &data, None, &[]).unwrap();
+    for block in [12, 12, 3] {
+        store.spoil(OBJECT, block, 77).unwrap();
+    }
+    disk.crash(None);
+    let name = format!("{}.12", INODE.0);
+    assert_eq!(disk.list("spoiled").unwrap(), [name.as_str()], "block 3 was a hole");
+    let mut kept = Vec::new();
+    let file = disk.open(&format!("spoiled/{name}"), false).unwrap().unwrap();
+    file.read_into(&mut kept, 0, 2 * BLOCK_BYTES).unwrap();
+    assert_eq!(kept, data);
+}
