@@ -242,7 +242,8 @@ impl WriteRights {
         if right.changes == 0 && !right.is_declared && are_all_done {
             let was_requested = right.was_requested;
             inner.rights.remove(&inode);
-            if was_requested {
+            // The return would also take the right of a request that is under way. That request returns it if it fails.
+            if was_requested && !inner.requests.contains_key(&inode) {
                 let requested = inner.requested;
                 inner.returned.insert(inode, requested);
             }

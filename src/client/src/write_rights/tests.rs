@@ -159,3 +159,22 @@ async fn the_right_to_a_closed_file_is_returned_at_once_when_others_want_it() {
     assert_eq!(rights.return_closed(vec![FILE]), (vec![FILE], 1));
     assert!(!rights.begin(FILE, &WHOLE_FILE, not_own));
 }
+
+/// The directory of the file is given back during a write, and a keep-alive overtakes the reply.
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_change_in_an_own_directory_does_not_return_a_requested_right() {
+    for is_answered in [true, false] {
+        let rights = WriteRights::default();
+        rights.begin_reign(REIGN);
+        assert!(rights.begin(FILE, &WHOLE_FILE, || true));
+        let request = rights.request(rights.undeclared());
+        rights.end(FILE, true);
+        assert_eq!(rights.return_idle(&BTreeSet::new()), (vec![], 1));
+        if is_answered {
+            assert!(request.answered(&reply(REIGN, false)));
+        }
+        drop(request);
+        let (returned, _) = rights.return_idle(&BTreeSet::new());
+        assert_eq!(returned.is_empty(), is_answered);
+    }
+}
