@@ -109,7 +109,8 @@ impl Group {
 
     /// Sets the first members of the group. Call it on one member, or on several with the same
     /// members. This node then stands for election once, which may fail; in an appointed group,
-    /// call [`Group::elect`] in any case. Returns false if the group already had members.
+    /// call [`Group::elect`] in any case. Returns false if the group already had members, or if this
+    /// node has voted: see [`crate::Groups::stop_and_initialize`].
     pub async fn initialize(&self, members: BTreeSet<NodeId>) -> Result<bool, RaftError> {
         let members: BTreeMap<Peer, EmptyNode> =
             members.into_iter().map(|node| (Peer(node), EmptyNode {})).collect();

@@ -2,16 +2,18 @@
 //!
 //! openraft is generic over its log. With one type for both logs it is compiled once.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
 
-use ministry_types::LogPosition;
-use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use ministry_types::{LogPosition, NodeId};
+use openraft::EntryPayload;
+use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
 use crate::log_store::RocksGroupLog;
 use crate::log_store_memory::MemoryGroupLog;
-use crate::type_config::{Entry, LogId, TypeConfig, Vote};
+use crate::type_config::{Entry, LeaderId, LogId, Peer, RaftMembership, TypeConfig, Vote};
 
 /// The log of one group.
 #[derive(Clone)]
@@ -43,6 +45,17 @@ impl GroupLog {
             Some(vote) => self.save_vote(&vote).await,
             None => Ok(()),
         }
+    }
+
+    /// Writes the first entry as openraft's `initialize` does, if the log is empty. The group must have stopped.
+    pub async fn initialize(&mut self, me: NodeId, members: BTreeSet<NodeId>) -> io::Result<()> {
+        if self.get_log_state().await?.last_log_id.is_some() {
+            return Ok(());
+        }
+        let log_id = LogId::new(LeaderId { term: 0, node_id: Peer(me) }, 0);
+        let voters = members.into_iter().map(Peer).collect();
+        let payload = EntryPayload::Membership(RaftMembership::new_with_defaults(vec![voters], []));
+        self.blocking_append([Entry { log_id, payload }]).await.map_err(io::Error::other)
     }
 
     /// Returns the index of the last entry that was removed from the start of the log.

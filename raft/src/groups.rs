@@ -3,7 +3,7 @@
 //! The calls that contain most of openraft return a [`BoxFuture`]. The compiler generates the code
 //! of an `async fn` in each crate that awaits it, so openraft would be compiled many times.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -224,6 +224,34 @@ impl Groups {
                 self.inner.fatal.report(format!("the log of group {group}: {error}"));
             }
             self.inner.running.lock().remove(&group);
+        }
+        .boxed()
+    }
+
+    /// Stops the group, and sets its first members if its log is still empty. The vote is kept.
+    ///
+    /// This replaces [`Group::initialize`], which openraft refuses after a vote. The candidate may have failed before it
+    /// sent its first entry. The new entry has term 0, so the log of any leader replaces it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be written. Does nothing if the group is not running.
+    ///
+    /// # Cancel safety
+    ///
+    /// The group may have stopped, and the entry may be written.
+    pub fn stop_and_initialize(
+        &self,
+        group: GroupId,
+        members: BTreeSet<NodeId>,
+    ) -> BoxFuture<'_, Result<(), RaftError>> {
+        async move {
+            let Some(mut log) = self.running(group).map(|running| running.log.clone()) else {
+                return Ok(());
+            };
+            self.stop(group).await;
+            let written = log.initialize(self.inner.node, members).await;
+            written.map_err(|error| RaftError::Fatal(error.to_string()))
         }
         .boxed()
     }

@@ -191,6 +191,27 @@ async fn an_elected_group_elects_and_elects_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_that_have_only_voted_begin_the_log_without_their_candidate() {
+    let mut cluster = Cluster::start(GroupKind::Appointed, &[1, 2, 3]).await;
+    cluster.group(1).initialize(ids(&[1, 2, 3])).await.unwrap();
+    cluster.group(2).watch().wait_for(|status| status.term > Term(0)).await.unwrap();
+    cluster.kill(1).await;
+    assert!(!cluster.group(2).initialize(ids(&[1, 2, 3])).await.unwrap());
+    assert!(!cluster.group(2).status().initialised);
+    // In the second round the log has entries, which must stay.
+    for commands in [0..10, 10..20] {
+        let node = &cluster.nodes[&2];
+        let groups = node.groups.as_ref().unwrap();
+        groups.stop_and_initialize(GROUP, ids(&[1, 2, 3])).await.unwrap();
+        groups.start(GROUP, cluster.kind, node.list.clone()).await.unwrap();
+        cluster.appoint(2).await;
+        cluster.propose(2, commands).await;
+    }
+    cluster.restart(1).await;
+    cluster.all_have(&[1, 2, 3], 20).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_appointed_group_never_elects_by_itself_and_the_fullest_log_wins_after_the_lease() {
     let mut cluster = Cluster::appointed(Settings::simulation(1), &[1, 2, 3]).await;
     cluster.propose(1, 0..10).await;

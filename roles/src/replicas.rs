@@ -11,7 +11,7 @@ use std::time::Duration;
 use ministry_raft::{GroupKind, Groups, RaftError, StateError};
 use ministry_types::government::{ClusterMap, MinistryEntry, NodeCondition};
 use ministry_types::kv::Kv;
-use ministry_types::{InodeId, LogIndex, MinistryId, NodeId};
+use ministry_types::{InodeId, LogIndex, MinistryId, NodeId, Term};
 use ministry_wire::node::{
     Appointment, DirectoryPage, GroupReport, Handover, MemberChange, NodeRefusal,
 };
@@ -148,13 +148,36 @@ impl Replicas {
         Ok(replica)
     }
 
+    /// As [`Replicas::open`], and makes sure that an appointed member can stand for election. It cannot if it has voted
+    /// for the first minister, and has never got the entry with the members.
+    async fn open_for(&self, appointment: Appointment) -> Result<Arc<Replica>, StartError> {
+        let Appointment { ministry: id, epoch, minister, members, .. } = appointment;
+        let has_only_voted = || {
+            let status = self.groups.get(id.group()).map(|group| group.status());
+            status.is_some_and(|status| !status.initialised && status.term > Term(0))
+        };
+        let replica = self.open(id).await?;
+        if minister != self.context.me || !has_only_voted() || replica.observe_epoch(epoch) > epoch
+        {
+            return Ok(replica);
+        }
+        let only_one = self.opening.lock().await;
+        if has_only_voted() {
+            tracing::info!(ministry = %id, "the first minister sent no entry; beginning the log");
+            self.replicas.lock().remove(&id);
+            self.groups.stop_and_initialize(id.group(), members).await?;
+        }
+        drop(only_one);
+        self.open(id).await
+    }
+
     /// Accepts an appointment: opens the replica if necessary, and starts a task that stands for
     /// election. Does not wait for the election.
     pub async fn appoint(self: &Arc<Self>, appointment: Appointment) -> Result<(), NodeRefusal> {
         let (id, epoch) = (appointment.ministry, appointment.epoch);
         // In a task of its own, because this call is dropped when the president gives up.
-        let replicas = Arc::clone(self);
-        let opened = tokio::spawn(async move { replicas.open(id).await }).await;
+        let (replicas, told) = (Arc::clone(self), appointment.clone());
+        let opened = tokio::spawn(async move { replicas.open_for(told).await }).await;
         let opened = opened.map_err(|error| NodeRefusal::Failed(error.to_string()))?;
         let replica = opened.map_err(|error| NodeRefusal::Failed(error.to_string()))?;
         let newest = replica.observe_epoch(epoch);

@@ -141,7 +141,7 @@ const WANTED: &[&str] = &[
 /// Number of seeds within which a deliberate bug must be detected.
 const MUTANT_SEEDS: u64 = 10;
 /// Seeds that once found a bug and are always run.
-const FOUND_SOMETHING: &[u64] = &[308, 20845];
+const FOUND_SOMETHING: &[u64] = &[308, 20845, 22150, 22905];
 
 /// Runs one test at a time, because each uses all cores.
 static TURN: Mutex<()> = Mutex::new(());
