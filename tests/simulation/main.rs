@@ -141,7 +141,7 @@ const WANTED: &[&str] = &[
 /// Number of seeds within which a deliberate bug must be detected.
 const MUTANT_SEEDS: u64 = 10;
 /// Seeds that once found a bug and are always run.
-const FOUND_SOMETHING: &[u64] = &[308, 20845, 22150, 22905];
+const FOUND_SOMETHING: &[u64] = &[308, 20845, 21426, 22150, 22905];
 
 /// Runs one test at a time, because each uses all cores.
 static TURN: Mutex<()> = Mutex::new(());
@@ -412,6 +412,11 @@ fn the_failure_and_the_return_of_a_node_cost_short_pauses() {
 #[test]
 fn an_append_from_before_a_failover_does_not_overwrite_a_later_write() {
     play(Scenario::InterruptedAppend);
+}
+
+#[test]
+fn a_write_after_a_truncation_does_not_vanish() {
+    play(Scenario::SlowRead);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod new_minister;
 mod pauses;
 mod programs;
 mod recoveries;
+mod slow_read;
 mod stray_orders;
 
 use std::collections::BTreeSet;
@@ -59,10 +60,12 @@ pub enum Scenario {
     PlannedSuccession,
     /// More requests wait for a new minister than its node admits. The node also serves another ministry.
     CrowdedReclaim,
+    /// A read reaches storage after a truncation, and after the next write of another client.
+    SlowRead,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 14] = [
+    const ALL: [Scenario; 15] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -77,6 +80,7 @@ impl Scenario {
         Scenario::InterruptedAppend,
         Scenario::PlannedSuccession,
         Scenario::CrowdedReclaim,
+        Scenario::SlowRead,
     ];
 
     /// Returns its name for the environment variable.
@@ -96,6 +100,7 @@ impl Scenario {
             Scenario::InterruptedAppend => "interrupted-append",
             Scenario::PlannedSuccession => "planned-succession",
             Scenario::CrowdedReclaim => "crowded-reclaim",
+            Scenario::SlowRead => "slow-read",
         }
     }
 
@@ -121,6 +126,7 @@ impl Scenario {
             Scenario::InterruptedAppend => interrupted_append::play(run),
             Scenario::PlannedSuccession => new_minister::planned_succession(run),
             Scenario::CrowdedReclaim => new_minister::crowded_reclaim(run),
+            Scenario::SlowRead => slow_read::play(run),
         }
     }
 }

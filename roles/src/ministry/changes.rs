@@ -53,6 +53,10 @@ impl Replica {
             None => None,
         };
         let meets_append = request.grows_from.is_some() && growth.is_none();
+        let resized = match &request.operation {
+            Operation::SetAttributes { inode, set } => set.size.and(Some(*inode)),
+            _ => None,
+        };
         let mut change = self.begin_requested(&reign_state, &request).await?;
         let mut reply = match self.without_log(&request, &reign_state, meets_append).await? {
             Some(reply) => reply,
@@ -63,6 +67,9 @@ impl Replica {
                 reply?
             }
         };
+        if let Some(inode) = resized.filter(|_| reply.result.is_ok()) {
+            Box::pin(self.cut_for_writers(&reign_state, session, inode)).await?;
+        }
         reply.has_waited = has_waited;
         if let Some(cache) = cache.filter(|_| reply.result.is_ok()) {
             reply.leases = self.lease_changed(&reign_state, Asker { session, cache }, &change)?;

@@ -1,7 +1,7 @@
 //! Background truncates and purges that a minister sends to the storage nodes.
 //!
 //! Every data operation of a client carries the truncate marks that storage has not confirmed, so
-//! nothing waits for these tasks. They let the ministry drop the marks, and free the space of
+//! only [`super::truncations`] waits for these tasks. They let the ministry drop the marks, and free the space of
 //! removed files. All of them can be repeated, and unfinished ones stay in the ministry's state.
 
 use std::collections::BTreeMap;

@@ -236,7 +236,7 @@ impl Replica {
         }
     }
 
-    fn cleanup(&self) -> ChunkCleanup {
+    pub(super) fn cleanup(&self) -> ChunkCleanup {
         let map = self.context.map.borrow().clone();
         ChunkCleanup { map, data: Arc::clone(&self.context.data) }
     }

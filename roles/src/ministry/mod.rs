@@ -32,6 +32,7 @@ mod reclaim;
 mod replica;
 mod sessions;
 mod state_machine;
+mod truncations;
 mod unlogged;
 mod write_rights;
 mod writers;

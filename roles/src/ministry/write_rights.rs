@@ -38,6 +38,7 @@ impl Replica {
         };
         // Ownership is given before the change ends: no lease is granted in between.
         let (_change, regions) = self.admit_writer(&reign_state, session, &inodes, record).await?;
+        let truncate_sequences = self.truncate_sequences(&inodes)?;
         let namespace = *self.machine.namespace();
         let is_late = || self.machine.read(|state| namespace.is_late(state, session));
         // The next minister would not believe a late session what it has for itself.
@@ -50,7 +51,8 @@ impl Replica {
         let is_contested =
             inodes.iter().any(|file| reign_state.leases.has_other_readers(session, *file))
                 || !writers.files_of_others(session, &inodes.into_iter().collect()).is_empty();
-        Ok(WriteRightsReply { reign: reign_state.reign, ownership, regions, is_contested })
+        let reign = reign_state.reign;
+        Ok(WriteRightsReply { reign, ownership, regions, is_contested, truncate_sequences })
     }
 
     /// Takes back the leases that conflict with the rights that `record` records.

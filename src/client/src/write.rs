@@ -495,7 +495,9 @@ impl ClientInner {
         let place = Place { inode, chunk_bytes, truncates, deadline };
         let mut change = self.begin_data_change(inode, offset..end).await?;
         self.check_term(write)?;
-        if turn.is_some_and(|(_, reign)| !change.uses_turn(reign)) {
+        if change.is_outdated(truncate_sequence)
+            || turn.is_some_and(|(_, reign)| !change.uses_turn(reign))
+        {
             return Ok(Step::Conflict);
         }
         file.begins_write(self.alone_since(inode, &(offset..end)));

@@ -119,6 +119,8 @@ impl RightsRequest<'_> {
             inner.returned.remove(inode);
             let right = inner.rights.entry(*inode).or_insert_with(|| Right::new(true));
             right.is_declared = true;
+            let sequence = reply.truncate_sequences.get(inode).copied().unwrap_or(0);
+            right.truncate_sequence = right.truncate_sequence.max(sequence);
             if self.number < right.confined_at {
                 // The client has given this right up since.
                 continue;
@@ -180,6 +182,8 @@ struct Right {
     is_closed: bool,
     /// A change has used a turn to append.
     has_appended: bool,
+    /// The newest truncate mark that the minister has named with the right.
+    truncate_sequence: u64,
 }
 
 impl Right {
@@ -196,6 +200,7 @@ impl Right {
             is_contested: false,
             is_closed: false,
             has_appended: false,
+            truncate_sequence: 0,
         }
     }
 
@@ -455,6 +460,13 @@ impl Drop for DataChange<'_> {
 }
 
 impl DataChange<'_> {
+    /// Returns whether a layout lacks a truncation from before the client got its right. Storage may still accept
+    /// such a layout, and would remove the data later.
+    pub fn is_outdated(&self, truncate_sequence: u64) -> bool {
+        let inner = self.session.write_rights.inner.lock();
+        inner.rights.get(&self.inode).is_some_and(|of| truncate_sequence < of.truncate_sequence)
+    }
+
     /// Records that this change uses a turn to append, for the next minister. `false`: the minister that gave the turn has
     /// been replaced, and the change must not be made.
     pub fn uses_turn(&self, given_in: ReignId) -> bool {

@@ -151,17 +151,28 @@ impl Namespace {
             inodes.push(InodeId(read_number(key)?));
             Ok(until(inodes.len() >= max))
         })?;
-        let mut pending = Vec::new();
-        for inode in inodes {
-            let Some(record) = records.inode_here(inode)? else {
-                return Err(KvError(format!("inode {inode} has truncations but no record")));
-            };
-            if let Layout::Chunked { chunk_bytes, truncates } = record.attributes.layout {
-                let data_end = record.data_end;
-                pending.push(PendingTruncate { inode, chunk_bytes, data_end, truncates });
-            }
+        inodes
+            .into_iter()
+            .filter_map(|inode| self.pending_truncate(state, inode).transpose())
+            .collect()
+    }
+
+    /// Returns the truncations of a file, unless storage has confirmed all.
+    pub fn pending_truncate(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+    ) -> Result<Option<PendingTruncate>, KvError> {
+        if state.get(&self.keys.truncated(inode))?.is_none() {
+            return Ok(None);
         }
-        Ok(pending)
+        let Some(record) = self.records(state).inode_here(inode)? else {
+            return Err(KvError(format!("inode {inode} has truncations but no record")));
+        };
+        let Layout::Chunked { chunk_bytes, truncates } = record.attributes.layout else {
+            return Ok(None);
+        };
+        Ok(Some(PendingTruncate { inode, chunk_bytes, data_end: record.data_end, truncates }))
     }
 
     /// Returns at most `max` orphans that wait for this session.

@@ -417,6 +417,8 @@ pub struct WriteRightsReply {
     pub regions: Option<Regions>,
     /// Other clients write to one of the files, or want read leases on regions of it.
     pub is_contested: bool,
+    /// The newest truncate mark of each file of which storage may lack it. The client must not write with an older layout.
+    pub truncate_sequences: BTreeMap<InodeId, u64>,
 }
 
 /// Whether a client has files for itself.

@@ -1,24 +1,20 @@
 //! A client has the turn to append, and the network keeps its data back. The minister fails, and another client writes to the
 //! end of the file. The append must not overwrite that.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_client::{Client, FileHandle, OpenFlags};
-use ministry_types::{FsError, InodeId, MinistryId};
-use parking_lot::Mutex;
+use ministry_types::FsError;
 use tokio::time::sleep;
 
-use super::programs::{start, until_working};
+use super::programs::{ApartFile, create_apart, start, until_working};
 use crate::clients::me;
 use crate::run::Run;
 use crate::trace;
 
 /// Size of the file at first, and of each write.
 const BYTES: usize = 8_192;
-/// Number of files, so that the master of one is no member of the ministry.
-const FILES: u8 = 16;
 /// The content before, of the append, and of the other write.
 const FIRST: u8 = 1;
 const APPENDED: u8 = 2;
@@ -27,35 +23,12 @@ const WRITTEN: u8 = 3;
 const OPENS: u64 = 500;
 
 pub fn play(run: &mut Run) -> bool {
-    let inodes = Arc::new(Mutex::new(Vec::new()));
-    let created = Arc::clone(&inodes);
     if !run.come_up() {
         return false;
     }
-    start(run, "creator", |client| async move {
-        for name in 0..FILES {
-            let name = name.to_string();
-            let file =
-                client.put(&me(), InodeId::ROOT, name.as_bytes(), 0o644, filled(FIRST)).await?;
-            created.lock().push(file.inode);
-        }
-        Ok(client)
-    });
-    if !until_working(run, 0) {
+    let Some(ApartFile { inode, master, minister }) = create_apart(run, filled(FIRST)) else {
         return false;
-    }
-    let (map, ministry) = (run.map(), &run.map().ministries[&MinistryId::ROOT]);
-    let with_master =
-        |inode: &InodeId| Some((*inode, map.pgs.get(map.pgs.group_of(*inode, 0)?)?.master));
-    let found = inodes
-        .lock()
-        .iter()
-        .filter_map(with_master)
-        .find(|(_, master)| !ministry.members.contains(master));
-    let (inode, master) = found.expect("two of five nodes are no members");
-    let [master, minister] = [master, ministry.minister.expect("it is served")]
-        .map(|id| run.world.number(id).expect("a node"));
-
+    };
     let appender = start(run, "appender", move |client| async move {
         let file =
             client.open(&me(), inode, OpenFlags { append: true, ..OpenFlags::READ_WRITE }).await?;

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ministry_client::{Caching, Client, NewObject};
 use ministry_transport::{Security, Subject};
-use ministry_types::{FsError, InodeId};
+use ministry_types::{FsError, InodeId, MinistryId};
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 
 use crate::clients::{WorldClock, connect, connect_by, me};
@@ -17,6 +19,45 @@ use crate::trace;
 const ENDS: u64 = 10_000;
 /// Number of ministries that [`create_ministries`] adds. Most nodes are then minister of several.
 pub const MINISTRIES: usize = 12;
+/// Number of files, so that the master of one is no member of the ministry.
+const FILES: u8 = 16;
+
+/// A file whose master is no member of its ministry.
+pub struct ApartFile {
+    pub inode: InodeId,
+    pub master: HostId,
+    pub minister: HostId,
+}
+
+/// Creates such a file in the root. `None`: that has timed out.
+pub fn create_apart(run: &mut Run, content: Bytes) -> Option<ApartFile> {
+    let inodes = Arc::new(Mutex::new(Vec::new()));
+    let (created, tick) = (Arc::clone(&inodes), trace::tick());
+    start(run, "creator", move |client| async move {
+        for number in 0..FILES {
+            let name = format!("{tick}-{number}");
+            let file =
+                client.put(&me(), InodeId::ROOT, name.as_bytes(), 0o644, content.clone()).await?;
+            created.lock().push(file.inode);
+        }
+        Ok(client)
+    });
+    if !until_working(run, 0) {
+        return None;
+    }
+    let (map, ministry) = (run.map(), &run.map().ministries[&MinistryId::ROOT]);
+    let with_master =
+        |inode: &InodeId| Some((*inode, map.pgs.get(map.pgs.group_of(*inode, 0)?)?.master));
+    let found = inodes
+        .lock()
+        .iter()
+        .filter_map(with_master)
+        .find(|(_, master)| !ministry.members.contains(master));
+    let (inode, master) = found.expect("two of five nodes are no members");
+    let [master, minister] = [master, ministry.minister.expect("it is served")]
+        .map(|id| run.world.number(id).expect("a node"));
+    Some(ApartFile { inode, master, minister })
+}
 
 /// Runs a program with a new client without caches.
 pub fn start<F>(

@@ -12,7 +12,13 @@ fn not_own() -> bool {
 
 fn reply(reign: ReignId, alone: bool) -> WriteRightsReply {
     let ownership = if alone { Ownership::Alone } else { Ownership::Shared };
-    WriteRightsReply { reign, ownership, regions: None, is_contested: false }
+    WriteRightsReply {
+        reign,
+        ownership,
+        regions: None,
+        is_contested: false,
+        truncate_sequences: BTreeMap::new(),
+    }
 }
 
 fn with_right() -> WriteRights {

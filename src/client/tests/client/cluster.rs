@@ -834,7 +834,13 @@ impl Ministry for Node {
         let epoch = self.cluster.inner.replicas.lock()[&request.ministry].epoch;
         let reign = ReignId { epoch, incarnation: 0 };
         let ownership = if request.alone { Ownership::Alone } else { Ownership::Shared };
-        let reply = WriteRightsReply { reign, ownership, regions: None, is_contested: false };
+        let reply = WriteRightsReply {
+            reign,
+            ownership,
+            regions: None,
+            is_contested: false,
+            truncate_sequences: BTreeMap::new(),
+        };
         self.cluster.reply(Call::WriteRights, Ok(reply)).await
     }
 

@@ -1,0 +1,75 @@
+//! Orders truncations with the writes of other clients.
+//!
+//! A client writes with the layout that it saw last. Storage accepts an outdated layout until it has the newer
+//! truncate mark, and then removes that data. A read in between would see a write that vanishes again.
+//!
+//! # Invariants
+//!
+//! Storage gets no write with an older layout after a truncation has returned. If another client has the right to
+//! write, the truncation waits for storage ([`Replica::cut_for_writers`]). A client that gets the right later learns of the
+//! truncation with it ([`Replica::truncate_sequences`]).
+//!
+//! # Failure modes
+//!
+//! Such a truncation waits while a placement group of the file is unavailable. A new minister does not know the rights
+//! of a client that reports late, and does not wait because of them.
+
+use std::collections::BTreeMap;
+
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::{InodeId, SessionId};
+use ministry_wire::minister::Refusal;
+use tokio::time::sleep;
+
+use super::replica::{ReignState, Replica};
+
+impl Replica {
+    /// Sends the applied truncations of a file to storage, if other sessions may write to it.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal::Unknown`] if storage has not confirmed them. The client repeats its request.
+    pub(super) async fn cut_for_writers(
+        &self,
+        reign_state: &ReignState,
+        session: SessionId,
+        inode: InodeId,
+    ) -> Result<(), Refusal> {
+        if reign_state.writers.rights_of_others(session, inode).is_empty() {
+            return Ok(());
+        }
+        let namespace = self.machine.namespace();
+        let pending = self.machine.read(|state| namespace.pending_truncate(state, inode));
+        let Some(pending) = pending.map_err(|error| self.unreadable(&error))? else {
+            return Ok(());
+        };
+        let mut map = self.context.map.clone();
+        map.mark_unchanged();
+        let cleanup = self.cleanup();
+        let is_cut = tokio::select! {
+            biased;
+            is_cut = cleanup.truncate(&pending) => is_cut,
+            // A master may have been replaced.
+            _ = map.changed() => false,
+            // Without a reply, the client would report this node as unreachable.
+            () = sleep(ATTEMPT_TIMEOUT / 2) => false,
+        };
+        is_cut.then_some(()).ok_or(Refusal::Unknown)
+    }
+
+    /// Returns the sequence of the newest truncate mark, for each file of which storage may lack it. The caller
+    /// records the rights first, so that each later truncation finds them.
+    pub(super) fn truncate_sequences(
+        &self,
+        inodes: &[InodeId],
+    ) -> Result<BTreeMap<InodeId, u64>, Refusal> {
+        let namespace = self.machine.namespace();
+        let mut sequences = BTreeMap::new();
+        for inode in inodes {
+            let pending = self.machine.read(|state| namespace.pending_truncate(state, *inode));
+            let pending = pending.map_err(|error| self.unreadable(&error))?;
+            sequences.extend(pending.and_then(|of| Some((*inode, of.truncates.last()?.sequence))));
+        }
+        Ok(sequences)
+    }
+}
