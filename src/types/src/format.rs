@@ -4,7 +4,7 @@
 //! supports stops with an error.
 
 /// Version of the wire protocol. The handshake rejects all others.
-pub const WIRE_VERSION: u32 = 25;
+pub const WIRE_VERSION: u32 = 26;
 /// Format of a node's data folder, stored in its marker file.
 pub const DATA_FOLDER_FORMAT: u32 = 3;
 /// Format of one record of the log.
