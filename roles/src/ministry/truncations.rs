@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! Storage gets no write with an older layout after a truncation has returned. If another client has the right to
+//! Storage accepts no write with an older layout after a truncation has returned. If another client has the right to
 //! write, the truncation waits for storage ([`Replica::cut_for_writers`]). A client that gets the right later learns of the
 //! truncation with it ([`Replica::truncate_sequences`]).
 //!
