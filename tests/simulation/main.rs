@@ -96,6 +96,7 @@ const WANTED: &[&str] = &[
     "cut-off of a client",
     "electors reduced",
     "existing objects given",
+    "extents in lists",
     "failed sync",
     "file changes without space",
     "file holes",

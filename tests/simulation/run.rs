@@ -582,6 +582,7 @@ impl Run {
                 "writes with their sync",
                 self.counters.sum("ministry_client_synced_writes_total", ""),
             ),
+            ("extents in lists", self.counters.sum("ministry_client_listed_extents_total", "")),
             ("reads of regions", self.counters.sum("ministry_client_region_reads_total", "")),
             ("rests of ministries", self.counters.sum("ministry_raft_rests_total", "")),
             ("leases given up", self.counters.sum("ministry_client_evictions_total", "")),

@@ -171,7 +171,9 @@ fn place(
     if is_of_client {
         shared.request_arrived.notify_one();
     }
-    if is_of_client || matches!(request.action, DataAction::Write { .. }) {
+    if is_of_client
+        || matches!(request.action, DataAction::Write { .. } | DataAction::WriteList { .. })
+    {
         shared.pacing.note_client();
     }
     validate_request(&map, caller.peer(), request, payload)?;

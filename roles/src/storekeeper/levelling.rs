@@ -248,7 +248,7 @@ impl Levelling<'_> {
             Purpose::Interrupted(truncates) => {
                 let truncates = truncates.clone();
                 let change = Unfinished { inode, start: bytes.start, end: bytes.end, truncates };
-                Some(shared.changes.order(pg, change, shared.standing(pg)))
+                Some(shared.changes.order(pg, vec![change], shared.standing(pg)))
             }
             Purpose::CatchUp | Purpose::Scrub => None,
         };
@@ -278,7 +278,7 @@ impl Levelling<'_> {
     async fn remove_everywhere(&self) -> Result<(), Failure> {
         let Levelling { shared, since, object, .. } = *self;
         let removal = Unfinished { inode: object.inode, start: 0, end: 0, truncates: Vec::new() };
-        let change = shared.changes.order(object.pg, removal, shared.standing(object.pg));
+        let change = shared.changes.order(object.pg, vec![removal], shared.standing(object.pg));
         shared.local.purge(object).await?;
         let mut have = Vec::new();
         for node in shared.slaves_for_levelling(object.pg, since) {

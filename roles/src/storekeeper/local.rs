@@ -24,7 +24,9 @@ use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::settings::RecoverySettings;
 use ministry_types::{Incarnation, InodeId, ObjectId, PgId, TruncateMark, UncertainRegions};
-use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, checksums};
+use ministry_wire::data::{
+    Alignment, DataAction, DataError, DataOutcome, DataRequest, Extent, checksums,
+};
 use ministry_wire::node::UnsyncedGroups;
 
 use super::Shared;
@@ -163,6 +165,16 @@ impl Local {
                 let (checksums, payload) = (checksums.clone(), payload.clone());
                 let write = move |store: &ChunkStore| {
                     store.write(object, offset, &payload, Some(&checksums), &truncates)?;
+                    store.allocated(object, chunk, chunk_bytes)
+                };
+                let allocated_bytes = self.run(&self.work, Some(inode), write).await?;
+                Ok(DataOutcome::Written { allocated_bytes })
+            }
+            DataAction::WriteList { extents, chunk, chunk_bytes } => {
+                let (chunk, chunk_bytes) = (*chunk, *chunk_bytes);
+                let (extents, payload) = (extents.clone(), payload.clone());
+                let write = move |store: &ChunkStore| {
+                    write_list(store, object, &extents, &payload, &truncates)?;
                     store.allocated(object, chunk, chunk_bytes)
                 };
                 let allocated_bytes = self.run(&self.work, Some(inode), write).await?;
@@ -357,6 +369,7 @@ impl Local {
     /// Returns the reply to a write that was applied before. Fails if the file was truncated since.
     pub(super) async fn allocated(&self, request: &DataRequest) -> Result<DataOutcome, DataError> {
         let (DataAction::Write { chunk, chunk_bytes, .. }
+        | DataAction::WriteList { chunk, chunk_bytes, .. }
         | DataAction::Space { chunk, chunk_bytes, .. }) = request.action
         else {
             unreachable!("only writes have an id, and a copy is a write by now");
@@ -554,6 +567,24 @@ impl Local {
         }
         std::future::pending().await
     }
+}
+
+/// Writes the extents of a list, up to the first error.
+fn write_list(
+    store: &ChunkStore,
+    object: ObjectId,
+    extents: &[Extent],
+    payload: &[u8],
+    truncates: &[TruncateMark],
+) -> Result<(), ChunkError> {
+    // Before the first write, because this error tells the master that nothing was written.
+    if !Extent::are_intact(extents, payload) {
+        return Err(ChunkError::ChecksumMismatch);
+    }
+    for (extent, data) in Extent::split(extents, payload) {
+        store.write(object, extent.offset, data, Some(&extent.checksums), truncates)?;
+    }
+    Ok(())
 }
 
 /// Makes the truncations that this node lacks.

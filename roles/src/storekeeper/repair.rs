@@ -20,6 +20,7 @@ use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, check
 
 use super::Shared;
 use super::replication::{Delivery, deliver};
+use super::validation::written_ranges;
 
 /// Replaces a damaged block by the copy of another member. Returns `false` if no member has a good
 /// one. `truncates`: those that the members may not have made yet.
@@ -97,12 +98,10 @@ pub(super) async fn before_change(
     payload: usize,
 ) -> Result<(), DataError> {
     let (object, size) = (request.object(), BLOCK_BYTES as u64);
-    let edges = match request.action {
-        DataAction::Write { offset, .. } => [offset, offset + payload as u64],
-        DataAction::Space { offset, length, .. } => [offset, offset + length],
-        _ => return Ok(()),
-    };
-    for edge in edges.into_iter().filter(|edge| !edge.is_multiple_of(size)) {
+    let edges = written_ranges(&request.action, payload)
+        .into_iter()
+        .flat_map(|bytes| [bytes.start, bytes.end]);
+    for edge in edges.filter(|edge| !edge.is_multiple_of(size)) {
         let first = edge / size * size;
         if let Err(DataError::Damaged { block }) =
             shared.local.read_blocks(object, first..first + size).await

@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_types::{Epoch, NodeId};
-use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Forwarded, checksums};
+use ministry_wire::data::{
+    DataAction, DataError, DataOutcome, DataRequest, Extent, Forwarded, checksums,
+};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -353,6 +355,7 @@ fn is_intact(request: &DataRequest, payload: &Bytes) -> bool {
         | DataAction::Restore { offset, checksums: sums, .. } => {
             *sums == checksums(*offset, payload)
         }
+        DataAction::WriteList { extents, .. } => Extent::are_intact(extents, payload),
         _ => true,
     }
 }

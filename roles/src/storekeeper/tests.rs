@@ -1,5 +1,6 @@
 mod catch_up;
 mod cluster;
+mod lists;
 mod load;
 mod replica_reads;
 mod replicas;

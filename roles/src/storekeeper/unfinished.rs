@@ -35,6 +35,9 @@ use super::validation::claim;
 /// A master's process: its node and its incarnation.
 type Master = (NodeId, u64);
 
+/// The record of a change, with one entry for each of its ranges.
+type Record = Vec<Unfinished>;
+
 /// The records of one node.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
@@ -46,9 +49,9 @@ struct Inner {
     /// Number of the last change that this node ordered as master.
     last: u64,
     /// The changes that it ordered and that are under way.
-    ordered: BTreeMap<(PgId, u64), Unfinished>,
+    ordered: BTreeMap<(PgId, u64), Record>,
     /// The changes that it ordered and that ended before all members had them.
-    given_up: BTreeMap<(PgId, u64), Unfinished>,
+    given_up: BTreeMap<(PgId, u64), Record>,
     groups: BTreeMap<PgId, OfGroup>,
 }
 
@@ -56,7 +59,7 @@ struct Inner {
 struct OfGroup {
     /// The master that sent `received`.
     master: Option<Master>,
-    received: BTreeMap<u64, Unfinished>,
+    received: BTreeMap<u64, Record>,
     /// Changes of earlier masters.
     left: BTreeSet<Unfinished>,
     /// The group, as seen with the newest change.
@@ -108,8 +111,18 @@ pub(super) struct Ordered {
 }
 
 /// Returns the record of a change.
-pub(super) fn record_of(request: &DataRequest, payload: usize) -> Unfinished {
+pub(super) fn record_of(request: &DataRequest, payload: usize) -> Record {
+    let entry = |Range { start, end }| Unfinished {
+        inode: request.inode,
+        start,
+        end,
+        truncates: request.truncates.clone(),
+    };
     let bytes = match &request.action {
+        // Without the gaps, which can be nearly a whole chunk.
+        DataAction::WriteList { extents, .. } => {
+            return extents.iter().map(|extent| entry(extent.bytes())).collect();
+        }
         // The truncations are enough. The ministry repeats a removal until all members have it.
         DataAction::Truncate { .. } | DataAction::Purge => 0..0,
         DataAction::Restore { offset, length, .. } => *offset..offset + u64::from(*length),
@@ -118,15 +131,14 @@ pub(super) fn record_of(request: &DataRequest, payload: usize) -> Unfinished {
         }
         _ => claim(request, payload).expect("a change has bytes").bytes,
     };
-    let (inode, truncates) = (request.inode, request.truncates.clone());
-    Unfinished { inode, start: bytes.start, end: bytes.end, truncates }
+    vec![entry(bytes)]
 }
 
 /// Removes the changes of one group.
 fn of_group_mut(
-    changes: &mut BTreeMap<(PgId, u64), Unfinished>,
+    changes: &mut BTreeMap<(PgId, u64), Record>,
     pg: PgId,
-) -> BTreeMap<(PgId, u64), Unfinished> {
+) -> BTreeMap<(PgId, u64), Record> {
     let mut removed = changes.split_off(&(pg, 0));
     if let Some(next) = pg.0.checked_add(1) {
         changes.append(&mut removed.split_off(&(PgId(next), 0)));
@@ -134,22 +146,18 @@ fn of_group_mut(
     removed
 }
 
-/// Returns the changes of one group with their numbers.
+/// Returns the entries of one group with the numbers of their changes.
 fn of_group(
-    changes: &BTreeMap<(PgId, u64), Unfinished>,
+    changes: &BTreeMap<(PgId, u64), Record>,
     pg: PgId,
 ) -> impl Iterator<Item = (u64, &Unfinished)> {
-    changes.range((pg, 0)..=(pg, u64::MAX)).map(|((_, number), change)| (*number, change))
+    let records = changes.range((pg, 0)..=(pg, u64::MAX));
+    records.flat_map(|((_, number), record)| record.iter().map(|entry| (*number, entry)))
 }
 
 impl Changes {
     /// Records a change that this node orders as master.
-    pub(super) fn order(
-        self: &Arc<Self>,
-        pg: PgId,
-        change: Unfinished,
-        standing: Standing,
-    ) -> Ordered {
+    pub(super) fn order(self: &Arc<Self>, pg: PgId, change: Record, standing: Standing) -> Ordered {
         let mut inner = self.inner.lock();
         inner.groups.entry(pg).or_default().see(standing);
         inner.last += 1;
@@ -170,7 +178,7 @@ impl Changes {
     pub(super) fn receive(
         &self,
         master: Master,
-        (pg, change): (PgId, Unfinished),
+        (pg, change): (PgId, Record),
         forwarded: &Forwarded,
         levels: bool,
         standing: Standing,
@@ -181,21 +189,20 @@ impl Changes {
         of_group.see(standing);
         if of_group.master != Some(master) {
             let earlier = std::mem::take(&mut of_group.received);
-            of_group.left.extend(earlier.into_values());
+            of_group.left.extend(earlier.into_values().flatten());
             of_group.master = Some(master);
         }
         if !levels && of_group.standing.is_in_sync {
             // The master has levelled everything before it ordered this change.
             std::mem::take(&mut of_group.left).iter().for_each(|change| of_group.finish(change));
-            for (_, change) in of_group_mut(&mut inner.given_up, pg) {
+            for change in of_group_mut(&mut inner.given_up, pg).into_values().flatten() {
                 of_group.finish(&change);
             }
         }
         while let Some(first) = of_group.received.first_entry()
             && *first.key() < forwarded.complete_below
         {
-            let change = first.remove();
-            of_group.finish(&change);
+            first.remove().iter().for_each(|change| of_group.finish(change));
         }
         of_group.received.insert(forwarded.number, change);
     }
@@ -207,7 +214,7 @@ impl Changes {
         let mine = of_group(&inner.given_up, pg).chain(of_group(&inner.ordered, pg));
         let mut changes: BTreeSet<Unfinished> = mine.map(|(_, change)| change.clone()).collect();
         if let Some(of_group) = inner.groups.get(&pg) {
-            changes.extend(of_group.received.values().chain(&of_group.left).cloned());
+            changes.extend(of_group.received.values().flatten().chain(&of_group.left).cloned());
         }
         Interrupted { changes, given_up }
     }
@@ -277,7 +284,9 @@ impl Changes {
         of_group.see(standing);
         interrupted.changes.iter().for_each(|change| of_group.finish(change));
         of_group.left.retain(|change| !interrupted.changes.contains(change));
-        of_group.received.retain(|_, change| !interrupted.changes.contains(change));
+        of_group
+            .received
+            .retain(|_, record| !record.iter().all(|entry| interrupted.changes.contains(entry)));
     }
 }
 
@@ -295,8 +304,8 @@ impl Ordered {
         let inner = &mut *inner;
         let of_group = inner.groups.entry(self.pg).or_default();
         of_group.see(standing);
-        if let Some(change) = inner.ordered.get(&(self.pg, self.number)).filter(|_| is_missed) {
-            of_group.missed.add(change);
+        if let Some(record) = inner.ordered.get(&(self.pg, self.number)).filter(|_| is_missed) {
+            record.iter().for_each(|entry| of_group.missed.add(entry));
         }
     }
 }
@@ -321,8 +330,8 @@ mod tests {
     const PG: PgId = PgId(3);
     const WHOLE: Standing = Standing { epoch: Epoch(5), is_whole: true, is_in_sync: true };
 
-    fn change(inode: u64) -> Unfinished {
-        Unfinished { inode: InodeId(inode), start: 0, end: 10, truncates: Vec::new() }
+    fn change(inode: u64) -> Record {
+        vec![Unfinished { inode: InodeId(inode), start: 0, end: 10, truncates: Vec::new() }]
     }
 
     fn inodes(changes: &Changes) -> Vec<u64> {

@@ -3,12 +3,15 @@
 //! Pure functions of the cluster map. [`super::connection`] calls them when a request arrives, and
 //! [`super::job`] again when its turn has come, because the map may have changed.
 
+use std::ops::Range;
+
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::{
-    BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX, FILE_BYTES_MAX, TRUNCATE_MARKS_MAX,
+    BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX, FILE_BYTES_MAX, LIST_EXTENTS_MAX,
+    TRUNCATE_MARKS_MAX,
 };
 use ministry_types::{ChunkNumber, Epoch, FsError, Incarnation, NodeId, TruncateMark};
-use ministry_wire::data::{ChangeId, DataAction, DataError, DataRequest};
+use ministry_wire::data::{ChangeId, DataAction, DataError, DataRequest, Extent};
 use ministry_wire::hello::PeerIdentity;
 
 use super::range_locks::Claim;
@@ -83,7 +86,10 @@ pub(super) fn validate_request(
     }
     let has_payload = matches!(
         request.action,
-        DataAction::Write { .. } | DataAction::Restore { .. } | DataAction::Remember
+        DataAction::Write { .. }
+            | DataAction::WriteList { .. }
+            | DataAction::Restore { .. }
+            | DataAction::Remember
     );
     if payload != 0 && !has_payload {
         return Err(invalid("this request must have no payload"));
@@ -92,10 +98,15 @@ pub(super) fn validate_request(
         DataAction::Write { offset, chunk, chunk_bytes, checksums, .. } => {
             check_chunk(map, request, *chunk, *chunk_bytes)?;
             check_within(*offset, payload as u64, *chunk, *chunk_bytes)?;
-            if checksums.len() != blocks_touched(*offset, payload as u64) {
-                return Err(invalid("a write needs a checksum for each of its blocks"));
-            }
-            Ok(())
+            check_checksums(*offset, payload as u64, checksums)
+        }
+        DataAction::WriteList { extents, chunk, chunk_bytes } => {
+            check_chunk(map, request, *chunk, *chunk_bytes)?;
+            check_list(extents, payload)?;
+            extents.iter().try_for_each(|Extent { offset, length, checksums }| {
+                check_within(*offset, u64::from(*length), *chunk, *chunk_bytes)?;
+                check_checksums(*offset, u64::from(*length), checksums)
+            })
         }
         DataAction::Read { offset, length }
         | DataAction::ReadReplica { offset, length }
@@ -234,13 +245,42 @@ fn check_chunk(
     Ok(())
 }
 
-fn blocks_touched(offset: u64, length: u64) -> usize {
+fn check_checksums(offset: u64, length: u64, checksums: &[u32]) -> Result<(), DataError> {
     let block = BLOCK_BYTES as u64;
-    ((offset + length).div_ceil(block) - offset / block) as usize
+    if checksums.len() as u64 != (offset + length).div_ceil(block) - offset / block {
+        return Err(invalid("a write needs a checksum for each of its blocks"));
+    }
+    Ok(())
+}
+
+fn check_list(extents: &[Extent], payload: usize) -> Result<(), DataError> {
+    if !(1..=LIST_EXTENTS_MAX).contains(&extents.len()) {
+        return Err(invalid(&format!("a list must have 1 to {LIST_EXTENTS_MAX} extents")));
+    }
+    if !extents.is_sorted_by(|one, next| one.bytes().end <= next.offset) {
+        return Err(invalid("the extents of a list must ascend and must not overlap"));
+    }
+    if extents.iter().map(|extent| u64::from(extent.length)).sum::<u64>() != payload as u64 {
+        return Err(invalid("the payload of a list must have the size of its extents"));
+    }
+    Ok(())
 }
 
 fn invalid(text: &str) -> DataError {
     DataError::Invalid(format!("{text} ({})", FsError::Invalid))
+}
+
+/// Returns the bytes that a write or a change of space replaces. Other requests have none.
+pub(super) fn written_ranges(action: &DataAction, payload: usize) -> Vec<Range<u64>> {
+    let only = match action {
+        DataAction::Write { offset, .. } => Some(*offset..offset + payload as u64),
+        DataAction::Space { offset, length, .. } => Some(*offset..offset + length),
+        DataAction::WriteList { extents, .. } => {
+            return extents.iter().map(Extent::bytes).collect();
+        }
+        _ => None,
+    };
+    Vec::from_iter(only)
 }
 
 /// Returns the bytes that the request locks. `None`: it blocks no other request.
@@ -248,6 +288,10 @@ pub(super) fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
     let cut = request.truncates.last().map_or(0, |mark| mark.sequence);
     let (bytes, shared) = match &request.action {
         DataAction::Write { offset, .. } => (*offset..offset + payload as u64, false),
+        // With the gaps, so that it has one place in the queue.
+        DataAction::WriteList { extents, .. } => {
+            (extents.first()?.offset..extents.last()?.bytes().end, false)
+        }
         DataAction::Read { offset, length } | DataAction::Vouch { offset, length, .. } => {
             (*offset..offset + u64::from(*length), true)
         }

@@ -27,7 +27,7 @@ pub use ministry_transport::data_stream::router::DataFailure;
 use ministry_transport::data_stream::router::{DataAnswer, DataQuestion, DataRouter};
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX};
 use ministry_types::{ChunkNumber, InodeId, PgId, SpaceChange, TruncateMark};
-use ministry_wire::data::{CopySource, DataAction, DataOutcome, checksums};
+use ministry_wire::data::{CopySource, DataAction, DataOutcome, Extent, checksums};
 use tokio::time::Instant;
 
 use crate::progress::Progress;
@@ -38,7 +38,7 @@ const PIECES_AT_ONCE: usize = 16;
 
 /// Size of one piece of a write. Smaller than a frame, so that the master can send one piece to the
 /// slaves while it receives the next.
-const WRITE_PIECE_BYTES: u64 = 256 << 10;
+pub(crate) const WRITE_PIECE_BYTES: u64 = 256 << 10;
 
 /// Client of the storage nodes. Clones share the connections.
 #[derive(Debug, Clone)]
@@ -133,6 +133,39 @@ impl DataPath {
         let write = |piece: Piece| piece.write(offset, &data, chunk_bytes, false);
         let pieces = pieces_of(offset, data.len() as u64, chunk_bytes, WRITE_PIECE_BYTES);
         self.change(inode, pieces, write, truncates, deadline).await
+    }
+
+    /// Writes extents of one chunk in one request: see [`DataAction::WriteList`]. Returns as [`DataPath::write`].
+    ///
+    /// # Errors
+    ///
+    /// [`DataFailure::Invalid`] if they do not form a list, or do not fit a frame.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`DataPath::write`].
+    pub async fn write_list(
+        &self,
+        inode: InodeId,
+        list: &[(u64, Bytes)],
+        chunk_bytes: u64,
+        truncates: &[TruncateMark],
+        deadline: Instant,
+    ) -> Result<Vec<(ChunkNumber, u64)>, DataFailure> {
+        let Some(&(offset, _)) = list.first() else { return Ok(Vec::new()) };
+        let length: usize = list.iter().map(|(_, data)| data.len()).sum();
+        check(offset, length as u64, chunk_bytes)?;
+        if length > DATA_FRAME_BYTES_MAX {
+            return Err(DataFailure::Invalid("a list must not exceed one frame".to_owned()));
+        }
+        let write = |Piece { chunk, .. }| {
+            let extents = list.iter().map(|(offset, data)| Extent::new(*offset, data)).collect();
+            let mut payload = BytesMut::with_capacity(length);
+            list.iter().for_each(|(_, data)| payload.extend_from_slice(data));
+            (DataAction::WriteList { extents, chunk, chunk_bytes }, payload.freeze())
+        };
+        let only = Piece { offset, length, chunk: offset / chunk_bytes };
+        self.change(inode, std::iter::once(only), write, truncates, deadline).await
     }
 
     /// Writes data, and lets the members sync its chunks in the same request. Returns whether all have done that.

@@ -43,6 +43,13 @@ pub trait FileData: Send + Sync + 'static {
         data: Bytes,
     ) -> BoxFuture<'a, Result<Vec<(ChunkNumber, u64)>, DataFailure>>;
 
+    /// Writes ascending extents of one chunk in one request. Returns as `write`.
+    fn write_list<'a>(
+        &'a self,
+        place: &'a Place,
+        list: &'a [(u64, Bytes)],
+    ) -> BoxFuture<'a, Result<Vec<(ChunkNumber, u64)>, DataFailure>>;
+
     /// Writes data, and syncs its chunks unless a disk is slow. Returns whether they are synced.
     fn write_and_sync<'a>(
         &'a self,
@@ -111,6 +118,15 @@ impl FileData for DataPath {
     ) -> BoxFuture<'a, Result<Vec<(ChunkNumber, u64)>, DataFailure>> {
         let Place { inode, chunk_bytes, truncates, deadline } = place;
         DataPath::write(self, *inode, offset, data, *chunk_bytes, truncates, *deadline).boxed()
+    }
+
+    fn write_list<'a>(
+        &'a self,
+        place: &'a Place,
+        list: &'a [(u64, Bytes)],
+    ) -> BoxFuture<'a, Result<Vec<(ChunkNumber, u64)>, DataFailure>> {
+        let Place { inode, chunk_bytes, truncates, deadline } = place;
+        DataPath::write_list(self, *inode, list, *chunk_bytes, truncates, *deadline).boxed()
     }
 
     fn write_and_sync<'a>(

@@ -2,7 +2,7 @@
 //!
 //! A program that writes a few kilobytes at a time would otherwise wait for storage and for the minister
 //! each time. [`crate::write`] puts writes here if this client has the file for itself
-//! ([`crate::write_rights`]). A task of the client writes them as any other write. This follows the
+//! ([`crate::write_rights`]). A task of the client writes them (`flush`). This follows the
 //! write-back caching of CephFS and of Lustre.
 //!
 //! # Invariants
@@ -29,7 +29,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use futures::{StreamExt, stream};
 use ministry_transport::trace::{self, Origin, Stage};
 use ministry_types::limits::{
     OPERATION_TIMEOUT, UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX,
@@ -45,13 +44,14 @@ use crate::calls::ClientInner;
 use crate::locks::LockScope;
 use crate::open_files::FileHandle;
 use crate::retry::Backoff;
-use crate::write::Write;
 use crate::write_rights::needed;
 use extents::Extents;
+use flush::Flush;
 use syncing::SyncState;
 pub(crate) use syncing::Unsynced;
 
 mod extents;
+mod flush;
 mod syncing;
 
 /// How long data waits for more.
@@ -705,29 +705,10 @@ impl ClientInner {
         if let Some(sent) = self.overwrite_and_sync(sending, ctime, deadline).await? {
             return Ok(sent);
         }
-        let (file, caller) = (sending.handle.file(), &sending.handle.caller);
-        let write = async |(offset, data): (u64, Bytes)| {
-            let locks = LockScope { inode: file.inode, handle: None };
-            let (offset, within) = (Some(offset), false);
-            let write =
-                Write { file, caller, offset, data, within, locks, term: Some(term), deadline };
-            let attributes = self.write(write).await?;
-            self.note_own_change(term, &attributes, ctime);
-            Ok::<_, FsError>(attributes)
-        };
-        let mut parts = sending.data.clone();
-        // The last one first: it extends the file once for all.
-        let last = parts.pop().expect("there is something to write");
-        let mut written = write(last).await;
-        if written.is_ok() {
-            let mut others = stream::iter(parts).map(write).buffer_unordered(WRITES_AT_ONCE);
-            // All of them, so that `ctime` is the newest one of this client.
-            while let Some(result) = others.next().await {
-                written = written.and(result);
-            }
-        }
+        let flush = Flush { core: self, handle: &sending.handle, term, ctime, deadline };
+        let written = flush.write(&sending.data).await?;
         let ctime = *ctime.lock();
-        Ok(Sent { attributes: Attributes { ctime, ..written? }, is_synced: false })
+        Ok(Sent { attributes: Attributes { ctime, ..written }, is_synced: false })
     }
 
     /// Updates `ctime` with the reply to a write of a term.

@@ -459,7 +459,30 @@ impl Drop for DataChange<'_> {
     }
 }
 
-impl DataChange<'_> {
+impl<'a> DataChange<'a> {
+    /// Begins a change, if the session has the right to it.
+    fn begin(
+        core: &'a ClientInner,
+        session: &Arc<Session>,
+        inode: InodeId,
+        bytes: Range<u64>,
+    ) -> Option<DataChange<'a>> {
+        if !session.write_rights.begin(inode, &bytes, || session.journal.owns(inode)) {
+            return None;
+        }
+        // Allowed before the bytes change, so that they can be cached afterwards.
+        session.allow_data(inode);
+        let cached = core.data_cache.begin_change(inode, bytes);
+        let (session, attempts) = (Arc::clone(session), AtomicU32::new(0));
+        Some(DataChange { core, session, inode, cached, attempts })
+    }
+
+    /// Begins a change of further bytes, which the attempts of this one may include. `None`: the client has no right to
+    /// them. It must not wait for one, because the minister may wait for this change.
+    pub fn also(&self, bytes: Range<u64>) -> Option<DataChange<'a>> {
+        DataChange::begin(self.core, &self.session, self.inode, bytes)
+    }
+
     /// Returns whether a layout lacks a truncation from before the client got its right. Storage may still accept
     /// such a layout, and would remove the data later.
     pub fn is_outdated(&self, truncate_sequence: u64) -> bool {
@@ -512,12 +535,8 @@ impl ClientInner {
         let mut backoff = Backoff::new();
         loop {
             let session = self.session_of(inode, &mut backoff).await?;
-            if session.write_rights.begin(inode, &bytes, || session.journal.owns(inode)) {
-                // Allowed before the bytes change, so that they can be cached afterwards.
-                session.allow_data(inode);
-                let cached = self.data_cache.begin_change(inode, bytes);
-                let attempts = AtomicU32::new(0);
-                return Ok(DataChange { core: self, session, inode, cached, attempts });
+            if let Some(change) = DataChange::begin(self, &session, inode, bytes.clone()) {
+                return Ok(change);
             }
             self.request_write_right(&session, inode, &mut backoff).await;
         }

@@ -246,6 +246,8 @@ metrics_table! {
         "Reads under a lease on a region, without the minister.";
     "ministry_client_flushes_total" Counter Count Stable []
         "Times that the client began to write the kept data of a file to storage.";
+    "ministry_client_listed_extents_total" Counter Count Stable []
+        "Extents of kept data that went to storage together with others, in one request.";
     "ministry_client_synced_writes_total" Counter Count Stable []
         "Times that storage synced kept data with its write, so that an fsync needed no further request.";
     "ministry_client_data_cache_total" Counter Count Stable ["result"]

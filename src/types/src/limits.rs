@@ -79,6 +79,10 @@ pub const TRUNCATE_MARKS_MAX: usize = 64;
 ///
 /// When met: a larger read or write is split; a larger frame closes the connection.
 pub const DATA_FRAME_BYTES_MAX: usize = 1 << 20;
+/// Extents in one list write. A new master compares those of unfinished writes one by one.
+///
+/// When met: the client sends another request; a node rejects a longer list.
+pub const LIST_EXTENTS_MAX: usize = 16;
 /// Concurrent requests on one data stream. This bounds what a node buffers for a client.
 ///
 /// When met: the node reads no further request from the connection until it has answered one.

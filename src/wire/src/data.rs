@@ -15,6 +15,8 @@
 //! Both lengths are checked against the limits before memory is allocated. The client computes the
 //! checksums. Every node that stores the bytes verifies them, and so does a client that reads.
 
+use std::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX, DATA_STREAMS_PER_PEER};
 use ministry_types::{
@@ -285,6 +287,60 @@ pub enum DataAction {
     /// From a master to a member that has all its bytes: names changes that these include. The payload has a list of
     /// [`InodeId`] and [`ChangeId`] in postcard.
     Remember,
+    /// Writes several extents of one chunk as one change. The payload has their bytes, one after the other.
+    WriteList {
+        /// In ascending order, without overlaps; at most [`ministry_types::limits::LIST_EXTENTS_MAX`].
+        extents: Vec<Extent>,
+        /// The chunk, whose allocation the reply reports.
+        chunk: ChunkNumber,
+        /// Size of a chunk.
+        chunk_bytes: u64,
+    },
+}
+
+/// One range of a [`DataAction::WriteList`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extent {
+    /// Offset in the file.
+    pub offset: u64,
+    /// Number of bytes; at least one.
+    pub length: u32,
+    /// As for [`DataAction::Write`].
+    pub checksums: Vec<u32>,
+}
+
+impl Extent {
+    /// Describes data of at most one frame.
+    pub fn new(offset: u64, data: &[u8]) -> Extent {
+        Extent { offset, length: data.len() as u32, checksums: checksums(offset, data) }
+    }
+
+    /// Returns its bytes of the file.
+    pub fn bytes(&self) -> Range<u64> {
+        self.offset..self.offset.saturating_add(self.length.into())
+    }
+
+    /// Returns each extent with its part of the payload.
+    ///
+    /// # Panics
+    ///
+    /// The iterator panics if the payload is shorter than the extents.
+    pub fn split<'a>(
+        extents: &'a [Extent],
+        mut payload: &'a [u8],
+    ) -> impl Iterator<Item = (&'a Extent, &'a [u8])> {
+        extents.iter().map(move |extent| {
+            let (data, rest) = payload.split_at(extent.length as usize);
+            payload = rest;
+            (extent, data)
+        })
+    }
+
+    /// Returns whether the payload matches all checksums. Panics as [`Extent::split`].
+    pub fn are_intact(extents: &[Extent], payload: &[u8]) -> bool {
+        Extent::split(extents, payload)
+            .all(|(extent, data)| extent.checksums == checksums(extent.offset, data))
+    }
 }
 
 /// How a master sets the truncate sequence of an object at another member. Nothing is truncated.
@@ -350,7 +406,10 @@ impl DataAction {
     pub fn needs_id(&self) -> bool {
         matches!(
             self,
-            DataAction::Write { .. } | DataAction::Space { .. } | DataAction::Copy { .. }
+            DataAction::Write { .. }
+                | DataAction::WriteList { .. }
+                | DataAction::Space { .. }
+                | DataAction::Copy { .. }
         )
     }
 
@@ -358,6 +417,7 @@ impl DataAction {
     pub fn word(&self) -> &'static str {
         match self {
             DataAction::Write { .. } => "write",
+            DataAction::WriteList { .. } => "write_list",
             DataAction::Read { .. } => "read",
             DataAction::Sync { .. } => "sync",
             DataAction::Truncate { .. } => "truncate",
@@ -384,6 +444,7 @@ impl DataAction {
     pub fn is_change(&self) -> bool {
         match self {
             DataAction::Write { .. }
+            | DataAction::WriteList { .. }
             | DataAction::Truncate { .. }
             | DataAction::Purge
             | DataAction::Space { .. }

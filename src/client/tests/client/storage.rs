@@ -25,6 +25,8 @@ struct Stored {
     synced: Vec<u8>,
     /// The unsynced bytes are lost just before the next sync.
     loses_power: bool,
+    /// Writes at this offset fail.
+    damaged: Option<u64>,
 }
 
 /// State that all clients of a test share.
@@ -47,6 +49,11 @@ impl Storage {
     /// Lets all replicas of a file lose power just before its next sync.
     pub fn lose_power_before_sync(&self, inode: InodeId) {
         self.files.lock().entry(inode).or_default().loses_power = true;
+    }
+
+    /// Lets all writes at one offset of a file fail.
+    pub fn damage(&self, inode: InodeId, offset: u64) {
+        self.files.lock().entry(inode).or_default().damaged = Some(offset);
     }
 
     /// Writes without a report to a minister.
@@ -152,13 +159,27 @@ impl FileData for MemoryPath {
         offset: u64,
         data: Bytes,
     ) -> BoxFuture<'a, Result<Vec<(ChunkNumber, u64)>, DataFailure>> {
+        async move { self.write_list(place, &[(offset, data)]).await }.boxed()
+    }
+
+    fn write_list<'a>(
+        &'a self,
+        place: &'a Place,
+        list: &'a [(u64, Bytes)],
+    ) -> BoxFuture<'a, Result<Vec<(ChunkNumber, u64)>, DataFailure>> {
         async move {
             self.pass().await;
             tokio::task::yield_now().await;
             self.storage.with(place, |stored| {
-                put(&mut stored.bytes, offset as usize, &data);
-                vec![(offset / place.chunk_bytes, stored.bytes.len().next_multiple_of(4096) as u64)]
-            })
+                for (offset, data) in list {
+                    if stored.damaged == Some(*offset) {
+                        return Err(DataFailure::Damaged(format!("at {offset}")));
+                    }
+                    put(&mut stored.bytes, *offset as usize, data);
+                }
+                let allocated = stored.bytes.len().next_multiple_of(4096) as u64;
+                Ok(vec![(list[0].0 / place.chunk_bytes, allocated)])
+            })?
         }
         .boxed()
     }

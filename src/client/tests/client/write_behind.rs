@@ -257,3 +257,39 @@ async fn an_fsync_syncs_the_chunks_that_were_written_since_the_last_one() {
     client.getattr(&root(), file.inode()).await.unwrap();
     assert_eq!(synced_chunks().await, [0, 1]);
 }
+
+/// Overwrites the first 33 even bytes. Returns the result of the flush, and the offsets that storage lacks.
+async fn scatter(
+    cluster: &Cluster,
+    client: &Client,
+    file: &FileHandle,
+) -> (Result<(), FsError>, Vec<usize>) {
+    let offsets = (0..66).step_by(2);
+    for offset in offsets.clone() {
+        client.write(file, offset as u64, vec![101].into()).await.unwrap();
+    }
+    let flushed = client.flush(file).await;
+    let stored = cluster.storage().bytes(file.inode());
+    (flushed, offsets.filter(|offset| stored[*offset..offset + 2] != [101, 0]).collect())
+}
+
+#[tokio::test(start_paused = true)]
+async fn scattered_writes_share_requests() {
+    let cluster = Cluster::start();
+    let (client, path) = cluster.client_with(Caching::Full).await;
+    let (file, _) = begin(&cluster, &client).await;
+    client.fsync(&file, false).await.unwrap();
+    let writes = path.writes();
+    assert_eq!(scatter(&cluster, &client, &file).await, (Ok(()), vec![]));
+    assert_eq!(path.writes() - writes, 3, "the last extent and two lists");
+    assert_eq!(client.read(&file, 0, 66).await.unwrap(), [101, 0].repeat(33));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extent_that_storage_rejects_does_not_cost_the_others_of_its_list() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client_with(Caching::Full).await;
+    let (file, _) = begin(&cluster, &client).await;
+    cluster.storage().damage(file.inode(), 10);
+    assert_eq!(scatter(&cluster, &client, &file).await, (Err(FsError::Damaged), vec![10]));
+}

@@ -448,6 +448,7 @@ fn verify(
         }
         (
             DataAction::Write { .. }
+            | DataAction::WriteList { .. }
             | DataAction::Truncate { .. }
             | DataAction::Space { .. }
             | DataAction::Copy { .. },
