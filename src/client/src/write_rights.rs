@@ -477,12 +477,6 @@ impl<'a> DataChange<'a> {
         Some(DataChange { core, session, inode, cached, attempts })
     }
 
-    /// Begins a change of further bytes, which the attempts of this one may include. `None`: the client has no right to
-    /// them. It must not wait for one, because the minister may wait for this change.
-    pub fn also(&self, bytes: Range<u64>) -> Option<DataChange<'a>> {
-        DataChange::begin(self.core, &self.session, self.inode, bytes)
-    }
-
     /// Returns whether a layout lacks a truncation from before the client got its right. Storage may still accept
     /// such a layout, and would remove the data later.
     pub fn is_outdated(&self, truncate_sequence: u64) -> bool {
@@ -540,6 +534,23 @@ impl ClientInner {
             }
             self.request_write_right(&session, inode, &mut backoff).await;
         }
+    }
+
+    /// Begins a change for each range, all in one session. So the attempts of one may include the others.
+    ///
+    /// It waits only for the right to the first range, because the minister may wait for a change that has begun.
+    /// `None`: the client lacks another right, or there is no range.
+    pub async fn begin_data_changes(
+        &self,
+        inode: InodeId,
+        ranges: Vec<Range<u64>>,
+    ) -> Result<Option<Vec<DataChange<'_>>>, FsError> {
+        let mut ranges = ranges.into_iter();
+        let Some(first) = ranges.next() else { return Ok(None) };
+        let first = self.begin_data_change(inode, first).await?;
+        let session = Arc::clone(&first.session);
+        let others = ranges.map(|bytes| DataChange::begin(self, &session, inode, bytes));
+        Ok(std::iter::once(Some(first)).chain(others).collect())
     }
 
     /// Requests the right to change data of a file, if the client does not have it. Best effort, so that

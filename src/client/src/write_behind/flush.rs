@@ -109,17 +109,16 @@ impl Flush<'_> {
     async fn write_list(&self, list: &[Part]) -> Option<Attributes> {
         let &Flush { core, handle, term, ctime, deadline } = self;
         let (file, inode) = (handle.file(), handle.inode());
-        let (first, others) = list.split_first()?;
-        let bytes = first.0..range(list.last()?).end;
+        let bytes = list.first()?.0..range(list.last()?).end;
         let known = file.known().filter(|known| bytes.end <= known.size)?;
         let truncate_sequence = known.layout.truncate_sequence();
         let Layout::Chunked { chunk_bytes, truncates } = known.layout else { return None };
         let place = Place { inode, chunk_bytes, truncates, deadline };
         let is_in_term = || (core.newest_term(inode) == Some(term)).then_some(());
         is_in_term()?;
-        let change = core.begin_data_change(inode, range(first)).await.ok()?;
-        let others: Vec<_> =
-            others.iter().map(|part| change.also(range(part))).collect::<Option<_>>()?;
+        let ranges = list.iter().map(range).collect();
+        let changes = core.begin_data_changes(inode, ranges).await.ok()??;
+        let change = changes.first()?;
         is_in_term().filter(|()| !change.is_outdated(truncate_sequence))?;
         // From before storage answers, so that it includes every concurrent write.
         let reports = file.reports();
@@ -130,7 +129,7 @@ impl Flush<'_> {
         let told =
             reports.tell(report, |report| core.change(&handle.caller, report.operation(inode)));
         let Ok(Outcome::Written { attributes, .. }) = told.await else { return None };
-        for (mut change, (offset, data)) in std::iter::once(change).chain(others).zip(list) {
+        for (mut change, (offset, data)) in changes.into_iter().zip(list) {
             change.written(truncate_sequence, *offset, data);
         }
         metrics::counter!("ministry_client_listed_extents_total").increment(list.len() as u64);
@@ -145,7 +144,8 @@ impl Flush<'_> {
     }
 }
 
-fn range((offset, data): &Part) -> Range<u64> {
+/// Returns the bytes of the file that a part replaces.
+pub(super) fn range((offset, data): &Part) -> Range<u64> {
     *offset..offset + data.len() as u64
 }
 

@@ -20,13 +20,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use ministry_types::operations::Outcome;
 use ministry_types::{Attributes, ChunkNumber, FsError, InodeId, Layout, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::flush::range;
 use super::{AloneSince, Sending, Sent, WRITES_AT_ONCE, WriteBehind};
 use crate::calls::{ClientInner, unexpected};
 use crate::file_data::{Place, as_fs_error};
@@ -146,21 +146,23 @@ impl ClientInner {
         let truncate_sequence = known.layout.truncate_sequence();
         let Layout::Chunked { chunk_bytes, truncates } = known.layout else { return Ok(None) };
         let place = Place { inode, chunk_bytes, truncates, deadline };
-        let write = async |(offset, data): &(u64, Bytes)| {
-            let change = self.begin_data_change(inode, *offset..offset + data.len() as u64).await?;
-            if self.newest_term(inode) != Some(sending.term) {
-                return Ok(None);
-            }
+        let changes = self.begin_data_changes(inode, parts.iter().map(range).collect()).await?;
+        let Some(changes) = changes.filter(|_| self.newest_term(inode) == Some(sending.term))
+        else {
+            return Ok(None);
+        };
+        let write = async |index: usize| {
+            let (change, (offset, data)) = (&changes[index], &parts[index]);
             let attempt = || self.data.write_and_sync(&place, *offset, data.clone());
             match change.attempt(LockScope { inode, handle: None }, attempt).await {
-                Ok(is_synced) => Ok(Some((change, is_synced))),
+                Ok(is_synced) => Ok(Some(is_synced)),
                 Err(failure) => as_fs_error(failure).map_or(Ok(None), Err),
             }
         };
         let (caller, allocated) = (sending.handle.caller.clone(), BTreeMap::new());
         let report = Report { caller, truncate_sequence, bytes, allocated, turn: 0 };
         let (written, reported) = tokio::join!(
-            join_all(parts.iter().map(write)),
+            join_all((0..parts.len()).map(write)),
             self.report_early(sending, report, ctime)
         );
         let written: Option<Vec<_>> = written.into_iter().collect::<Result<_, FsError>>()?;
@@ -168,8 +170,8 @@ impl ClientInner {
             self.forget_cached(inode);
             return Ok(None);
         };
-        let is_synced = written.iter().all(|(_, is_synced)| *is_synced);
-        for ((mut change, _), (offset, data)) in written.into_iter().zip(parts) {
+        let is_synced = written.iter().all(|is_synced| *is_synced);
+        for (mut change, (offset, data)) in changes.into_iter().zip(parts) {
             change.written(truncate_sequence, *offset, data);
         }
         metrics::counter!("ministry_client_synced_writes_total").increment(is_synced.into());
