@@ -79,18 +79,26 @@ pub fn in_turns(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
     for tops in places.twice() {
         let [one, other] = tops.map(|top| top.join("turns"));
         std::fs::write(&one, 0usize.to_be_bytes())?;
+        let mut reads = Vec::with_capacity(turns.len());
         let seen = each(&turns, |turn| {
             File::options().write(true).open(&one)?.write_all(&turn.to_be_bytes())?;
+            let closed = Instant::now();
             assert_eq!(std::fs::read(&other)?, turn.to_be_bytes());
+            reads.push(closed..Instant::now());
             Ok(())
         })?;
         let append = |path| File::options().append(true).open(path);
         let mut files = [append(&one)?, append(&other)?];
-        sides.push([seen, each(&turns, |turn| files[turn % 2].write_all(&[b'a'; 100]))?]);
+        let appends = each(&turns, |turn| files[turn % 2].write_all(&[b'a'; 100]))?;
+        sides.push([seen, Side::of_calls(reads), appends]);
         drop(files);
         std::fs::remove_file(one)?;
     }
-    let titles = ["overwrite, read by another mount", "appends of two mounts in turns"];
+    let titles = [
+        "overwrite, read by another mount",
+        "read of a closed overwrite",
+        "appends of two mounts in turns",
+    ];
     Ok(figures(titles.map(|name| (name, turns.len(), "turn")), sides))
 }
 
@@ -145,11 +153,11 @@ fn read_through(path: &Path, parts: &[&[u8]]) -> Result<Side> {
     for (number, part) in parts.iter().enumerate() {
         let began = Instant::now();
         file.read_exact(&mut buffer).with_context(|| format!("MiB {number}"))?;
-        calls.push(began.elapsed());
+        calls.push(began..Instant::now());
         // The comparison is not part of the measured time.
         ensure!(buffer == **part, "MiB {number} of {path:?} is not what was written");
     }
-    Ok(Side::new(parts.len() as f64, calls.iter().sum(), &calls))
+    Ok(Side::of_calls(calls))
 }
 
 /// Returns random page positions without duplicates, the same for every file system.
@@ -171,8 +179,8 @@ fn write_pages(path: &Path, pages: &[u64]) -> Result<Side> {
     let began = Instant::now();
     let calls = each(pages, |page| file.write_all_at(&[b'w'; PAGE], *page))?;
     file.sync_all()?;
-    let seconds = began.elapsed().as_secs_f64();
-    Ok(Side { seconds, rate: pages.len() as f64 / seconds, ..calls })
+    let all = Side::new(pages.len() as f64, began.elapsed(), &[]);
+    Ok(Side { p50_ms: calls.p50_ms, p99_ms: calls.p99_ms, ..all })
 }
 
 /// Two programs on separate mounts write a file each, then halves of a common file, then its MiB in turns.

@@ -1,7 +1,8 @@
 //! Results of measurements and their output.
 
 use std::fmt;
-use std::time::Duration;
+use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
@@ -19,11 +20,16 @@ pub struct Side {
     pub p50_ms: Option<f64>,
     /// 99th percentile of the latency in milliseconds.
     pub p99_ms: Option<f64>,
+    /// The measured periods, in order. A profile counts only their samples.
+    #[serde(skip)]
+    pub periods: Vec<Range<Instant>>,
 }
 
 impl Side {
-    /// Creates a result from the total time and the times of the calls, which may be empty.
+    /// Creates a result from the total time, which ends now, and the times of the calls, which may be empty.
     pub fn new(units: f64, all: Duration, calls: &[Duration]) -> Side {
+        let now = Instant::now();
+        let periods = Vec::from_iter(Some(now - all..now));
         let mut sorted = calls.to_vec();
         sorted.sort();
         let at = |share: f64| {
@@ -32,7 +38,13 @@ impl Side {
             Some(call.as_secs_f64() * 1e3)
         };
         let seconds = all.as_secs_f64();
-        Side { seconds, rate: units / seconds, p50_ms: at(0.50), p99_ms: at(0.99) }
+        Side { seconds, rate: units / seconds, p50_ms: at(0.50), p99_ms: at(0.99), periods }
+    }
+
+    /// Creates a result from calls of one unit each. The time between them does not count.
+    pub fn of_calls(periods: Vec<Range<Instant>>) -> Side {
+        let calls: Vec<Duration> = periods.iter().map(|call| call.end - call.start).collect();
+        Side { periods, ..Side::new(calls.len() as f64, calls.iter().sum(), &calls) }
     }
 }
 

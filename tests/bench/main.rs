@@ -43,7 +43,7 @@ Options:
   --quick         small sizes: shows that it works, the figures mean little
   --json          print JSON instead of a table
   --only WORD     only the measures whose name contains WORD
-  --profile DIR   CPU profiles of minister and mount during each measure, by perf
+  --profile DIR   CPU profiles of the machine for each line, by perf
   --idle          instead: CPU time of an idle cluster
   --healing       instead: speed of healing, and what a client sees of it
   -h, --help      this text
@@ -105,14 +105,14 @@ fn main() -> Result<()> {
         }
         eprintln!("{} ...", measure.name);
         let folder = options.profile.as_deref();
-        let profile = folder.map(|folder| Profile::start(folder, measure.name, &mut places));
+        let profile = folder.map(|folder| Profile::start(folder, measure.name));
         let profile = profile.transpose()?;
         let found = (measure.run)(&mut places, &sizes)?;
         found.iter().for_each(|figure| eprint!("  {figure}"));
-        figures.extend(found);
         if let Some(profile) = profile {
-            profile.stop()?;
+            profile.stop(&found, &mut places)?;
         }
+        figures.extend(found);
     }
     let context = context::collect(places.local(), before);
     let targets = targets::reached(&figures);

@@ -18,6 +18,7 @@ pub struct Places {
     /// The cluster of the mounts.
     pub cluster: Cluster,
     mounts: [usize; 2],
+    former_mounts: Vec<u32>,
     local: PathBuf,
     // In the order in which they must be dropped: mounts before the thread that started them.
     bindfs: Vec<Bindfs>,
@@ -35,6 +36,7 @@ impl Places {
         let mut places = Places {
             cluster,
             mounts: [0, 1],
+            former_mounts: Vec::new(),
             local,
             bindfs: Vec::new(),
             spawner: Spawner::new(),
@@ -86,6 +88,7 @@ impl Places {
     /// Drops all caches: replaces the mounts of the cluster, and clears the kernel's caches of the
     /// disk below the nodes, bindfs and the local folder.
     pub fn forget(&mut self) -> Result<()> {
+        self.former_mounts = self.mount_ids();
         for place in 0..self.mounts.len() {
             let mount = self.cluster.mount_process(self.mounts[place]);
             // If it were killed, the next write would wait until its leases have expired.
@@ -126,10 +129,14 @@ impl Places {
         Ok(side)
     }
 
-    /// Returns the processes to profile: the minister and the first mount.
-    pub fn profiled(&mut self) -> [u32; 2] {
-        let minister = self.cluster.minister(1);
-        let minister = self.cluster.running(minister).id();
-        [minister, self.cluster.mount_process(self.mounts[0]).process().id()]
+    /// Returns the process ids of the nodes.
+    pub fn node_ids(&mut self) -> Vec<u32> {
+        (0..self.cluster.nodes()).map(|node| self.cluster.running(node).id()).collect()
+    }
+
+    /// Returns the process ids of the mounts, including those that were replaced.
+    pub fn mount_ids(&mut self) -> Vec<u32> {
+        let running = self.mounts.map(|number| self.cluster.mount_process(number).process().id());
+        [&self.former_mounts[..], &running].concat()
     }
 }

@@ -31,7 +31,7 @@ pub fn of_readers_and_writers(places: &mut Places, sizes: &Sizes) -> Result<Vec<
             (0..16).try_for_each(|_| file.write_all(&[2; ADDED_BYTES / 16]))?;
             let began = Instant::now();
             let size = watched.metadata()?.len();
-            looks.push(began.elapsed());
+            looks.push(began..Instant::now());
             ensure!(size == (FIRST_BYTES + ADDED_BYTES) as u64, "the size is outdated");
         }
         for name in (0..count).map(|number| format!("read-{number}")) {
@@ -40,11 +40,9 @@ pub fn of_readers_and_writers(places: &mut Places, sizes: &Sizes) -> Result<Vec<
             let mut file = File::options().write(true).open(here.join(&name))?;
             let began = Instant::now();
             file.write_all(b"changed")?;
-            changes.push(began.elapsed());
+            changes.push(began..Instant::now());
         }
-        sides.push(
-            [changes, looks].map(|calls| Side::new(count as f64, calls.iter().sum(), &calls)),
-        );
+        sides.push([changes, looks].map(Side::of_calls));
         fs::remove_dir_all(&here)?;
     }
     Ok(figures(

@@ -49,6 +49,11 @@ fn p50_by_bindfs(figure: &Figure) -> Option<f64> {
     Some(figure.ministry.p50_ms? / figure.bindfs.as_ref()?.p50_ms?)
 }
 
+/// The three replicas share one disk.
+fn p50_by_three_local(figure: &Figure) -> Option<f64> {
+    Some(figure.ministry.p50_ms? / (3.0 * figure.local.as_ref()?.p50_ms?))
+}
+
 /// What is compared with a target: its name, its value, and the kind of bound.
 type Scale = (&'static str, Ratio, &'static str);
 
@@ -58,9 +63,10 @@ const BY_ETCD: Scale = ("by etcd", by_etcd, AT_LEAST);
 const P50: Scale = ("p50", p50, AT_MOST);
 const P99: Scale = ("p99", |figure| figure.ministry.p99_ms, AT_MOST);
 const P50_BY_BINDFS: Scale = ("p50 by bindfs", p50_by_bindfs, AT_MOST);
+const P50_BY_THREE_LOCAL: Scale = ("p50 by three local", p50_by_three_local, AT_MOST);
 
 /// Figure, scale, target value.
-const ALL: [(&str, Scale, f64); 32] = [
+const ALL: [(&str, Scale, f64); 34] = [
     ("create, empty", BY_BINDFS, 3.0),
     ("create, empty, by 8", BY_BINDFS, 1.5),
     ("stat", BY_BINDFS, 1.2),
@@ -81,11 +87,13 @@ const ALL: [(&str, Scale, f64); 32] = [
     ("sequential reads of 10 KiB, again", BY_BINDFS, 0.4),
     ("create 4 KiB, fsync", P50_BY_BINDFS, 1.2),
     ("create 4 KiB, fsync", P50, 1.8),
+    ("overwrite 4 KiB, fsync", P50_BY_THREE_LOCAL, 1.5),
     ("overwrite 4 KiB, fsync", RATE, 800.0),
     ("overwrite 4 KiB, fsync, 8 on a file", RATE, 2000.0),
     ("overwrite 4 KiB, fsync, 8 files", RATE, 2000.0),
     ("sequential write, fsync", RATE, 210.0),
-    ("overwrite, read by another mount", P50, 0.5),
+    ("read of a closed overwrite", P50, 0.5),
+    ("read of a closed overwrite", P99, 5.0),
     ("appends of two mounts in turns", RATE, 1000.0),
     ("SQLite, DELETE, 6 writers", BY_BINDFS, 1.0 / 1.5),
     ("recall from a reader", P99, 10.0),
@@ -95,14 +103,24 @@ const ALL: [(&str, Scale, f64); 32] = [
     ("library: create, by 64", BY_ETCD, 2.0),
 ];
 
+/// Figures of two mounts on one file, and the part of the rate on two files that they should reach.
+const SHARED_FILE: [(&str, f64); 2] =
+    [("two mounts, one file, fsync", 0.9), ("two mounts, interleaved, fsync", 0.9)];
+
 /// Returns the targets whose figures were measured.
 pub fn reached(figures: &[Figure]) -> Vec<Target> {
+    let find = |name: &str| figures.iter().find(|figure| figure.name == name);
     let target = |(name, (scale, ratio, bound), wanted): (&str, Scale, f64)| {
-        let measured = ratio(figures.iter().find(|figure| figure.name == name)?)?;
+        let measured = ratio(find(name)?)?;
         let met = if bound == AT_LEAST { measured >= wanted } else { measured <= wanted };
         Some(Target { what: format!("{name}: {scale}"), bound, wanted, measured, met })
     };
-    ALL.into_iter().filter_map(target).collect()
+    let shared = |(name, wanted): (&str, f64)| {
+        let measured = rate(find(name)?)? / rate(find("two mounts, two files, fsync")?)?;
+        let what = format!("{name}: by two files");
+        Some(Target { what, bound: AT_LEAST, wanted, measured, met: measured >= wanted })
+    };
+    ALL.into_iter().filter_map(target).chain(SHARED_FILE.into_iter().filter_map(shared)).collect()
 }
 
 impl fmt::Display for Target {
