@@ -31,6 +31,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX};
 use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, TruncateMark};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 use tokio::time::{Instant, timeout_at};
@@ -204,9 +205,23 @@ async fn try_settle(
     Ok((loans.into_iter().map(left).collect(), changes))
 }
 
-/// Joins ranges that touch, so that the answer stays small. Truncations and removals, which have no
-/// bytes, stay separate.
-fn merged(changes: BTreeSet<Unfinished>) -> Vec<Unfinished> {
+/// Encodes changes for a new master. If they exceed a frame, ranges are joined across ever larger gaps, which the master
+/// then compares too.
+fn encoded(mut changes: Vec<Unfinished>) -> Vec<u8> {
+    let mut gap = 0;
+    loop {
+        changes = merged(changes, gap);
+        let payload = postcard::to_stdvec(&changes).expect("plain data always encodes");
+        if payload.len() <= DATA_FRAME_BYTES_MAX || gap == u64::MAX {
+            return payload;
+        }
+        gap = gap.saturating_mul(4).max(BLOCK_BYTES as u64);
+    }
+}
+
+/// Joins ranges with at most `gap` bytes between them. Truncations and removals, which have no bytes, stay separate.
+fn merged(mut changes: Vec<Unfinished>, gap: u64) -> Vec<Unfinished> {
+    changes.sort_by_key(|one| (one.inode, one.truncates.last().copied(), one.start, one.end));
     let mut merged: Vec<Unfinished> = Vec::new();
     for change in changes {
         match merged.last_mut() {
@@ -214,7 +229,7 @@ fn merged(changes: BTreeSet<Unfinished>) -> Vec<Unfinished> {
                 if last.inode == change.inode
                     && last.start < last.end
                     && last.truncates == change.truncates
-                    && change.start <= last.end =>
+                    && change.start <= last.end.saturating_add(gap) =>
             {
                 last.end = last.end.max(change.end);
             }
@@ -235,8 +250,7 @@ pub(super) async fn answer(
         return Err(DataError::Busy);
     }
     let loans = given.into_iter().map(|(node, left)| (node, left.as_millis() as u32 + 1)).collect();
-    let changes = merged(shared.changes.interrupted(pg).changes);
-    let payload = postcard::to_stdvec(&changes).expect("plain data always encodes");
+    let payload = encoded(shared.changes.interrupted(pg).changes.into_iter().collect());
     Ok((DataOutcome::Settled { loans }, payload.into()))
 }
 
@@ -260,6 +274,24 @@ mod tests {
         ];
         let joined =
             [change(1, 0, 9, 0), change(1, 8, 20, 2), change(2, 0, 0, 0), change(2, 0, 9, 0)];
-        assert_eq!(merged(changes.into()), joined);
+        assert_eq!(merged(changes.into(), 0), joined);
+    }
+
+    #[test]
+    fn many_scattered_changes_fit_a_frame_and_stay_covered() {
+        let change = |number: u64| Unfinished {
+            inode: InodeId(1),
+            start: number << 16,
+            end: (number << 16) + 1,
+            truncates: vec![TruncateMark { sequence: 1 + number % 2, size: 0 }],
+        };
+        let changes: Vec<_> = (0..100_000).map(change).collect();
+        let payload = encoded(changes.clone());
+        assert!(payload.len() <= DATA_FRAME_BYTES_MAX, "{} bytes", payload.len());
+        let sent: Vec<Unfinished> = postcard::from_bytes(&payload).unwrap();
+        let covers = |all: &Unfinished, one: &Unfinished| {
+            all.truncates == one.truncates && all.start <= one.start && one.end <= all.end
+        };
+        assert!(changes.iter().all(|one| sent.iter().any(|all| covers(all, one))));
     }
 }
