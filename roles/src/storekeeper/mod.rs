@@ -320,6 +320,8 @@ impl Shared {
     /// Spawns a task that ends with the storekeeper.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
+        // Boxed, because a request's future is large, and each layer around it would copy it.
+        let task = Box::pin(task);
         self.tasks.spawn(async move {
             tokio::select! {
                 () = task => {}
