@@ -71,7 +71,7 @@ pub(super) async fn block(
 }
 
 /// As [`block`], for the request of a client. Fails if no member has a good copy. The client must wait if a member
-/// that is not in sync may have one.
+/// that is not in sync may have one. A list fails at once, so that its other extents are written without it.
 pub(super) async fn for_client(
     shared: &Arc<Shared>,
     since: Epoch,
@@ -80,9 +80,10 @@ pub(super) async fn for_client(
 ) -> Result<(), DataError> {
     let object = request.object();
     let is_whole = shared.map().pgs.get(object.pg).is_none_or(PlacementGroup::is_whole);
+    let is_list = matches!(request.action, DataAction::WriteList { .. });
     match block(shared, since, object, damaged, &request.truncates).await? {
         true => Ok(()),
-        false if is_whole => Err(DataError::Damaged { block: damaged }),
+        false if is_whole || is_list => Err(DataError::Damaged { block: damaged }),
         false => Err(DataError::Waiting(format!(
             "block {damaged} is damaged, and a member that is not in sync may have a good copy"
         ))),

@@ -82,3 +82,16 @@ async fn an_invalid_or_damaged_list_writes_nothing() {
     assert!(matches!(damaged, Err(DataFailure::TimedOut(_))), "{damaged:?}");
     assert_eq!(cluster.replicas(0, inode, 100), [[0; 100]; 3]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_does_not_wait_for_the_last_good_copy_of_a_block() {
+    let mut cluster = Cluster::new(3);
+    let [master, slave, away]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
+    let (client, inode, (list, _)) = (cluster.client(1), cluster.inode_in(0), example());
+    client.write_list(inode, &list, CHUNK, &[], soon()).await.unwrap();
+    cluster.kill(away);
+    cluster.order(0, master, &[master, slave]);
+    (0..2).for_each(|member| damage(&cluster, member, inode, 150));
+    let written = client.write_list(inode, &list, CHUNK, &[], soon()).await;
+    assert!(matches!(written, Err(DataFailure::Damaged(_))), "{written:?}");
+}

@@ -15,6 +15,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use futures::{StreamExt, stream};
 use ministry_types::limits::LIST_EXTENTS_MAX;
 use ministry_types::operations::Outcome;
@@ -25,8 +26,8 @@ use tokio::time::Instant;
 
 use super::{Term, WRITES_AT_ONCE};
 use crate::calls::ClientInner;
-use crate::data_path::WRITE_PIECE_BYTES;
-use crate::file_data::Place;
+use crate::data_path::{DataFailure, WRITE_PIECE_BYTES};
+use crate::file_data::{Place, as_fs_error};
 use crate::locks::LockScope;
 use crate::open_files::FileHandle;
 use crate::reports::Report;
@@ -77,16 +78,13 @@ impl Flush<'_> {
     /// Writes the parts of a list, together if possible.
     async fn write_some(&self, list: &[Part]) -> Result<Attributes, FsError> {
         if list.len() > 1
-            && let Some(attributes) = self.write_list(list).await
+            && let Some(written) = self.write_list(list).await
         {
-            return Ok(attributes);
+            return written;
         }
-        let (first, others) = list.split_first().expect("a list is not empty");
-        let mut written = self.write_one(first).await;
-        for part in others {
-            written = written.and(self.write_one(part).await);
-        }
-        written
+        // Concurrently, because one of them may wait for a damaged block.
+        let written = join_all(list.iter().map(|part| self.write_one(part))).await;
+        written.into_iter().reduce(Result::and).expect("a list is not empty")
     }
 
     async fn write_one(&self, (offset, data): &Part) -> Result<Attributes, FsError> {
@@ -105,8 +103,8 @@ impl Flush<'_> {
         Ok(attributes)
     }
 
-    /// Writes and reports a list. `None`: that has failed, and storage may have any of its extents.
-    async fn write_list(&self, list: &[Part]) -> Option<Attributes> {
+    /// Writes and reports a list. `None`: its extents must be written separately. Storage may have any of them.
+    async fn write_list(&self, list: &[Part]) -> Option<Result<Attributes, FsError>> {
         let &Flush { core, handle, term, ctime, deadline } = self;
         let (file, inode) = (handle.file(), handle.inode());
         let bytes = list.first()?.0..range(list.last()?).end;
@@ -123,7 +121,12 @@ impl Flush<'_> {
         // From before storage answers, so that it includes every concurrent write.
         let reports = file.reports();
         let attempt = change.attempt(self.locks(), || core.data.write_list(&place, list));
-        let allocated = attempt.await.ok()?.into_iter().collect();
+        let allocated = match attempt.await {
+            Ok(allocated) => allocated.into_iter().collect(),
+            // A further request would meet the deadline, which closes a connection that other files use.
+            Err(failure @ DataFailure::TimedOut(_)) => return as_fs_error(failure).map(Err),
+            Err(_) => return None,
+        };
         let caller = handle.caller.clone();
         let report = Report { caller, truncate_sequence, bytes, allocated, turn: 0 };
         let told =
@@ -135,7 +138,7 @@ impl Flush<'_> {
         metrics::counter!("ministry_client_listed_extents_total").increment(list.len() as u64);
         let attributes = core.learned(attributes);
         core.note_own_change(term, &attributes, ctime);
-        Some(attributes)
+        Some(Ok(attributes))
     }
 
     /// Kept data relies on the locks of all open files.
