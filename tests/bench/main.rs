@@ -103,7 +103,8 @@ fn main() -> Result<()> {
         if options.only.as_ref().is_some_and(|word| !measure.name.contains(word.as_str())) {
             continue;
         }
-        eprintln!("{} ...", measure.name);
+        let waited = upkeep::until_quiet(&mut places.cluster)?.as_secs_f64();
+        eprintln!("{} (after {waited:.0} s for the nodes to become quiet) ...", measure.name);
         let folder = options.profile.as_deref();
         let profile = folder.map(|folder| Profile::start(folder, measure.name));
         let profile = profile.transpose()?;

@@ -17,6 +17,11 @@ use crate::measures::{MIB, Sizes, once};
 const CALMS_DOWN: Duration = Duration::from_secs(12);
 /// Length of a sample.
 const SAMPLE: Duration = Duration::from_secs(10);
+/// The nodes are quiet if they use at most this much of a core during a sample, which includes a keep-alive of each mount.
+const QUIET_PERCENT: f64 = 12.0;
+const QUIET_SAMPLE: Duration = Duration::from_millis(1200);
+/// Longest wait for that.
+const QUIET_WITHIN: Duration = Duration::from_secs(60);
 /// Number of files that are healed.
 const FILES: usize = 16;
 
@@ -31,14 +36,27 @@ pub fn idle() -> Result<()> {
     }
     println!(
         "idle, a mount has used all 20 ministries: {:.1} % of a core",
-        cpu_percent(&mut cluster)?
+        idle_percent(&mut cluster)?
     );
     cluster.mount_process(0).process().stop(CALMS_DOWN).context("the mount does not end")?;
-    println!("idle, no mount: {:.1} % of a core", cpu_percent(&mut cluster)?);
+    println!("idle, no mount: {:.1} % of a core", idle_percent(&mut cluster)?);
     Ok(())
 }
 
-fn cpu_percent(cluster: &mut Cluster) -> Result<f64> {
+/// Waits until the nodes have ended their background work, such as the purge of removed files. Returns how long that took.
+pub fn until_quiet(cluster: &mut Cluster) -> Result<Duration> {
+    let began = Instant::now();
+    while began.elapsed() < QUIET_WITHIN && cpu_percent(cluster, QUIET_SAMPLE)? > QUIET_PERCENT {}
+    Ok(began.elapsed())
+}
+
+fn idle_percent(cluster: &mut Cluster) -> Result<f64> {
+    sleep(CALMS_DOWN);
+    cpu_percent(cluster, SAMPLE)
+}
+
+/// Returns the CPU time of all nodes during a sample, in percent of a core.
+fn cpu_percent(cluster: &mut Cluster, sample: Duration) -> Result<f64> {
     let nodes: Vec<u32> = (0..cluster.nodes()).map(|node| cluster.running(node).id()).collect();
     // Fields 14 and 15 of proc_pid_stat(5), in hundredths of a second.
     let ticks = |id: &u32| -> Result<f64> {
@@ -46,10 +64,9 @@ fn cpu_percent(cluster: &mut Cluster) -> Result<f64> {
         status.split(' ').skip(13).take(2).map(|field| Ok(field.parse::<f64>()?)).sum()
     };
     let all = || nodes.iter().map(ticks).sum::<Result<f64>>();
-    sleep(CALMS_DOWN);
     let before = all()?;
-    sleep(SAMPLE);
-    Ok((all()? - before) / SAMPLE.as_secs_f64())
+    sleep(sample);
+    Ok((all()? - before) / sample.as_secs_f64())
 }
 
 /// Replaces a dead node of three, which had all data: once without clients, and once with one.
