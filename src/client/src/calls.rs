@@ -226,7 +226,7 @@ impl ClientInner {
                     return Here::Done(Err(FsError::Damaged));
                 }
             }
-            Here::Elsewhere if follows_all(operation) => {
+            Here::Elsewhere if follows_all(operation) && !journal.lets_pass(operation) => {
                 if !journal.flush().await {
                     return Here::Done(Err(FsError::Damaged));
                 }

@@ -484,6 +484,13 @@ impl Journal {
         Ok(Ok(outcome))
     }
 
+    /// Returns whether an operation on another file need not wait for the changes here: it is an `fdatasync`, and they
+    /// only set the times of overwritten files.
+    pub fn lets_pass(&self, operation: &Operation) -> bool {
+        matches!(operation, Operation::Settle { data_only: true, .. })
+            && self.inner.lock().has_only_overwrites()
+    }
+
     /// Returns whether the caller must call [`Journal::flush`] before it uses the new truncation of a file.
     pub fn is_truncating(&self, inode: InodeId) -> bool {
         self.is_on && self.inner.lock().is_truncating(inode)

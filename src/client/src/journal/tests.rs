@@ -361,8 +361,15 @@ async fn an_fdatasync_waits_for_the_log_unless_only_the_times_of_overwrites_are_
         assert!(matches!(bench.here(&report), Ok(Outcome::Written { .. })));
     };
     let waits = |bench: &Bench, data_only| {
-        bench.journal.change(&Caller::root(), &Operation::Settle { inode, data_only })
-            == Here::Flush
+        let waits = bench.journal.change(&Caller::root(), &Operation::Settle { inode, data_only })
+            == Here::Flush;
+        let elsewhere = Operation::Settle { inode: InodeId::ROOT, data_only };
+        assert_eq!(
+            bench.journal.lets_pass(&elsewhere),
+            !waits,
+            "the same for a file that is not here"
+        );
+        waits
     };
     for (end, allocated) in [(4096, 4096), (9000, 4096)] {
         report(&bench, end, allocated);
