@@ -10,7 +10,7 @@ use ministry_types::kv::{KvError, KvRead};
 use ministry_types::leases::LeasedRecords;
 use ministry_types::limits::LISTING_ENTRIES_MAX;
 use ministry_types::operations::{AccessTimes, Answer, Query};
-use ministry_types::{Caller, ClientId, Epoch, FileKind, InodeId, LogIndex, SessionId};
+use ministry_types::{Caller, ClientId, FileKind, InodeId, LogIndex, SessionId};
 use ministry_wire::minister::{Leases, QueryReply, QueryRequest, Refusal};
 use ministry_wire::node::DirectoryPage;
 use tokio::time::Instant;
@@ -25,6 +25,8 @@ struct RecordedAnswer {
     read: LeasedRecords,
     /// See [`Replica::directories_of_new_file`].
     directories: Vec<InodeId>,
+    /// The files of which it shows unlogged writes of other clients.
+    shown: BTreeSet<InodeId>,
 }
 
 impl Replica {
@@ -53,12 +55,24 @@ impl Replica {
         let (mut sharing, mut is_noted) = (None, false);
         let (since, index, answer) = loop {
             let takings = reign_state.leases.takings();
-            let answer = self.answer(epoch, &reign_state, &request).await?;
-            let inodes = match &answer.2 {
-                Ok(recorded) if regions.is_none() => self.inodes_of(&reign_state, recorded),
-                _ => BTreeSet::new(),
+            let answer = self.answer(&reign_state, &request).await?;
+            let depends_on = || {
+                let inodes = match &answer.2 {
+                    Ok(recorded) if regions.is_none() => self.inodes_of(&reign_state, recorded),
+                    _ => BTreeSet::new(),
+                };
+                (reign_state.leases.own_of_others(request.session, &inodes), inodes)
             };
-            let others = reign_state.leases.own_of_others(request.session, &inodes);
+            let (mut others, mut inodes) = depends_on();
+            // Another client's write must not be lost after this client has seen it. If that client must write more
+            // first, this answer is not used, and one commit serves for both.
+            if let Ok(RecordedAnswer { shown, .. }) = &answer.2
+                && !shown.is_empty()
+                && others.is_empty()
+            {
+                self.settle_files(epoch, &reign_state, shown.clone()).await?;
+                (others, inodes) = depends_on();
+            }
             if others.is_empty()
                 && !reign_state.leases.taken_since(request.session, &inodes, takings)
             {
@@ -163,7 +177,6 @@ impl Replica {
     /// that the answer includes, and the answer with the records that were read.
     async fn answer(
         &self,
-        epoch: Epoch,
         reign_state: &ReignState,
         request: &QueryRequest,
     ) -> Result<(u64, LogIndex, Result<RecordedAnswer, KvError>), Refusal> {
@@ -174,16 +187,18 @@ impl Replica {
             let directories = self.directories_of_new_file(view, reign_state, &request.query)?;
             if request.cache.is_none() && !reign_state.leases.has_own() {
                 let answer = namespace.query(view, &request.caller, &request.query)?;
-                return Ok(RecordedAnswer { answer, read: LeasedRecords::default(), directories });
+                return Ok((answer, LeasedRecords::default(), directories));
             }
             let recorder = Recorder::new(view);
             let answer = namespace.query(&recorder, &request.caller, &request.query)?;
-            Ok(RecordedAnswer { answer, read: recorder.into_records(), directories })
+            Ok((answer, recorder.into_records(), directories))
         });
-        // Another client's write must not be lost after this client has seen it.
-        if !shown.is_empty() {
-            self.settle_files(epoch, reign_state, shown).await?;
-        }
+        let answer = answer.map(|(answer, read, directories)| RecordedAnswer {
+            answer,
+            read,
+            directories,
+            shown,
+        });
         Ok((since, index, answer))
     }
 
