@@ -41,8 +41,11 @@ use crate::write_pattern::WritePattern;
 const GIVEN_UP_MAX: usize = 1 << 14;
 /// Number of writes within [`RECENT`] from which on a client wants a file for itself.
 const MANY_WRITES: u32 = 3;
-/// See [`MANY_WRITES`]. Also the shortest pause between two such requests.
+/// See [`MANY_WRITES`]. Also the longest pause between two such requests.
 const RECENT: Duration = Duration::from_secs(1);
+/// Number of writes that end this pause. Only a reply tells the client of new writers, which get no regions until it has
+/// narrowed its right.
+const WRITES_PER_PAUSE: u32 = 64;
 /// Maximum number of pending confirmations. The minister repeats its query for the others.
 const CONFIRMATIONS_MAX: usize = 1 << 14;
 
@@ -211,6 +214,8 @@ struct Recent {
     since: Option<Instant>,
     /// When the client last wanted the file for itself.
     asked: Option<Instant>,
+    /// Number of writes since then.
+    waited: u32,
 }
 
 impl OpenFile {
@@ -249,10 +254,12 @@ impl OpenFile {
             (recent.count, recent.since) = (0, Some(now));
         }
         recent.count += 1;
-        let was_asked = recent.asked.is_some_and(|asked| now.duration_since(asked) < RECENT);
-        let is_often = recent.count >= MANY_WRITES && !was_asked;
+        recent.waited = recent.waited.saturating_add(1);
+        let is_paused = recent.waited < WRITES_PER_PAUSE
+            && recent.asked.is_some_and(|asked| now.duration_since(asked) < RECENT);
+        let is_often = recent.count >= MANY_WRITES && !is_paused;
         if is_often {
-            recent.asked = Some(now);
+            (recent.asked, recent.waited) = (Some(now), 0);
         }
         is_often
     }
@@ -654,5 +661,14 @@ mod tests {
         let inner = table.inner.lock();
         assert_eq!(inner.given_up.len(), GIVEN_UP_MAX);
         assert!(inner.to_confirm.len() <= CONFIRMATIONS_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_writer_does_not_wait_a_second_to_learn_of_others() {
+        let table = Arc::new(OpenTable::default());
+        let _opened = table.begin(InodeId(7)).unwrap();
+        let file = table.find(InodeId(7)).unwrap();
+        let asking: Vec<u32> = (1..150).filter(|_| file.writes_often()).collect();
+        assert_eq!(asking, [3, 67, 131]);
     }
 }

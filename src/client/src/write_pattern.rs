@@ -18,6 +18,8 @@ const AHEAD_MAX: u64 = 64 << 20;
 const RUNS_MAX: usize = 64;
 /// Number of writes for which a request is worth its message.
 const WRITES_PER_REQUEST: u32 = 4;
+/// Number of kept writes for which a lease is worth its recall too.
+const WRITES_PER_RECALL: u32 = 64;
 /// Requests in a row that may serve fewer. Then the client pauses, at least for [`PAUSE_AFTER_POOR`].
 const POOR_REQUESTS_MAX: u32 = 8;
 /// Pause before the client asks again for bytes that others use. It doubles each time.
@@ -49,6 +51,8 @@ pub(crate) struct WritePattern {
     announced: Vec<Range<u64>>,
     /// Number of writes since the last request.
     writes: u32,
+    /// Those of them that were not kept.
+    unkept: u32,
     poor_requests: u32,
     asked: Option<Instant>,
     pause: Duration,
@@ -88,6 +92,11 @@ impl WritePattern {
         let mut announced = self.announced.iter();
         let region =
             announced.find(|region| region.start <= bytes.start && bytes.end <= region.end);
+        self.unkept = self.unkept.saturating_add(1);
+        if self.writes.saturating_sub(self.unkept) >= WRITES_PER_RECALL {
+            // Otherwise each recall would cost the long pause of an earlier conflict.
+            self.pause = self.pause.min(PAUSE_MIN);
+        }
         let waited = self.asked.map_or(Duration::MAX, |asked| now - asked);
         match standing {
             RegionAccess::Alone => return None,
@@ -112,7 +121,7 @@ impl WritePattern {
             // Otherwise one old write would keep the bytes in between from others for ever.
             self.span = span_of(self.runs.iter());
         }
-        (self.writes, self.asked) = (0, Some(now));
+        (self.writes, self.unkept, self.asked) = (0, 0, Some(now));
         Some(match region {
             Some(region) => {
                 RegionsWanted { required: region.clone(), desired: self.announced.clone().into() }
@@ -194,5 +203,20 @@ mod tests {
             requests(|write| mix(write) % 5_000, &(0..50_000).into()),
             (POOR_REQUESTS_MAX + 1, None)
         );
+    }
+
+    #[test]
+    fn a_useful_lease_ends_the_long_pauses_of_a_conflict() {
+        let (mut pattern, mut now) = (WritePattern::default(), Instant::now());
+        // Makes some writes that are kept, and one that is not.
+        let mut asks_after = |kept: u32| {
+            (0..=kept).for_each(|_| pattern.note(&(0..10)));
+            now += PAUSE_MIN;
+            pattern.wanted(&(0..10), RegionAccess::Contested, now).is_some()
+        };
+        while (0..100).any(|_| asks_after(0)) {}
+        while !asks_after(0) {}
+        assert!(!asks_after(1));
+        assert!(asks_after(WRITES_PER_RECALL));
     }
 }
