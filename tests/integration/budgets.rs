@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt, fchown};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-use ministry_tests::Cluster;
+use ministry_tests::{Cluster, tree};
 use rustix::fs::{Access, access, getxattr};
 use rustix::io::Errno;
 
@@ -252,4 +252,33 @@ fn calls_cost_what_the_page_says() {
     measure(&cluster, "flock without waiting, while another mount holds it", |_| {
         assert!(matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock)));
     });
+}
+
+#[test]
+fn a_file_that_is_read_again_does_not_come_from_storage() {
+    if std::env::var_os("MINISTRY_MOUNT_OPTIONS").is_some() {
+        println!("skipped: it needs a mount with default options");
+        return;
+    }
+    let cluster = Cluster::with_two_mounts();
+    let (path, content) = (cluster.mount(0).join("file"), tree::bytes(1, 8 << 20));
+    std::fs::write(&path, &content).unwrap();
+    let read = || {
+        let (mut file, mut buffer) = (File::open(&path).unwrap(), [0; 16 << 10]);
+        for part in content.chunks(buffer.len()) {
+            file.read_exact(&mut buffer).unwrap();
+            assert!(buffer == part);
+        }
+    };
+    let served = || -> f64 {
+        let pages =
+            (0..cluster.nodes()).map(|node| get(&cluster.ports().metrics(node), "/metrics").1);
+        pages.map(|page| sum(&page, "ministry_storage_read_bytes_total")).sum()
+    };
+    read();
+    let before = served();
+    (0..4).for_each(|_| read());
+    // Hedged requests of the first read may end late.
+    let bytes = served() - before;
+    assert!(bytes < content.len() as f64, "four more reads have fetched {bytes} bytes");
 }

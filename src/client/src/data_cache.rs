@@ -197,6 +197,40 @@ impl Inner {
         self.bytes -= Arc::into_inner(extent).map_or(0, |freed| freed.data.len());
     }
 
+    /// Returns bytes of a file, in one part for each buffer, if all are cached.
+    fn use_bytes(
+        &mut self,
+        inode: InodeId,
+        truncate_sequence: u64,
+        bytes: &Range<u64>,
+    ) -> Option<Vec<Bytes>> {
+        let file = self.files.get_mut(&inode)?;
+        if file.truncate_sequence != truncate_sequence {
+            return None;
+        }
+        let mut parts = Vec::new();
+        // The extent of the last part, and where that part begins.
+        let mut last = (std::ptr::null(), 0);
+        for number in blocks(bytes) {
+            let block = file.blocks.get_mut(&number)?;
+            let to = bytes.end.min((number + 1) * CACHE_BLOCK);
+            if to > block.extent.end() {
+                return None;
+            }
+            if last.0 == Arc::as_ptr(&block.extent) {
+                parts.pop();
+            } else {
+                last = (Arc::as_ptr(&block.extent), bytes.start.max(number * CACHE_BLOCK));
+            }
+            parts.push(block.extent.slice(last.1..to));
+            self.order.remove(&block.used);
+            self.clock += 1;
+            block.used = self.clock;
+            self.order.insert(block.used, (inode, number));
+        }
+        Some(parts)
+    }
+
     /// Adds the blocks from number `first` on.
     fn put(&mut self, inode: InodeId, first: u64, data: Bytes) {
         self.bytes += data.len();
@@ -304,40 +338,18 @@ impl DataCache {
 
     /// Returns bytes of a file, if all are cached. They are not copied if they came in one read of storage.
     pub fn read(&self, inode: InodeId, truncate_sequence: u64, bytes: Range<u64>) -> Option<Bytes> {
-        let mut parts = Vec::new();
-        {
-            let mut inner = self.inner.lock();
-            let inner = &mut *inner;
-            let file = inner.files.get_mut(&inode)?;
-            if file.truncate_sequence != truncate_sequence {
-                return None;
-            }
-            // The extent of the last part, and where that part begins.
-            let mut last = (std::ptr::null(), 0);
-            for number in blocks(&bytes) {
-                let block = file.blocks.get_mut(&number)?;
-                let to = bytes.end.min((number + 1) * CACHE_BLOCK);
-                if to > block.extent.end() {
-                    return None;
-                }
-                if last.0 == Arc::as_ptr(&block.extent) {
-                    parts.pop();
-                } else {
-                    last = (Arc::as_ptr(&block.extent), bytes.start.max(number * CACHE_BLOCK));
-                }
-                parts.push(block.extent.slice(last.1..to));
-                inner.order.remove(&block.used);
-                inner.clock += 1;
-                block.used = inner.clock;
-                inner.order.insert(block.used, (inode, number));
-            }
-        }
+        let mut parts = self.inner.lock().use_bytes(inode, truncate_sequence, &bytes)?;
         if parts.len() <= 1 {
             return parts.pop();
         }
         let mut whole = BytesMut::with_capacity((bytes.end - bytes.start) as usize);
         parts.iter().for_each(|part| whole.extend_from_slice(part));
         Some(whole.freeze())
+    }
+
+    /// Returns whether all these bytes are cached. They count as used, so that they stay until they are read.
+    pub fn touch(&self, inode: InodeId, truncate_sequence: u64, bytes: &Range<u64>) -> bool {
+        self.inner.lock().use_bytes(inode, truncate_sequence, bytes).is_some()
     }
 
     /// Begins a read of storage. `None`: these bytes may not be cached now.

@@ -20,9 +20,9 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt, poll, stream};
+use futures::poll;
 use ministry_transport::trace;
-use ministry_types::limits::{DATA_FRAME_BYTES_MAX, OPERATION_TIMEOUT};
+use ministry_types::limits::OPERATION_TIMEOUT;
 use ministry_types::operations::{AccessTimes, Answer, Query};
 use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId, Layout};
 use tokio::time::Instant;
@@ -33,11 +33,7 @@ use crate::data_cache::CACHE_BLOCK;
 use crate::data_path::DataFailure;
 use crate::file_data::{Place, as_fs_error};
 use crate::open_files::FileHandle;
-use crate::read_ahead::ReadAhead;
 use crate::retry::Backoff;
-
-/// Number of reads at the same time when a file is read in advance.
-const READS_AHEAD: usize = 4;
 
 /// A read of chunks, with the layout from certain attributes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,12 +77,16 @@ impl Client {
         };
         let Some(known) = handle.file().known().filter(is_cached) else { return };
         let ahead = &handle.opened.read_ahead;
-        if let Some(bytes) = ahead.next(&read, known.size) {
-            let (core, ahead) = (Arc::clone(&self.core), Arc::clone(ahead));
+        for piece in ahead.next(&read, known.size) {
+            if self.core.data_cache.touch(known.inode, known.layout.truncate_sequence(), &piece) {
+                ahead.end(&piece);
+                continue;
+            }
+            let (core, ahead, known) = (Arc::clone(&self.core), Arc::clone(ahead), known.clone());
             // Ends by itself, at the latest after the time of an operation.
             tokio::spawn(trace::scope(trace::current(), async move {
-                core.fetch(&known, bytes, &ahead).await;
-                ahead.end();
+                core.fetch(known, &piece).await;
+                ahead.end(&piece);
             }));
         }
     }
@@ -233,28 +233,18 @@ impl ClientInner {
         (was_leased && is_valid()).then_some(bytes)
     }
 
-    /// Reads whole blocks of a file into the cache. Stops without an error where that is not possible.
-    async fn fetch(&self, attributes: &Attributes, bytes: Range<u64>, ahead: &ReadAhead) {
-        let inode = attributes.inode;
-        let deadline = Instant::now() + OPERATION_TIMEOUT;
-        let sequence = attributes.layout.truncate_sequence();
-        let Layout::Chunked { chunk_bytes, truncates } = attributes.layout.clone() else { return };
-        let place = Place { inode, chunk_bytes, truncates, deadline };
-        let fetch = async |start: u64| {
-            let length = (bytes.end - start).min(DATA_FRAME_BYTES_MAX as u64);
-            let Some(fill) = self.data_cache.begin_fill(inode, sequence, &(start..start + length))
-            else {
-                return ahead.end();
-            };
-            // The cache takes the data only if the lease has lasted and this client has not written there.
-            let data = self.data.read_any(&place, start, length).await.ok();
-            match data.and_then(|data| self.data_cache.fill(fill, start, &data)) {
-                Some(true) => ahead.arrived(),
-                _ => ahead.end(),
-            }
+    /// Reads whole blocks of a file into the cache, if that is possible.
+    async fn fetch(&self, Attributes { inode, layout, .. }: Attributes, bytes: &Range<u64>) {
+        let fill = self.data_cache.begin_fill(inode, layout.truncate_sequence(), bytes);
+        let (Some(fill), Layout::Chunked { chunk_bytes, truncates }) = (fill, layout) else {
+            return;
         };
-        let starts = (bytes.start..bytes.end).step_by(DATA_FRAME_BYTES_MAX);
-        stream::iter(starts).for_each_concurrent(READS_AHEAD, fetch).await;
+        let deadline = Instant::now() + OPERATION_TIMEOUT;
+        let place = Place { inode, chunk_bytes, truncates, deadline };
+        if let Ok(data) = self.data.read_any(&place, bytes.start, bytes.end - bytes.start).await {
+            // The cache takes the data only if the lease has lasted and this client has not written there.
+            self.data_cache.fill(fill, bytes.start, &data);
+        }
     }
 
     /// Returns the attributes of a file, and its content if it is inline.

@@ -1,24 +1,28 @@
 //! Decides what to read before a program asks for it.
 //!
 //! Each open file has its own state, because several programs can read one file at different places. If a
-//! program reads in order, [`crate::read`] fetches the next bytes into [`crate::data_cache`], in growing
-//! steps.
+//! program reads in order, [`crate::read`] fetches the next bytes into [`crate::data_cache`]. The window grows with the bytes
+//! that were read, and slides with each read. So storage works while the program does.
 //!
 //! # Invariants
 //!
-//! An open file fetches one range at a time, at most [`WINDOW_MAX`] bytes.
+//! An open file fetches at most [`PIECES_MAX`] pieces at a time. A piece consists of whole blocks, and does not cross a
+//! multiple of a frame. So it is one request, and an aligned read of the program needs no copy.
 
 use std::ops::Range;
 
+use ministry_types::limits::DATA_FRAME_BYTES_MAX;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 use crate::data_cache::CACHE_BLOCK;
 
-/// The first and the longest range that is fetched.
+/// How far the pieces reach behind the last read: at first, and at most.
 const WINDOW_MIN: u64 = 256 << 10;
 const WINDOW_MAX: u64 = 4 << 20;
+/// Maximum number of pieces under way, including those that the program has left behind with a seek.
+const PIECES_MAX: usize = 8;
 
 /// The reads through one open file.
 #[derive(Debug, Default)]
@@ -29,63 +33,58 @@ pub(crate) struct ReadAhead {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Where the last read ended.
-    next: u64,
-    /// Length of the last range; 0 if the program does not read in order.
-    window: u64,
-    /// End of the last range.
+    /// The bytes that the program has last read in order.
+    run: Range<u64>,
+    /// End of the last piece.
     fetched: u64,
-    under_way: Option<Range<u64>>,
+    under_way: Vec<Range<u64>>,
 }
 
 impl ReadAhead {
-    /// Records a read of a file of this size. Returns the range to fetch now: whole blocks. The caller must
-    /// then call [`ReadAhead::end`].
-    pub fn next(&self, read: &Range<u64>, size: u64) -> Option<Range<u64>> {
+    /// Records a read of a file of this size. Returns the pieces to fetch now. The caller must call [`ReadAhead::end`] for
+    /// each of them.
+    pub fn next(&self, read: &Range<u64>, size: u64) -> Vec<Range<u64>> {
         let mut inner = self.inner.lock();
-        let is_in_order = read.start == inner.next && read.start > 0 && !read.is_empty();
-        inner.next = read.end;
-        if !is_in_order {
-            (inner.window, inner.fetched) = (0, 0);
-            return None;
+        if read.start != inner.run.end || read.start == 0 || read.is_empty() {
+            (inner.run, inner.fetched) = (read.clone(), 0);
+            return Vec::new();
         }
+        inner.run.end = read.end;
+        let window = (read.end - inner.run.start).clamp(WINDOW_MIN / 2, WINDOW_MAX / 2);
+        let window = 2 * window.next_power_of_two();
+        let piece_bytes = (window / 2).min(DATA_FRAME_BYTES_MAX as u64);
         let cached = read.end.next_multiple_of(CACHE_BLOCK);
-        let from = inner.fetched.max(cached);
-        // The next range is fetched while the program reads the second half of the last one.
-        if inner.under_way.is_some() || from >= size || from > cached + inner.window / 2 {
-            return None;
+        let earlier = inner.under_way.len();
+        while inner.under_way.len() < PIECES_MAX {
+            let from = inner.fetched.max(cached);
+            let to = (from + 1).next_multiple_of(piece_bytes);
+            if from >= size || to > cached + window {
+                break;
+            }
+            inner.fetched = to;
+            inner.under_way.push(from..to.min(size));
         }
-        inner.window = (2 * inner.window).clamp(WINDOW_MIN, WINDOW_MAX);
-        let range = from..from.saturating_add(inner.window).min(size);
-        inner.fetched = range.end.next_multiple_of(CACHE_BLOCK);
-        inner.under_way = Some(range.clone());
-        Some(range)
+        inner.under_way[earlier..].to_vec()
     }
 
     /// Returns whether a read continues the last one.
     pub fn is_in_order(&self, offset: u64) -> bool {
-        offset > 0 && self.inner.lock().next == offset
+        offset > 0 && self.inner.lock().run.end == offset
     }
 
     /// Returns whether some of these bytes are being fetched.
     pub fn is_fetching(&self, bytes: &Range<u64>) -> bool {
-        let inner = self.inner.lock();
-        let overlaps = |range: &Range<u64>| range.start < bytes.end && bytes.start < range.end;
-        inner.under_way.as_ref().is_some_and(overlaps)
+        let overlaps = |piece: &Range<u64>| piece.start < bytes.end && bytes.start < piece.end;
+        self.inner.lock().under_way.iter().any(overlaps)
     }
 
-    /// Signals that some bytes have arrived.
-    pub fn arrived(&self) {
+    /// Ends the fetch of a piece, also if it has failed.
+    pub fn end(&self, piece: &Range<u64>) {
+        self.inner.lock().under_way.extract_if(.., |other| other == piece).next();
         self.progress.notify_waiters();
     }
 
-    /// Ends the fetch, also before all bytes have arrived: nobody waits for the others.
-    pub fn end(&self) {
-        self.inner.lock().under_way = None;
-        self.arrived();
-    }
-
-    /// Waits until bytes arrive or the fetch ends. Must be enabled before [`ReadAhead::is_fetching`].
+    /// Waits until a fetch ends. Must be enabled before [`ReadAhead::is_fetching`].
     pub fn progress(&self) -> Notified<'_> {
         self.progress.notified()
     }
@@ -98,30 +97,43 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn a_program_that_reads_in_order_gets_more_and_more_in_advance() {
-        let ahead = ReadAhead::default();
-        assert_eq!(ahead.next(&(0..2048), 8 * MIB), None, "it may need no more");
-        let first = ahead.next(&(2048..4096), 8 * MIB);
-        assert_eq!(first, Some(CACHE_BLOCK..CACHE_BLOCK + WINDOW_MIN));
-        assert!(ahead.is_fetching(&(CACHE_BLOCK..CACHE_BLOCK + 1)));
-        assert!(!ahead.is_fetching(&(0..CACHE_BLOCK)));
-        assert_eq!(ahead.next(&(4096..8192), 8 * MIB), None, "one range at a time");
-        ahead.end();
-        assert_eq!(ahead.next(&(8192..12288), 8 * MIB), None, "enough is fetched");
-        let end = CACHE_BLOCK + WINDOW_MIN;
-        let next = ahead.next(&(12288..end - WINDOW_MIN / 2), 8 * MIB);
-        assert_eq!(next, Some(end..end + 2 * WINDOW_MIN));
+    fn a_program_that_reads_in_order_gets_each_byte_once_and_in_advance() {
+        for call in [4096, 10_000, MIB] {
+            let (ahead, size) = (ReadAhead::default(), 20 * MIB + 5);
+            let mut fetched = (2 * call).next_multiple_of(CACHE_BLOCK);
+            for start in (0..size).step_by(call as usize) {
+                let end = size.min(start + call);
+                assert!(end <= fetched);
+                for piece in ahead.next(&(start..end), size) {
+                    assert_eq!(piece.start, fetched);
+                    assert_eq!(piece.start / MIB, (piece.end - 1) / MIB);
+                    assert!(ahead.is_fetching(&piece));
+                    ahead.end(&piece);
+                    assert!(!ahead.is_fetching(&piece));
+                    fetched = piece.end;
+                }
+                assert!(fetched <= end + WINDOW_MAX.min(WINDOW_MIN + 4 * end) + CACHE_BLOCK);
+                assert!(end < WINDOW_MAX || fetched >= size.min(end + WINDOW_MAX - MIB));
+            }
+            assert_eq!(fetched, size);
+        }
     }
 
     #[test]
-    fn nothing_is_fetched_behind_the_end_or_for_reads_at_random() {
+    fn nothing_is_fetched_for_reads_at_random() {
         let ahead = ReadAhead::default();
-        assert_eq!(ahead.next(&(0..4096), CACHE_BLOCK), None);
-        assert_eq!(ahead.next(&(4096..8192), CACHE_BLOCK + 5), Some(CACHE_BLOCK..CACHE_BLOCK + 5));
-        ahead.end();
-        assert_eq!(ahead.next(&(MIB..MIB + 4096), 8 * MIB), None);
-        assert_eq!(ahead.next(&(0..4096), 8 * MIB), None);
+        for start in [0, MIB, 0] {
+            assert_eq!(ahead.next(&(start..start + 4096), 8 * MIB), []);
+        }
         assert!(ahead.is_in_order(4096) && !ahead.is_in_order(0));
-        assert!(ahead.next(&(4096..8192), 8 * MIB).is_some(), "in order again");
+        assert_ne!(ahead.next(&(4096..8192), 8 * MIB), [], "in order again");
+    }
+
+    #[test]
+    fn slow_storage_does_not_get_more_and_more_requests() {
+        let ahead = ReadAhead::default();
+        let starts = (0..100).flat_map(|seek| [seek * MIB, seek * MIB + 1]);
+        let pieces = starts.flat_map(|start| ahead.next(&(start..start + 1), 200 * MIB));
+        assert_eq!(pieces.count(), PIECES_MAX);
     }
 }
