@@ -696,7 +696,8 @@ fn unlogged_write(
 }
 
 /// Returns whether programs expect that their earlier changes are in the log before this one, also those in
-/// other directories: they sync a file, or give a name to what they have prepared.
+/// other directories: they sync a file, or give a name to what they have prepared. The journal makes an exception
+/// for times ([`crate::journal::Journal::lets_pass`]).
 fn follows_all(operation: &Operation) -> bool {
     matches!(
         operation,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::FutureExt;
 use ministry_transport::trace::Origin;
 use ministry_types::operations::JournalStep;
 use ministry_types::{InodeId, Timestamp};
@@ -76,7 +77,10 @@ impl Journal {
         inner.steps.drain(..count);
         inner.ended += count as u64;
         inner.set_clock(time);
-        if !inner.steps.is_empty() {
+        if inner.steps.is_empty() {
+            // Nobody waits any more. A remaining signal would send the next change alone.
+            self.urgent.notified().now_or_never();
+        } else {
             self.due.notify_one();
         }
         self.end_doubt(&mut inner, cache);

@@ -381,3 +381,15 @@ async fn an_fdatasync_waits_for_the_log_unless_only_the_times_of_overwrites_are_
     bench.create(bench.directory, "other", FileKind::Regular);
     assert!(waits(&bench, true), "earlier changes of names come first");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_change_after_a_flush_waits_for_others() {
+    let mut bench = Bench::new();
+    bench.create(bench.directory, "synced", FileKind::Regular);
+    assert_eq!(bench.journal.flush().now_or_never(), None);
+    bench.send();
+    bench.create(bench.directory, "next", FileKind::Regular);
+    assert_eq!(bench.journal.due().now_or_never(), None);
+    assert_eq!(bench.journal.flush().now_or_never(), None);
+    assert_eq!(bench.journal.due().now_or_never(), Some(()));
+}
