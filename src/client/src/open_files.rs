@@ -44,7 +44,7 @@ const MANY_WRITES: u32 = 3;
 /// See [`MANY_WRITES`]. Also the longest pause between two such requests.
 const RECENT: Duration = Duration::from_secs(1);
 /// Number of writes that end this pause. Only a reply tells the client of new writers, which get no regions until it has
-/// narrowed its right.
+/// narrowed its right. The number doubles while the client keeps losing the file, because each recall delays others.
 const WRITES_PER_PAUSE: u32 = 64;
 /// Maximum number of pending confirmations. The minister repeats its query for the others.
 const CONFIRMATIONS_MAX: usize = 1 << 14;
@@ -214,8 +214,9 @@ struct Recent {
     since: Option<Instant>,
     /// When the client last wanted the file for itself.
     asked: Option<Instant>,
-    /// Number of writes since then.
+    /// Number of writes since then, and how many end the pause.
     waited: u32,
+    patience: u32,
 }
 
 impl OpenFile {
@@ -255,10 +256,13 @@ impl OpenFile {
         }
         recent.count += 1;
         recent.waited = recent.waited.saturating_add(1);
-        let is_paused = recent.waited < WRITES_PER_PAUSE
-            && recent.asked.is_some_and(|asked| now.duration_since(asked) < RECENT);
+        let passed = recent.asked.map_or(Duration::MAX, |asked| now - asked);
+        let is_paused = passed < RECENT && recent.waited < recent.patience;
         let is_often = recent.count >= MANY_WRITES && !is_paused;
         if is_often {
+            let has_lasted = passed >= 2 * RECENT;
+            recent.patience =
+                if has_lasted { WRITES_PER_PAUSE } else { recent.patience.saturating_mul(2) };
             (recent.asked, recent.waited) = (Some(now), 0);
         }
         is_often
@@ -666,9 +670,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_busy_writer_does_not_wait_a_second_to_learn_of_others() {
         let table = Arc::new(OpenTable::default());
-        let _opened = table.begin(InodeId(7)).unwrap();
-        let file = table.find(InodeId(7)).unwrap();
-        let asking: Vec<u32> = (1..150).filter(|_| file.writes_often()).collect();
-        assert_eq!(asking, [3, 67, 131]);
+        let _opened = table.begin(INODE).unwrap();
+        let file = table.find(INODE).unwrap();
+        for _ in 0..2 {
+            let asking: Vec<u32> = (1..500).filter(|_| file.writes_often()).collect();
+            assert_eq!(asking, [3, 67, 195, 451]);
+            tokio::time::advance(2 * RECENT).await;
+        }
     }
 }
