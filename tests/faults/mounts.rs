@@ -91,22 +91,23 @@ fn what_a_synchronous_write_returned_outlives_the_death_of_everything_in_the_sam
 fn what_one_mount_has_seen_of_another_outlives_that_one_and_the_minister() {
     let mut cluster = Cluster::with_two_mounts();
     let mut writer = 0;
-    for round in 0..3 {
-        let name = format!("seen-{round}");
-        std::fs::write(cluster.mount(writer).join(&name), "before").unwrap();
-        let seen = cluster.mount(1).join(&name);
-        let file = OpenOptions::new().write(true).open(cluster.mount(writer).join(&name)).unwrap();
-        file.write_all_at(b"after it", 0).unwrap();
-        assert_eq!(std::fs::read(&seen).unwrap(), b"after it", "mounts are coherent");
-        // Before the minister logs changes that no caller waits for.
+    // Inline, and in chunks, where the reader first recalls the last writes.
+    for (round, part_bytes) in [10, 10_000, 10].into_iter().enumerate() {
+        let (name, content) = (format!("seen-{round}"), tree::bytes(round as u64, 10 * part_bytes));
         let minister = cluster.minister(1);
+        let mut file = File::create_new(cluster.mount(writer).join(&name)).unwrap();
+        content.chunks(part_bytes).for_each(|part| file.write_all(part).unwrap());
+        let is_seen = |top: &Path| std::fs::read(top.join(&name)).unwrap() == content;
+        assert!(is_seen(cluster.mount(1)), "mounts are coherent");
+        // Before the minister logs changes that no caller waits for.
+        cluster.pause_node(minister);
         cluster.mount_process(writer).kill();
         cluster.kill_node(minister);
-        assert_eq!(std::fs::read(&seen).unwrap(), b"after it", "round {round}");
-        assert_eq!(seen.metadata().unwrap().len(), 8);
+        assert!(is_seen(cluster.mount(1)), "round {round}");
         cluster.start_node(minister);
         cluster.wait_until_serving();
         writer = cluster.add_mount();
+        assert!(is_seen(cluster.mount(writer)), "round {round}: only the reader's cache had it");
     }
 }
 
