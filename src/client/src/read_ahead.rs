@@ -18,7 +18,7 @@ use tokio::sync::futures::Notified;
 
 use crate::data_cache::CACHE_BLOCK;
 
-/// How far the pieces reach behind the last read: at first, and at most.
+/// How far the pieces reach beyond the last read: at first, and at most.
 const WINDOW_MIN: u64 = 256 << 10;
 const WINDOW_MAX: u64 = 4 << 20;
 /// Maximum number of pieces under way, including those that the program has left behind with a seek.
@@ -35,6 +35,8 @@ pub(crate) struct ReadAhead {
 struct Inner {
     /// The bytes that the program has last read in order.
     run: Range<u64>,
+    /// How far the pieces reach; 0 at the start of a run.
+    window: u64,
     /// End of the last piece.
     fetched: u64,
     under_way: Vec<Range<u64>>,
@@ -46,12 +48,15 @@ impl ReadAhead {
     pub fn next(&self, read: &Range<u64>, size: u64) -> Vec<Range<u64>> {
         let mut inner = self.inner.lock();
         if read.start != inner.run.end || read.start == 0 || read.is_empty() {
-            (inner.run, inner.fetched) = (read.clone(), 0);
+            (inner.run, inner.window, inner.fetched) = (read.clone(), 0, 0);
             return Vec::new();
         }
         inner.run.end = read.end;
-        let window = (read.end - inner.run.start).clamp(WINDOW_MIN / 2, WINDOW_MAX / 2);
-        let window = 2 * window.next_power_of_two();
+        // Neither a few large reads nor many small ones make it large: the program may soon stop.
+        if inner.window <= read.end - inner.run.start {
+            inner.window = (2 * inner.window).clamp(WINDOW_MIN, WINDOW_MAX);
+        }
+        let window = inner.window;
         let piece_bytes = (window / 2).min(DATA_FRAME_BYTES_MAX as u64);
         let cached = read.end.next_multiple_of(CACHE_BLOCK);
         let earlier = inner.under_way.len();
@@ -61,7 +66,7 @@ impl ReadAhead {
             if from >= size || to > cached + window {
                 break;
             }
-            inner.fetched = to;
+            inner.fetched = to.min(size.next_multiple_of(CACHE_BLOCK));
             inner.under_way.push(from..to.min(size));
         }
         inner.under_way[earlier..].to_vec()
@@ -100,10 +105,11 @@ mod tests {
     fn a_program_that_reads_in_order_gets_each_byte_once_and_in_advance() {
         for call in [4096, 10_000, MIB] {
             let (ahead, size) = (ReadAhead::default(), 20 * MIB + 5);
-            let mut fetched = (2 * call).next_multiple_of(CACHE_BLOCK);
+            let mut fetched = 0;
             for start in (0..size).step_by(call as usize) {
                 let end = size.min(start + call);
-                assert!(end <= fetched);
+                assert!(end <= fetched || start < 4 * call);
+                fetched = fetched.max(size.min(end.next_multiple_of(CACHE_BLOCK)));
                 for piece in ahead.next(&(start..end), size) {
                     assert_eq!(piece.start, fetched);
                     assert_eq!(piece.start / MIB, (piece.end - 1) / MIB);
@@ -112,8 +118,8 @@ mod tests {
                     assert!(!ahead.is_fetching(&piece));
                     fetched = piece.end;
                 }
-                assert!(fetched <= end + WINDOW_MAX.min(WINDOW_MIN + 4 * end) + CACHE_BLOCK);
-                assert!(end < WINDOW_MAX || fetched >= size.min(end + WINDOW_MAX - MIB));
+                assert!(fetched <= end + WINDOW_MAX.min(WINDOW_MIN + 2 * end) + CACHE_BLOCK);
+                assert!(end < 2 * WINDOW_MAX || fetched >= size.min(end + WINDOW_MAX - MIB));
             }
             assert_eq!(fetched, size);
         }
@@ -127,6 +133,13 @@ mod tests {
         }
         assert!(ahead.is_in_order(4096) && !ahead.is_in_order(0));
         assert_ne!(ahead.next(&(4096..8192), 8 * MIB), [], "in order again");
+    }
+
+    #[test]
+    fn two_large_reads_fetch_little() {
+        let ahead = ReadAhead::default();
+        ahead.next(&(0..MIB), 8 * MIB);
+        assert_eq!(ahead.next(&(MIB..2 * MIB), 8 * MIB).last().unwrap().end, 2 * MIB + WINDOW_MIN);
     }
 
     #[test]
