@@ -60,6 +60,11 @@ impl ReadAhead {
         let piece_bytes = (window / 2).min(DATA_FRAME_BYTES_MAX as u64);
         let cached = read.end.next_multiple_of(CACHE_BLOCK);
         let earlier = inner.under_way.len();
+        // If storage is ahead of a program with small reads, it gets several pieces at a time, and wakes less often.
+        let reserve = (window / 4).max(4 * (read.end - read.start));
+        if earlier == 0 && inner.fetched > cached + reserve {
+            return Vec::new();
+        }
         while inner.under_way.len() < PIECES_MAX {
             let from = inner.fetched.max(cached);
             let to = (from + 1).next_multiple_of(piece_bytes);
@@ -119,7 +124,7 @@ mod tests {
                     fetched = piece.end;
                 }
                 assert!(fetched <= end + WINDOW_MAX.min(WINDOW_MIN + 2 * end) + CACHE_BLOCK);
-                assert!(end < 2 * WINDOW_MAX || fetched >= size.min(end + WINDOW_MAX - MIB));
+                assert!(end < 2 * WINDOW_MAX || fetched >= size.min(end + MIB.max(3 * call)));
             }
             assert_eq!(fetched, size);
         }
