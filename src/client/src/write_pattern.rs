@@ -211,11 +211,11 @@ mod tests {
         // Makes some writes that are kept, and one that is not.
         let mut asks_after = |kept: u32| {
             (0..=kept).for_each(|_| pattern.note(&(0..10)));
-            now += PAUSE_MIN;
+            now += Duration::from_millis(1) * (kept + 1);
             pattern.wanted(&(0..10), RegionAccess::Contested, now).is_some()
         };
-        while (0..100).any(|_| asks_after(0)) {}
-        while !asks_after(0) {}
+        let asking: Vec<u32> = (0..700).filter(|_| asks_after(0)).collect();
+        assert_eq!(asking, [3, 8, 18, 38, 78, 158, 318, 638]);
         assert!(!asks_after(1));
         assert!(asks_after(WRITES_PER_RECALL));
     }
