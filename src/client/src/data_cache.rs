@@ -51,6 +51,8 @@ struct Inner {
     /// Source of ids and of the numbers in `order`.
     clock: u64,
     bytes: usize,
+    /// All bytes that were ever added.
+    added: u64,
     /// Replaces [`CACHED_BYTES_MAX`].
     size: Option<usize>,
 }
@@ -234,6 +236,7 @@ impl Inner {
     /// Adds the blocks from number `first` on.
     fn put(&mut self, inode: InodeId, first: u64, data: Bytes) {
         self.bytes += data.len();
+        self.added += data.len() as u64;
         let extent = Arc::new(Extent { offset: first * CACHE_BLOCK, data });
         for number in blocks(&(extent.offset..extent.end())) {
             let used = self.tick();
@@ -262,6 +265,12 @@ impl DataCache {
     /// Sets that. A cache that is too large shrinks with the next block.
     pub fn set_size(&self, bytes: usize) {
         self.inner.lock().size = Some(bytes);
+    }
+
+    /// Returns how many times the added bytes would have filled the cache.
+    pub fn turnover(&self) -> f64 {
+        let inner = self.inner.lock();
+        inner.added as f64 / inner.size().max(1) as f64
     }
 
     /// Allows to cache a file. The caller must hold the lease on it, also during this call.

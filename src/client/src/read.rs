@@ -77,7 +77,7 @@ impl Client {
         };
         let Some(known) = handle.file().known().filter(is_cached) else { return };
         let ahead = &handle.opened.read_ahead;
-        for piece in ahead.next(&read, known.size) {
+        for piece in ahead.next(&read, known.size, self.core.data_cache.turnover()) {
             if self.core.data_cache.touch(known.inode, known.layout.truncate_sequence(), &piece) {
                 ahead.end(&piece);
                 continue;
