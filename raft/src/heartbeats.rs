@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ministry_types::mutant;
 use openraft::LinearizerOption;
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use parking_lot::Mutex;
@@ -170,7 +171,8 @@ impl Heartbeats {
             let missed = followed + self.timings.election_min;
             self.raft.runtime_config().tick(missed <= now);
             let mut next = missed.max(now + self.timings.heartbeat);
-            if missed <= now && followed != tried_after {
+            if missed <= now && followed != tried_after && !mutant!("election-waits-for-the-timer")
+            {
                 let turn = followed + self.timings.election_max + self.turn();
                 if turn <= now {
                     tried_after = followed;

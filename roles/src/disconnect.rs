@@ -15,7 +15,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use ministry_transport::{Peers, Service, Target};
 use ministry_types::government::{ClusterMap, NodeCondition};
-use ministry_types::{ClientId, NodeId};
+use ministry_types::{ClientId, NodeId, mutant};
 use ministry_wire::node::NodeClient;
 
 /// Time limit of the call to one node. Other clients wait for it.
@@ -31,6 +31,9 @@ pub async fn everywhere(
     let alive: BTreeSet<NodeId> = alive.map(|(node, _)| *node).collect();
     let reached = at(peers, map, &alive, clients).await;
     let unreached = &alive - &reached;
+    if mutant!("disconnect-is-not-relayed") {
+        return unreached;
+    }
     let relay = async |node: &NodeId| {
         let target = Target::node(*node, map.address(*node)?);
         let call = async |node: NodeClient, context| {

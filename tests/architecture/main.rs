@@ -3,6 +3,7 @@
 mod cycles;
 mod limits;
 mod monitoring;
+mod mutants;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use ministry_namespace::Command;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{Epoch, InodeId};
+use ministry_types::{Epoch, InodeId, mutant};
 use ministry_wire::minister::{Refusal, ReignId};
 use ministry_wire::node::Appointment;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -189,6 +189,7 @@ impl Replica {
         let (ministry, to) = (self.ministry, minister.short());
         // Clients report unlogged writes to the next minister, but one of them may have failed.
         if let Some(epoch) = self.serves()
+            && !mutant!("minister-hands-over-unsettled")
             && let Err(refusal) = self.settle_round(epoch, &self.reign_state(), false).await
         {
             tracing::debug!(%ministry, %refusal, "unlogged writes could not be settled");

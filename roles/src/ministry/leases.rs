@@ -42,7 +42,7 @@ use std::time::Duration;
 use ministry_namespace::Affected;
 use ministry_types::leases::RecentChanges;
 use ministry_types::operations::Name;
-use ministry_types::{InodeId, SessionId};
+use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::{CacheState, Refusal};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -417,7 +417,8 @@ impl LeaseTable {
         let is_present = |inner: &Inner, inode: &InodeId| {
             let own = change.is_some_and(|change| change.inodes.contains(inode));
             inner.changing.get(inode).copied().unwrap_or(0) == u32::from(own)
-                && inner.changes.is_unchanged(*inode, since)
+                && (inner.changes.is_unchanged(*inode, since)
+                    || mutant!("lease-is-granted-for-an-old-answer"))
         };
         let mut leased = BTreeSet::new();
         for inode in inodes {
@@ -482,7 +483,10 @@ impl LeaseTable {
     pub fn release(&self, session: SessionId, leases: &[(InodeId, u64)]) {
         for (inode, granted) in leases {
             // Locked for each one, because there can be many.
-            let is_released = |held: &Held| held.session == session && held.granted <= *granted;
+            let is_released = |held: &Held| {
+                held.session == session
+                    && (held.granted <= *granted || mutant!("release-ends-a-later-lease"))
+            };
             self.inner.lock().end_leases(*inode, is_released);
         }
     }
@@ -546,7 +550,9 @@ impl Change<'_> {
                 *inner.changing.entry(*inode).or_default() += 1;
                 let mut recalls = inner.recall(*inode, by.session(), |held| by.keeps(held, *inode));
                 if !spares_regions {
-                    recalls.extend(inner.recall_readers(*inode, |_| true));
+                    recalls.extend(
+                        inner.recall_readers(*inode, |_| !mutant!("truncation-keeps-read-regions")),
+                    );
                 }
                 recalled.extend((!recalls.is_empty()).then_some(*inode));
                 waits.extend(recalls);
@@ -556,7 +562,7 @@ impl Change<'_> {
         let had_own = !own.is_empty();
         let silent = self.table.shared(own, &lapses, deadline).await?;
         let taken = TakenBack { had_own, silent };
-        if waits.is_empty() {
+        if waits.is_empty() || mutant!("recall-is-not-awaited") {
             return Ok(taken);
         }
         metrics::counter!("ministry_minister_recalls_total").increment(waits.len() as u64);

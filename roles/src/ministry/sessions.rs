@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ministry_types::limits::{REPORTED_OPEN_FILES_MAX, SESSIONS_PER_MINISTRY_MAX};
-use ministry_types::{ClientId, InodeId, SessionId};
+use ministry_types::{ClientId, InodeId, SessionId, mutant};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -71,6 +71,7 @@ impl Sessions {
     pub fn add(&self, session: SessionId, client: ClientId, now: Instant) -> bool {
         let mut inner = self.inner.lock();
         let has_ended = inner.ending.contains_key(&session) || inner.ended.contains(&session);
+        let has_ended = has_ended && !mutant!("ended-session-is-opened-again");
         if has_ended || inner.is_of_another(session, client) {
             return false;
         }

@@ -14,7 +14,7 @@ use ministry_namespace::{Command, Namespace, Overlay};
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
 use ministry_types::format::NAMESPACE_FORMAT;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
-use ministry_types::{Epoch, LogIndex, MinistryId, NodeId};
+use ministry_types::{Epoch, LogIndex, MinistryId, NodeId, mutant};
 use ministry_wire::trace::TraceId;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -213,6 +213,9 @@ impl NamespaceMachine {
         }
         let settled = overlay.settled().to_vec();
         let mut writes = overlay.into_batch();
+        if mutant!("applied-index-is-in-another-batch") {
+            self.kv.write(std::mem::take(&mut writes)).map_err(kv_failed)?;
+        }
         writes.put(self.namespace.applied_key(), encode_applied(&applied));
         if !write(writes).map_err(kv_failed)? {
             return Ok(None);

@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{InodeId, SessionId};
+use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::time::sleep;
 
@@ -35,7 +35,9 @@ impl Replica {
         session: SessionId,
         inode: InodeId,
     ) -> Result<(), Refusal> {
-        if reign_state.writers.rights_of_others(session, inode).is_empty() {
+        if reign_state.writers.rights_of_others(session, inode).is_empty()
+            || mutant!("truncation-does-not-wait-for-storage")
+        {
             return Ok(());
         }
         let namespace = self.machine.namespace();

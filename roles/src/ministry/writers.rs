@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ministry_types::limits::{LEASED_INODES_MAX, REGION_WRITERS_MAX};
 use ministry_types::regions::Regions;
-use ministry_types::{InodeId, SessionId};
+use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::RegionsWanted;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -134,7 +134,7 @@ impl Writers {
         for writer in writers.iter().filter(|writer| writer.session != session) {
             match mine.zip(writer.regions.as_ref()) {
                 Some((mine, theirs)) if !mine.overlaps(theirs) => others.apart.push(writer.session),
-                _ => others.overlap = true,
+                _ => others.overlap = !mutant!("overlapping-regions-are-apart"),
             }
         }
         others

@@ -28,7 +28,7 @@ use std::time::Duration;
 use ministry_types::limits::SUSPECT_AFTER;
 use ministry_types::placement::{GroupChange, PlacementGroup};
 use ministry_types::pools::COPIES_MIN;
-use ministry_types::{Incarnation, NodeId, PgId};
+use ministry_types::{Incarnation, NodeId, PgId, mutant};
 use ministry_wire::node::{NodeReport, Offer};
 
 use super::view::{Decision, View, why_unreached};
@@ -125,6 +125,7 @@ impl<'a> Planner<'a> {
         match &last.report {
             _ if last.silence >= SUSPECT_AFTER => ProcessState::Silent(last.silence),
             None => ProcessState::Unsure,
+            Some(_) if mutant!("restarted-node-is-trusted") => ProcessState::Present,
             Some(report) if report.incarnation == incarnation => {
                 report.storage.disk_stalled.map_or(ProcessState::Present, ProcessState::Stalled)
             }
@@ -263,7 +264,7 @@ impl<'a> Planner<'a> {
         };
         let complete = self.successor(&restarted.keys().copied().filter(has_all).collect());
         let master = complete.or_else(|| self.successor(&restarted.keys().copied().collect()))?;
-        if complete.is_none() {
+        if complete.is_none() && !mutant!("lost-group-keeps-its-verifier") {
             self.losses.insert(pg);
         }
         *self.masterships.entry(master).or_default() += 1;
@@ -284,7 +285,11 @@ impl<'a> Planner<'a> {
                 group.away.contains_key(node),
             )
         };
-        let newest = members.iter().map(age).max()?;
+        let newest = if mutant!("oldest-replica-is-resumed") {
+            members.iter().map(age).min()?
+        } else {
+            members.iter().map(age).max()?
+        };
         let equals = || members.iter().copied().filter(|node| age(node) == newest);
         let working =
             |node| self.view.report(node).filter(|report| report.storage.disk_stalled.is_none());

@@ -41,7 +41,9 @@ use futures::{Stream, StreamExt};
 use ministry_storage::{FOLDER_INODES, folder_number};
 use ministry_types::limits::DATA_FRAME_BYTES_MAX;
 use ministry_types::regions::join_ranges;
-use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, UncertainRegions};
+use ministry_types::{
+    Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, UncertainRegions, mutant,
+};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Returning};
 use ministry_wire::hello::PeerIdentity;
 use tokio::time::Instant;
@@ -196,6 +198,7 @@ impl Return<'_> {
         let absence = map.pgs.get(pg)?.away.get(&self.node)?;
         let is_known = absence.witnesses.contains(&self.shared.me)
             && theirs.processes.contains(&absence.process);
+        let is_known = is_known || mutant!("replaced-disk-is-not-noticed");
         if is_known { self.shared.changes.missed(pg) } else { None }
     }
 
@@ -372,6 +375,9 @@ impl Shared {
             if !is_in_sync && group.members.contains(&self.me) {
                 away.insert(pg);
             }
+        }
+        if mutant!("unfinished-changes-are-forgotten") {
+            return UncertainRegions::default();
         }
         // A process without the newest map cannot know whether it is in sync.
         let is_current = self.loans.is_current();

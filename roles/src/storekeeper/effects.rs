@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId};
+use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, mutant};
 use ministry_wire::data::{
     CHANGE_SLOTS_MAX, ChangeId, DataAction, DataError, DataOutcome, DataRequest,
 };
@@ -92,6 +92,9 @@ impl Effects {
 
     /// Returns whether the object here includes this change.
     pub(super) fn has(&self, object: ObjectId, change: ChangeId) -> bool {
+        if mutant!("repeated-write-is-applied-again") {
+            return false;
+        }
         let inner = self.inner.lock();
         let sender = inner.senders.get(&change.sender);
         let newest = sender.and_then(|sender| sender.slots.get(&change.slot));
@@ -127,6 +130,9 @@ impl Effects {
 
 /// Sends the ids of a group's complete changes to members that have all its bytes and get all its changes.
 pub(super) async fn share(shared: &Shared, pg: PgId, since: Epoch, members: &[NodeId]) {
+    if mutant!("ids-of-changes-are-not-shared") {
+        return;
+    }
     let mut changes = shared.effects.of_group(pg);
     // Some of them may not have reached the members yet.
     shared.ranges.drained(pg).await;

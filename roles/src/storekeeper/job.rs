@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use metrics::Label;
 use ministry_transport::trace;
-use ministry_types::{Epoch, NodeId};
+use ministry_types::{Epoch, NodeId, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataReply, DataRequest};
 use ministry_wire::hello::PeerIdentity;
 use tokio::sync::OwnedSemaphorePermit;
@@ -405,6 +405,9 @@ async fn change_all(
         // The change covers a part of the block.
         repair::for_client(shared, since, request, block).await?;
     }
+    if mutant!("replaced-master-confirms-truncations") {
+        here.clone()?;
+    }
     // Before this node's own refusal: its sender would believe that all members have the newer truncations.
     let mut errors = there.iter().filter_map(|there| there.as_ref().err());
     if let Some(error) =
@@ -422,6 +425,7 @@ async fn change_all(
             .any(|(share, copy)| share.node() == *node && *copy == Some(DataOutcome::Synced))
     };
     let are_synced = is_synced && must_sync.is_some_and(|members| members.iter().all(has_synced));
+    let are_synced = are_synced || (is_synced && mutant!("slave-need-not-sync-a-write"));
     Ok(if are_synced { DataOutcome::Synced } else { outcome })
 }
 

@@ -37,7 +37,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_storage::{Digest, HOLE_DIGEST};
 use ministry_types::limits::{BLOCK_BYTES, FILE_BYTES_MAX};
-use ministry_types::{Epoch, NodeId, ObjectId, TruncateMark};
+use ministry_types::{Epoch, NodeId, ObjectId, TruncateMark, mutant};
 use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 
 use super::local::{Blocks, DAMAGED_DIGEST};
@@ -364,7 +364,8 @@ impl Levelling<'_> {
                 (mine, theirs) => mine.or(theirs),
             };
             let (theirs, _) = payload.as_chunks::<{ size_of::<Digest>() }>();
-            if matches!(self.purpose, Purpose::CatchUp) {
+            if matches!(self.purpose, Purpose::CatchUp) && !mutant!("outdated-block-is-not-spoiled")
+            {
                 // Also where the member's block is damaged: its checksum could confirm an outdated copy.
                 for block in damaged(bytes, &mine.digests) {
                     let checksum = local.stored_checksum(object, block).await?;

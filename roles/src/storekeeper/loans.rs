@@ -31,7 +31,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_raft::Suspensions;
 use ministry_types::limits::LOAN;
-use ministry_types::{Epoch, Incarnation, MapVersion, NodeId, ObjectId, PgId};
+use ministry_types::{Epoch, Incarnation, MapVersion, NodeId, ObjectId, PgId, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -137,6 +137,9 @@ pub(super) async fn confirm(
     epoch: Epoch,
     until: Instant,
 ) -> Result<(), DataError> {
+    if mutant!("master-reads-without-loans") {
+        return Ok(());
+    }
     let mut replies = shared.loans.replies.subscribe();
     let mut maps = shared.map.clone();
     loop {
@@ -188,7 +191,11 @@ pub(super) async fn until_known(shared: &Arc<Shared>, node: NodeId, map: MapVers
     loop {
         {
             let mut held = shared.loans.held.lock();
-            if held.loans.get(&node).is_some_and(|loan| loan.map >= map) {
+            if held
+                .loans
+                .get(&node)
+                .is_some_and(|loan| loan.map >= map || mutant!("old-map-ends-a-loan"))
+            {
                 return;
             }
             begin_asking(shared, &mut held, node);

@@ -23,7 +23,9 @@ use ministry_types::government::ClusterMap;
 use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::settings::RecoverySettings;
-use ministry_types::{Incarnation, InodeId, ObjectId, PgId, TruncateMark, UncertainRegions};
+use ministry_types::{
+    Incarnation, InodeId, ObjectId, PgId, TruncateMark, UncertainRegions, mutant,
+};
 use ministry_wire::data::{
     Alignment, DataAction, DataError, DataOutcome, DataRequest, Extent, checksums,
 };
@@ -447,6 +449,7 @@ impl Local {
             Ok((cut_due(seen, &truncates), store.read_as_is(object, offset, length as usize)?))
         };
         let (cut, out) = self.run(&self.work, Some(object.inode), read).await?;
+        let cut = cut.filter(|_| !mutant!("repair-ignores-truncations"));
         let Some(cut) = cut.filter(|cut| cut.size < offset + u64::from(length)) else {
             return Ok((DataOutcome::Data { checksums: out.checksums }, out.data));
         };
@@ -578,7 +581,7 @@ fn write_list(
     truncates: &[TruncateMark],
 ) -> Result<(), ChunkError> {
     // Before the first write, because this error tells the master that nothing was written.
-    if !Extent::are_intact(extents, payload) {
+    if !mutant!("damaged-list-is-written-in-part") && !Extent::are_intact(extents, payload) {
         return Err(ChunkError::ChecksumMismatch);
     }
     for (extent, data) in Extent::split(extents, payload) {

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ministry_types::InodeId;
+use ministry_types::{InodeId, mutant};
 use ministry_wire::data::Unfinished;
 
 use super::levelling::ALL_BYTES;
@@ -38,6 +38,9 @@ impl Missed {
     /// the same truncate sequence as the others.
     pub(super) fn add(&mut self, change: &Unfinished) {
         if self.is_incomplete {
+            return;
+        }
+        if mutant!("absent-member-is-not-compared") {
             return;
         }
         let regions = change.start / REGION_BYTES..change.end.div_ceil(REGION_BYTES);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{Epoch, ObjectId, TruncateMark};
+use ministry_types::{Epoch, ObjectId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, checksums};
 
 use super::Shared;
@@ -31,6 +31,9 @@ pub(super) async fn block(
     block: u64,
     truncates: &[TruncateMark],
 ) -> Result<bool, DataError> {
+    if mutant!("damaged-block-is-not-repaired") {
+        return Ok(false);
+    }
     let offset = block * BLOCK_BYTES as u64;
     let in_sync = shared.in_sync_slaves(object.pg, since);
     let mut members = shared.slaves_for_levelling(object.pg, since);
@@ -53,6 +56,7 @@ pub(super) async fn block(
             _ => continue,
         };
         if !in_sync.contains(&node)
+            && !mutant!("outdated-copy-repairs-a-block")
             && !shared.local.is_original(object, block, copy.clone()).await?
         {
             unconfirmed += 1;

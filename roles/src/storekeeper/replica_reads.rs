@@ -16,7 +16,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ministry_types::Incarnation;
+use ministry_types::{Incarnation, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 use ministry_wire::hello::PeerIdentity;
 
@@ -42,7 +42,9 @@ pub(super) async fn read(
             shared.streams.request(master, address, question, Bytes::new(), ANSWER_WITHIN);
         vouched.await.map_err(|error| DataError::Waiting(error.to_string()))?.0.result
     };
-    ask(false).await?;
+    if !mutant!("slave-reads-without-the-master") {
+        ask(false).await?;
+    }
     let found = shared.local.read_replica(request, offset, length).await;
     if let Err(DataError::Damaged { .. }) = found {
         ask(true).await?;

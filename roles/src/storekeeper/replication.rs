@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_types::{Epoch, NodeId};
+use ministry_types::{Epoch, NodeId, mutant};
 use ministry_wire::data::{
     DataAction, DataError, DataOutcome, DataRequest, Extent, Forwarded, checksums,
 };
@@ -263,6 +263,9 @@ pub(super) async fn deliver(
             Ok((Err(DataError::Purged), _))
                 if matches!(request.action, DataAction::Compare { .. }) =>
             {
+                if is_joining && mutant!("removal-known-to-a-returning-member-is-ignored") {
+                    return Ok(None);
+                }
                 return Err(DataError::Purged);
             }
             // The member has newer truncations, or the file was removed. The caller has the object
@@ -326,6 +329,9 @@ pub(super) async fn forward(
     payload: &Bytes,
     missing: &Missing,
 ) -> Result<Option<DataOutcome>, DataError> {
+    if mutant!("changes-are-not-forwarded") {
+        return Ok(Some(DataOutcome::Done));
+    }
     let node = delivery.node;
     let mut request = request.clone();
     if let DataAction::Sync { ticket } = &mut request.action {

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ministry_transport::trace::{self, Stage};
-use ministry_types::{Epoch, InodeId, ObjectId, PgId};
+use ministry_types::{Epoch, InodeId, ObjectId, PgId, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, SyncTicket};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -134,6 +134,9 @@ pub(super) fn asks_for_sync(request: &DataRequest) -> bool {
 /// Syncs the object of a write on the disk of this node, if the write asks for that. Returns whether it is synced. A
 /// sync that is slow or fails is left to the sender's next request.
 pub(super) async fn sync_with_write(shared: &Arc<Shared>, request: &DataRequest) -> bool {
+    if mutant!("write-is-not-synced") {
+        return asks_for_sync(request);
+    }
     asks_for_sync(request)
         && timeout(WITH_WRITE_MAX, sync_disk(shared, request)).await == Ok(Ok(()))
 }

@@ -32,7 +32,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX};
-use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, TruncateMark};
+use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 use tokio::time::{Instant, timeout_at};
 
@@ -57,6 +57,9 @@ pub(super) async fn take_over(shared: &Arc<Shared>, pg: PgId, since: Epoch) {
         let Some(theirs) = settle_members(shared, pg, since).await else { return };
         interrupted = shared.changes.interrupted(pg);
         interrupted.changes.extend(theirs);
+    }
+    if mutant!("takeover-levels-nothing") {
+        interrupted.changes.clear();
     }
     let files = by_file(&interrupted.changes).into_iter();
     let levelled = files.map(|(inode, (truncates, ranges))| async move {
@@ -84,7 +87,7 @@ pub(super) async fn take_over(shared: &Arc<Shared>, pg: PgId, since: Epoch) {
         }
     }
     shared.changes.levelled(pg, &interrupted, shared.standing(pg));
-    if !interrupted.changes.is_empty() {
+    if !interrupted.changes.is_empty() && !mutant!("takeover-shares-no-ids") {
         effects::share(shared, pg, since, &shared.in_sync_slaves(pg, since)).await;
     }
     if !shared.is_master_since(pg, since) {
@@ -105,6 +108,9 @@ fn by_file(
         let (truncates, ranges) = files.entry(change.inode).or_default();
         if truncates.last() < change.truncates.last() {
             truncates.clone_from(&change.truncates);
+        }
+        if mutant!("takeover-forgets-truncations") {
+            truncates.clear();
         }
         ranges.push(change.start..change.end);
     }

@@ -23,7 +23,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ministry_types::limits::BLOCK_BYTES;
-use ministry_types::{InodeId, NodeId, ObjectId, PgId};
+use ministry_types::{InodeId, NodeId, ObjectId, PgId, mutant};
 use ministry_wire::data::{DataAction, DataRequest, Forwarded, Unfinished};
 use parking_lot::Mutex;
 
@@ -121,6 +121,11 @@ pub(super) fn record_of(request: &DataRequest, payload: usize) -> Record {
     let bytes = match &request.action {
         // Without the gaps, which can be nearly a whole chunk.
         DataAction::WriteList { extents, .. } => {
+            let extents = if mutant!("list-is-recorded-in-part") {
+                &extents[..2.min(extents.len())]
+            } else {
+                &extents[..]
+            };
             return extents.iter().map(|extent| entry(extent.bytes())).collect();
         }
         // The truncations are enough. The ministry repeats a removal until all members have it.

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use ministry_types::limits::CACHED_BYTES_MAX;
 use ministry_types::regions::Regions;
-use ministry_types::{Attributes, InodeId};
+use ministry_types::{Attributes, InodeId, mutant};
 use parking_lot::Mutex;
 
 /// Size of a cached block. Storage is read in whole blocks.
@@ -218,6 +218,12 @@ impl Inner {
             let to = bytes.end.min((number + 1) * CACHE_BLOCK);
             if to > block.extent.end() {
                 return None;
+            }
+            if bytes.end <= block.extent.end()
+                && parts.is_empty()
+                && mutant!("cached-read-skips-a-written-block")
+            {
+                return Some(vec![block.extent.slice(bytes.clone())]);
             }
             if last.0 == Arc::as_ptr(&block.extent) {
                 parts.pop();

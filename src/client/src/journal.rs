@@ -34,7 +34,7 @@ use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::INODE_BLOCK;
 use ministry_types::operations::{AccessTimes, Answer, JournalStep, Operation, Outcome, Query};
 use ministry_types::{
-    Attributes, Caller, FileKind, FsError, InodeId, MinistryId, SessionId, Timestamp,
+    Attributes, Caller, FileKind, FsError, InodeId, MinistryId, SessionId, Timestamp, mutant,
 };
 use ministry_wire::minister::OwnDirectory;
 use parking_lot::Mutex;
@@ -197,7 +197,9 @@ impl Inner {
     /// Ignores these inodes in the replies that are under way.
     fn recall_requested<'a>(&mut self, inodes: impl IntoIterator<Item = &'a InodeId>) {
         for inode in inodes {
-            self.requested.entry(*inode).and_modify(|counts| *counts = false);
+            self.requested
+                .entry(*inode)
+                .and_modify(|counts| *counts &= mutant!("recalled-directory-is-adopted"));
         }
     }
 
@@ -473,6 +475,9 @@ impl Journal {
             }
             if (Attributes { mtime: after.mtime, ctime: after.ctime, ..before }) != after {
                 inner.grown = inner.until();
+                if mutant!("fdatasync-ignores-growth") {
+                    inner.grown = 0;
+                }
             }
         }
         match inner.steps.len() {
@@ -487,7 +492,8 @@ impl Journal {
     /// Returns whether an operation on another file need not wait for the changes here: it is an `fdatasync`, and they
     /// only set the times of overwritten files.
     pub fn lets_pass(&self, operation: &Operation) -> bool {
-        matches!(operation, Operation::Settle { data_only: true, .. })
+        (mutant!("fsync-passes-the-journal")
+            || matches!(operation, Operation::Settle { data_only: true, .. }))
             && self.inner.lock().has_only_overwrites()
     }
 
@@ -521,7 +527,9 @@ impl Journal {
             }
             _ => Some(inode),
         };
-        if let Some(file) = read.filter(|read| inner.names.contains(read)) {
+        if let Some(file) = read.filter(|read| {
+            inner.names.contains(read) && !mutant!("existing-file-is-read-without-its-content")
+        }) {
             return Here::GiveBack(vec![file]);
         }
         let is_known = match query {

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use ministry_types::limits::{OPEN_FILES_MAX, REPORTED_OPEN_FILES_MAX};
 use ministry_types::operations::AccessTimes;
-use ministry_types::{Attributes, Caller, FsError, InodeId};
+use ministry_types::{Attributes, Caller, FsError, InodeId, mutant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -519,6 +519,9 @@ impl Table {
             entry.orphan = true;
         } else if self.to_confirm.len() < CONFIRMATIONS_MAX {
             self.to_confirm.insert(inode);
+            if mutant!("replaced-file-is-stale-at-once") {
+                self.give_up(inode);
+            }
         }
     }
 

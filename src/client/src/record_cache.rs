@@ -33,7 +33,7 @@ use ministry_types::kv::{KvError, KvRead, Visit};
 use ministry_types::leases::{LeasedRecords, RecentChanges};
 use ministry_types::limits::{CACHED_INODES_MAX, LISTING_ENTRIES_MAX};
 use ministry_types::operations::{AccessTimes, Answer, Operation, Query};
-use ministry_types::{Attributes, Caller, FsError, InodeId, MinistryId};
+use ministry_types::{Attributes, Caller, FsError, InodeId, MinistryId, mutant};
 use ministry_wire::minister::{CacheState, Leases, ReignId, ReleasedLeases};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -183,7 +183,11 @@ impl Inner {
             if self.bytes <= size / 4 * 3 && self.inodes.len() <= CACHED_INODES_MAX / 4 * 3 {
                 break;
             }
-            self.give_up(inode);
+            if mutant!("evicted-file-keeps-its-data") {
+                self.drop_records(inode)
+            } else {
+                self.give_up(inode)
+            }
             self.released.push((inode, self.granted));
         }
         metrics::counter!("ministry_client_evictions_total")
@@ -219,7 +223,8 @@ impl Inner {
             let Some(covered) = rules.lease_of(key) else { return };
             let inode = covered.inode();
             let is_changing = inodes.get(&inode).is_some_and(|cached| cached.changes > 0);
-            if is_changing || !changes.is_unchanged(inode, since) {
+            let is_mutant = mutant!("overtaken-answer-is-cached");
+            if is_changing || (!changes.is_unchanged(inode, since) && !is_mutant) {
                 return;
             }
             let cached = inodes.entry(inode).or_default();

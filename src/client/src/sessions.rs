@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT, SETTLE_INTERVAL};
 use ministry_types::operations::Operation;
-use ministry_types::{FsError, InodeId, MinistryId, SessionId};
+use ministry_types::{FsError, InodeId, MinistryId, SessionId, mutant};
 use ministry_wire::minister::{OwnRequest, Ownership, ReignId, WriteRightsRequest};
 use parking_lot::Mutex;
 use rand::RngCore;
@@ -343,6 +343,9 @@ impl Sessions {
     fn replace_for_open_files(&self, ministry: MinistryId) {
         let map = self.ministries.maps.newest();
         let open = self.open_files.reported(|inode| map.ownership.owner(*inode) == Some(ministry));
+        if mutant!("idle-client-stays-without-a-session") {
+            return;
+        }
         if let Some(sessions) = self.this.upgrade().filter(|_| !open.is_empty()) {
             // If this fails, the next call on such a file tries again.
             tokio::spawn(async move {

@@ -22,7 +22,9 @@ use std::sync::atomic::Ordering;
 
 use ministry_types::limits::{CHUNK_BYTES, FILE_BYTES_MAX, INLINE_BYTES_MAX};
 use ministry_types::operations::{Operation, Outcome};
-use ministry_types::{Attributes, Caller, ChunkNumber, FileKind, FsError, Layout, SpaceChange};
+use ministry_types::{
+    Attributes, Caller, ChunkNumber, FileKind, FsError, Layout, SpaceChange, mutant,
+};
 use ministry_wire::data::CopySource;
 use tokio::time::Instant;
 
@@ -211,6 +213,8 @@ impl ClientInner {
         let mut backoff = Backoff::new();
         // The range would be cut at this size. Nothing would notice that others have appended since.
         let ends_early = |known: &Attributes| change.keep_size && change.bytes.end > known.size;
+        let ends_early =
+            |known: &Attributes| ends_early(known) && !mutant!("hole-ends-at-an-old-size");
         let mut known = handle.file().known().filter(|known| !ends_early(known));
         let mut tries = 0;
         loop {

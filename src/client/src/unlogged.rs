@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ministry_types::limits::UNLOGGED_BYTES_PER_SESSION_MAX;
 use ministry_types::operations::{Operation, WriteAt};
-use ministry_types::{Epoch, InodeId, MinistryId, SessionId};
+use ministry_types::{Epoch, InodeId, MinistryId, SessionId, mutant};
 use ministry_wire::minister::{RECLAIMED_WRITES, ReignId, UnloggedMark, UnloggedWrite};
 use parking_lot::Mutex;
 
@@ -69,6 +69,9 @@ impl UnderWay<'_> {
     /// Returns whether a reclaim has contained the write. Then it may be applied, although each request was refused.
     pub fn was_reported(&self) -> bool {
         let ministries = self.writes.ministries.lock();
+        if mutant!("reported-append-is-repeated") {
+            return false;
+        }
         ministries.get(&self.ministry).is_some_and(|kept| kept.reported.contains(&self.place))
     }
 }

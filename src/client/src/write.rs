@@ -38,7 +38,7 @@ use ministry_types::limits::{
 use ministry_types::operations::{
     AccessTimes, Operation, Outcome, SetAttributes, WriteAt, move_out_mark,
 };
-use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId, Layout};
+use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId, Layout, mutant};
 use ministry_wire::minister::{AppendTurn, ReignId};
 use tokio::time::{Instant, timeout};
 
@@ -426,6 +426,9 @@ impl ClientInner {
             return Ok(ControlFlow::Break(attributes));
         }
         self.data.sync(place, 0..1, &Progress::default()).await.map_err(as_fs_error)?;
+        if mutant!("moved-content-is-not-read-back") {
+            return Ok(ControlFlow::Continue(operation));
+        }
         // The sync also succeeds if all replicas have lost power since the write. The move would then drop synced content.
         match self.data.read(place, 0, content.len() as u64).await {
             Ok(stored) if stored == content => Ok(ControlFlow::Continue(operation)),

@@ -34,7 +34,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_types::limits::OPERATION_TIMEOUT;
 use ministry_types::regions::Regions;
-use ministry_types::{FsError, InodeId};
+use ministry_types::{FsError, InodeId, mutant};
 use ministry_wire::minister::{Ownership, RegionsWanted, ReignId, WriteRightsReply};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -248,7 +248,9 @@ impl WriteRights {
             let was_requested = right.was_requested;
             inner.rights.remove(&inode);
             // The return would also take the right of a request that is under way. That request returns it if it fails.
-            if was_requested && !inner.requests.contains_key(&inode) {
+            if was_requested
+                && (!inner.requests.contains_key(&inode) || mutant!("requested-right-is-returned"))
+            {
                 let requested = inner.requested;
                 inner.returned.insert(inode, requested);
             }
@@ -481,14 +483,17 @@ impl<'a> DataChange<'a> {
     /// such a layout, and would remove the data later.
     pub fn is_outdated(&self, truncate_sequence: u64) -> bool {
         let inner = self.session.write_rights.inner.lock();
-        inner.rights.get(&self.inode).is_some_and(|of| truncate_sequence < of.truncate_sequence)
+        inner.rights.get(&self.inode).is_some_and(|of| {
+            truncate_sequence < of.truncate_sequence && !mutant!("new-right-ignores-truncations")
+        })
     }
 
     /// Records that this change uses a turn to append, for the next minister. `false`: the minister that gave the turn has
     /// been replaced, and the change must not be made.
     pub fn uses_turn(&self, given_in: ReignId) -> bool {
         let mut inner = self.session.write_rights.inner.lock();
-        let is_current = inner.reign == Some(given_in);
+        let is_current =
+            inner.reign == Some(given_in) || mutant!("turn-of-a-replaced-minister-is-used");
         let right = inner.rights.get_mut(&self.inode).filter(|_| is_current);
         right.map(|right| right.has_appended = true).is_some()
     }

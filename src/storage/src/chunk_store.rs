@@ -69,7 +69,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use ministry_types::layout::cut_due;
 use ministry_types::limits::{BLOCK_BYTES, FILE_BYTES_MAX};
-use ministry_types::{ChunkNumber, Incarnation, InodeId, ObjectId, TruncateMark, UncertainRegions};
+use ministry_types::{
+    ChunkNumber, Incarnation, InodeId, ObjectId, TruncateMark, UncertainRegions, mutant,
+};
 use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::disk::{Disk, Usage};
@@ -243,7 +245,7 @@ impl ChunkStore {
         let in_doubt = recovery::is_in_doubt(&*disk)?;
         let tombstones = Tombstones::open(Arc::clone(&disk), in_doubt)?;
         let (intents, left) = Intents::open(Arc::clone(&disk))?;
-        if in_doubt {
+        if in_doubt && !mutant!("doubtful-intents-are-trusted") {
             intents.rewrite()?;
         }
         let uncertain = left.uncertain();
@@ -567,7 +569,9 @@ impl ChunkStore {
             return Err(failed.clone());
         }
         let result = call().map_err(|error| match error {
-            ChunkError::Device(reason) => ChunkError::Fatal(reason),
+            ChunkError::Device(reason) if !mutant!("failed-device-keeps-serving") => {
+                ChunkError::Fatal(reason)
+            }
             other => other,
         });
         match &result {
@@ -663,6 +667,9 @@ impl ChunkStore {
             return Ok(None);
         };
         let current = files.truncate_sequence();
+        if mutant!("older-truncation-is-accepted") {
+            return Ok(None);
+        }
         if newest(truncates) < current {
             return Err(ChunkError::StaleTruncate { current });
         }

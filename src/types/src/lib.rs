@@ -22,6 +22,7 @@ pub mod layout;
 pub mod leases;
 pub mod limits;
 pub mod locks;
+pub mod mutants;
 pub mod operations;
 pub mod ownership;
 pub mod placement;

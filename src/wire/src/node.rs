@@ -12,7 +12,7 @@ use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
 use ministry_types::operations::Entry;
 use ministry_types::{
     ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId, NodeId,
-    PgId, Term,
+    PgId, Term, mutant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -187,7 +187,9 @@ pub struct UnsyncedGroups {
 impl UnsyncedGroups {
     /// Returns whether changes that `process` made in a group may be lost.
     pub fn contains(&self, pg: PgId, process: Incarnation) -> bool {
-        self.closed_by != Some(process) && (self.all || self.some.contains(&pg))
+        self.closed_by
+            .is_none_or(|closed| closed != process && !mutant!("any-orderly-stop-hides-a-loss"))
+            && (self.all || self.some.contains(&pg))
     }
 }
 

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ministry_types::limits::{LEASED_INODES_MAX, SESSION_TIMEOUT};
-use ministry_types::{InodeId, SessionId};
+use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::time::Instant;
 
@@ -180,7 +180,10 @@ impl LeaseTable {
     /// others back. Returns `false` if others ask for it or change it.
     pub fn give_existing(&self, session: SessionId, inode: InodeId, kind: OwnKind) -> bool {
         let mut inner = self.inner.lock();
-        if !inner.may_give(session, inode) || inner.changing.get(&inode) != Some(&1) {
+        if !inner.may_give(session, inode)
+            || (inner.changing.get(&inode) != Some(&1)
+                && !mutant!("directory-is-given-during-a-change"))
+        {
             return false;
         }
         inner.sessions.entry(session).or_default();
@@ -267,6 +270,9 @@ impl LeaseTable {
         if let Some(own) = inner.own.get_mut(&(file, session)) {
             own.is_fenced = true;
         }
+        if mutant!("fenced-file-is-free-too-early") {
+            inner.end_own(file, session);
+        }
     }
 
     /// Records that a client does not need these files for itself any more.
@@ -300,7 +306,10 @@ impl LeaseTable {
         let inner = self.inner.lock();
         let taken = |inode| inner.taken.get(inode);
         let mut taken = inodes.iter().filter_map(taken);
-        inner.takings > since && taken.any(|of| of.session != Some(session) && of.number > since)
+        let is_mutant = mutant!("answer-from-before-a-file-was-taken");
+        !is_mutant
+            && inner.takings > since
+            && taken.any(|of| of.session != Some(session) && of.number > since)
     }
 
     /// Records directories that a client has for itself: it has created them in its own directories, or
@@ -379,6 +388,9 @@ impl LeaseTable {
     ) -> Result<Vec<Recall>, Refusal> {
         let (mut silent, began) = (BTreeMap::new(), Instant::now());
         for recall in waits {
+            if mutant!("own-directory-is-shared-at-once") {
+                continue;
+            }
             // The client loses more than a lease, so it gets the whole time. Its last renewal may be old because
             // the minister itself was out of reach.
             let since = self.recalled_at(&recall);

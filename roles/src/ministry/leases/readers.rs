@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use ministry_types::limits::{REGION_WRITERS_MAX, REGIONS_MAX};
 use ministry_types::regions::Regions;
-use ministry_types::{InodeId, SessionId};
+use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::time::Instant;
 
@@ -98,7 +98,8 @@ impl LeaseTable {
         // An expired owner has no rights any more, but its data can arrive until it is fenced.
         let are_owners_confined = inner.owners(file).all(|own| {
             own.session == session
-                || (own.kind == OwnKind::Regions && rights.contains_key(&own.session))
+                || (own.kind == OwnKind::Regions
+                    && (mutant!("unfenced-region-is-leased") || rights.contains_key(&own.session)))
         });
         let is_quiet = are_owners_confined && !inner.changing.contains_key(&file);
         let (readers, now) = (inner.readers.entry(file).or_default(), Instant::now());
@@ -111,7 +112,7 @@ impl LeaseTable {
         }
         let reader = readers.iter_mut().find(|reader| reader.held.session == session)?;
         reader.asked = now;
-        if !is_quiet || reader.held.recall > 0 {
+        if (!is_quiet && !mutant!("region-is-leased-during-a-change")) || reader.held.recall > 0 {
             return None;
         }
         let gap = gap(&rights, bytes)?;
@@ -152,7 +153,7 @@ impl Change<'_> {
             }));
         }
         metrics::counter!("ministry_minister_recalls_total").increment(waits.len() as u64);
-        for recall in waits {
+        for recall in waits.into_iter().filter(|_| !mutant!("writer-does-not-wait-for-readers")) {
             self.table.confirmed(&recall, &lapses, deadline).await?;
         }
         Ok(())

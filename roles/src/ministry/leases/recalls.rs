@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ministry_transport::trace::{self, Stage};
 use ministry_types::locks::LockLease;
-use ministry_types::{InodeId, SessionId};
+use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -61,7 +61,8 @@ impl Recalls {
     /// Returns whether nothing is left to wait for.
     pub fn has_confirmed(&self, recall: &Recall) -> bool {
         let is_unwritten = recall.own.is_some_and(|inode| self.unwritten.contains(&inode));
-        self.done >= recall.number && !is_unwritten
+        let is_mutant = mutant!("unwritten-file-is-shared");
+        self.done >= recall.number && (!is_unwritten || is_mutant)
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use ministry_types::locks::{LockKind, LockOwner};
-use ministry_types::{InodeId, SessionId};
+use ministry_types::{InodeId, SessionId, mutant};
 use parking_lot::Mutex;
 
 use crate::session_lease::SessionLeases;
@@ -173,6 +173,9 @@ impl LockBook {
 
     /// Returns whether an open file of an inode has lost its locks.
     pub(crate) fn has_lost(&self, inode: InodeId) -> bool {
+        if mutant!("data-is-kept-beside-lost-locks") {
+            return false;
+        }
         !self.is_empty() && self.inner.lock().lost.values().any(|lost| *lost == inode)
     }
 
@@ -303,6 +306,9 @@ impl UnderWay {
                 open.clear();
             }
             handles.retain(|handle, event| *event > since || open.values().any(|of| of == handle));
+            if mutant!("release-forgets-a-later-lock") {
+                handles.clear();
+            }
             closed.retain(|handle| handles.contains_key(handle));
             *holds &= entry.granted > since;
         });

@@ -19,7 +19,7 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use ministry_types::limits::LIST_EXTENTS_MAX;
 use ministry_types::operations::Outcome;
-use ministry_types::{Attributes, FsError, Layout, Timestamp};
+use ministry_types::{Attributes, FsError, Layout, Timestamp, mutant};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -125,6 +125,9 @@ impl Flush<'_> {
             Ok(allocated) => allocated.into_iter().collect(),
             // A further request would meet the deadline, which closes a connection that other files use.
             Err(failure @ DataFailure::TimedOut(_)) => return as_fs_error(failure).map(Err),
+            Err(failure) if mutant!("failed-list-loses-its-rest") => {
+                return as_fs_error(failure).map(Err);
+            }
             Err(_) => return None,
         };
         let caller = handle.caller.clone();

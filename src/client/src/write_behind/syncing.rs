@@ -22,7 +22,7 @@ use std::ops::Range;
 
 use futures::future::join_all;
 use ministry_types::operations::Outcome;
-use ministry_types::{Attributes, ChunkNumber, FsError, InodeId, Layout, Timestamp};
+use ministry_types::{Attributes, ChunkNumber, FsError, InodeId, Layout, Timestamp, mutant};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -78,6 +78,9 @@ impl SyncState {
     /// Records that storage has the writes up to a number, in these places.
     pub fn written(&mut self, places: &[Range<u64>], newest: u64, is_synced: bool) {
         self.reported = newest;
+        if mutant!("written-chunk-is-not-synced") {
+            return;
+        }
         let size = self.chunk_bytes;
         for chunk in places.iter().flat_map(|place| place.start / size..place.end.div_ceil(size)) {
             match is_synced {
@@ -122,6 +125,9 @@ impl WriteBehind {
         let mut inner = self.inner.lock();
         if let Some(file) = inner.files.get_mut(&inode).filter(|file| file.sync.id == synced.id) {
             file.sync.is_complete = true;
+            if mutant!("sync-counts-for-later-writes") {
+                file.sync.chunks.clear();
+            }
             file.sync.chunks.retain(|_, newest| *newest > synced.written);
         }
     }
@@ -202,6 +208,10 @@ impl ClientInner {
         let Some(session) = session else { return Ok(None) };
         // In a later term, the new ctime would look like the change of another client, and the data would be dropped.
         let change = self.change(&sending.handle.caller, report.operation(inode));
+        let change = match mutant!("early-report-outlasts-its-session") {
+            true => futures::FutureExt::left_future(std::future::ready(change.await)),
+            false => futures::FutureExt::right_future(change),
+        };
         let Some(outcome) = self.sessions.while_reliable(&session, change).await else {
             return Ok(None);
         };

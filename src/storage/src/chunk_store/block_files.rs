@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::mutant;
 use parking_lot::Mutex;
 
 use super::ChunkError;
@@ -439,7 +440,11 @@ impl BlockFiles {
                     let block = blocks.next().unwrap_or(&[]);
                     match fits(block, *old) {
                         Some(_) => *old,
-                        None if is_spoiled(block, &self.path, number) => *old,
+                        None if is_spoiled(block, &self.path, number)
+                            && !mutant!("recovery-accepts-a-spoiled-block") =>
+                        {
+                            *old
+                        }
                         None if is_zero(block) => HOLE,
                         None => written_down(crc_padded(block)),
                     }
