@@ -143,7 +143,7 @@ impl Open<'_> {
     /// Syncs the file. `among_others`: the number of this client, if others write to the file too.
     async fn sync(&self, among_others: Option<usize>) -> Result<(), FsError> {
         // Others could change the file while this client was stopped. With every kind of cache, its last writes are then lost
-        // if the minister had not logged them, and `fsync` must say so (decision 0008).
+        // if the minister had not logged them, and `fsync` must say so (docs/durability.md).
         let may_have_lost = |history: &mut History| match among_others {
             Some(client) => history.was_stopped[client],
             None => history.files.was_stopped(self.file),

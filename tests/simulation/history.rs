@@ -218,7 +218,7 @@ impl History {
         }
     }
 
-    /// Returns whether this write of the register may be missing (decision 0008): its writer was stopped for long, and a
+    /// Returns whether this write of the register may be missing (docs/durability.md): its writer was stopped for long, and a
     /// new minister has begun since.
     pub fn register_may_lack(&self, number: u64) -> bool {
         let may_lack = |(time, issued): &(Range<u64>, u64)| {

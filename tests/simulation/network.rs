@@ -368,7 +368,7 @@ impl Hub {
             self.seen.late += 1;
             self.seen.very_late += u64::from(now - sent >= VERY_LATE);
         }
-        // It may have closed the connection, which is one way to fence a client (decision 0034).
+        // It may have closed the connection, which is one way to fence a client (docs/design/leases.md).
         let is_same_process = self.hosts[to_host].life == ends[to].life;
         if let (Some((wanted, is_found)), Parcel::Bytes(bytes)) =
             (&mut self.hosts[from_host].wanted, &parcel)

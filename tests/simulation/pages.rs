@@ -15,7 +15,7 @@
 //! sector. The next `fsync` of their writer then fails. Truncations are never undone, because the minister has logged them. If a client that writes data later is
 //! stopped, others may not see its last changes until it runs again.
 //!
-//! If a disk fills up suddenly, storage may reject data that a client has kept. Its next `fsync` says so (decision 0018).
+//! If a disk fills up suddenly, storage may reject data that a client has kept. Its next `fsync` says so (docs/durability.md).
 //!
 //! If the last node that was in sync is wiped, all changes since the next one left may be undone.
 //!

@@ -1,6 +1,6 @@
 //! The workload of `tar`: clients fill new directories with files that they close and never sync.
 //!
-//! Most of these files are staged (decision 0029). All clients read them, also while they are being written. Later, the
+//! Most of these files are staged (docs/design/leases.md). All clients read them, also while they are being written. Later, the
 //! writer appends to one of them and removes the directory.
 //!
 //! # Invariants
@@ -77,7 +77,7 @@ pub async fn write(number: usize, shared: Shared, client: Client, mut rng: Small
             // Reports a loss, or follows one. A directory is not empty if the removal of its files was lost.
             Err(FsError::Damaged | FsError::NotFound | FsError::Stale | FsError::NotEmpty)
                 if shared.with(|history| history.was_stopped[number]) => {}
-            // `close` reports that all replicas have lost data of the open file (decision 0031).
+            // `close` reports that all replicas have lost data of the open file (docs/durability.md).
             Err(FsError::Damaged) if shared.with(|history| history.files.has_loss_since(began)) => {
             }
             Err(error) => trace::breach(format_args!("a tree's writer was answered: {error}")),

@@ -22,7 +22,7 @@
 //!
 //! Not selected: `O_TRUNC` as part of the open (the kernel sends a `setattr` after it), and
 //! `FUSE_POSIX_ACL` (the kernel would then check mode bits and access control lists itself; without
-//! it, the minister gets both attributes of such lists and checks them: docs/decisions/0009).
+//! it, the minister gets both attributes of such lists and checks them: docs/design/metadata.md).
 
 use fuser::{InitFlags, KernelConfig};
 
