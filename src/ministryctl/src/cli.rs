@@ -412,9 +412,9 @@ Examples:
 Leases:
   cache            answers from its cache; a change waits until it has dropped that
   write            writes to the storage nodes; others do not cache the data
-  write-later      writes up to 20 ms later; others wait until it has written
-  own-directory    changes the directory, and tells the minister up to 20 ms later
-  own-name         removes or renames the file, and tells the minister up to 20 ms later")]
+  write-later      writes later; others wait until it has written
+  own-directory    changes the directory, and tells the minister later
+  own-name         removes or renames the file, and tells the minister later")]
 pub struct LeasesArgs {
     /// Path to look up; inside a mount of Ministry unless --fs-path is given.
     pub path: PathBuf,
