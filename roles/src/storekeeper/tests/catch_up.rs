@@ -5,6 +5,7 @@ use ministry_storage::chunk_store::data_path;
 use ministry_types::{NodeId, ObjectId, PgId, SpaceChange};
 
 use super::*;
+use crate::storekeeper::recovery::catch_up::uncertain;
 
 const FILES: u64 = 12;
 const FILE_BYTES: usize = 4 << 20;
@@ -127,7 +128,7 @@ async fn a_write_that_only_the_old_master_had_is_undone_when_it_returns() {
         let object = ObjectId { inode, pg: PgId(0) };
         let begun = store.read(object, 3 << 20, 5_000, &[]).unwrap().data;
         assert!(begun == bytes(2, 5_000), "the old master has the write");
-        let uncertain = keeper.shared.uncertain();
+        let uncertain = uncertain(&keeper.replication);
         store.keep(uncertain);
         if !is_killed {
             keeper.stop().await;
@@ -208,7 +209,10 @@ async fn a_change_fails_if_the_member_that_has_refused_it_is_in_sync_by_then() {
     }
     let since = cluster.map.borrow().pgs.groups[0].master_since;
     let object = ObjectId { inode: cluster.inode_in(0), pg: PgId(0) };
-    let refused = tokio::time::timeout_at(soon(), keeper.shared.refused(object, members[2], since));
+    let refused = tokio::time::timeout_at(
+        soon(),
+        keeper.replication.groups.refused(object, members[2], since),
+    );
     // The president has read the offer before it was withdrawn.
     let (refused, ()) =
         tokio::join!(biased; refused, async { cluster.order(0, members[0], &members) });

@@ -27,7 +27,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::memory::MemoryBounds;
+use super::super::serve::memory::MemoryBounds;
 use super::super::{FatalHook, Storekeeper, Threads};
 use super::slow_disk::{Gate, SlowDisk};
 use crate::government::{Government, Order, OrderReply, Proposal};

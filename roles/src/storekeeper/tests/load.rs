@@ -4,7 +4,7 @@ use ministry_transport::data_stream::frames::{FrameReader, FrameWriter};
 use ministry_wire::hello::PeerIdentity;
 use tokio::io::AsyncWriteExt;
 
-use super::super::memory::MemoryBounds;
+use super::super::serve::memory::MemoryBounds;
 use super::cluster::CLUSTER;
 use super::slow_disk::Hang;
 use super::*;

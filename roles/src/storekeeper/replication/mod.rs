@@ -1,0 +1,78 @@
+//! Keeps the members of a placement group equal. Uses only [`super::disk`].
+//!
+//! | modules | subject |
+//! |---|---|
+//! | [`view`], [`groups`], [`progress`] | which members are in sync, and which are on their way |
+//! | [`range_locks`] | the order of requests for the same bytes |
+//! | [`forwarding`], [`syncs`] | how changes and syncs reach the other members |
+//! | [`unfinished`], [`missed`] | changes that not all members have |
+//! | [`effects`] | changes that must not be applied again |
+//! | [`loans`], [`contacts`] | which members support this master, and which do not answer |
+
+pub mod contacts;
+pub mod effects;
+pub mod forwarding;
+pub mod groups;
+pub mod loans;
+mod missed;
+pub mod progress;
+pub mod range_locks;
+pub mod syncs;
+pub mod unfinished;
+pub mod view;
+
+use std::sync::Arc;
+
+use ministry_transport::data_stream::DataStreams;
+
+use super::disk::local::Local;
+use super::tasks::Tasks;
+use contacts::Contacts;
+use effects::Effects;
+use forwarding::Backlogs;
+use groups::Groups;
+use loans::Loans;
+use range_locks::RangeLocks;
+use syncs::Syncs;
+use unfinished::Changes;
+use view::ClusterView;
+
+/// The state of this node as a member of its placement groups.
+pub(super) struct Replication {
+    tasks: Tasks,
+    pub view: ClusterView,
+    pub local: Local,
+    pub streams: Arc<DataStreams>,
+    pub groups: Groups,
+    pub changes: Arc<Changes>,
+    pub effects: Effects,
+    pub loans: Loans,
+    pub contacts: Contacts,
+    pub ranges: Arc<RangeLocks>,
+    pub backlogs: Backlogs,
+    syncs: Syncs,
+}
+
+impl Replication {
+    pub(super) fn new(
+        tasks: Tasks,
+        view: ClusterView,
+        local: Local,
+        streams: Arc<DataStreams>,
+    ) -> Arc<Replication> {
+        Arc::new(Replication {
+            tasks,
+            view: view.clone(),
+            local,
+            streams,
+            groups: Groups::new(view),
+            changes: Arc::default(),
+            effects: Effects::default(),
+            loans: Loans::new(),
+            contacts: Contacts::default(),
+            ranges: RangeLocks::new(),
+            backlogs: Backlogs::default(),
+            syncs: Syncs::default(),
+        })
+    }
+}

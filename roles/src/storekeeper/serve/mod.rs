@@ -1,0 +1,58 @@
+//! Takes requests from connections, and replies. Uses all other layers.
+//!
+//! ```text
+//!  connection ─ Arrival ─┬─ ranges: waits for conflicting requests ─┬─ local: the chunk store
+//!   (one task each way)  │   (one task a request)                   └─ forward: the other members
+//!                        ├─ syncs: joins the sync that covers it ── the same, once for all
+//!                        ├─ copy: fetches the bytes first, then continues as a write
+//!                        ├─ replica_reads: slaves answer reads of files that nobody writes
+//!                        └─ rejected at once: wrong epoch, no memory, invalid
+//! ```
+
+mod answer;
+pub mod connection;
+mod copy;
+mod job;
+pub mod memory;
+mod replica_reads;
+pub mod senders;
+mod validation;
+
+use std::sync::Arc;
+
+use ministry_transport::data_stream::router::DataRouter;
+
+use super::recovery::Recovery;
+use super::replication::Replication;
+use super::tasks::Tasks;
+use memory::{Memory, MemoryBounds};
+use senders::Senders;
+
+/// The state that the data connections of this node share.
+pub(super) struct Serving {
+    tasks: Tasks,
+    replication: Arc<Replication>,
+    recovery: Arc<Recovery>,
+    pub senders: Arc<Senders>,
+    memory: Memory,
+    /// Reads bytes to copy from other masters.
+    router: DataRouter,
+}
+
+impl Serving {
+    pub(super) fn new(
+        tasks: Tasks,
+        recovery: Arc<Recovery>,
+        router: DataRouter,
+        memory: MemoryBounds,
+    ) -> Arc<Serving> {
+        Arc::new(Serving {
+            tasks,
+            replication: Arc::clone(&recovery.replication),
+            recovery,
+            senders: Arc::default(),
+            memory: Memory::new(memory),
+            router,
+        })
+    }
+}
