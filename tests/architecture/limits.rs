@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use ministry_tests::pages::assert_current;
+
 use crate::root;
 
 /// A constant of the file.
@@ -87,13 +89,10 @@ fn page() -> String {
     let limits = limits(&source);
     assert!(limits.len() > 40, "the constants are found");
     let mut page = String::from(
-        "# Limits\n\nEvery bound of the system, what is seen when it is met, and why it is there. Within a cluster \"busy\" means: \
-         come again\nafter a pause; a program sees that as slowness, up to the time of an operation.\n\n\
+        "# Maximum sizes\n\n\
          This page is made from `src/types/src/limits.rs`; `MINISTRY_UPDATE_DOCS=1 tests/run unit` writes it anew.\n\n\
-         Of the kernel, and met before it asks anybody: a path in one system call has 4,096 bytes with its closing zero \
-         (`ENAMETOOLONG`)\nand follows 40 symbolic links (`ELOOP`); a process has its own number of open files (`EMFILE`) and its own \
-         largest file (`EFBIG`\nwith `SIGXFSZ`). A directory has as many entries as there is room for; `df` shows \
-         what files\nmay still take, and where a disk is full the answer is `ENOSPC` (operations/disks.md). Quotas (`EDQUOT`) are not raised yet.\n\n\
+         \"Busy\" means that the client tries again, so a program only sees a slow call. A directory has as many entries as\n\
+         [the disks](../operations/capacity.md#full-disks) have room for. The kernel's limits on paths, open files and file sizes also apply.\n\n\
          | limit | value | when it is met | why |\n|---|---|---|---|\n",
     );
     for limit in limits.iter().filter(|limit| limit.when_met.is_some()) {
@@ -102,7 +101,7 @@ fn page() -> String {
             writeln!(page, "| `{}` | {} | {when_met} | {} |", limit.name, limit.value, limit.why);
     }
     page.push_str(
-        "\n## Sizes and times\n\nNothing meets these; they say how much is done at a time, and how long is waited.\n\n\
+        "\n## Sizes and times\n\nThese are batch sizes, intervals and timeouts.\n\n\
          | name | value | meaning |\n|---|---|---|\n",
     );
     for limit in limits.iter().filter(|limit| limit.when_met.is_none()) {
@@ -113,12 +112,7 @@ fn page() -> String {
 
 #[test]
 fn the_page_of_limits_says_what_the_code_has() {
-    let path = root().join("docs/reference/limits.md");
-    if std::env::var_os("MINISTRY_UPDATE_DOCS").is_some() {
-        std::fs::write(&path, page()).expect("the page can be written");
-    }
-    let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page(), "the page is out of date: set MINISTRY_UPDATE_DOCS=1 once");
+    assert_current("docs/reference/limits.md", &page());
 }
 
 #[test]

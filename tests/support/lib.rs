@@ -12,6 +12,7 @@ pub mod load;
 pub mod loop_disk;
 pub mod mount;
 pub mod network;
+pub mod pages;
 pub mod ports;
 pub mod process;
 pub mod program;
