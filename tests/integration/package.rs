@@ -31,6 +31,10 @@ fn the_package_has_programs_that_run_and_their_pages() {
         assert_eq!(std::fs::read_link(top.join(path)).unwrap(), Path::new("/usr/bin/ministryctl"));
     }
     assert!(top.join("usr/share/man/man8/mount.fuse.ministry.8.gz").exists());
+    for page in ["CHANGELOG.md", "README.md", "docs/status-page.png", "docs/operations/upgrade.md"]
+    {
+        assert!(top.join("usr/share/doc/ministry").join(page).exists(), "{page}");
+    }
     for unit in ["ministryd.service", "ministry-mount@.service"] {
         assert!(top.join("lib/systemd/system").join(unit).exists(), "{unit}");
     }
