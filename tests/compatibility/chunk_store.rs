@@ -1,0 +1,79 @@
+//! The files of a chunk store: objects, checksums, intents, tombstones, processes, scrub state.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ministry_storage::chunk_store::ScrubState;
+use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, RealDisk};
+use ministry_tests::{Program, sandbox};
+use ministry_types::{Incarnation, InodeId, ObjectId, PgId, Timestamp, TruncateMark};
+
+use crate::release::Release;
+
+const KEPT: ObjectId = ObjectId { inode: InodeId(0x0123_4567_89ab), pg: PgId(17) };
+const PURGED: ObjectId = ObjectId { inode: InodeId(70_001), pg: PgId(3) };
+const SPOILED: ObjectId = ObjectId { inode: InodeId(900_002), pg: PgId(64) };
+const UNSYNCED: ObjectId = ObjectId { inode: InodeId(5_000_003), pg: PgId(5) };
+const MARKS: &[TruncateMark] = &[TruncateMark { sequence: 1 << 60, size: 15_000 }];
+const SCRUB: ScrubState =
+    ScrubState { verified: Timestamp(1 << 59), running: Some((Timestamp(1 << 60), 300)) };
+
+fn open(folder: &Path, process: u64) -> ChunkStore {
+    let options = ChunkStoreOptions::new(Incarnation(process));
+    ChunkStore::open(Arc::new(RealDisk::new(folder)), options).unwrap()
+}
+
+/// One process closes the store, and the next does not.
+fn fill(folder: &Path) {
+    let store = open(folder, 11);
+    for object in [KEPT, PURGED, SPOILED] {
+        store.write(object, 5_000, &[7; 20_000], None, &[]).unwrap();
+    }
+    store.truncate(KEPT, MARKS).unwrap();
+    store.purge(PURGED).unwrap();
+    store.spoil(SPOILED, 2, 0x1234_5678).unwrap();
+    store.set_scrub_state(SCRUB).unwrap();
+    store.close().unwrap();
+    drop(store);
+    let store = open(folder, 12);
+    store.write(KEPT, 6_000, &[7; 10], None, MARKS).unwrap();
+    store.write(UNSYNCED, 0, b"unsynced", None, &[]).unwrap();
+}
+
+#[test]
+fn the_same_calls_write_the_same_files() {
+    let now = sandbox::folder();
+    fill(now.path());
+    for release in Release::all() {
+        let old = release.unpack("chunk-store");
+        Program::new("diff").arg("-r").args([old.path(), now.path()]).ok();
+    }
+}
+
+#[test]
+fn each_record_keeps_its_meaning() {
+    for release in Release::all() {
+        let folder = release.unpack("chunk-store");
+        let store = open(folder.path(), 13);
+        let expected = [[0; 5_000], [7; 5_000], [7; 5_000], [0; 5_000]].concat();
+        assert!(store.read(KEPT, 0, 20_000, MARKS).unwrap().data == expected);
+        assert!(store.write(KEPT, 0, b"from before the truncation", None, &[]).is_err());
+        assert_eq!(store.read(UNSYNCED, 0, 8, &[]).unwrap().data, "unsynced");
+        assert!(matches!(store.read(SPOILED, 8192, 1, &[]), Err(ChunkError::Damaged { .. })));
+        assert!(store.is_purged(PURGED.inode) && !store.is_purged(KEPT.inode));
+        assert_eq!(store.scrub_state(), Some(SCRUB));
+        assert_eq!(store.earlier_processes(), [Incarnation(11), Incarnation(12)]);
+        assert_eq!(store.closed_by(), Some(Incarnation(11)));
+        let uncertain = store.uncertain();
+        assert!(uncertain.objects.iter().any(|(id, bytes)| *id == KEPT && bytes.contains(&6_000)));
+        assert!(uncertain.inodes.iter().any(|inodes| inodes.contains(&UNSYNCED.inode.0)));
+    }
+}
+
+#[test]
+#[ignore = "for a new release"]
+fn write_fixture() {
+    let folder = sandbox::folder();
+    fill(folder.path());
+    Release::next().pack("chunk-store", folder.path(), &["."]);
+}

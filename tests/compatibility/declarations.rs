@@ -1,0 +1,186 @@
+//! The declarations of stored types and of JSON documents.
+//!
+//! Many records are private, and bytes show neither a wider integer nor a swap of equal values.
+//! So this reads the source, as rustfmt lays it out. A type may move within its crate. Its name
+//! and those of its fields stay, because a rename cannot be told from another meaning.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::release::Release;
+use crate::source;
+
+/// All serialized types of these crates are stored, and so is whatever they contain.
+const STORING: [&str; 2] = ["src/namespace", "roles"];
+/// Crates with types that those of other crates contain.
+const SHARED: [&str; 2] = ["src/types", "src/wire"];
+/// Other stored types.
+const ROOTS: [(&str, &str); 5] = [
+    ("raft", "Kind"),
+    ("src/types", "Event"),
+    ("src/wire", "Applied"),
+    ("src/wire", "Entry"),
+    ("src/wire", "Vote"),
+];
+
+struct Declaration {
+    is_enum: bool,
+    is_alias: bool,
+    /// Attributes of serde on the whole type.
+    attributes: String,
+    /// Fields or variants.
+    members: Vec<String>,
+}
+
+impl Declaration {
+    /// Returns lines that all remain as long as an encoding by position does.
+    fn positional(&self, name: &str) -> Vec<String> {
+        let name = format!("{name}{}", self.attributes);
+        if !self.is_enum {
+            return vec![format!("{name}: {}", self.members.join(", "))];
+        }
+        let variants = self.members.iter().enumerate();
+        variants.map(|(index, variant)| format!("{name} {index:02}: {variant}")).collect()
+    }
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+}
+
+/// A skipped variant still takes a number, but a skipped field leaves no trace.
+fn is_skipped_field(member: &str) -> bool {
+    member.strip_prefix("#[serde(skip)]").is_some_and(|rest| rest.starts_with(char::is_lowercase))
+}
+
+/// Splits at the outermost commas. Drops layout, module paths and attributes other than serde's.
+fn members(body: &str) -> Vec<String> {
+    let lines = body.lines().map(|line| line.split("//").next().unwrap().trim());
+    let lines = lines.filter(|line| !line.starts_with("#[") || line.contains("serde"));
+    let text = lines.collect::<String>().replace(' ', "").replace(",}", "}").replace(",)", ")");
+    let mut parts: Vec<&str> = text.split("::").collect();
+    for part in parts.iter_mut().rev().skip(1) {
+        *part = part.trim_end_matches(|c: char| c.is_alphanumeric() || c == '_');
+    }
+    let mut depth = 0;
+    let is_separator = |c: char| {
+        depth += i32::from("{(<[".contains(c)) - i32::from("})>]".contains(c));
+        c == ',' && depth == 0
+    };
+    let is_stored = |one: &&str| !one.is_empty() && !is_skipped_field(one);
+    parts.concat().split(is_separator).filter(is_stored).map(str::to_owned).collect()
+}
+
+/// Finds the type aliases and the types that are serialized or have explicit discriminants.
+fn parse(code: &str) -> BTreeMap<String, Declaration> {
+    let code = code.replace("pub(crate) ", "").replace("pub(super) ", "").replace("pub ", "");
+    let (mut found, mut before, mut lines) = (BTreeMap::new(), Vec::<&str>::new(), code.lines());
+    while let Some(line) = lines.next() {
+        let Some((keyword @ ("struct" | "enum" | "type"), rest)) = line.split_once(' ') else {
+            if line.is_empty() || line.ends_with([';', '}']) {
+                before.clear();
+            } else {
+                before.push(line);
+            }
+            continue;
+        };
+        let name = words(rest).next().unwrap();
+        let body = match rest.ends_with('{') {
+            true => lines.by_ref().take_while(|line| *line != "}").collect::<Vec<_>>().join("\n"),
+            false => rest[name.len()..].to_owned(),
+        };
+        let is_alias = keyword == "type";
+        let is_encoded =
+            before.iter().any(|line| line.contains("Serialize") || line.starts_with("#[repr"));
+        let attributes = before.drain(..).filter(|line| line.starts_with("#[serde")).collect();
+        if is_encoded || (is_alias && !found.contains_key(name)) {
+            let (is_enum, members) = (keyword == "enum", members(&body));
+            let new = Declaration { is_enum, is_alias, attributes, members };
+            let other = found.insert(name.to_owned(), new);
+            assert!(other.is_none_or(|other| other.is_alias), "two serialized types are {name}");
+        }
+    }
+    found
+}
+
+fn stored() -> BTreeSet<String> {
+    let folders = STORING.into_iter().chain(SHARED).chain(["raft"]);
+    let crates: BTreeMap<_, _> = folders.map(|one| (one, parse(&source::code(one)))).collect();
+    let mut todo = ROOTS.to_vec();
+    for folder in STORING {
+        let types = crates[folder].iter().filter(|(_, declaration)| !declaration.is_alias);
+        todo.extend(types.map(|(name, _)| (folder, name.as_str())));
+    }
+    let (mut seen, mut lines) = (BTreeSet::new(), BTreeSet::new());
+    while let Some((folder, name)) = todo.pop() {
+        if !seen.insert((folder, name)) {
+            continue;
+        }
+        let declaration = &crates[folder][name];
+        lines.extend(declaration.positional(&format!("{folder} {name}")));
+        for member in &declaration.members {
+            // The name of a variant is no type.
+            for word in words(member).skip(declaration.is_enum.into()) {
+                let mut homes = [folder].into_iter().chain(SHARED);
+                let home = homes.find(|home| crates[home].contains_key(word));
+                todo.extend(home.map(|home| (home, word)));
+            }
+        }
+    }
+    lines
+}
+
+/// Includes the fields that only a cluster in trouble prints.
+fn json() -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    for path in ["src/report", "src/telemetry/src/http.rs"] {
+        for (name, Declaration { attributes, members, .. }) in parse(&source::code(path)) {
+            lines.extend(members.iter().map(|field| format!("{name}{attributes} {field}")));
+        }
+    }
+    lines
+}
+
+#[test]
+fn stored_types_only_gain_variants_at_their_end() {
+    Release::all().for_each(|release| release.assert_kept("stored-types.txt", &stored()));
+}
+
+#[test]
+fn json_documents_only_gain_fields() {
+    Release::all().for_each(|release| release.assert_kept("json-fields.txt", &json()));
+}
+
+#[test]
+fn edits_are_noticed_if_they_change_an_encoding() {
+    let old = "#[derive(Serialize)]\npub struct S {\n a: u32,\n b: E,\n}\n\n\
+               #[derive(Serialize)]\nenum E {\n A,\n B { x: u8, y: u8 },\n}\n";
+    let lines = |code: &str| -> BTreeSet<String> {
+        parse(code).iter().flat_map(|(name, one)| one.positional(name)).collect()
+    };
+    for (from, to, is_compatible) in [
+        ("u8 },", "u8 },\n C(S),", true),
+        ("b: E", "pub(crate) b: crate::other::E", true),
+        ("{ x: u8, y: u8 }", "{\n  x: u8,\n  y: u8,\n }", true),
+        (" A,", " #[default]\n A,", true),
+        (" A,", " A,\n C,", false),
+        (" A,", "", false),
+        (" A,", " A,\n #[serde(skip)]\n C,", false),
+        ("b: E,", "b: E,\n #[serde(skip)]\n c: bool,", true),
+        ("x: u8, y: u8", "y: u8, x: u8", false),
+        ("y: u8", "y: u8, z: u8", false),
+        ("b: E,", "b: E,\n c: bool,", false),
+        ("u32", "u64", false),
+        (" a:", " #[serde(skip)]\n a:", false),
+        ("enum", "#[serde(untagged)]\nenum", false),
+    ] {
+        assert!(old.contains(from));
+        assert_eq!(lines(old).is_subset(&lines(&old.replace(from, to))), is_compatible, "{to}");
+    }
+}
+
+#[test]
+#[ignore = "for a new release"]
+fn write_fixture() {
+    Release::next().write_lines("stored-types.txt", &stored());
+    Release::next().write_lines("json-fields.txt", &json());
+}

@@ -1,0 +1,235 @@
+//! Data folders of three nodes, which the programs of a release have stopped or were killed in.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_raft::{Body, Committed, Fatal, RocksLog, StateMachine};
+use ministry_roles::government::GovernmentMachine;
+use ministry_roles::ministry::NamespaceMachine;
+use ministry_storage::RocksKv;
+use ministry_tests::process::{Process, Spawner};
+use ministry_tests::{Cluster, Plan, Program, sandbox, wait};
+use ministry_types::MinistryId;
+use ministry_types::kv::KvRead;
+use ministry_types::limits::CHUNK_BYTES;
+
+use crate::release::Release;
+use crate::{certificates, source};
+
+/// Lists what `rescue` restores.
+const CONTENTS: &str = r"
+    find . -mindepth 1 -type f,d,l -printf '%p %y %m %U:%G %l\n' | sort
+    find . -type f -print0 | sort -z | xargs -0 cksum";
+const ATTRIBUTES: &str = "
+    all() { find . -print0 | sort -z | xargs -0 \"$@\"; }
+    all stat -c '%n %i %f %u:%g %h %s %b %t:%T %.9X %.9Y %.9Z'
+    all getfattr -h -d -m - -e hex";
+const LISTINGS: [(&str, &str); 2] = [("attributes.txt", ATTRIBUTES), ("contents.txt", CONTENTS)];
+
+/// Gives this thread and its children a loopback interface and a host name of their own. The
+/// folders contain fixed addresses, and RocksDB writes the host name into its tables.
+fn isolate() {
+    // SAFETY: no memory is involved; threads may have different namespaces.
+    let unshared = unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWUTS) };
+    assert_eq!(unshared, 0, "new namespaces: {}", std::io::Error::last_os_error());
+    Program::script("ip link set lo up; hostname fixture").ok();
+}
+
+fn run(folder: &Path, script: &str) -> String {
+    Program::script(script).dir(folder).ok()
+}
+
+fn assert_listing(cluster: &Cluster, folder: &Path, (file, script): (&str, &str)) {
+    fs::write(cluster.top().join("found"), run(folder, script)).unwrap();
+    Program::new("diff").args([file, "found"]).dir(cluster.top()).ok();
+}
+
+fn assert_rescued(cluster: &Cluster, name: &str) {
+    let target = cluster.scratch().join(name);
+    let rescue = cluster.ministryd(&["rescue", "--to"]).arg(&target).arg("--from");
+    // Node 2 is the one that is behind.
+    rescue.args([cluster.data(2), cluster.data(0)]).ok();
+    assert_listing(cluster, &target, LISTINGS[1]);
+}
+
+fn check(release: &Release, name: &str, always_renew: bool) {
+    isolate();
+    let mut cluster = Cluster::bare();
+    release.unpack_into(name, cluster.top());
+    assert_rescued(&cluster, "before");
+
+    if always_renew || !certificates::are_fresh(cluster.top()) {
+        certificates::renew(cluster.top());
+    }
+    (0..3).for_each(|node| cluster.start_node(node));
+    cluster.wait_until_serving();
+    cluster.add_mount_with("noatime");
+    let mount = cluster.mount(0).to_owned();
+    LISTINGS.into_iter().for_each(|listing| assert_listing(&cluster, &mount, listing));
+    cluster.wait_until_healthy();
+
+    // The rescued tree on the local disk shows what the changes must give.
+    let changes = "
+        flock locked true
+        for folder in stopped-all part/stopped-two; do (
+            cd $folder
+            seq 3000 | tee -a chunked tree/small-9 tree/staged >new
+            truncate -s 7000 shortened
+            mv punched reserved
+            rm -r tree/deep
+            sync chunked tree/small-9 tree/staged new tree .
+        ) done";
+    run(&mount, changes);
+    let expected = run(&cluster.scratch().join("before"), &format!("{changes}\n{CONTENTS}"));
+    fs::write(cluster.top().join("contents.txt"), expected).unwrap();
+    assert_listing(&cluster, &mount, LISTINGS[1]);
+
+    let scrub = cluster.json(&["scrub", "--wait"]);
+    let nodes = scrub["nodes"].as_array().unwrap();
+    let sum = |field| nodes.iter().map(|node| node[field].as_u64().unwrap()).sum::<u64>();
+    assert!(sum("files") > 0 && sum("repaired_bytes") == 0 && sum("failed") == 0, "{scrub}");
+    // A node that cannot read its stores, or computes another state, would be healed by the others.
+    let events = cluster.json(&["events"]);
+    assert!(events["events"].as_array().unwrap().iter().all(|one| one["order"] != "diverged"));
+    assert!((0..3).all(|node| !cluster.data(node).join("damaged").exists()));
+    cluster.assert_all_run();
+    cluster.kill_all(true);
+    assert_rescued(&cluster, "after");
+}
+
+#[test]
+fn stopped_nodes_open_with_equal_contents() {
+    Release::all().for_each(|release| check(&release, "stopped", false));
+}
+
+/// Always renews the certificates, so that this works when the other test comes to need it.
+#[test]
+fn killed_nodes_open_with_equal_contents() {
+    Release::all().for_each(|release| check(&release, "killed", true));
+}
+
+/// What a data folder has of the ministries.
+#[derive(Debug, Default)]
+struct Survey {
+    last_indexes: Vec<u64>,
+    unapplied_journals: usize,
+    /// The kinds of records in the state, before and while the rest of the log is applied.
+    tags: BTreeSet<u8>,
+    authority: String,
+}
+
+fn survey(data: &Path) -> Survey {
+    let (copy, mut found) = (sandbox::folder(), Survey::default());
+    Program::new("cp").args(["-r", "log", "state"]).arg(copy.path()).dir(data).ok();
+    let log = RocksLog::open(&copy.path().join("log"), Fatal::new()).unwrap();
+    let kv = Arc::new(RocksKv::open(&copy.path().join("state")).unwrap());
+    found.authority = GovernmentMachine::open(kv.clone()).unwrap().government().authority().into();
+    let mut note_tags = || {
+        let mut note = |key: &[u8], _: &[u8]| {
+            found.tags.insert(key[8]);
+            ControlFlow::Continue(())
+        };
+        kv.scan(&1_u64.to_be_bytes(), &[0xff], &mut note).unwrap();
+    };
+    note_tags();
+    for ministry in [MinistryId(1), MinistryId(2)] {
+        let machine = NamespaceMachine::open(ministry, kv.clone()).unwrap();
+        let mut apply = |entries: Vec<Committed>| {
+            for entry in entries {
+                if let Body::Commands(commands) = &entry.body {
+                    found.unapplied_journals +=
+                        commands.iter().filter(|one| is_journal(one)).count();
+                }
+                machine.apply(vec![entry])?;
+                note_tags();
+            }
+            Ok(())
+        };
+        log.replay(ministry.group(), Some(machine.applied_index()), &mut apply).unwrap();
+        found.last_indexes.push(machine.applied_index().0);
+    }
+    found
+}
+
+fn is_journal(bytes: &[u8]) -> bool {
+    use ministry_namespace::Command;
+    matches!(Command::decode(bytes), Ok(Command::Journal { .. }))
+}
+
+/// Writes a tree into each ministry, and a piece into each chunk of the sparse file.
+fn fill(mount: &Path, name: &str, offset: u64) {
+    for folder in [mount.join(name), mount.join("part").join(name)] {
+        fs::create_dir(&folder).unwrap();
+        run(&folder, include_str!("folders.sh"));
+    }
+    let sparse = File::options().write(true).open(mount.join("sparse")).unwrap();
+    for chunk in 0..3 {
+        let piece = format!("{name} {chunk}\n").repeat(500);
+        sparse.write_all_at(piece.as_bytes(), chunk * CHUNK_BYTES + offset).unwrap();
+    }
+    run(mount, "find . -type f,d -exec sync {} +");
+}
+
+/// Starts programs that keep removed files open. One holds a lock, and the other waits for it.
+fn hold(cluster: &Cluster, spawner: &Spawner) -> [Process; 2] {
+    let script = "import fcntl, os, signal, tempfile\n\
+        orphan = tempfile.TemporaryFile(dir='.'); orphan.write(b'x' * 300000); os.fsync(orphan)\n\
+        locked = open('locked', 'r+'); fcntl.lockf(locked, fcntl.LOCK_EX); signal.pause()";
+    let programs = [(); 2].map(|()| {
+        let mut command = Command::new("python3");
+        command.args(["-c", script]).current_dir(cluster.mount(0));
+        spawner.start(command, &cluster.top().join("log/holders.log"))
+    });
+    wait::until_true(Duration::from_secs(30), "a program waits for the lock", || {
+        let leases = cluster.json(&["leases", "--fs-path", "/locked"]);
+        leases["locks"].as_array().unwrap().iter().any(|lock| lock["waiting"] == true)
+    });
+    programs
+}
+
+#[tokio::test]
+#[ignore = "for a new release"]
+async fn write_fixture() {
+    isolate();
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
+    let (spawner, mut missing) = (Spawner::new(), source::record_tags());
+    cluster.add_mount_with("noatime");
+    let mount = cluster.mount(0).to_owned();
+    run(&mount, "touch sparse locked; mkdir part; setfattr -n user.given -v away part");
+    cluster.json(&["ministry", "create", "--subtree", "/part", "--replicas", "3", "--wait"]);
+    for (name, offset) in [("stopped", 1_000), ("killed", 100_000)] {
+        let end = if name == "killed" { Cluster::kill_node } else { Cluster::stop_node };
+        if name == "killed" {
+            cluster.start_all();
+            cluster.add_mount_with("noatime");
+        }
+        cluster.wait_until_healthy();
+        fill(&mount, &format!("{name}-all"), offset);
+        cluster.json(&["scrub", "--wait"]);
+        end(&mut cluster, 2);
+        fill(&mount, &format!("{name}-two"), offset + 3_000);
+        let _programs = hold(&cluster, &spawner);
+        for (file, script) in LISTINGS {
+            fs::write(cluster.top().join(file), run(&mount, script)).unwrap();
+        }
+        (0..2).for_each(|node| end(&mut cluster, node));
+        cluster.kill_all(true);
+
+        let [ahead, behind] = [0, 2].map(|node| survey(&cluster.data(node)));
+        println!("{name}: logs end at {:?} and {:?}", ahead.last_indexes, behind.last_indexes);
+        assert!(ahead.last_indexes.iter().zip(&behind.last_indexes).all(|(a, b)| a > b));
+        assert!(name == "stopped" || ahead.unapplied_journals > 0);
+        missing.retain(|(tag, _)| !ahead.tags.contains(tag));
+        fs::write(cluster.top().join(certificates::AUTHORITY), ahead.authority).unwrap();
+        let [(attributes, _), (contents, _)] = LISTINGS;
+        let members = ["nodes", "clients", "admin", certificates::AUTHORITY, attributes, contents];
+        Release::next().pack(name, cluster.top(), &members);
+    }
+    assert_eq!(missing, [], "records that no folder has");
+}

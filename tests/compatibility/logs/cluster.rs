@@ -1,0 +1,91 @@
+//! Random cluster logs, in which each kind of order succeeds.
+
+use std::collections::HashSet;
+use std::mem::discriminant;
+
+use ministry_roles::government::{Government, Order, OrderReply, Proposal};
+use ministry_types::limits::PLACEMENT_GROUPS;
+use ministry_types::pools::Replication;
+use ministry_types::{GroupId, Incarnation, InodeId, LogIndex, NodeId};
+
+use super::Log;
+use crate::arbitrary::Arbitrary;
+
+const LOGS: u64 = 3;
+const ENTRIES: u64 = 400;
+const NODES: u8 = 8;
+
+fn node(number: u8) -> NodeId {
+    NodeId([number; 32])
+}
+
+/// Leaves some nodes without data, so that they can be removed.
+fn placement() -> Vec<Vec<(NodeId, Incarnation)>> {
+    let members = |pg| (pg..pg + 3).map(|at| (node(at % 4), Incarnation(1))).collect();
+    (0..PLACEMENT_GROUPS as u8).map(members).collect()
+}
+
+/// Meets the preconditions that random values would rarely meet.
+fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
+    match order {
+        Order::SetPlacement { groups } if state.pgs().groups.is_empty() => *groups = placement(),
+        Order::SetPlacement { groups } => groups.clear(),
+        Order::CreateMinistry { ministry, root, .. } => {
+            *ministry = state.next_ministry();
+            *root = InodeId(ministry.0);
+        }
+        Order::CreateMinistryWithPool { ministry, pool, .. } => {
+            (*ministry, pool.groups) = (state.next_ministry(), placement());
+        }
+        Order::Appoint { ministry, minister, succeeds } if !source.one_in(4) => {
+            let Some(known) = state.ministries().get(ministry) else { return };
+            (*minister, *succeeds) = (*known.members.last().unwrap_or(minister), known.epoch);
+        }
+        Order::ChangeGroups { changes, .. } => {
+            for change in changes {
+                let Some(group) = state.pgs().get(change.pg) else { continue };
+                (change.from, change.members) = (group.epoch, group.members.clone());
+                change.members.retain(|node| !state.is_revoked(*node));
+                change.in_sync = change.members.iter().map(|node| (*node, source.any())).collect();
+                change.in_sync.retain(|_, _| !source.one_in(3));
+                change.master = *change.in_sync.keys().next().unwrap_or(&group.master);
+            }
+        }
+        _ => {}
+    }
+}
+
+pub(super) fn generate() -> Vec<Log> {
+    let mut source = Arbitrary::new(1, 2);
+    source.pool("NodeId", (0..NODES).map(node));
+    source.pool("StoresId", [[5; 16]]);
+    source.pool("InodeId", 2..100);
+    source.pool("identity", [node(3).to_string(), "a".repeat(32), "b".repeat(32)]);
+    source.pool("replication", [Replication::default(), Replication { min: 3, max: 5 }]);
+    let (mut logs, mut tried, mut done) = (Vec::new(), HashSet::new(), HashSet::new());
+    for _ in 0..LOGS {
+        let (mut log, mut state) = (Log::new(GroupId::CLUSTER), Government::default());
+        for index in 1..=ENTRIES {
+            source.pool("time", [index << 30]);
+            source.pool("expires", [(index + 40) << 30]);
+            source.pool("MinistryId", state.ministries().keys().chain([&state.next_ministry()]));
+            let mut proposal: Proposal = source.any();
+            if index == 1 {
+                proposal.order = source.such_that(|order| matches!(order, Order::Found { .. }));
+            } else if index - 2 < NODES.into() {
+                let node = node(index as u8 - 2);
+                proposal.order = Order::Register { node, profile: source.any() };
+            }
+            adapt(&mut proposal.order, &state, &mut source);
+            log.apply(&proposal.encode());
+            tried.insert(discriminant(&proposal.order));
+            if !matches!(state.apply(LogIndex(index), &proposal).0, OrderReply::Refused(_)) {
+                done.insert(discriminant(&proposal.order));
+            }
+        }
+        logs.push(log);
+    }
+    assert_eq!(source.chosen, source.offered);
+    assert_eq!(done, tried, "a kind of order never succeeds");
+    logs
+}

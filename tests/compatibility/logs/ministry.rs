@@ -1,0 +1,303 @@
+//! Random logs of a ministry. Values come from small pools, so that commands meet each other.
+
+use ministry_namespace::{Command, CommandReply, Namespace, Overlay, announcement};
+use ministry_types::kv::MemoryKv;
+use ministry_types::limits::CHUNK_BYTES;
+use ministry_types::locks::LockRange;
+use ministry_types::operations::{JournalStep, LockWait, Operation, Outcome};
+use ministry_types::{
+    Attributes, Caller, Epoch, FileKind, GroupId, InodeId, MinistryId, SessionId, Timestamp,
+};
+
+use super::Log;
+use crate::arbitrary::Arbitrary;
+
+const ENTRIES: usize = 1000;
+const SESSIONS: [SessionId; 3] = [SessionId([1; 16]), SessionId([2; 16]), SessionId([3; 16])];
+/// Operations by [`Operation::word`]. A run of one theme reaches deeper states than a mix.
+const THEMES: [&[&str]; 6] = [
+    &["create", "rmdir"],
+    &["create", "put", "link", "unlink", "rmdir", "rename"],
+    &["setattr", "setxattr", "removexattr", "access", "create"],
+    &["write_inline", "move_out", "report_write", "extend", "space_inline", "setattr"],
+    &["lock"],
+    &["lock", "unlock", "cancel_lock", "insist_lock", "lease_locks", "return_locks"],
+];
+const XATTRS: [&str; 6] = [
+    "user.a",
+    "user.ministry.dirsync",
+    "trusted.b",
+    "security.capability",
+    "system.posix_acl_access",
+    "system.posix_acl_default",
+];
+
+/// Returns an ACL with every kind of entry, in the format of Linux.
+fn acl() -> Vec<u8> {
+    let entries = [(1, 7, !0), (2, 6, 1), (4, 5, !0), (8, 3, 2), (16, 7, !0), (32, 1, !0)];
+    let words = entries.into_iter().flat_map(|(tag, rights, id)| [tag | (rights << 16), id]);
+    [2].into_iter().chain(words).flat_map(u32::to_le_bytes).collect()
+}
+
+fn source(seed: u64) -> Arbitrary {
+    let mut source = Arbitrary::new(seed, 2);
+    let user = |uid| Caller { uid, gid: uid, groups: vec![2] };
+    source.pool("caller", [0, 0, 0, 1, 2].map(user));
+    source.pool("SessionId", SESSIONS);
+    source.pool("ClientId", [[4; 16]]);
+    source.pool("MinistryId", [2]);
+    source.pool("id", [77]);
+    for field in ["name", "new_name"] {
+        source.pool(field, [b"a", b"b", b"c", b"d", b"e", b"f"]);
+    }
+    for field in ["SetXattr.name", "RemoveXattr.name"] {
+        source.pool(field, XATTRS.map(str::as_bytes));
+    }
+    source.pool("value", [b"1".to_vec(), acl()]);
+    source.pool("permissions", [0o777, 0o777, 0o640, 0o1777, 0o6775]);
+    source.pool("SetAttributes.permissions", [None, None, None, Some(0o6777), Some(0o750)]);
+    source.pool("SetAttributes.size", [None, None, None, Some(0), Some(90), Some(1 << 27)]);
+    source.pool("umask", [0, 0o027]);
+    source.pool("offset", [0, 0, 3, 4090]);
+    for field in ["length", "Extend.size", "end"] {
+        source.pool(field, [10, 4096, 5000, 3 * CHUNK_BYTES]);
+    }
+    source.pool("WriteStaged.data", ["staged".repeat(700)]);
+    source.pool("chunk_bytes", [CHUNK_BYTES]);
+    source.pool("allocated", [vec![], vec![(0, 4096)], vec![(0, 8192), (2, 4096)]]);
+    let ranges = [(0, 9), (5, 20), (0, LockRange::LAST), (0, LockRange::LAST)];
+    source.pool("range", ranges.map(|(first, last)| LockRange { first, last }));
+    source.pool("LockOwner.kind", ["Posix", "Posix", "Flock"]);
+    source
+}
+
+struct Generator {
+    source: Arbitrary,
+    rules: Namespace,
+    log: Log,
+    /// The log of the ministry that adopts directories.
+    other: Log,
+    epoch: Epoch,
+    now: i64,
+    inodes: Vec<InodeId>,
+}
+
+impl Generator {
+    fn attributes(&self, inode: InodeId) -> Option<Attributes> {
+        self.rules.attributes(&*self.log.kv, inode).unwrap()
+    }
+
+    fn apply(&mut self, command: &Command) -> CommandReply {
+        let reply = CommandReply::decode(&self.log.apply(&command.encode())).unwrap();
+        if let CommandReply::Change(Ok(Outcome::Attributes(of))) = &reply
+            && !self.inodes.contains(&of.inode)
+        {
+            self.inodes.push(of.inode);
+        }
+        self.now += 1 << 28;
+        // Clocks also go back.
+        self.source.pool("Timestamp", [self.now, self.now + 5, self.now - (1 << 32)]);
+        self.source.pool("Epoch", [self.epoch]);
+        self.source.pool("sequence", [self.log.lines.len()]);
+        reply
+    }
+
+    /// Directs operations at the newest objects.
+    fn focus(&mut self) {
+        let newest = self.inodes.iter().rev().filter_map(|inode| self.attributes(*inode));
+        let (mut directories, mut files): (Vec<_>, Vec<_>) =
+            newest.partition(|of| of.kind == FileKind::Directory);
+        directories.truncate(3);
+        files.retain(|of| of.kind == FileKind::Regular);
+        let inodes = files.iter().take(2).chain(&directories[..1]).map(|of| of.inode);
+        self.source.pool("InodeId", inodes.chain(self.inodes.last().copied()));
+        for field in ["parent", "new_parent"] {
+            self.source.pool(field, directories.iter().map(|of| of.inode));
+        }
+    }
+
+    /// Returns an operation that usually meets its preconditions.
+    fn operation(&mut self, fits: impl Fn(&Operation) -> bool) -> Operation {
+        let mut operation = self.source.such_that(fits);
+        let known = self.attributes(operation.routing_inode());
+        match (&mut operation, known) {
+            _ if self.source.one_in(8) => {}
+            (Operation::Create { kind, target, .. }, _) => {
+                if self.source.one_in(3) {
+                    *kind = FileKind::Directory;
+                }
+                *target = if *kind == FileKind::Symlink { b"target".into() } else { Vec::new() };
+            }
+            (Operation::Lock { wait: LockWait::Yes { request, .. }, .. }, _) => {
+                *request = self.log.lines.len() as u64;
+                self.source.pool("request", [*request]);
+            }
+            (Operation::MoveOut { mtime, ctime, .. }, Some(of)) => {
+                (*mtime, *ctime) = (of.mtime, of.ctime);
+            }
+            (Operation::ReportWrite { truncate_sequence, .. }, Some(of)) => {
+                *truncate_sequence = of.layout.truncate_sequence();
+            }
+            _ => {}
+        }
+        operation
+    }
+
+    fn change(&mut self, fits: impl Fn(&Operation) -> bool) -> Command {
+        let mut command = self.source.such_that(|one| matches!(one, Command::Change { .. }));
+        if let Command::Change { operation, .. } = &mut command {
+            *operation = self.operation(fits);
+        }
+        command
+    }
+
+    fn as_root(&mut self, session: SessionId, operation: Operation) -> Option<Outcome> {
+        let (epoch, sequence) = (self.epoch, self.log.lines.len() as u64);
+        let (caller, time) = (Caller::root(), Timestamp(self.now));
+        let change = Command::Change { epoch, session, slot: 0, sequence, caller, time, operation };
+        let CommandReply::Change(result) = self.apply(&change) else { return None };
+        result.ok()
+    }
+
+    /// Rehearses changes in a new directory, as a client does.
+    fn journal(&mut self, session: SessionId) -> Option<Vec<JournalStep>> {
+        let create = Operation::Create {
+            parent: InodeId::ROOT,
+            name: format!("own-{}", self.log.lines.len()).into(),
+            kind: FileKind::Directory,
+            permissions: 0o777,
+            umask: 0,
+            device: 0,
+            target: Vec::new(),
+        };
+        let Outcome::Attributes(own) = self.as_root(session, create)? else { return None };
+        let reserve = Operation::ReserveNumbers { inode: own.inode };
+        let Outcome::Numbers { first, end } = self.as_root(session, reserve)? else { return None };
+        let record = self.rules.new_directory(&*self.log.kv, session, own.inode).unwrap()?;
+        let empty = MemoryKv::default();
+        let mut copy = Overlay::new(&empty);
+        self.rules.begin_copy(&mut copy, session);
+        self.rules.add_numbers(&mut copy, first, end);
+        self.rules.add_directory(&mut copy, own.inode, record);
+        for name in ["InodeId", "parent", "new_parent"] {
+            self.source.pool(name, [own.inode]);
+        }
+        let words = [THEMES[1], THEMES[2], &["write_inline", "write_stored", "write_staged"]];
+        let mut steps = vec![announcement(first, Timestamp(self.now))];
+        for _ in 0..40 {
+            let operation = self.operation(|one| words.concat().contains(&one.word()));
+            let (caller, time) = (Caller::root(), self.source.any());
+            let rehearsed = self.rules.rehearse(&mut copy, session, &caller, time, &operation);
+            let Some(step) = rehearsed.unwrap().ok().and_then(|done| done.step) else { continue };
+            if let Some(inode) = step.number {
+                self.source.pool("InodeId", [inode]);
+                self.inodes.push(inode);
+            }
+            steps.push(step);
+        }
+        steps.last_mut()?.digest += u64::from(self.source.one_in(8));
+        Some(steps)
+    }
+
+    /// Returns any command, in a form that a minister could log.
+    fn command(&mut self) -> Command {
+        let mut command = self.source.any();
+        match &mut command {
+            Command::Reign { epoch, .. } if self.source.one_in(2) => {
+                self.epoch = self.epoch.next();
+                *epoch = self.epoch;
+            }
+            Command::AddRanges { ranges, .. } => {
+                let first = (self.log.lines.len() as u64) << 40;
+                *ranges = vec![(InodeId(first), InodeId(first + (1 << 40)))];
+            }
+            Command::TruncatesDone { done, .. } => {
+                for (inode, mark) in done {
+                    *mark = self.attributes(*inode).map_or(0, |of| of.layout.truncate_sequence());
+                }
+            }
+            Command::PurgesDone { inodes, .. } => {
+                let pending = self.rules.pending_purges(&*self.log.kv, 1).unwrap();
+                inodes.extend(pending.iter().map(|purge| purge.inode));
+            }
+            Command::Settle { unlogged, then, .. } => {
+                *then = then.as_ref().map(|_| Box::new(self.change(|_| true)));
+                for one in unlogged {
+                    let file = self.attributes(one.inode).filter(|of| of.kind == FileKind::Regular);
+                    one.written = one.written.take().zip(file).map(|(mut written, of)| {
+                        written.size = if of.layout.is_chunked() { of.size + 9 } else { 7 };
+                        written.content = (!of.layout.is_chunked()).then(|| "settled".into());
+                        written.allocated_bytes = of.allocated_bytes;
+                        written.allocations.clear();
+                        written
+                    });
+                }
+            }
+            Command::WriteAgain { operation, .. } => {
+                *operation = self.operation(Operation::may_stay_unlogged);
+            }
+            Command::WithoutRoom { change, .. } => **change = self.change(Operation::may_add),
+            Command::Traced { command, .. } => **command = self.change(|_| true),
+            Command::Journal { steps, .. } => steps.clear(),
+            _ => {}
+        }
+        command
+    }
+
+    fn round(&mut self) {
+        let (epoch, session, client) = (self.epoch, self.source.any(), self.source.any());
+        for session in SESSIONS {
+            self.apply(&Command::OpenSession { epoch, session, client });
+        }
+        if !self.source.one_in(4) {
+            self.apply(&Command::CatchUp { epoch, session });
+        }
+        if let Some(steps) = self.journal(session) {
+            let sequence = self.log.lines.len() as u64;
+            self.apply(&Command::Journal { epoch, session, slot: 1, sequence, steps });
+        }
+        for theme in THEMES {
+            for _ in 0..14 {
+                self.focus();
+                let is_free = self.source.one_in(5);
+                let change = self.change(|one| is_free || theme.contains(&one.word()));
+                self.apply(&change);
+                if self.source.one_in(4) {
+                    let command = self.command();
+                    if let CommandReply::GivenAway(Ok(record)) = self.apply(&command) {
+                        let adopt = Command::Adopt { epoch: Epoch(0), record, generation: 2 };
+                        self.other.apply(&adopt.encode());
+                    }
+                }
+                // A client repeats its request.
+                if self.source.one_in(25) {
+                    self.apply(&change);
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn generate(seed: u64) -> [Log; 2] {
+    let (epoch, time) = (Epoch(1), Timestamp(1 << 60));
+    let mut generator = Generator {
+        source: source(seed),
+        rules: Namespace::new(1, MinistryId::ROOT),
+        log: Log::new(GroupId(1)),
+        other: Log::new(GroupId(2)),
+        epoch,
+        now: time.0,
+        inodes: vec![InodeId::ROOT],
+    };
+    let node = generator.source.any();
+    generator.other.apply(&Command::barrier(Epoch(0)).encode());
+    generator.apply(&Command::Reign { epoch, node, time });
+    generator.apply(&Command::Found { epoch, time });
+    generator.apply(&Command::AddRanges { epoch, ranges: vec![(InodeId(1), InodeId(1 << 40))] });
+    while generator.log.lines.len() < ENTRIES {
+        generator.round();
+    }
+    // A replay compares the last state with the snapshot, so its records count as covered.
+    generator.other.digest();
+    [generator.log, generator.other]
+}

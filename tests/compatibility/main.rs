@@ -1,0 +1,28 @@
+//! This build against the fixtures that each release has written.
+//!
+//! | module | what stays |
+//! |---|---|
+//! | `folders` | data folders of stopped and of killed nodes open with equal contents |
+//! | `declarations` | stored types only gain variants at their end; JSON only gains fields |
+//! | `encodings` | the bytes of each variant of the public stored types |
+//! | `logs` | replies, records and snapshots that long command logs produce |
+//! | `chunk_store` | the files of the chunk store |
+//! | `interfaces` | commands, flags, mount options, settings, JSON, metrics, routes |
+//! | `api`, `api_types` | a program for the promised Rust API; only add to it |
+//!
+//! A failure means that this build breaks a release: change the build, never a fixture.
+//! `tests/compatibility/write` creates the fixtures of a new release with the ignored tests
+//! `write_fixture`.
+
+mod api;
+mod api_types;
+mod arbitrary;
+mod certificates;
+mod chunk_store;
+mod declarations;
+mod encodings;
+mod folders;
+mod interfaces;
+mod logs;
+mod release;
+mod source;

@@ -1,0 +1,90 @@
+//! The releases and their folders of fixtures.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use data_encoding::HEXLOWER;
+use ministry_tests::{Program, sandbox};
+use ring::digest::{SHA256, digest};
+use tempfile::TempDir;
+
+/// Each release with the SHA-256 of its file `SHA256SUMS`.
+const RELEASES: &[(&str, &str)] =
+    &[("0ce3b96", "3158d744924bef0c50fa6e4ee86f82b4d0b46f320e10d3e2f50c744a4a74dc99")];
+const BYTES_MAX: u64 = 2 << 20;
+
+/// The fixtures of one release.
+pub struct Release {
+    folder: PathBuf,
+}
+
+impl Release {
+    fn named(name: &str) -> Release {
+        Release { folder: Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility").join(name) }
+    }
+
+    pub fn all() -> impl Iterator<Item = Release> {
+        RELEASES.iter().map(|(name, _)| {
+            println!("release {name}; repeat with: tests/run compatibility");
+            Release::named(name)
+        })
+    }
+
+    /// Returns the release whose fixtures are being written.
+    pub fn next() -> Release {
+        Release::named(&std::env::var("MINISTRY_RELEASE").expect("run tests/compatibility/write"))
+    }
+
+    pub fn path(&self, file: &str) -> PathBuf {
+        self.folder.join(file)
+    }
+
+    pub fn write_lines(&self, file: &str, lines: &BTreeSet<String>) {
+        let text: String = lines.iter().flat_map(|line| [line, "\n"]).collect();
+        fs::write(self.path(file), text).unwrap();
+    }
+
+    /// Panics unless each line of a fixture is among `present`.
+    pub fn assert_kept(&self, file: &str, present: &BTreeSet<String>) {
+        let text = fs::read_to_string(self.path(file)).unwrap();
+        let lost: Vec<&str> = text.lines().filter(|line| !present.contains(*line)).collect();
+        assert!(lost.is_empty(), "{file}: changed or removed:\n{}", lost.join("\n"));
+    }
+
+    pub fn pack(&self, name: &str, folder: &Path, members: &[&str]) {
+        // RocksDB's diagnostic logs describe the machine.
+        Program::new("tar")
+            .args(["--sparse", "--numeric-owner", "--sort=name", "--exclude=LOG*", "-cJf"])
+            .arg(self.path(&format!("{name}.tar.xz")))
+            .args(members)
+            .dir(folder)
+            .ok();
+    }
+
+    pub fn unpack_into(&self, name: &str, folder: &Path) {
+        Program::new("tar").arg("-xJf").arg(self.path(&format!("{name}.tar.xz"))).dir(folder).ok();
+    }
+
+    pub fn unpack(&self, name: &str) -> TempDir {
+        let folder = sandbox::folder();
+        self.unpack_into(name, folder.path());
+        folder
+    }
+}
+
+pub fn sha256(bytes: &[u8]) -> String {
+    HEXLOWER.encode(digest(&SHA256, bytes).as_ref())
+}
+
+#[test]
+fn fixtures_are_unchanged_and_small() {
+    for (name, checksum) in RELEASES {
+        let release = Release::named(name);
+        assert_eq!(sha256(&fs::read(release.path("SHA256SUMS")).unwrap()), *checksum, "{name}");
+        Program::new("sha256sum").args(["--check", "SHA256SUMS"]).dir(&release.folder).ok();
+        let files = fs::read_dir(&release.folder).unwrap();
+        let bytes: u64 = files.map(|file| file.unwrap().metadata().unwrap().len()).sum();
+        assert!(bytes < BYTES_MAX, "{name} has {bytes} bytes");
+    }
+}

@@ -1,0 +1,34 @@
+//! The source of the product, for what no public interface shows.
+
+use std::fs;
+use std::path::Path;
+
+use ministry_tests::Program;
+
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+/// Returns the code below a path, without tests and lines of comments.
+pub fn code(path: &str) -> String {
+    let find = Program::new("find").args([path, "-name", "*.rs", "-not", "-path", "*/tests*"]);
+    let mut code = String::new();
+    for file in find.dir(root()).ok().lines() {
+        let text = fs::read_to_string(root().join(file)).unwrap();
+        let lines = text.lines().take_while(|line| *line != "mod tests {");
+        let lines = lines.filter(|line| !line.trim_start().starts_with("//"));
+        code.extend(lines.flat_map(|line| [line, "\n"]));
+    }
+    code
+}
+
+/// Returns the tag of each kind of record in the state of a ministry, with its name.
+pub fn record_tags() -> Vec<(u8, String)> {
+    let tag = |line: &str| {
+        let (name, number) = line.strip_prefix("const ")?.split_once(": u8 = 0x")?;
+        Some((u8::from_str_radix(number.strip_suffix(';')?, 16).ok()?, name.to_owned()))
+    };
+    let tags: Vec<_> = code("src/namespace/src/keys.rs").lines().filter_map(tag).collect();
+    assert!(!tags.is_empty(), "the tags have moved");
+    tags
+}
