@@ -1,4 +1,5 @@
-//! Has the data connections of silent clients closed, so that their delayed writes have no effect (decision 0034).
+//! Has the data connections of silent clients closed, so that their delayed writes have no effect.
+//! See `docs/design/leases.md`.
 //!
 //! A minister calls [`everywhere`] where it does not know the files to fence. It asks each node itself. The nodes that
 //! answer pass the request on to the others.

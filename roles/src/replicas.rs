@@ -222,8 +222,8 @@ impl Replicas {
             Handover::Give { from, .. } => *from,
             Handover::Take { to, .. } => *to,
         };
-        match self.get(id) {
-            Some(replica) => replica.hand_over(step).await,
+        match self.get(id).and_then(|replica| replica.minister()) {
+            Some(minister) => minister.hand_over(step).await,
             None => Err(NodeRefusal::NotServing(id)),
         }
     }

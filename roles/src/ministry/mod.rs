@@ -4,6 +4,15 @@
 //! node ([`Replica::campaign`]), and serves clients only after the first entry of its reign is
 //! applied locally. A clerk only follows the log; it does not serve reads yet.
 //!
+//! A folder uses only those listed before it:
+//!
+//! | folder | content |
+//! |---|---|
+//! | `member` | what minister and clerks have: the state machine and the log |
+//! | `minister/state` | the tables that end with a reign |
+//! | `minister` | `Minister`, which owns them; its methods handle the requests |
+//! | `replica` | the election, which publishes a `Minister`; periodic tasks; reports |
+//!
 //! # Invariants
 //!
 //! Replies are given only under the newest reign that a majority knows. Every change is logged with
@@ -14,29 +23,10 @@
 //! A replica that loses leadership rejects requests with the epoch that it knows. Clients retry at
 //! the next minister with the same request identity.
 
-mod append_turns;
-mod appends;
-mod changes;
-mod chunk_cleanup;
-mod clerk_lag;
-mod digests;
-mod election;
-mod lease_requests;
-mod leases;
-mod lock_waits;
-mod locks;
-mod maintenance;
-mod own_requests;
-mod queries;
-mod reclaim;
+mod member;
+mod minister;
 mod replica;
-mod sessions;
-mod state_machine;
-mod truncations;
-mod unlogged;
-mod write_rights;
-mod writers;
-mod writes;
 
-pub use replica::{Replica, ReplicaContext};
-pub use state_machine::NamespaceMachine;
+pub use member::{NamespaceMachine, ReplicaContext};
+pub(crate) use minister::Minister;
+pub use replica::Replica;

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use crate::activity::Activity;
 use crate::client_reports::ClientReports;
 use crate::cluster_log::ClusterLog;
-use crate::ministry::Replica;
+use crate::ministry::{Minister, Replica};
 use crate::replicas::Replicas;
 use crate::reporter::KnownUsage;
 use crate::services::admission::{Admission, Admitted, Cost};
@@ -75,14 +75,9 @@ impl MinistryService {
         })
     }
 
-    /// Returns the replica of a ministry. Waits a moment if it is about to become minister.
-    async fn replica(&self, ministry: MinistryId) -> Result<Arc<Replica>, Refusal> {
-        let replica = self.find(ministry)?;
-        if replica.serves().is_none() {
-            // Boxed, because the future of each request contains this one.
-            Box::pin(replica.await_reign()).await;
-        }
-        Ok(replica)
+    /// Returns the minister of a ministry. Waits a moment if this node is about to become that.
+    async fn minister(&self, ministry: MinistryId) -> Result<Arc<Minister>, Refusal> {
+        self.find(ministry)?.await_minister().await
     }
 
     /// Admits a request when the minister serves its session.
@@ -90,15 +85,20 @@ impl MinistryService {
         &self,
         (ministry, session): (MinistryId, SessionId),
         cost: Cost,
-    ) -> Result<(Arc<Replica>, Admitted), Refusal> {
+    ) -> Result<(Arc<Minister>, Admitted), Refusal> {
         let replica = self.find(ministry)?;
-        if !replica.is_open() {
-            let _room = self.shared.waiting.admit(cost.bytes)?;
-            Box::pin(replica.await_open(session, self.client())).await?;
-        }
+        let minister = match replica.minister().filter(|minister| minister.is_open()) {
+            Some(minister) => minister,
+            None => {
+                let _room = self.shared.waiting.admit(cost.bytes)?;
+                let minister = replica.await_minister().await?;
+                Box::pin(minister.serving_for(session, self.client())).await?;
+                minister
+            }
+        };
         let room = self.shared.admission.admit_in_time(cost, self.shared.slices.delay());
-        let room = room.inspect_err(|_| replica.note_refused(session, self.client()))?;
-        Ok((replica, room))
+        let room = room.inspect_err(|_| minister.note_refused(session, self.client()))?;
+        Ok((minister, room))
     }
 }
 
@@ -158,7 +158,7 @@ impl Ministry for MinistryService {
         ministry: MinistryId,
         session: SessionId,
     ) -> Result<KeepAliveReply, Refusal> {
-        self.replica(ministry).await?.open_session(session, self.client()).await
+        self.minister(ministry).await?.open_session(session, self.client()).await
     }
 
     async fn close_session(
@@ -167,7 +167,7 @@ impl Ministry for MinistryService {
         ministry: MinistryId,
         session: SessionId,
     ) -> Result<(), Refusal> {
-        self.replica(ministry).await?.close_session(session, self.client()).await
+        self.minister(ministry).await?.close_session(session, self.client()).await
     }
 
     async fn keep_alive(
@@ -175,18 +175,19 @@ impl Ministry for MinistryService {
         _: Context,
         request: KeepAliveRequest,
     ) -> Result<KeepAliveReply, Refusal> {
-        self.replica(request.ministry).await?.keep_alive(request, self.client()).await
+        self.minister(request.ministry).await?.keep_alive(request, self.client()).await
     }
 
     async fn change(self, _: Context, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
         let operation = request.operation.word();
         let served = Box::pin(async {
             let cost = Cost::of_change(&request.operation);
-            let (replica, _room) = self.admit((request.ministry, request.id.session), cost).await?;
+            let (minister, _room) =
+                self.admit((request.ministry, request.id.session), cost).await?;
             self.activity.count(request.caller.uid, request.operation.routing_inode(), |load| {
                 load.changes += 1
             });
-            replica.change(request, self.client()).await
+            minister.change(request, self.client()).await
         });
         counted(operation, |reply| reply.result.is_err(), served).await
     }
@@ -200,7 +201,7 @@ impl Ministry for MinistryService {
                     load.changes += 1
                 });
             }
-            self.replica(request.ministry).await?.journal(request, self.client()).await
+            self.minister(request.ministry).await?.journal(request, self.client()).await
         });
         counted("journal", |reply| reply.error.is_some(), served).await
     }
@@ -209,10 +210,10 @@ impl Ministry for MinistryService {
         let operation = request.query.word();
         let served = Box::pin(async {
             let cost = Cost::of_query(&request.query);
-            let (replica, _room) = self.admit((request.ministry, request.session), cost).await?;
+            let (minister, _room) = self.admit((request.ministry, request.session), cost).await?;
             self.activity
                 .count(request.caller.uid, request.query.routing_inode(), |load| load.queries += 1);
-            replica.query(request, self.client()).await
+            minister.query(request, self.client()).await
         });
         counted(operation, |reply| reply.result.is_err(), served).await
     }
@@ -222,7 +223,7 @@ impl Ministry for MinistryService {
     }
 
     async fn reclaim(self, _: Context, request: ReclaimRequest) -> Result<ReclaimReply, Refusal> {
-        self.replica(request.ministry).await?.reclaim(request, self.client()).await
+        self.minister(request.ministry).await?.reclaim(request, self.client()).await
     }
 
     async fn append_turn(
@@ -232,7 +233,7 @@ impl Ministry for MinistryService {
         session: SessionId,
         inode: InodeId,
     ) -> Result<Result<AppendTurn, FsError>, Refusal> {
-        self.replica(ministry).await?.append_turn(session, inode, self.client()).await
+        self.minister(ministry).await?.append_turn(session, inode, self.client()).await
     }
 
     async fn end_turn(
@@ -243,11 +244,11 @@ impl Ministry for MinistryService {
         inode: InodeId,
         turn: u64,
     ) -> Result<(), Refusal> {
-        self.replica(ministry).await?.end_turn(session, inode, turn, self.client()).await
+        self.minister(ministry).await?.end_turn(session, inode, turn, self.client()).await
     }
 
     async fn own(self, _: Context, request: OwnRequest) -> Result<OwnReply, Refusal> {
-        self.replica(request.ministry).await?.own(request, self.client()).await
+        self.minister(request.ministry).await?.own(request, self.client()).await
     }
 
     async fn write_rights(
@@ -255,11 +256,11 @@ impl Ministry for MinistryService {
         _: Context,
         request: WriteRightsRequest,
     ) -> Result<WriteRightsReply, Refusal> {
-        self.replica(request.ministry).await?.write_rights(request, self.client()).await
+        self.minister(request.ministry).await?.write_rights(request, self.client()).await
     }
 
     async fn recalls(self, _: Context, request: RecallsRequest) -> Result<RecallsReply, Refusal> {
-        self.replica(request.ministry).await?.recalls(request, self.client()).await
+        self.minister(request.ministry).await?.recalls(request, self.client()).await
     }
 
     async fn leases(
@@ -267,7 +268,7 @@ impl Ministry for MinistryService {
         _: Context,
         request: LeasesRequest,
     ) -> Result<Option<ObjectLeases>, Refusal> {
-        self.replica(request.ministry).await?.leases(request, self.client()).await
+        self.minister(request.ministry).await?.leases(request, self.client()).await
     }
 
     async fn await_lock(
@@ -275,6 +276,6 @@ impl Ministry for MinistryService {
         _: Context,
         request: AwaitLockRequest,
     ) -> Result<LockProgress, Refusal> {
-        self.replica(request.ministry).await?.await_lock(request, self.client()).await
+        self.minister(request.ministry).await?.await_lock(request, self.client()).await
     }
 }

@@ -4,7 +4,7 @@
 //! as a large inline file ([`Operation::WriteStaged`]). Before the client sends such a step, it announces the file
 //! ([`Operation::AnnounceStaged`]) and writes the content to storage. Then it replaces each step by one without data
 //! ([`Operation::WriteStored`]). If storage does not accept the content, it sends the steps as they are, and the
-//! ministry gets a large inline file. See decision 0029.
+//! ministry gets a large inline file. See `docs/design/leases.md`.
 //!
 //! # Invariants
 //!

@@ -8,45 +8,43 @@ use bytes::Bytes;
 use ministry_namespace::{Covered, QueryRefusal, Recorder, Unlogged, UnloggedView};
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::leases::LeasedRecords;
-use ministry_types::limits::LISTING_ENTRIES_MAX;
-use ministry_types::operations::{AccessTimes, Answer, Query};
-use ministry_types::{Caller, ClientId, FileKind, InodeId, LogIndex, SessionId};
+use ministry_types::operations::{Answer, Query};
+use ministry_types::{ClientId, FileKind, InodeId, LogIndex, SessionId};
 use ministry_wire::minister::{Leases, QueryReply, QueryRequest, Refusal};
-use ministry_wire::node::DirectoryPage;
 use tokio::time::Instant;
 
-use super::leases::{Asker, Change};
-use super::replica::{ReignState, Replica};
+use super::Minister;
+use super::state::leases::{Asker, Change};
 
 /// The answer to a query, with what it depends on.
 struct RecordedAnswer {
     answer: Result<Answer, QueryRefusal>,
     /// The records that were read for it.
     read: LeasedRecords,
-    /// See [`Replica::directories_of_new_file`].
+    /// See [`Minister::directories_of_new_file`].
     directories: Vec<InodeId>,
     /// The files of which it shows unlogged writes of other clients.
     shown: BTreeSet<InodeId>,
 }
 
-impl Replica {
+impl Minister {
     /// Serves a linearizable query, by the leader lease or a majority.
     pub async fn query(
         &self,
         request: QueryRequest,
         client: ClientId,
     ) -> Result<QueryReply, Refusal> {
-        let (epoch, reign_state) = self.serving_for(request.session, client).await?;
-        self.check_ownership(request.query.routing_inode())?;
+        self.serving_for(request.session, client).await?;
+        self.member.check_ownership(request.query.routing_inode())?;
         let started = Instant::now();
         if let Query::TestLock { inode, .. } = request.query {
-            self.recall_locks(&reign_state, request.session, inode).await?;
+            self.recall_locks(request.session, inode).await?;
         }
         let asker = request.cache.map(|cache| Asker { session: request.session, cache });
         // Granted before the answer, which then logs all writes that others have made to these bytes.
         let regions = match (&request.query, asker, &request.region) {
             (Query::Read { inode, .. }, Some(asker), Some(bytes)) => {
-                reign_state.leases.grant_region(asker, *inode, bytes, &reign_state.writers)
+                self.state.leases.grant_region(asker, *inode, bytes, &self.state.writers)
             }
             _ => None,
         };
@@ -54,14 +52,14 @@ impl Replica {
         let asker = asker.filter(|_| regions.is_none());
         let (mut sharing, mut is_noted) = (None, false);
         let (since, index, answer) = loop {
-            let takings = reign_state.leases.takings();
-            let answer = self.answer(&reign_state, &request).await?;
+            let takings = self.state.leases.takings();
+            let answer = self.answer(&request).await?;
             let depends_on = || {
                 let inodes = match &answer.2 {
-                    Ok(recorded) if regions.is_none() => self.inodes_of(&reign_state, recorded),
+                    Ok(recorded) if regions.is_none() => self.inodes_of(recorded),
                     _ => BTreeSet::new(),
                 };
-                (reign_state.leases.own_of_others(request.session, &inodes), inodes)
+                (self.state.leases.own_of_others(request.session, &inodes), inodes)
             };
             let (mut others, mut inodes) = depends_on();
             // Another client's write must not be lost after this client has seen it. If that client must write more
@@ -70,18 +68,18 @@ impl Replica {
                 && !shown.is_empty()
                 && others.is_empty()
             {
-                self.settle_files(epoch, &reign_state, shown.clone()).await?;
+                self.settle_files(shown.clone()).await?;
                 (others, inodes) = depends_on();
             }
             if others.is_empty()
-                && !reign_state.leases.taken_since(request.session, &inodes, takings)
+                && !self.state.leases.taken_since(request.session, &inodes, takings)
             {
                 if let Ok(RecordedAnswer { answer: Ok(found), .. }) = &answer.2
                     && !is_noted
-                    && let Some(inode) = self.note_access(&reign_state, &request.query, found)
+                    && let Some(inode) = self.note_access(&request.query, found)
                 {
                     is_noted = true;
-                    reign_state.leases.accessed(inode, request.session);
+                    self.state.leases.accessed(inode, request.session);
                     if asker.is_some() {
                         // The client must not cache the old access time.
                         continue;
@@ -90,24 +88,24 @@ impl Replica {
                 break answer;
             }
             // Another client has changed them without the minister.
-            sharing.get_or_insert_with(|| reign_state.leases.begin_sharing());
+            sharing.get_or_insert_with(|| self.state.leases.begin_sharing());
             if !others.is_empty() {
-                self.share(&reign_state, others, &[request.session]).await?;
+                self.share(others, &[request.session]).await?;
             }
         };
         let has_waited = sharing.take().is_some()
-            || reign_state.leases.was_taken_lately(request.session, request.query.routing_inode());
+            || self.state.leases.was_taken_lately(request.session, request.query.routing_inode());
         let RecordedAnswer { answer, read, .. } =
-            answer.map_err(|error| self.unreadable(&error))?;
+            answer.map_err(|error| self.member.unreadable(&error))?;
         let result = match answer {
             Ok(answer) => Ok(answer),
             Err(QueryRefusal::Fs(error)) => Err(error),
-            Err(QueryRefusal::Elsewhere { owner }) => return Err(self.elsewhere(owner)),
+            Err(QueryRefusal::Elsewhere { owner }) => return Err(self.member.elsewhere(owner)),
         };
-        let leases = asker.and_then(|asker| self.lease(&reign_state, asker, since, read, None));
+        let leases = asker.and_then(|asker| self.lease(asker, since, read, None));
         metrics::histogram!("ministry_minister_query_seconds", "query" => request.query.word())
             .record(started.elapsed().as_secs_f64());
-        Ok(QueryReply { index, result, reign: reign_state.reign, leases, has_waited, regions })
+        Ok(QueryReply { index, result, reign: self.state.reign, leases, has_waited, regions })
     }
 
     /// Returns the directories of a file that is asked for by its number, if another client may have created it there
@@ -116,10 +114,9 @@ impl Replica {
     fn directories_of_new_file(
         &self,
         view: &dyn KvRead,
-        reign_state: &ReignState,
         query: &Query,
     ) -> Result<Vec<InodeId>, KvError> {
-        let (leases, namespace) = (&reign_state.leases, self.machine.namespace());
+        let (leases, namespace) = (&self.state.leases, self.member.machine.namespace());
         let (Query::GetAttributes { inode } | Query::Open { inode, .. }) = *query else {
             return Ok(Vec::new());
         };
@@ -140,52 +137,18 @@ impl Replica {
         Ok(directories)
     }
 
-    /// Returns the paths of these directories, and of the directories of these files, if this node is their
-    /// minister. For statistics: the read is not linearizable, and leaves out what it cannot find.
-    pub async fn directories(&self, inodes: &[InodeId]) -> Vec<(InodeId, String)> {
-        let map = Arc::clone(&self.context.map.borrow());
-        let entry = map.ministries.get(&self.ministry).filter(|_| self.serves().is_some());
-        let Some(top) = entry.map(|entry| entry.path.clone()) else { return Vec::new() };
-        let is_ours = |inode: &InodeId| map.ownership.owner(*inode) == Some(self.ministry);
-        let inodes: Vec<InodeId> = inodes.iter().copied().filter(is_ours).collect();
-        let machine = Arc::clone(&self.machine);
-        let find = move |inode| {
-            let below = machine.namespace().directory_path(machine.reader(), inode).ok()??;
-            Some((
-                inode,
-                format!("{}/{}", top.trim_end_matches('/'), String::from_utf8_lossy(&below)),
-            ))
-        };
-        let found = self.context.threads.call(|| inodes.into_iter().filter_map(find).collect());
-        found.await.unwrap_or_default()
-    }
-
-    /// Lists a directory as far as this member has applied the log. The read is not linearizable.
-    pub async fn list(&self, inode: InodeId, after: u64) -> Option<DirectoryPage> {
-        let (entries_max, access) = (LISTING_ENTRIES_MAX as u32, AccessTimes::Never);
-        let query = Query::List { inode, after, entries_max, attributes: true, access };
-        let machine = Arc::clone(&self.machine);
-        let list =
-            move || machine.read(|view| machine.namespace().query(view, &Caller::root(), &query));
-        match self.context.threads.call(list).await? {
-            Ok(Ok(Answer::Listing { entries, end, .. })) => Some(DirectoryPage { entries, end }),
-            _ => None,
-        }
-    }
-
     /// Answers a query from the present state. Returns the moment for [`LeaseTable::grant`], an index
     /// that the answer includes, and the answer with the records that were read.
     async fn answer(
         &self,
-        reign_state: &ReignState,
         request: &QueryRequest,
     ) -> Result<(u64, LogIndex, Result<RecordedAnswer, KvError>), Refusal> {
-        let since = reign_state.leases.now();
+        let since = self.state.leases.now();
         let index = self.linearize().await?;
-        let namespace = self.machine.namespace();
-        let (answer, shown) = self.look_at_all(reign_state, request.session, |view| {
-            let directories = self.directories_of_new_file(view, reign_state, &request.query)?;
-            if request.cache.is_none() && !reign_state.leases.has_own() {
+        let namespace = self.member.machine.namespace();
+        let (answer, shown) = self.look_at_all(request.session, |view| {
+            let directories = self.directories_of_new_file(view, &request.query)?;
+            if request.cache.is_none() && !self.state.leases.has_own() {
                 let answer = namespace.query(view, &request.caller, &request.query)?;
                 return Ok((answer, LeasedRecords::default(), directories));
             }
@@ -203,11 +166,11 @@ impl Replica {
     }
 
     /// Returns the inodes that an answer depends on, if any client has or had inodes for itself.
-    fn inodes_of(&self, reign_state: &ReignState, answer: &RecordedAnswer) -> BTreeSet<InodeId> {
-        if !reign_state.leases.has_own() {
+    fn inodes_of(&self, answer: &RecordedAnswer) -> BTreeSet<InodeId> {
+        if !self.state.leases.has_own() {
             return BTreeSet::new();
         }
-        let namespace = self.machine.namespace();
+        let namespace = self.member.machine.namespace();
         let keys = answer.read.records.iter().map(|(key, _)| key);
         let keys = keys.chain(answer.read.ranges.iter().map(|(from, _)| from));
         let read = keys.filter_map(|key| Some(namespace.lease_of(key)?.inode()));
@@ -217,33 +180,31 @@ impl Replica {
     /// Leases the records that a client's change has changed to that client.
     pub(super) fn lease_changed(
         &self,
-        reign_state: &ReignState,
         asker: Asker,
         change: &Change<'_>,
     ) -> Result<Option<Leases>, Refusal> {
         if change.affected.inodes().is_empty() {
             return Ok(None);
         }
-        let since = reign_state.leases.now();
-        let namespace = self.machine.namespace();
-        let (read, shown) = self.look_at_all(reign_state, asker.session, |view| {
+        let since = self.state.leases.now();
+        let namespace = self.member.machine.namespace();
+        let (read, shown) = self.look_at_all(asker.session, |view| {
             let recorder = Recorder::new(view);
             namespace.read_affected(&recorder, &change.affected)?;
             Ok(recorder.into_records())
         });
-        let mut read = read.map_err(|error| self.unreadable(&error))?;
+        let mut read = read.map_err(|error| self.member.unreadable(&error))?;
         // The client must not see unlogged writes of others, because they may still be lost.
         let is_shown = |key: &Bytes| {
             namespace.lease_of(key).is_some_and(|covered| shown.contains(&covered.inode()))
         };
         read.records.retain(|(key, _)| !is_shown(key));
-        Ok(self.lease(reign_state, asker, since, read, Some(change)))
+        Ok(self.lease(asker, since, read, Some(change)))
     }
 
     /// Leases those records to a client that it may cache.
     fn lease(
         &self,
-        reign_state: &ReignState,
         asker: Asker,
         since: u64,
         mut read: LeasedRecords,
@@ -251,12 +212,12 @@ impl Replica {
     ) -> Option<Leases> {
         // The session may have ended meanwhile.
         self.sessions.renewed(asker.session)?;
-        let namespace = self.machine.namespace();
+        let namespace = self.member.machine.namespace();
         let inodes = read.records.iter().filter_map(|(key, value)| {
             let covered = namespace.lease_of(key).filter(|_| value.is_some())?;
             matches!(covered, Covered::Inode(_)).then_some(covered.inode())
         });
-        let (granted, leased) = reign_state.leases.grant(asker, since, inodes.collect(), change);
+        let (granted, leased) = self.state.leases.grant(asker, since, inodes.collect(), change);
         if leased.is_empty() {
             return None;
         }
@@ -266,15 +227,14 @@ impl Replica {
         read.records.retain(|(key, _)| is_leased(key));
         read.ranges.retain(|(from, _)| is_leased(from));
         // Looked up after the grant: a later right takes the lease back.
-        let written = reign_state.writers.files_of_others(asker.session, &leased);
+        let written = self.state.writers.files_of_others(asker.session, &leased);
         Some(Leases { number: asker.cache, granted, records: read, written })
     }
 
-    /// Like [`Replica::look`], but also returns the files of which it read another session's
+    /// Like [`Minister::look`], but also returns the files of which it read another session's
     /// writes.
     fn look_at_all<T>(
         &self,
-        reign_state: &ReignState,
         session: SessionId,
         ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,
     ) -> (Result<T, KvError>, BTreeSet<InodeId>) {
@@ -284,33 +244,31 @@ impl Replica {
                 shown.borrow_mut().insert(unlogged.inode);
             }
         };
-        let answer = self.look_noting(reign_state, &note, ask);
+        let answer = self.look_noting(&note, ask);
         (answer, shown.into_inner())
     }
 
     /// Reads the state with all unlogged changes applied on top.
     pub(super) fn look<T>(
         &self,
-        reign_state: &ReignState,
         ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,
     ) -> Result<T, KvError> {
-        self.look_noting(reign_state, &|_| {}, ask)
+        self.look_noting(&|_| {}, ask)
     }
 
     fn look_noting<T>(
         &self,
-        reign_state: &ReignState,
         note: &dyn Fn(&Unlogged),
         ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,
     ) -> Result<T, KvError> {
         // Taken before the state, so that a change settled in between is seen twice, not missed.
-        let unlogged = reign_state.unlogged.snapshot();
+        let unlogged = self.state.unlogged.snapshot();
         let look_up = |inode| {
             let found = unlogged.get(&inode)?;
             note(found);
             Some(Arc::clone(found))
         };
-        let namespace = *self.machine.namespace();
-        self.machine.read(|base| ask(&UnloggedView::new(namespace, base, &look_up)))
+        let namespace = *self.member.machine.namespace();
+        self.member.machine.read(|base| ask(&UnloggedView::new(namespace, base, &look_up)))
     }
 }

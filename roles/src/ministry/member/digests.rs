@@ -31,7 +31,7 @@ const PAUSE_FACTOR: u32 = 100;
 
 /// The digests of one replica.
 #[derive(Default)]
-pub(super) struct Digests {
+pub(in crate::ministry) struct Digests {
     state: Mutex<State>,
     requested: Notify,
 }

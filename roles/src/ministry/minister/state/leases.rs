@@ -6,8 +6,8 @@
 //! has returned. This follows Gray and Cheriton, "Leases: an efficient fault-tolerant mechanism for
 //! distributed file cache consistency" (SOSP 1989).
 //!
-//! [`super::replica`] grants leases with the answers of queries and changes. Clients receive recalls
-//! by a request that stays open ([`Replica::recalls`]).
+//! The minister grants leases with the answers of queries and changes. Clients receive recalls
+//! by a request that stays open ([`crate::ministry::Minister::recalls`]).
 //!
 //! # Invariants
 //!
@@ -24,7 +24,7 @@
 //! renewed. All leases of earlier reigns have ended when a reign opens
 //! ([`super::reclaim`]).
 //!
-//! A client can have a directory for itself ([`LeaseTable::give`], [`super::own_requests`]). It makes changes in it without
+//! A client can have a directory for itself ([`LeaseTable::give`], [`crate::ministry::minister::own_requests`]). It makes changes in it without
 //! the minister, and sends them later. Before another client sees the directory or changes it, the first
 //! one sends its changes and gives the directory up. If it does not, it is waited out like the holder of a
 //! lease, and its session ends in the log. So no later minister accepts its changes.
@@ -48,12 +48,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use own::OwnKind;
+pub use own::OwnKind;
 use own::{Own, Taken};
 use readers::Reader;
-pub(super) use recalls::Recall;
+pub use recalls::Recall;
 use recalls::Recalls;
-pub(super) use report::Found;
+pub use report::Found;
 
 mod own;
 mod readers;
@@ -72,7 +72,7 @@ const EVICTIONS_MAX: usize = 1 << 15;
 
 /// The leases of one reign.
 #[derive(Debug)]
-pub(super) struct LeaseTable {
+pub struct LeaseTable {
     inner: Mutex<Inner>,
     /// Wakes the changes that wait for a name.
     names_freed: Notify,
@@ -114,7 +114,7 @@ struct Inner {
 
 /// The names and inodes of a change that is under way.
 #[derive(Debug, Default)]
-pub(super) struct Extent {
+pub struct Extent {
     names: Vec<(InodeId, Name)>,
     inodes: Vec<InodeId>,
 }
@@ -145,7 +145,7 @@ impl Held {
 
 /// Who makes a change.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Author<'a> {
+pub enum Author<'a> {
     /// A client without a cache, or the ministry itself.
     Any,
     /// A client with this cache, whose leases count if they are of the present reign.
@@ -315,7 +315,7 @@ impl Inner {
 
 /// Who asks for leases.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asker {
+pub struct Asker {
     pub session: SessionId,
     /// Number of the client's cache.
     pub cache: u32,
@@ -323,7 +323,7 @@ pub(super) struct Asker {
 
 /// A change under way. No leases on its inodes are granted until it is dropped, except by it.
 #[derive(Debug)]
-pub(super) struct Change<'a> {
+pub struct Change<'a> {
     table: &'a LeaseTable,
     pub affected: Affected,
     /// It is a step of a write, so it does not take regions back. Their owners make such steps to give them up,
@@ -503,7 +503,7 @@ impl LeaseTable {
 
 /// What [`Change::take_back`] has found.
 #[derive(Debug, Default)]
-pub(super) struct TakenBack {
+pub struct TakenBack {
     /// A client had one of the inodes for itself, and may have changed it meanwhile.
     pub had_own: bool,
     /// A recall of each such client that did not answer. Its session must end before the change is made.
@@ -575,7 +575,7 @@ impl Change<'_> {
     }
 }
 
-pub(super) fn busy() -> Refusal {
+pub fn busy() -> Refusal {
     Refusal::Busy { retry_after: Duration::from_millis(20) }
 }
 

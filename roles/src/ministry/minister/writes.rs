@@ -1,6 +1,6 @@
 //! Writes to files: applied in the minister's memory first and logged shortly after.
 //!
-//! Part of [`Replica`]. Uses [`super::unlogged`], [`super::append_turns`], [`super::reclaim`].
+//! Uses [`super::state::unlogged`], [`super::state::append_turns`], [`super::state::reclaim`].
 //!
 //! # Invariants
 //!
@@ -13,33 +13,32 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ministry_namespace::{Command, CommandReply, Retold, WriteCommand, access_is_due};
-use ministry_types::limits::{ACCESS_SETTLE_INTERVAL, ATTEMPT_TIMEOUT, SETTLE_INTERVAL};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::operations::{AccessTimes, Answer, Operation, Outcome, Query, WriteAt};
 use ministry_types::{Caller, ClientId, Epoch, FsError, InodeId, LogIndex, SessionId};
 use ministry_wire::minister::{
     ChangeReply, ChangeRequest, ReclaimReply, ReclaimRequest, Refusal, RequestId, UnloggedWrite,
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use super::append_turns::turn_of;
-use super::leases::{Author, OwnKind};
-use super::replica::{ReignState, Replica};
-use super::unlogged::{ReplayOutcome, Write, WriteOutcome};
+use super::Minister;
+use super::state::append_turns::turn_of;
+use super::state::leases::{Author, OwnKind};
+use super::state::unlogged::{ReplayOutcome, Write, WriteOutcome};
 
 /// Bytes settled by one log entry, well below the largest command.
 const SETTLE_BYTES: usize = 256 << 10;
 
-impl Replica {
+impl Minister {
     /// Serves a change that needs no log entry. `None`: it needs one. `meets_append`: it extends a file while another
     /// client appends.
     pub(super) async fn without_log(
         &self,
         request: &ChangeRequest,
-        reign_state: &ReignState,
         meets_append: bool,
     ) -> Result<Option<ChangeReply>, Refusal> {
-        let reign = reign_state.reign;
-        let logged_until = reign_state.unlogged.logged_until();
+        let reign = self.state.reign;
+        let logged_until = self.state.unlogged.logged_until();
         let answer = |index, result, unlogged| {
             let (leases, own) = (None, None);
             Ok(Some(ChangeReply {
@@ -53,7 +52,7 @@ impl Replica {
                 has_waited: false,
             }))
         };
-        match reign_state.unlogged.answered(request.id) {
+        match self.state.unlogged.answered(request.id) {
             None | Some(WriteOutcome::MustBeLogged) => {}
             Some(WriteOutcome::Stale) => return Err(Refusal::StaleRequest),
             Some(WriteOutcome::Answered(result, mark)) => {
@@ -61,15 +60,14 @@ impl Replica {
             }
         }
         if let Operation::Settle { inode, data_only } = request.operation
-            && (reign_state.unlogged.is_clean(inode)
-                || data_only && self.is_data_logged(reign_state, inode)?)
+            && (self.state.unlogged.is_clean(inode) || data_only && self.is_data_logged(inode)?)
         {
             let index = self.linearize().await?;
-            let found = self.attributes(reign_state, inode)?;
+            let found = self.attributes(inode)?;
             let result = found.map(Outcome::Attributes).ok_or(FsError::Stale);
             return answer(index, result, None);
         }
-        if let Some(attributes) = self.overtaken(reign_state, request, meets_append)? {
+        if let Some(attributes) = self.overtaken(request, meets_append)? {
             return answer(self.linearize().await?, Ok(Outcome::Conflict { attributes }), None);
         }
         if !request.operation.may_stay_unlogged() {
@@ -80,15 +78,15 @@ impl Replica {
             caller: &request.caller,
             operation: &request.operation,
             reign,
-            now: self.context.clock.now(),
+            now: self.member.context.clock.now(),
         };
-        let (index, outcome) = self.write_when_free(reign_state, &write, false).await?;
+        let (index, outcome) = self.write_when_free(&write, false).await?;
         match outcome {
             WriteOutcome::Answered(result, mark) => {
                 let inode = request.operation.routing_inode();
                 let done = matches!(result, Ok(Outcome::Written { .. }));
                 if let Some(turn) = turn_of(&request.operation).filter(|_| done) {
-                    reign_state.append_turns.end(inode, request.id.session, turn, true);
+                    self.state.append_turns.end(inode, request.id.session, turn, true);
                 }
                 answer(index, result, mark)
             }
@@ -101,18 +99,17 @@ impl Replica {
     /// earlier minister accepted is not rejected for lack of space.
     async fn write_when_free(
         &self,
-        reign_state: &ReignState,
         write: &Write<'_>,
         was_taken_on: bool,
     ) -> Result<(LogIndex, WriteOutcome), Refusal> {
-        self.when_free(reign_state, || {
+        self.when_free(|| {
             let without_room = !was_taken_on && self.is_without_room(write.operation);
-            if without_room && self.would_grow(reign_state, write.operation)? {
+            if without_room && self.would_grow(write.operation)? {
                 return Ok(Some(WriteOutcome::MustBeLogged));
             }
-            let namespace = *self.machine.namespace();
-            let outcome = reign_state.unlogged.write(namespace, self.machine.reader(), write);
-            outcome.map_err(|error| self.unreadable(&error))
+            let namespace = *self.member.machine.namespace();
+            let outcome = self.state.unlogged.write(namespace, self.member.machine.reader(), write);
+            outcome.map_err(|error| self.member.unreadable(&error))
         })
         .await
     }
@@ -120,12 +117,11 @@ impl Replica {
     /// Repeats `attempt` until no change of the file is in progress and it returns a result.
     async fn when_free<T>(
         &self,
-        reign_state: &ReignState,
         attempt: impl Fn() -> Result<Option<T>, Refusal>,
     ) -> Result<(LogIndex, T), Refusal> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         loop {
-            let freed = reign_state.unlogged.freed();
+            let freed = self.state.unlogged.freed();
             tokio::pin!(freed);
             freed.as_mut().enable();
             let index = self.linearize().await?;
@@ -139,9 +135,9 @@ impl Replica {
     }
 
     /// Returns whether a write would extend the inline content of a file.
-    fn would_grow(&self, reign_state: &ReignState, operation: &Operation) -> Result<bool, Refusal> {
+    fn would_grow(&self, operation: &Operation) -> Result<bool, Refusal> {
         let Operation::WriteInline { inode, at, data } = operation else { return Ok(false) };
-        let size = self.attributes(reign_state, *inode)?.map_or(0, |found| found.size);
+        let size = self.attributes(*inode)?.map_or(0, |found| found.size);
         Ok(match at {
             WriteAt::Within(_) => false,
             WriteAt::End => !data.is_empty(),
@@ -150,42 +146,28 @@ impl Replica {
     }
 
     /// Returns whether nothing but the file's times is unlogged.
-    fn is_data_logged(&self, reign_state: &ReignState, inode: InodeId) -> Result<bool, Refusal> {
-        let Some(unlogged) = reign_state.unlogged.at_rest(inode) else { return Ok(false) };
+    fn is_data_logged(&self, inode: InodeId) -> Result<bool, Refusal> {
+        let Some(unlogged) = self.state.unlogged.at_rest(inode) else { return Ok(false) };
         let Some(unlogged) = unlogged else { return Ok(true) };
-        let namespace = self.machine.namespace();
-        let logged = self.machine.read(|state| namespace.attributes(state, inode));
-        let logged = logged.map_err(|error| self.unreadable(&error))?;
+        let namespace = self.member.machine.namespace();
+        let logged = self.member.machine.read(|state| namespace.attributes(state, inode));
+        let logged = logged.map_err(|error| self.member.unreadable(&error))?;
         Ok(logged.is_some_and(|logged| unlogged.changes_times_alone(&logged)))
-    }
-
-    /// Returns a refusal after which the client asks again. The comparison of states replaces a
-    /// minister whose state is wrong, and its log entry ends a node whose disk has failed.
-    pub(super) fn unreadable(&self, error: &ministry_types::kv::KvError) -> Refusal {
-        tracing::error!(ministry = %self.ministry, %error, "the state could not be read");
-        self.compare_states();
-        Refusal::Unknown
     }
 
     pub(super) fn attributes(
         &self,
-        reign_state: &ReignState,
         inode: InodeId,
     ) -> Result<Option<ministry_types::Attributes>, Refusal> {
-        let namespace = self.machine.namespace();
-        let found = self.look(reign_state, |view| namespace.attributes(view, inode));
-        found.map_err(|error| self.unreadable(&error))
+        let namespace = self.member.machine.namespace();
+        let found = self.look(|view| namespace.attributes(view, inode));
+        found.map_err(|error| self.member.unreadable(&error))
     }
 
     /// Records the access time for a query that counts as an access, if the mount requires it. Returns
     /// the inode whose access time has changed.
-    pub(super) fn note_access(
-        &self,
-        reign_state: &ReignState,
-        query: &Query,
-        answer: &Answer,
-    ) -> Option<InodeId> {
-        let now = self.context.clock.now();
+    pub(super) fn note_access(&self, query: &Query, answer: &Answer) -> Option<InodeId> {
+        let now = self.member.context.clock.now();
         let mut read = query.routing_inode();
         let due = match (query, answer) {
             (Query::Get { .. }, Answer::Content { attributes, .. }) => {
@@ -199,100 +181,77 @@ impl Replica {
                 Query::List { inode, after: 0, access, .. } | Query::ReadLink { inode, access },
                 _,
             ) if *access != AccessTimes::Never => {
-                let found = self.attributes(reign_state, *inode).ok().flatten();
+                let found = self.attributes(*inode).ok().flatten();
                 found.is_some_and(|attributes| access_is_due(&attributes, *access, now))
             }
             _ => false,
         };
         if due {
-            reign_state.unlogged.access(read, now);
+            self.state.unlogged.access(read, now);
         }
         due.then_some(read)
     }
 
-    /// Periodically logs the unlogged changes.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe. Changes that were not settled remain unlogged.
-    pub(super) async fn keep_settled(&self) {
-        let mut accesses_due = Instant::now() + ACCESS_SETTLE_INTERVAL;
-        let mut is_retry = false;
-        loop {
-            self.group.until_leader().await;
-            let (began, reign_state) = (self.began.notified(), self.reign_state());
-            // Times of access wake nobody.
-            let is_idle = !is_retry && reign_state.unlogged.files() == 0;
-            tokio::select! {
-                () = reign_state.unlogged.dirty() => {}
-                () = reign_state.leases.doubted() => {}
-                // A new reign has a new table.
-                () = began => {}
-                () = sleep(if is_idle { ACCESS_SETTLE_INTERVAL / 2 } else { 10 * SETTLE_INTERVAL }) => {}
-            }
-            is_retry = true;
-            sleep(SETTLE_INTERVAL).await;
-            let (Some(epoch), reign_state) = (self.serves(), self.reign_state()) else { continue };
-            let accesses = Instant::now() >= accesses_due;
-            if accesses {
-                accesses_due = Instant::now() + ACCESS_SETTLE_INTERVAL;
-            }
-            match self.settle_round(epoch, &reign_state, accesses).await {
-                Ok(()) => is_retry = false,
-                Err(refusal) => {
-                    tracing::debug!(ministry = %self.ministry, %refusal, "settling failed; retrying");
-                }
-            }
-            metrics::gauge!("ministry_minister_unlogged_files")
-                .set(reign_state.unlogged.files() as f64);
-            metrics::gauge!("ministry_minister_unlogged_bytes")
-                .set(reign_state.unlogged.bytes() as f64);
+    /// Returns whether any writes or access times are not logged yet.
+    pub(in crate::ministry) fn has_unlogged(&self) -> bool {
+        self.state.unlogged.files() > 0
+    }
+
+    /// Waits for an unlogged write, or for a change with an unknown outcome.
+    pub(in crate::ministry) async fn until_unsettled(&self) {
+        tokio::select! {
+            biased;
+            () = self.state.unlogged.dirty() => {}
+            () = self.state.leases.doubted() => {}
         }
     }
 
+    /// Updates the metrics of unlogged changes.
+    pub(in crate::ministry) fn measure_unlogged(&self) {
+        metrics::gauge!("ministry_minister_unlogged_files").set(self.state.unlogged.files() as f64);
+        metrics::gauge!("ministry_minister_unlogged_bytes").set(self.state.unlogged.bytes() as f64);
+    }
+
     /// Logs the writes made so far, and with `accesses` also access times.
-    pub(super) async fn settle_round(
-        &self,
-        epoch: Epoch,
-        reign_state: &ReignState,
-        accesses: bool,
-    ) -> Result<(), Refusal> {
-        let changes = reign_state.leases.take_doubtful();
+    pub(in crate::ministry) async fn settle_round(&self, accesses: bool) -> Result<(), Refusal> {
+        let changes = self.state.leases.take_doubtful();
         if !changes.is_empty() {
-            let barrier = self.command(&Command::barrier(epoch)).await;
-            reign_state.leases.resolved(changes, barrier.is_ok());
+            let barrier = self.member.command(&Command::barrier(self.epoch)).await;
+            self.state.leases.resolved(changes, barrier.is_ok());
             barrier?;
         }
-        let doubtful = reign_state.unlogged.take_doubtful();
+        let doubtful = self.state.unlogged.take_doubtful();
         if !doubtful.is_empty() {
-            let resolved = self.resolve(epoch, reign_state, &doubtful).await;
-            reign_state.unlogged.resolved(doubtful, resolved.is_ok());
+            let resolved = self.resolve(&doubtful).await;
+            self.state.unlogged.resolved(doubtful, resolved.is_ok());
             resolved?;
         }
-        let (until, files) = reign_state.unlogged.to_settle(accesses);
-        self.settle_files(epoch, reign_state, files).await?;
-        reign_state.unlogged.settled(until);
+        let (until, files) = self.state.unlogged.to_settle(accesses);
+        self.settle_files(files).await?;
+        self.state.unlogged.settled(until);
         Ok(())
     }
 
     /// Settles files after changes with an unknown outcome, before they accept writes again. Such a
     /// change may have been applied together with the unlogged changes that are still in memory. A
     /// write that builds on those would undo it.
-    async fn resolve(
-        &self,
-        epoch: Epoch,
-        reign_state: &ReignState,
-        doubtful: &[InodeId],
-    ) -> Result<(), Refusal> {
-        self.command(&Command::barrier(epoch)).await?;
-        self.settle_files(epoch, reign_state, doubtful.iter().copied()).await
+    async fn resolve(&self, doubtful: &[InodeId]) -> Result<(), Refusal> {
+        self.member.command(&Command::barrier(self.epoch)).await?;
+        self.settle_files(doubtful.iter().copied()).await
     }
 
     /// Logs the unlogged changes of these files.
     pub(super) async fn settle_files(
         &self,
+        files: impl IntoIterator<Item = InodeId>,
+    ) -> Result<(), Refusal> {
+        self.settle_files_in(self.epoch, files).await
+    }
+
+    /// Like [`Minister::settle_files`], but `epoch` can be that of the next reign.
+    pub(super) async fn settle_files_in(
+        &self,
         epoch: Epoch,
-        reign_state: &ReignState,
         files: impl IntoIterator<Item = InodeId>,
     ) -> Result<(), Refusal> {
         let mut files = files.into_iter().peekable();
@@ -303,7 +262,7 @@ impl Replica {
             while bytes < SETTLE_BYTES
                 && let Some(inode) = files.next()
             {
-                let one = reign_state.unlogged.begin_settling(inode);
+                let one = self.state.unlogged.begin_settling(inode);
                 if let Some(state) = &one.unlogged {
                     bytes += state.bytes();
                     unlogged.push((**state).clone());
@@ -312,9 +271,9 @@ impl Replica {
             }
             // If there are none, everything is logged already.
             if !unlogged.is_empty() {
-                self.command(&Command::Settle { epoch, unlogged, then: None }).await?;
+                self.member.command(&Command::Settle { epoch, unlogged, then: None }).await?;
             }
-            begun.into_iter().for_each(super::unlogged::Begun::logged);
+            begun.into_iter().for_each(super::state::unlogged::Begun::logged);
         }
         Ok(())
     }
@@ -344,50 +303,50 @@ impl Replica {
             requested,
             ..
         } = request;
-        let (epoch, reign_state) = self.known_session(session, client)?;
-        reign_state.reclaim.check(reign)?;
-        reign_state.append_turns.inherit(&appending);
-        reign_state.writers.restore(session, requested, &writing, &regions);
-        let namespace = *self.machine.namespace();
-        let is_late = self.machine.read(|state| namespace.is_late(state, session));
+        self.known_session(session, client)?;
+        self.state.reclaim.check(reign)?;
+        self.state.append_turns.inherit(&appending);
+        self.state.writers.restore(session, requested, &writing, &regions);
+        let namespace = *self.member.machine.namespace();
+        let is_late = self.member.machine.read(|state| namespace.is_late(state, session));
         // Under an earlier minister, or under this one.
-        let mut is_late = is_late.map_err(|error| self.unreadable(&error))?;
-        if reign_state.reclaim.is_collecting() && !is_late {
+        let mut is_late = is_late.map_err(|error| self.member.unreadable(&error))?;
+        if self.state.reclaim.is_collecting() && !is_late {
             // Later, others may use them already, and the journals of this client are rejected.
-            reign_state.leases.keep_own(session, own);
-            reign_state.leases.keep_names(session, own_names);
+            self.state.leases.keep_own(session, own);
+            self.state.leases.keep_names(session, own_names);
             let kind =
                 |file| if regions.contains_key(file) { OwnKind::Regions } else { OwnKind::File };
-            reign_state.leases.keep_files(session, alone.iter().map(|file| (*file, kind(file))));
+            self.state.leases.keep_files(session, alone.iter().map(|file| (*file, kind(file))));
         }
         let mut lost = Vec::new();
         let (mut due, mut positions) = (Vec::new(), Vec::new());
         for (position, write) in (0u32..).zip(writes) {
-            if reign_state.reclaim.has_accepted(&write) {
+            if self.state.reclaim.has_accepted(&write) {
                 continue;
             }
-            if self.retold(&reign_state, session, &write)? == Some(Retold::Overtaken) {
+            if self.retold(session, &write)? == Some(Retold::Overtaken) {
                 lost.push(position);
             } else {
                 due.push(write);
                 positions.push(position);
             }
         }
-        if let Some(late) = reign_state.reclaim.hear(session, due, more) {
+        if let Some(late) = self.state.reclaim.hear(session, due, more) {
             // A repeated report is not late.
-            if reign_state.reclaim.is_late(client) {
+            if self.state.reclaim.is_late(client) {
                 is_late = true;
                 // Else this is a delayed copy, and the client may have got the files anew.
-                if !reign_state.reclaim.was_heard(session) {
-                    reign_state.leases.forget_files(session, &alone);
+                if !self.state.reclaim.was_heard(session) {
+                    self.state.leases.forget_files(session, &alone);
                 }
             }
             // The reports that came in time are applied first.
-            self.opened(&reign_state).await?;
+            self.opened().await?;
             if !writing.is_empty() {
                 // Others may cache the data of these files already.
-                let record = || reign_state.writers.restore(session, requested, &writing, &regions);
-                self.admit_writer(&reign_state, session, &writing, record).await?;
+                let record = || self.state.writers.restore(session, requested, &writing, &regions);
+                self.admit_writer(session, &writing, record).await?;
             }
             let mut files = BTreeSet::new();
             for (position, write) in positions.into_iter().zip(late) {
@@ -395,23 +354,22 @@ impl Replica {
                 files.insert(inode);
                 // The client does not use its leases now, and may wait for this reply to write data of the file.
                 let by = Author::Writer(session);
-                let mut change = self.begin_change(&reign_state, vec![inode], by).await?;
-                let again =
-                    self.write_again(epoch, &reign_state, session, Some(client), write).await;
+                let mut change = self.begin_change(vec![inode], by).await?;
+                let again = self.write_again(session, Some(client), write).await;
                 change.end_logging(&again);
                 if !again? {
                     lost.push(position);
                 }
             }
             // Other clients are served already, so this must not be lost again.
-            self.settle_files(epoch, &reign_state, files).await?;
+            self.settle_files(files).await?;
             if !more {
-                reign_state.reclaim.forget(session);
+                self.state.reclaim.forget(session);
             }
         }
         if !lost.is_empty() {
             let count = lost.len();
-            tracing::warn!(ministry = %self.ministry, %session, count,
+            tracing::warn!(ministry = %self.member.ministry, %session, count,
                 "unlogged writes of a client are lost: their files have changed without them");
             metrics::counter!("ministry_minister_writes_lost_total").increment(count as u64);
         }
@@ -419,68 +377,63 @@ impl Replica {
     }
 
     /// Collects the reports of all sessions, applies their writes, and then starts to serve.
-    pub(super) async fn reclaim_all(&self, epoch: Epoch) -> Result<(), Refusal> {
-        let reign_state = self.reign_state();
+    pub(in crate::ministry) async fn reclaim_all(&self) -> Result<(), Refusal> {
         let begun = Instant::now();
-        let writes = reign_state
+        let writes = self
+            .state
             .reclaim
             // A replica that is no longer minister must not keep waiting.
-            .collect(|| self.group.has_majority() || self.serves().is_none())
+            .collect(|| self.member.group.has_majority() || !self.serves())
             .await;
-        let mut late = reign_state.reclaim.late_sessions();
+        let mut late = self.state.reclaim.late_sessions();
         // Expired, but not ended in the log.
         late.extend(self.sessions.ending());
         if !late.is_empty() {
             self.disconnect(self.sessions.clients(&late)).await;
             // Before any change: later ministers must know that it does not include their writes.
-            self.command(&Command::BeginWithout { epoch, sessions: late }).await?;
+            self.member
+                .command(&Command::BeginWithout { epoch: self.epoch, sessions: late })
+                .await?;
         }
         let count = writes.len();
         for (session, write) in writes {
             let inode = write.operation.routing_inode();
-            if reign_state.leases.journaled_by(inode).is_some() {
+            if self.state.leases.journaled_by(inode).is_some() {
                 // The write was logged before the object was given away, or it has waited for the recall. Then
                 // nobody has seen it, and its client repeats it.
                 if write.stamp.is_none() {
                     continue;
                 }
-                if self.retold(&reign_state, session, &write)? == Some(Retold::Due) {
+                if self.retold(session, &write)? == Some(Retold::Due) {
                     // Its client was out of contact for a whole reign.
-                    reign_state.leases.recall_journaled(inode);
+                    self.state.leases.recall_journaled(inode);
                 }
             }
-            if !self.write_again(epoch, &reign_state, session, None, write).await? {
-                tracing::warn!(ministry = %self.ministry, %session, %inode,
+            if !self.write_again(session, None, write).await? {
+                tracing::warn!(ministry = %self.member.ministry, %session, %inode,
                     "an unlogged write is lost: its file has changed without it");
                 metrics::counter!("ministry_minister_writes_lost_total").increment(1);
             }
         }
-        reign_state.unlogged.reclaimed();
-        reign_state.reclaim.open();
+        self.state.unlogged.reclaimed();
+        self.state.reclaim.open();
         let millis = begun.elapsed().as_millis() as u64;
-        tracing::info!(ministry = %self.ministry, %epoch, count, millis, "reclaim complete");
+        tracing::info!(ministry = %self.member.ministry, epoch = %self.epoch, count, millis, "reclaim complete");
         Ok(())
     }
 
     /// Compares a reported write with its file. `None`: the write was not acknowledged.
-    fn retold(
-        &self,
-        reign_state: &ReignState,
-        session: SessionId,
-        write: &UnloggedWrite,
-    ) -> Result<Option<Retold>, Refusal> {
+    fn retold(&self, session: SessionId, write: &UnloggedWrite) -> Result<Option<Retold>, Refusal> {
         let Some(stamp) = write.last_known() else { return Ok(None) };
-        let (namespace, inode) = (self.machine.namespace(), write.operation.routing_inode());
-        let retold = self.look(reign_state, |view| namespace.retold(view, session, inode, stamp));
-        retold.map(Some).map_err(|error| self.unreadable(&error))
+        let (namespace, inode) = (self.member.machine.namespace(), write.operation.routing_inode());
+        let retold = self.look(|view| namespace.retold(view, session, inode, stamp));
+        retold.map(Some).map_err(|error| self.member.unreadable(&error))
     }
 
     /// Applies a write that an earlier minister acknowledged, or may have shown to others, unless
     /// it is logged. `late`: the client, if it reports late. `false`: the write is lost.
     async fn write_again(
         &self,
-        epoch: Epoch,
-        reign_state: &ReignState,
         session: SessionId,
         late: Option<ClientId>,
         write: UnloggedWrite,
@@ -493,24 +446,26 @@ impl Replica {
         let inode = operation.routing_inode();
         let Some((stamp, last_known)) = stamps else {
             let id = RequestId { session, slot, sequence };
-            return self.write_unanswered(epoch, reign_state, id, caller, operation).await;
+            return self.write_unanswered(id, caller, operation).await;
         };
         let rewritten =
-            late.is_some_and(|client| reign_state.reclaim.is_rewritten_without(client, inode));
+            late.is_some_and(|client| self.state.reclaim.is_rewritten_without(client, inode));
         let again =
             WriteCommand { caller: &caller, stamp, session, number: None, operation: &operation };
         let attempt = || {
-            let (namespace, reader) = (*self.machine.namespace(), self.machine.reader());
+            let (namespace, reader) =
+                (*self.member.machine.namespace(), self.member.machine.reader());
             let rewrote =
-                reign_state.unlogged.write_again(namespace, reader, &again, last_known, rewritten);
-            rewrote.map_err(|error| self.unreadable(&error))
+                self.state.unlogged.write_again(namespace, reader, &again, last_known, rewritten);
+            rewrote.map_err(|error| self.member.unreadable(&error))
         };
-        match self.when_free(reign_state, attempt).await?.1 {
+        match self.when_free(attempt).await?.1 {
             ReplayOutcome::Done => Ok(true),
             ReplayOutcome::Lost => Ok(false),
             ReplayOutcome::MustBeLogged => {
-                let again = Command::WriteAgain { epoch, caller, stamp, operation, session };
-                let reply = self.settle_then(epoch, reign_state, inode, again).await?;
+                let again =
+                    Command::WriteAgain { epoch: self.epoch, caller, stamp, operation, session };
+                let reply = self.settle_then(inode, again).await?;
                 Ok(reply == CommandReply::Done)
             }
         }
@@ -519,21 +474,26 @@ impl Replica {
     /// Applies a write whose client still waits for the reply and will repeat the request.
     async fn write_unanswered(
         &self,
-        epoch: Epoch,
-        reign_state: &ReignState,
         id: RequestId,
         caller: Caller,
         operation: Operation,
     ) -> Result<bool, Refusal> {
-        let (now, reign) = (self.context.clock.now(), reign_state.reign);
+        let (now, reign) = (self.member.context.clock.now(), self.state.reign);
         let write = Write { id, caller: &caller, operation: &operation, reign, now };
-        let (_, outcome) = self.write_when_free(reign_state, &write, true).await?;
+        let (_, outcome) = self.write_when_free(&write, true).await?;
         if matches!(outcome, WriteOutcome::MustBeLogged) {
             let RequestId { session, slot, sequence } = id;
             let inode = operation.routing_inode();
-            let change =
-                Command::Change { epoch, session, slot, sequence, caller, time: now, operation };
-            self.settle_then(epoch, reign_state, inode, change).await?;
+            let change = Command::Change {
+                epoch: self.epoch,
+                session,
+                slot,
+                sequence,
+                caller,
+                time: now,
+                operation,
+            };
+            self.settle_then(inode, change).await?;
         }
         Ok(true)
     }
@@ -541,15 +501,14 @@ impl Replica {
     /// Logs a command for a file, after the file's unlogged changes.
     pub(super) async fn settle_then(
         &self,
-        epoch: Epoch,
-        reign_state: &ReignState,
         inode: InodeId,
         then: Command,
     ) -> Result<CommandReply, Refusal> {
-        let begun = reign_state.unlogged.begin(Some(inode));
+        let begun = self.state.unlogged.begin(Some(inode));
         let unlogged = begun.unlogged.iter().map(|unlogged| (**unlogged).clone()).collect();
         let then = Some(Box::new(then));
-        let (_, reply) = self.command(&Command::Settle { epoch, unlogged, then }).await?;
+        let (_, reply) =
+            self.member.command(&Command::Settle { epoch: self.epoch, unlogged, then }).await?;
         begun.logged();
         Ok(reply)
     }

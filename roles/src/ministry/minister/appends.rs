@@ -1,24 +1,23 @@
-//! Orders the writes of several clients to the end of a chunked file, with [`super::append_turns`].
+//! Orders the writes of several clients to the end of a chunked file, with [`super::state::append_turns`].
 //!
 //! An append takes a turn. Another write that extends the file goes to storage without one, because conflicts are rare.
 //! The minister rejects its report if the file has grown since the client knew its size, or if an append is under way. The
 //! client then writes again, behind that append in time.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_namespace::{Command, CommandReply};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{Attributes, ClientId, Epoch, FsError, InodeId, SessionId};
+use ministry_types::{Attributes, ClientId, FsError, InodeId, SessionId};
 use ministry_wire::minister::{AppendTurn, ChangeRequest, Refusal, RequestId};
 use tokio::time::Instant;
 
-use super::append_turns::{Growth, Obstacle};
-use super::leases::Author;
-use super::replica::{ReignState, Replica};
+use super::Minister;
+use super::state::append_turns::{AppendTurns, Growth, Obstacle};
+use super::state::leases::Author;
 
-impl Replica {
+impl Minister {
     /// Waits for the turn to append to a file.
     pub async fn append_turn(
         &self,
@@ -26,51 +25,54 @@ impl Replica {
         inode: InodeId,
         client: ClientId,
     ) -> Result<Result<AppendTurn, FsError>, Refusal> {
-        let (epoch, reign_state) = self.serving_for(session, client).await?;
-        self.check_ownership(inode)?;
+        self.serving_for(session, client).await?;
+        self.member.check_ownership(inode)?;
         let deadline = Instant::now() + ATTEMPT_TIMEOUT / 2;
-        let Some(given) = reign_state.append_turns.take(inode, session, deadline).await else {
+        let Some(given) = self.state.append_turns.take(inode, session, deadline).await else {
             return Err(Refusal::Busy { retry_after: Duration::ZERO });
         };
-        let mut turn =
-            Turn { reign_state: &reign_state, inode, session, number: given.turn, kept: false };
+        let mut turn = Turn {
+            turns: &self.state.append_turns,
+            inode,
+            session,
+            number: given.turn,
+            kept: false,
+        };
         // Another client may have written behind the end.
-        let others = reign_state.leases.own_of_others(session, &BTreeSet::from([inode]));
+        let others = self.state.leases.own_of_others(session, &BTreeSet::from([inode]));
         if !others.is_empty() {
-            self.share(&reign_state, others, &[session]).await?;
+            self.share(others, &[session]).await?;
         }
         if given.fence {
-            self.fence(epoch, &reign_state, inode).await?;
+            self.fence(inode).await?;
         }
         // Not earlier: the owners above must be able to report what they have kept.
         let deadline = Instant::now() + ATTEMPT_TIMEOUT / 4;
-        if !reign_state.append_turns.begin_writing(inode, given.turn, deadline).await {
+        if !self.state.append_turns.begin_writing(inode, given.turn, deadline).await {
             return Err(Refusal::Busy { retry_after: Duration::ZERO });
         }
         self.linearize().await?;
-        let Some(attributes) = self.attributes(&reign_state, inode)? else {
+        let Some(attributes) = self.attributes(inode)? else {
             return Ok(Err(FsError::Stale));
         };
         if !attributes.layout.is_chunked() {
-            return Ok(Ok(AppendTurn { turn: 0, reign: reign_state.reign, attributes }));
+            return Ok(Ok(AppendTurn { turn: 0, reign: self.state.reign, attributes }));
         }
         turn.kept = true;
-        Ok(Ok(AppendTurn { turn: given.turn, reign: reign_state.reign, attributes }))
+        Ok(Ok(AppendTurn { turn: given.turn, reign: self.state.reign, attributes }))
     }
 
     /// Keeps appends out while a request extends a file. `None`: another client is appending.
-    pub(super) async fn begin_growth<'a>(
+    pub(super) async fn begin_growth(
         &self,
-        epoch: Epoch,
-        reign_state: &'a ReignState,
         request: &ChangeRequest,
-    ) -> Result<Option<Growth<'a>>, Refusal> {
-        let (turns, inode) = (&reign_state.append_turns, request.operation.routing_inode());
+    ) -> Result<Option<Growth<'_>>, Refusal> {
+        let (turns, inode) = (&self.state.append_turns, request.operation.routing_inode());
         match turns.begin_growth(inode, request.id.session) {
             Ok(growth) => return Ok(Some(growth)),
             Err(Obstacle::Append) => {}
             Err(Obstacle::Unfenced(turn)) => {
-                self.fence(epoch, reign_state, inode).await?;
+                self.fence(inode).await?;
                 turns.fenced(inode, turn);
             }
         }
@@ -81,39 +83,33 @@ impl Replica {
     /// overwritten its data.
     pub(super) fn overtaken(
         &self,
-        reign_state: &ReignState,
         request: &ChangeRequest,
         meets_append: bool,
     ) -> Result<Option<Attributes>, Refusal> {
         let Some(size) = request.grows_from else { return Ok(None) };
-        let found = self.attributes(reign_state, request.operation.routing_inode())?;
+        let found = self.attributes(request.operation.routing_inode())?;
         let Some(found) = found.filter(|found| meets_append || found.size > size) else {
             return Ok(None);
         };
         // An earlier attempt of this request may have extended it.
-        if reign_state.unlogged.answered(request.id).is_some() {
+        if self.state.unlogged.answered(request.id).is_some() {
             return Ok(None);
         }
         let (namespace, RequestId { session, slot, sequence }) =
-            (self.machine.namespace(), request.id);
+            (self.member.machine.namespace(), request.id);
         let replayed =
-            self.machine.read(|state| namespace.replayed(state, session, slot, sequence));
-        Ok(replayed.map_err(|error| self.unreadable(&error))?.is_none().then_some(found))
+            self.member.machine.read(|state| namespace.replayed(state, session, slot, sequence));
+        Ok(replayed.map_err(|error| self.member.unreadable(&error))?.is_none().then_some(found))
     }
 
     /// Fences a file: storage then rejects data that was sent before.
-    pub(super) async fn fence(
-        &self,
-        epoch: Epoch,
-        reign_state: &ReignState,
-        inode: InodeId,
-    ) -> Result<(), Refusal> {
+    pub(super) async fn fence(&self, inode: InodeId) -> Result<(), Refusal> {
         // The fence is in the layout of the file.
-        let mut change = self.begin_change(reign_state, vec![inode], Author::Fence).await?;
+        let mut change = self.begin_change(vec![inode], Author::Fence).await?;
         // A client that may only rename the file has its old layout. Storage rejects that, so nobody waits.
-        reign_state.leases.recall_journaled(inode);
-        let fence = Command::Fence { epoch, inode };
-        let reply = self.settle_then(epoch, reign_state, inode, fence).await;
+        self.state.leases.recall_journaled(inode);
+        let fence = Command::Fence { epoch: self.epoch, inode };
+        let reply = self.settle_then(inode, fence).await;
         change.end_logging(&reply);
         match reply? {
             CommandReply::Done => Ok(()),
@@ -130,15 +126,15 @@ impl Replica {
         turn: u64,
         client: ClientId,
     ) -> Result<(), Refusal> {
-        let (_, reign_state) = self.serving_for(session, client).await?;
-        reign_state.append_turns.end(inode, session, turn, false);
+        self.serving_for(session, client).await?;
+        self.state.append_turns.end(inode, session, turn, false);
         Ok(())
     }
 }
 
 /// A granted turn, released if the client is not told of it.
 struct Turn<'a> {
-    reign_state: &'a Arc<ReignState>,
+    turns: &'a AppendTurns,
     inode: InodeId,
     session: SessionId,
     number: u64,
@@ -148,7 +144,7 @@ struct Turn<'a> {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         if !self.kept {
-            self.reign_state.append_turns.end(self.inode, self.session, self.number, false);
+            self.turns.end(self.inode, self.session, self.number, false);
         }
     }
 }

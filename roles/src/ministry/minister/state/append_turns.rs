@@ -38,7 +38,7 @@ const INHERITED: u64 = 0;
 
 /// The turns of one reign.
 #[derive(Debug, Default)]
-pub(super) struct AppendTurns {
+pub struct AppendTurns {
     inner: Mutex<Inner>,
     changed: Notify,
 }
@@ -80,7 +80,7 @@ impl File {
 
 /// Why a write cannot extend a file without a turn.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
+pub enum Obstacle {
     /// Another client is appending.
     Append,
     /// This turn has ended without its report. The file must be fenced.
@@ -89,7 +89,7 @@ pub(super) enum Obstacle {
 
 /// Keeps turns from beginning to write while a write extends the file.
 #[derive(Debug)]
-pub(super) struct Growth<'a> {
+pub struct Growth<'a> {
     append_turns: &'a AppendTurns,
     inode: InodeId,
 }
@@ -117,7 +117,7 @@ struct Holder {
 
 /// A granted turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Given {
+pub struct Given {
     /// Its number.
     pub turn: u64,
     /// Whether the file has to be fenced before it is used.
@@ -295,7 +295,7 @@ impl AppendTurns {
 }
 
 /// Returns the append turn that a change releases.
-pub(super) fn turn_of(operation: &Operation) -> Option<u64> {
+pub fn turn_of(operation: &Operation) -> Option<u64> {
     match operation {
         Operation::ReportWrite { turn, .. } if *turn != 0 => Some(*turn),
         _ => None,

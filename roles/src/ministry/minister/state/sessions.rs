@@ -51,14 +51,18 @@ struct Inner {
 }
 
 impl Sessions {
-    /// Starts a reign with the sessions of the replicated state.
-    pub fn begin(&self, known: impl IntoIterator<Item = (SessionId, ClientId)>, now: Instant) {
+    /// Starts a reign with the sessions of the replicated state. `before`: those of the last reign
+    /// of this node.
+    pub fn new(
+        known: impl IntoIterator<Item = (SessionId, ClientId)>,
+        before: Option<&Sessions>,
+        now: Instant,
+    ) -> Sessions {
         let fresh = known.into_iter().map(|(id, client)| {
             (id, SessionState { client, heard: now, renewed: now, open: Vec::new() })
         });
-        let mut inner = self.inner.lock();
-        let ended = std::mem::take(&mut inner.ended);
-        *inner = Inner { living: fresh.collect(), ended, ..Inner::default() };
+        let ended = before.map(|before| before.inner.lock().ended.clone()).unwrap_or_default();
+        Sessions { inner: Mutex::new(Inner { living: fresh.collect(), ended, ..Inner::default() }) }
     }
 
     /// Returns whether a session belongs to another client.
@@ -266,7 +270,7 @@ mod tests {
         assert!(!sessions.add(session, owner, begin));
         assert_eq!(sessions.ending(), [session]);
         sessions.remove(session);
-        sessions.begin([], begin);
+        let sessions = Sessions::new([], Some(&sessions), begin);
         assert!(!sessions.add(session, owner, begin), "also in the next reign");
     }
 

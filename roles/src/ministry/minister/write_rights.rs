@@ -1,14 +1,15 @@
-//! Gives clients the right to change the data of files at storage, see [`super::writers`].
+//! Gives clients the right to change the data of files at storage, see [`super::state::writers`].
 
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{Ownership, Refusal, WriteRightsReply, WriteRightsRequest};
 use tokio::time::Instant;
 
-use super::leases::{Author, Change, OwnKind, busy};
-use super::replica::{ReignState, Replica};
+use super::Minister;
+use super::state::ReignState;
+use super::state::leases::{Author, Change, OwnKind, busy};
 
-impl Replica {
+impl Minister {
     /// Gives a client the right to change the data of files at storage. Returns when no other client caches
     /// it.
     ///
@@ -21,9 +22,9 @@ impl Replica {
         client: ClientId,
     ) -> Result<WriteRightsReply, Refusal> {
         let WriteRightsRequest { session, number, inodes, alone, regions, .. } = request;
-        let (_, reign_state) = self.serving_for(session, client).await?;
-        inodes.iter().try_for_each(|inode| self.check_ownership(*inode))?;
-        let writers = &reign_state.writers;
+        self.serving_for(session, client).await?;
+        inodes.iter().try_for_each(|inode| self.member.check_ownership(*inode))?;
+        let writers = &self.state.writers;
         if !writers.has_room() {
             return Err(busy());
         }
@@ -37,58 +38,57 @@ impl Replica {
             given
         };
         // Ownership is given before the change ends: no lease is granted in between.
-        let (_change, regions) = self.admit_writer(&reign_state, session, &inodes, record).await?;
+        let (_change, regions) = self.admit_writer(session, &inodes, record).await?;
         let truncate_sequences = self.truncate_sequences(&inodes)?;
-        let namespace = *self.machine.namespace();
-        let is_late = || self.machine.read(|state| namespace.is_late(state, session));
+        let namespace = *self.member.machine.namespace();
+        let is_late = || self.member.machine.read(|state| namespace.is_late(state, session));
         // The next minister would not believe a late session what it has for itself.
-        let ownership = if !alone || is_late().map_err(|error| self.unreadable(&error))? {
+        let ownership = if !alone || is_late().map_err(|error| self.member.unreadable(&error))? {
             Ownership::Shared
         } else {
             let kind = if regions.is_some() { OwnKind::Regions } else { OwnKind::File };
-            give_ownership(&reign_state, session, &inodes, kind)
+            give_ownership(&self.state, session, &inodes, kind)
         };
         let is_contested =
-            inodes.iter().any(|file| reign_state.leases.has_other_readers(session, *file))
+            inodes.iter().any(|file| self.state.leases.has_other_readers(session, *file))
                 || !writers.files_of_others(session, &inodes.into_iter().collect()).is_empty();
-        let reign = reign_state.reign;
+        let reign = self.state.reign;
         Ok(WriteRightsReply { reign, ownership, regions, is_contested, truncate_sequences })
     }
 
     /// Takes back the leases that conflict with the rights that `record` records.
-    pub(super) async fn admit_writer<'a, T>(
+    pub(super) async fn admit_writer<T>(
         &self,
-        reign_state: &'a ReignState,
         session: SessionId,
         inodes: &[InodeId],
         record: impl FnOnce() -> T,
-    ) -> Result<(Change<'a>, T), Refusal> {
+    ) -> Result<(Change<'_>, T), Refusal> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let mut change = reign_state.leases.begin(Vec::new(), deadline).await?;
+        let mut change = self.state.leases.begin(Vec::new(), deadline).await?;
         let by = Author::Writer(session);
-        self.take_back(reign_state, &mut change, inodes.to_vec(), by, deadline).await?;
+        self.take_back(&mut change, inodes.to_vec(), by, deadline).await?;
         // Recorded before the change ends: no lease is granted in between.
         let recorded = record();
         if self.sessions.renewed(session).is_none() {
             // It has expired meanwhile. Its rights are removed when its end is logged, which may be past.
             if !self.sessions.ending().contains(&session) {
-                reign_state.writers.forget_session(session);
+                self.state.writers.forget_session(session);
             }
             return Err(Refusal::UnknownSession);
         }
         change
             .take_back_regions(
                 session,
-                &reign_state.writers,
+                &self.state.writers,
                 |session| self.lapses(session),
                 deadline,
             )
             .await?;
         for inode in inodes {
             // Also an expired client writes only to its regions.
-            let mut spared = reign_state.writers.others(session, *inode).apart;
+            let mut spared = self.state.writers.others(session, *inode).apart;
             spared.push(session);
-            self.share(reign_state, vec![*inode], &spared).await?;
+            self.share(vec![*inode], &spared).await?;
         }
         Ok((change, recorded))
     }

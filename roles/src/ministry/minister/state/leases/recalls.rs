@@ -20,7 +20,7 @@ const RECALLS_PER_REPLY: usize = 4096;
 
 /// A recall that somebody waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::ministry) struct Recall {
+pub struct Recall {
     pub session: SessionId,
     /// Number in the session.
     pub number: u64,

@@ -20,7 +20,7 @@ use ministry_wire::minister::Refusal;
 use tokio::time::Instant;
 
 use super::{Asker, Change, Held, Inner, LeaseTable, OwnKind, Recall};
-use crate::ministry::writers::{Rights, Writers};
+use crate::ministry::minister::state::writers::{Rights, Writers};
 
 /// Number of files with such leases. A further file replaces another one.
 const FILES_MAX: usize = 1 << 14;

@@ -19,14 +19,14 @@ use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{AwaitLockRequest, Refusal};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::leases::busy;
-use super::replica::{ReignState, Replica};
+use super::Minister;
+use super::state::leases::busy;
 
 /// How long a request waits for the return of a lease, before its client must repeat it. This is short, so that no lock is
 /// granted long after its program was interrupted.
 const RECALL_WAIT: Duration = Duration::from_millis(50);
 
-impl Replica {
+impl Minister {
     /// Returns the progress of a lock request, once it is settled or the requested time is over.
     ///
     /// # Cancel safety
@@ -41,7 +41,7 @@ impl Replica {
         let started = Instant::now();
         let deadline = started + request.wait.min(ATTEMPT_TIMEOUT);
         self.linearize().await?;
-        let listening = self.machine.lock_waits.listen((request.session, request.request));
+        let listening = self.member.machine.lock_waits.listen((request.session, request.request));
         let progress = loop {
             // Subscribe before reading the state, so that no change is missed.
             let settled = listening.settled.notified();
@@ -64,10 +64,11 @@ impl Replica {
 
     fn lock_progress(&self, request: &AwaitLockRequest) -> Result<LockProgress, Refusal> {
         let AwaitLockRequest { session, inode, request, .. } = *request;
-        let namespace = self.machine.namespace();
-        let progress = namespace.lock_progress(self.machine.reader(), session, inode, request);
+        let namespace = self.member.machine.namespace();
+        let progress =
+            namespace.lock_progress(self.member.machine.reader(), session, inode, request);
         progress.map_err(|error| {
-            tracing::error!(ministry = %self.ministry, %error, "the state could not be read");
+            tracing::error!(ministry = %self.member.ministry, %error, "the state could not be read");
             Refusal::Unknown
         })
     }
@@ -80,18 +81,19 @@ impl Replica {
     /// Cancel safe.
     pub(super) async fn recall_locks(
         &self,
-        reign_state: &ReignState,
         asker: SessionId,
         inode: InodeId,
     ) -> Result<(), Refusal> {
         let present = || {
-            let lease =
-                self.machine.read(|state| self.machine.namespace().lock_lease(state, inode));
-            lease.map_err(|error| self.unreadable(&error))
+            let lease = self
+                .member
+                .machine
+                .read(|state| self.member.machine.namespace().lock_lease(state, inode));
+            lease.map_err(|error| self.member.unreadable(&error))
         };
         let Some(lease) = present()?.filter(|lease| lease.session != asker) else { return Ok(()) };
         let _waiting = trace::waiting(Stage::Recall);
-        let listening = self.machine.lock_waits.listen((lease.session, lease.number));
+        let listening = self.member.machine.lock_waits.listen((lease.session, lease.number));
         let ended = listening.settled.notified();
         tokio::pin!(ended);
         ended.as_mut().enable();
@@ -100,15 +102,18 @@ impl Replica {
         }
         // Otherwise the lease ends when the end of the session is logged.
         if self.sessions.renewed(lease.session).is_some() {
-            reign_state.leases.recall_locks(inode, lease);
+            self.state.leases.recall_locks(inode, lease);
         }
         timeout(RECALL_WAIT, ended).await.map_err(|_| busy())
     }
 
     /// Updates the metrics of locks.
     pub(super) fn measure_locks(&self) {
-        let Ok(count) = self.machine.namespace().lock_count(self.machine.reader()) else { return };
-        let ministry = self.ministry.to_string();
+        let Ok(count) = self.member.machine.namespace().lock_count(self.member.machine.reader())
+        else {
+            return;
+        };
+        let ministry = self.member.ministry.to_string();
         for (state, number) in [("held", count.held), ("waiting", count.waiting)] {
             metrics::gauge!("ministry_minister_locks", "ministry" => ministry.clone(),
                 "state" => state)

@@ -1,6 +1,6 @@
 //! State machine of a ministry on one node: the file-system rules over this node's state store.
 //!
-//! The `raft` crate calls it to apply entries, [`super::replica`] to read. Runtime tasks read from
+//! The `raft` crate calls it to apply entries, the minister to read. Runtime tasks read from
 //! memory first. Reads from disk run where they may block, so that heartbeats and data do not wait.
 //!
 //! # Invariants
@@ -31,9 +31,9 @@ pub struct NamespaceMachine {
     applied: Mutex<Applied>,
     reign: watch::Sender<Option<(Epoch, NodeId)>>,
     /// Calls that wait for a lock.
-    pub(super) lock_waits: LockWaits,
+    pub(in crate::ministry) lock_waits: LockWaits,
     /// Digests of the state, for the comparison with the other members.
-    pub(super) digests: Digests,
+    pub(in crate::ministry) digests: Digests,
 }
 
 fn encode_applied(applied: &Applied) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Clients that change the data of files at storage: soft state of a reign.
 //!
 //! Storage nodes do not know who caches data. So a client asks the minister before it changes the data of a
-//! file there ([`super::write_rights`]). The minister takes the leases on the file back from all other
+//! file there ([`crate::ministry::minister::write_rights`]). The minister takes the leases on the file back from all other
 //! clients. Until the client returns the right, the minister grants leases on the file without its data
 //! ([`Writers::files_of_others`]).
 //!
@@ -35,11 +35,11 @@ use tokio::time::Instant;
 const FILES_WITH_REGIONS_MAX: usize = 1 << 16;
 
 /// Writers of a file with their regions.
-pub(super) type Rights = BTreeMap<SessionId, Option<Regions>>;
+pub type Rights = BTreeMap<SessionId, Option<Regions>>;
 
 /// The rights to change file data.
 #[derive(Debug, Default)]
-pub(super) struct Writers {
+pub struct Writers {
     files: Mutex<HashMap<InodeId, Vec<Writer>>>,
 }
 
@@ -56,7 +56,7 @@ struct Writer {
 
 /// The other writers of a file.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct OtherWriters {
+pub struct OtherWriters {
     /// Those that have no byte in common with this one.
     pub apart: Vec<SessionId>,
     /// Whether there are further ones.

@@ -23,7 +23,7 @@ pub struct LockWaits {
 }
 
 /// A waiting call, removed on drop.
-pub(super) struct Listening<'a> {
+pub struct Listening<'a> {
     waits: &'a LockWaits,
     name: RequestName,
     pub settled: Arc<Notify>,
@@ -31,7 +31,7 @@ pub(super) struct Listening<'a> {
 
 impl LockWaits {
     /// Registers a call that waits for this request.
-    pub(super) fn listen(&self, name: RequestName) -> Listening<'_> {
+    pub fn listen(&self, name: RequestName) -> Listening<'_> {
         let mut listeners = self.listeners.lock();
         let entry = listeners.entry(name).or_default();
         entry.count += 1;

@@ -6,8 +6,8 @@
 //! # Invariants
 //!
 //! Storage accepts no write with an older layout after a truncation has returned. If another client has the right to
-//! write, the truncation waits for storage ([`Replica::cut_for_writers`]). A client that gets the right later learns of the
-//! truncation with it ([`Replica::truncate_sequences`]).
+//! write, the truncation waits for storage ([`Minister::cut_for_writers`]). A client that gets the right later learns of the
+//! truncation with it ([`Minister::truncate_sequences`]).
 //!
 //! # Failure modes
 //!
@@ -21,9 +21,9 @@ use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::time::sleep;
 
-use super::replica::{ReignState, Replica};
+use super::Minister;
 
-impl Replica {
+impl Minister {
     /// Sends the applied truncations of a file to storage, if other sessions may write to it.
     ///
     /// # Errors
@@ -31,21 +31,20 @@ impl Replica {
     /// [`Refusal::Unknown`] if storage has not confirmed them. The client repeats its request.
     pub(super) async fn cut_for_writers(
         &self,
-        reign_state: &ReignState,
         session: SessionId,
         inode: InodeId,
     ) -> Result<(), Refusal> {
-        if reign_state.writers.rights_of_others(session, inode).is_empty()
+        if self.state.writers.rights_of_others(session, inode).is_empty()
             || mutant!("truncation-does-not-wait-for-storage")
         {
             return Ok(());
         }
-        let namespace = self.machine.namespace();
-        let pending = self.machine.read(|state| namespace.pending_truncate(state, inode));
-        let Some(pending) = pending.map_err(|error| self.unreadable(&error))? else {
+        let namespace = self.member.machine.namespace();
+        let pending = self.member.machine.read(|state| namespace.pending_truncate(state, inode));
+        let Some(pending) = pending.map_err(|error| self.member.unreadable(&error))? else {
             return Ok(());
         };
-        let mut map = self.context.map.clone();
+        let mut map = self.member.context.map.clone();
         map.mark_unchanged();
         let cleanup = self.cleanup();
         let is_cut = tokio::select! {
@@ -65,11 +64,12 @@ impl Replica {
         &self,
         inodes: &[InodeId],
     ) -> Result<BTreeMap<InodeId, u64>, Refusal> {
-        let namespace = self.machine.namespace();
+        let namespace = self.member.machine.namespace();
         let mut sequences = BTreeMap::new();
         for inode in inodes {
-            let pending = self.machine.read(|state| namespace.pending_truncate(state, *inode));
-            let pending = pending.map_err(|error| self.unreadable(&error))?;
+            let pending =
+                self.member.machine.read(|state| namespace.pending_truncate(state, *inode));
+            let pending = pending.map_err(|error| self.member.unreadable(&error))?;
             sequences.extend(pending.and_then(|of| Some((*inode, of.truncates.last()?.sequence))));
         }
         Ok(sequences)

@@ -1,7 +1,7 @@
 //! Changes that the minister has in memory and not yet in the log: writes to files, access times.
 //!
-//! `ministry_namespace::unlogged` has the rules; this module does the sequencing. The replica
-//! ([`super::Replica`]) applies writes here ([`UnloggedTable::write`]), reads through this table,
+//! `ministry_namespace::unlogged` has the rules; this module does the sequencing. The minister
+//! applies writes here ([`UnloggedTable::write`]), reads through this table,
 //! and logs its content: before another change of the same file ([`UnloggedTable::begin`]), at
 //! `fsync`, and periodically ([`SETTLE_INTERVAL`](ministry_types::limits::SETTLE_INTERVAL)).
 //!
@@ -39,7 +39,7 @@ const ACCESSED_FILES_MAX: usize = UNLOGGED_FILES_MAX / 2;
 
 /// Unlogged changes of one reign.
 #[derive(Debug, Default)]
-pub(super) struct UnloggedTable {
+pub struct UnloggedTable {
     inner: Mutex<Inner>,
     freed: Notify,
     dirty: Notify,
@@ -75,7 +75,7 @@ struct InFlight {
 }
 
 /// The unlogged changes of all files at one moment.
-pub(super) type UnloggedFiles = RedBlackTreeMapSync<InodeId, Arc<Unlogged>>;
+pub type UnloggedFiles = RedBlackTreeMapSync<InodeId, Arc<Unlogged>>;
 
 #[derive(Debug)]
 struct Answer {
@@ -86,7 +86,7 @@ struct Answer {
 
 /// Outcome of a write.
 #[derive(Debug)]
-pub(super) enum WriteOutcome {
+pub enum WriteOutcome {
     /// The reply, with a mark if the write is not logged.
     Answered(ChangeResult, Option<UnloggedMark>),
     /// A later request of its slot already has a reply.
@@ -97,7 +97,7 @@ pub(super) enum WriteOutcome {
 
 /// Outcome of a write that an earlier minister had acknowledged.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum ReplayOutcome {
+pub enum ReplayOutcome {
     /// The file includes it.
     Done,
     /// It can no longer be applied.
@@ -108,7 +108,7 @@ pub(super) enum ReplayOutcome {
 
 /// An entry for one file that is being logged.
 #[derive(Debug)]
-pub(super) struct Begun {
+pub struct Begun {
     table: Arc<UnloggedTable>,
     inode: Option<InodeId>,
     settles_only: bool,
@@ -354,7 +354,7 @@ impl UnloggedTable {
 
 /// A write to apply.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Write<'a> {
+pub struct Write<'a> {
     /// Identity of the request.
     pub id: RequestId,
     /// The user that makes the request.

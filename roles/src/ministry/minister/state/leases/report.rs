@@ -11,7 +11,7 @@ use super::{Inner, LeaseTable, OwnKind, Reader};
 
 /// A lease of a session: its kind, since when it exists, whether it is being taken back, and the regions of a
 /// read lease.
-pub(in crate::ministry) type Found = (SessionId, LeaseKind, Instant, bool, Option<Regions>);
+pub type Found = (SessionId, LeaseKind, Instant, bool, Option<Regions>);
 
 impl LeaseTable {
     /// Returns the leases on an object, and the age and duration of its last recall.

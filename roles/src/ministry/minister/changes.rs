@@ -5,30 +5,30 @@ use std::time::Duration;
 
 use ministry_namespace::{Affected, Command, CommandReply};
 use ministry_types::operations::{JournalStep, Operation, Outcome};
-use ministry_types::{ClientId, Epoch, FileKind, FsError, SessionId, Timestamp};
+use ministry_types::{ClientId, FileKind, FsError, SessionId, Timestamp};
 use ministry_wire::minister::{
     ChangeReply, ChangeRequest, JournalReply, JournalRequest, OwnDirectory, Refusal, RequestId,
 };
 use ministry_wire::node::{Handover, NodeRefusal};
 use tokio::time::Instant;
 
-use super::append_turns::turn_of;
-use super::leases::{Asker, Author};
-use super::replica::{ReignState, Replica};
+use super::Minister;
+use super::state::append_turns::turn_of;
+use super::state::leases::{Asker, Author};
 
 /// How far the time of a client's change may be ahead of this node's clock. Such a time comes from an
 /// earlier minister. A rejection loses acknowledged changes, so this allows even for a wrong time zone.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(26 * 3600);
 
-impl Replica {
+impl Minister {
     /// Applies a change.
     pub async fn change(
         &self,
         request: ChangeRequest,
         client: ClientId,
     ) -> Result<ChangeReply, Refusal> {
-        let (epoch, reign_state) = self.serving_for(request.id.session, client).await?;
-        self.check_ownership(request.operation.routing_inode())?;
+        self.serving_for(request.id.session, client).await?;
+        self.member.check_ownership(request.operation.routing_inode())?;
         let started = Instant::now();
         let word = request.operation.word();
         let (session, cache) =
@@ -38,18 +38,18 @@ impl Replica {
         let wants_own = is_directory && request.cache.as_ref().is_some_and(|of| of.wants_own);
         let mut has_waited = false;
         if let Operation::Settle { inode, .. } = &request.operation {
-            let others = reign_state.leases.own_of_others(session, &BTreeSet::from([*inode]));
+            let others = self.state.leases.own_of_others(session, &BTreeSet::from([*inode]));
             if !others.is_empty() {
-                self.share(&reign_state, others, &[session]).await?;
+                self.share(others, &[session]).await?;
             }
-            has_waited = reign_state.leases.was_taken_lately(session, *inode);
+            has_waited = self.state.leases.was_taken_lately(session, *inode);
         }
         if let Operation::Lock { inode, .. } = request.operation {
-            self.recall_locks(&reign_state, session, inode).await?;
+            self.recall_locks(session, inode).await?;
         }
         let growth = match request.grows_from {
             // Boxed, because the future of each change contains this one.
-            Some(_) => Box::pin(self.begin_growth(epoch, &reign_state, &request)).await?,
+            Some(_) => Box::pin(self.begin_growth(&request)).await?,
             None => None,
         };
         let meets_append = request.grows_from.is_some() && growth.is_none();
@@ -57,24 +57,24 @@ impl Replica {
             Operation::SetAttributes { inode, set } => set.size.and(Some(*inode)),
             _ => None,
         };
-        let mut change = self.begin_requested(&reign_state, &request).await?;
-        let mut reply = match self.without_log(&request, &reign_state, meets_append).await? {
+        let mut change = self.begin_requested(&request).await?;
+        let mut reply = match self.without_log(&request, meets_append).await? {
             Some(reply) => reply,
             None => {
                 change.begin_logging();
-                let reply = self.by_log(request, epoch, &reign_state).await;
+                let reply = self.by_log(request).await;
                 change.end_logging(&reply);
                 reply?
             }
         };
         if let Some(inode) = resized.filter(|_| reply.result.is_ok()) {
-            Box::pin(self.cut_for_writers(&reign_state, session, inode)).await?;
+            Box::pin(self.cut_for_writers(session, inode)).await?;
         }
         reply.has_waited = has_waited;
         if let Some(cache) = cache.filter(|_| reply.result.is_ok()) {
-            reply.leases = self.lease_changed(&reign_state, Asker { session, cache }, &change)?;
+            reply.leases = self.lease_changed(Asker { session, cache }, &change)?;
             if wants_own {
-                reply.own = self.give_own(&reign_state, session, &reply.result)?;
+                reply.own = self.give_own(session, &reply.result)?;
             }
         }
         drop(change);
@@ -86,53 +86,48 @@ impl Replica {
     /// Returns whether a change must not add to the state, because this node's disk is short. The
     /// log records this, so that a repeated change gets the same reply.
     pub(super) fn is_without_room(&self, operation: &Operation) -> bool {
-        operation.may_add() && self.context.disk.is_short()
+        operation.may_add() && self.member.context.disk.is_short()
     }
 
     /// Logs a change, after the unlogged state of the object that it changes.
-    async fn by_log(
-        &self,
-        request: ChangeRequest,
-        epoch: Epoch,
-        reign_state: &ReignState,
-    ) -> Result<ChangeReply, Refusal> {
+    async fn by_log(&self, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
         let turn = turn_of(&request.operation);
         let (inode, session) = (request.operation.routing_inode(), request.id.session);
         let begun = match request.operation {
-            Operation::Settle { inode, .. } => reign_state.unlogged.begin_settling(inode),
-            _ => reign_state.unlogged.begin(request.operation.settles()),
+            Operation::Settle { inode, .. } => self.state.unlogged.begin_settling(inode),
+            _ => self.state.unlogged.begin(request.operation.settles()),
         };
         let without_room = self.is_without_room(&request.operation);
         let mut change = Command::Change {
-            epoch,
+            epoch: self.epoch,
             session,
             slot: request.id.slot,
             sequence: request.id.sequence,
             caller: request.caller,
-            time: self.context.clock.now(),
+            time: self.member.context.clock.now(),
             operation: request.operation,
         };
         if without_room {
-            change = Command::WithoutRoom { epoch, change: Box::new(change) };
+            change = Command::WithoutRoom { epoch: self.epoch, change: Box::new(change) };
         }
         let command = match &begun.unlogged {
             None => change,
             Some(unlogged) => Command::Settle {
-                epoch,
+                epoch: self.epoch,
                 unlogged: vec![(**unlogged).clone()],
                 then: Some(Box::new(change)),
             },
         };
-        let (index, reply) = self.command(&command).await?;
+        let (index, reply) = self.member.command(&command).await?;
         begun.logged();
         match reply {
             CommandReply::Change(result) => {
                 let done = matches!(result, Ok(Outcome::Written { .. }));
                 if let Some(turn) = turn.filter(|_| done) {
-                    reign_state.append_turns.end(inode, session, turn, true);
+                    self.state.append_turns.end(inode, session, turn, true);
                 }
-                let logged_until = reign_state.unlogged.logged_until();
-                let reign = reign_state.reign;
+                let logged_until = self.state.unlogged.logged_until();
+                let reign = self.state.reign;
                 let (unlogged, leases, own) = (None, None, None);
                 Ok(ChangeReply {
                     index,
@@ -146,7 +141,7 @@ impl Replica {
                 })
             }
             other => {
-                tracing::error!(ministry = %self.ministry, ?other, "unexpected reply to a change");
+                tracing::error!(ministry = %self.member.ministry, ?other, "unexpected reply to a change");
                 Err(Refusal::Unknown)
             }
         }
@@ -155,22 +150,23 @@ impl Replica {
     /// Gives the directory that a change has created to its client.
     fn give_own(
         &self,
-        reign_state: &ReignState,
         session: SessionId,
         result: &Result<Outcome, FsError>,
     ) -> Result<Option<OwnDirectory>, Refusal> {
         let Ok(Outcome::Attributes(created)) = result else { return Ok(None) };
         // Changes that wait at the client could not be logged.
-        if self.context.disk.is_short() || self.sessions.renewed(session).is_none() {
+        if self.member.context.disk.is_short() || self.sessions.renewed(session).is_none() {
             return Ok(None);
         }
-        let since = reign_state.leases.now();
-        let namespace = *self.machine.namespace();
-        let record =
-            self.machine.read(|state| namespace.new_directory(state, session, created.inode));
-        let record = record.map_err(|error| self.unreadable(&error))?;
-        let record = record.filter(|_| reign_state.leases.give(session, created.inode, since));
-        let time = self.context.clock.now();
+        let since = self.state.leases.now();
+        let namespace = *self.member.machine.namespace();
+        let record = self
+            .member
+            .machine
+            .read(|state| namespace.new_directory(state, session, created.inode));
+        let record = record.map_err(|error| self.member.unreadable(&error))?;
+        let record = record.filter(|_| self.state.leases.give(session, created.inode, since));
+        let time = self.member.context.clock.now();
         Ok(record.map(|record| OwnDirectory { record: record.into(), time }))
     }
 
@@ -181,10 +177,10 @@ impl Replica {
         client: ClientId,
     ) -> Result<JournalReply, Refusal> {
         let JournalRequest { id: RequestId { session, slot, sequence }, steps, .. } = request;
-        let (epoch, reign_state) = self.serving_for(session, client).await?;
+        self.serving_for(session, client).await?;
         // A slow log must not make the client lose its session.
-        reign_state.leases.has_journaled(session);
-        let now = self.context.clock.now();
+        self.state.leases.has_journaled(session);
+        let now = self.member.context.clock.now();
         let latest = Timestamp(now.0.saturating_add(CLOCK_SKEW_MAX.as_nanos() as i64));
         let is_ahead = |step: &JournalStep| step.time > latest;
         if steps.iter().any(is_ahead) {
@@ -202,50 +198,51 @@ impl Replica {
             };
             created.push(number.filter(|_| kind == Some(FileKind::Directory)));
         }
-        let mut change = self.begin_journal(&reign_state, session, inodes).await?;
-        let journal = Command::Journal { epoch, session, slot, sequence, steps };
-        let reply = self.command(&journal).await;
+        let mut change = self.begin_journal(session, inodes).await?;
+        let journal = Command::Journal { epoch: self.epoch, session, slot, sequence, steps };
+        let reply = self.member.command(&journal).await;
         change.end_logging(&reply);
         let (index, CommandReply::Change(Ok(Outcome::Journaled { done, error }))) = reply? else {
-            tracing::error!(ministry = %self.ministry, "unexpected reply to a journal");
+            tracing::error!(ministry = %self.member.ministry, "unexpected reply to a journal");
             return Err(Refusal::Unknown);
         };
         let created = created.into_iter().take(done as usize).flatten();
-        reign_state.leases.keep_own(session, created);
-        reign_state.leases.has_journaled(session);
-        if self.context.disk.is_short() {
+        self.state.leases.keep_own(session, created);
+        self.state.leases.has_journaled(session);
+        if self.member.context.disk.is_short() {
             // These changes were accepted before. Further ones must be rejected in time.
-            reign_state.leases.recall_all_own(session);
+            self.state.leases.recall_all_own(session);
         }
         metrics::counter!("ministry_minister_journal_steps_total").increment(done.into());
-        Ok(JournalReply { index, done, error, time: self.context.clock.now() })
+        Ok(JournalReply { index, done, error, time: self.member.context.clock.now() })
     }
 
     /// Carries out a step of a handover for the president.
     pub async fn hand_over(&self, step: Handover) -> Result<Vec<u8>, NodeRefusal> {
-        let not_serving = NodeRefusal::NotServing(self.ministry);
-        let Some(epoch) = self.serves() else { return Err(not_serving) };
+        let not_serving = NodeRefusal::NotServing(self.member.ministry);
+        if !self.serves() {
+            return Err(not_serving);
+        }
         let given = match &step {
             Handover::Give { inode, .. } => vec![*inode],
             Handover::Take { .. } => Vec::new(),
         };
-        let reign_state = self.reign_state();
         // Until all clients have reported, nobody knows whether one of them has the directory for itself.
-        self.opened(&reign_state).await.map_err(|_| NodeRefusal::NotServing(self.ministry))?;
-        let change = self.begin_change(&reign_state, given, Author::Any).await;
-        let mut change = change.map_err(|_| NodeRefusal::NotServing(self.ministry))?;
-        let is_known = |to| self.context.map.borrow().ministries.contains_key(&to);
+        self.opened().await.map_err(|_| NodeRefusal::NotServing(self.member.ministry))?;
+        let change = self.begin_change(given, Author::Any).await;
+        let mut change = change.map_err(|_| NodeRefusal::NotServing(self.member.ministry))?;
+        let is_known = |to| self.member.context.map.borrow().ministries.contains_key(&to);
         let command = match step {
             // A request that was delayed until the president had given the handover up.
             Handover::Give { to, .. } if !is_known(to) => return Err(not_serving),
             Handover::Give { inode, to, generation, .. } => {
-                Command::GiveAway { epoch, inode, to, generation }
+                Command::GiveAway { epoch: self.epoch, inode, to, generation }
             }
             Handover::Take { record, generation, .. } => {
-                Command::Adopt { epoch, record, generation }
+                Command::Adopt { epoch: self.epoch, record, generation }
             }
         };
-        let reply = self.command(&command).await;
+        let reply = self.member.command(&command).await;
         change.end_logging(&reply);
         match reply {
             Ok((_, CommandReply::GivenAway(Ok(record)))) => Ok(record),

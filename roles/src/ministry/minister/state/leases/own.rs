@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! An inode has one owner, or only owners of regions. [`crate::ministry::writers`] has their bytes.
+//! An inode has one owner, or only owners of regions. [`crate::ministry::minister::state::writers`] has their bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -25,7 +25,7 @@ const CLEAN_PAUSE: Duration = Duration::from_secs(1);
 
 /// What a client has for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::ministry) enum OwnKind {
+pub enum OwnKind {
     /// A directory, in which it makes changes without the minister.
     Directory,
     /// An existing file that it may remove or rename without the minister.
@@ -423,7 +423,7 @@ impl LeaseTable {
 
 /// Queries wait for inodes that clients have for themselves.
 #[derive(Debug)]
-pub(in crate::ministry) struct Sharing<'a> {
+pub struct Sharing<'a> {
     table: &'a LeaseTable,
 }
 

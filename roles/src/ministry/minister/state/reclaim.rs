@@ -33,7 +33,7 @@ const GRACE_STEP: Duration = Duration::from_millis(100);
 
 /// The reports that the minister of one reign still waits for.
 #[derive(Debug)]
-pub(super) struct Reclaim {
+pub struct Reclaim {
     reign: ReignId,
     inner: Mutex<Inner>,
     heard_all: Notify,

@@ -13,10 +13,10 @@ use ministry_wire::minister::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::leases::{Author, Change, Found};
-use super::replica::{ReignState, Replica};
+use super::Minister;
+use super::state::leases::{Author, Change, Found};
 
-impl Replica {
+impl Minister {
     /// Returns when the leases of a session end if it is not renewed. `None`: they have ended.
     pub(super) fn lapses(&self, session: SessionId) -> Option<Instant> {
         Some(self.sessions.renewed(session)? + SESSION_TIMEOUT)
@@ -26,7 +26,6 @@ impl Replica {
     /// itself.
     pub(super) async fn take_back(
         &self,
-        reign_state: &ReignState,
         change: &mut Change<'_>,
         objects: Vec<InodeId>,
         by: Author<'_>,
@@ -35,79 +34,76 @@ impl Replica {
         let lapses = |session| self.lapses(session);
         let taken = change.take_back(objects, by, lapses, deadline).await?;
         for recall in taken.silent {
-            self.end_silent_owner(reign_state, recall).await?;
+            self.end_silent_owner(recall).await?;
         }
         Ok(taken.had_own)
     }
 
     /// Begins a change of objects by the log that no request names. The caller must end the logging when the
     /// change was applied.
-    pub(super) async fn begin_change<'a>(
+    pub(super) async fn begin_change(
         &self,
-        reign_state: &'a ReignState,
         objects: Vec<InodeId>,
         by: Author<'_>,
-    ) -> Result<Change<'a>, Refusal> {
+    ) -> Result<Change<'_>, Refusal> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let mut change = reign_state.leases.begin(Vec::new(), deadline).await?;
-        self.take_back(reign_state, &mut change, objects, by, deadline).await?;
+        let mut change = self.state.leases.begin(Vec::new(), deadline).await?;
+        self.take_back(&mut change, objects, by, deadline).await?;
         change.begin_logging();
         Ok(change)
     }
 
     /// Begins the journal of a client that affects these inodes.
-    pub(super) async fn begin_journal<'a>(
+    pub(super) async fn begin_journal(
         &self,
-        reign_state: &'a ReignState,
         session: SessionId,
         inodes: BTreeSet<InodeId>,
-    ) -> Result<Change<'a>, Refusal> {
-        self.begin_change(reign_state, inodes.into_iter().collect(), Author::Journal(session)).await
+    ) -> Result<Change<'_>, Refusal> {
+        self.begin_change(inodes.into_iter().collect(), Author::Journal(session)).await
     }
 
     /// Takes directories, files and regions back from the clients that have them for themselves, except from
     /// the spared ones.
     pub(super) async fn share(
         &self,
-        reign_state: &ReignState,
         inodes: Vec<InodeId>,
         spared: &[SessionId],
     ) -> Result<(), Refusal> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let lapses = |session| self.lapses(session);
-        for recall in reign_state.leases.share(inodes, spared, lapses, deadline).await? {
-            self.end_silent_owner(reign_state, recall).await?;
+        for recall in self.state.leases.share(inodes, spared, lapses, deadline).await? {
+            self.end_silent_owner(recall).await?;
         }
         Ok(())
     }
 
     /// Begins the change of a request. Returns when no other client uses records that it affects.
-    pub(super) async fn begin_requested<'a>(
+    pub(super) async fn begin_requested(
         &self,
-        reign_state: &'a ReignState,
         request: &ChangeRequest,
-    ) -> Result<Change<'a>, Refusal> {
+    ) -> Result<Change<'_>, Refusal> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let namespace = *self.machine.namespace();
+        let namespace = *self.member.machine.namespace();
         let affected = || {
-            let affected = self.machine.read(|state| namespace.affected(state, &request.operation));
-            affected.map_err(|error| self.unreadable(&error))
+            let affected =
+                self.member.machine.read(|state| namespace.affected(state, &request.operation));
+            affected.map_err(|error| self.member.unreadable(&error))
         };
         let by = request.cache.as_ref().map_or(Author::Any, |cache| Author::Client {
             session: request.id.session,
             cache,
-            is_current: cache.reign == reign_state.reign,
+            is_current: cache.reign == self.state.reign,
         });
         loop {
             let names = Affected::names(&request.operation);
-            let mut change = reign_state.leases.begin(names, deadline).await?;
+            let mut change = self.state.leases.begin(names, deadline).await?;
             change.spares_regions = matches!(
                 request.operation,
                 Operation::ReportWrite { .. } | Operation::Extend { .. }
             );
             let before = affected()?;
             let objects = before.objects.clone();
-            let had_own = self.take_back(reign_state, &mut change, objects, by, deadline).await?;
+            let had_own = self.take_back(&mut change, objects, by, deadline).await?;
             // The journal of that client may have given the names to other objects.
             if !had_own || affected()? == before {
                 return Ok(change);
@@ -136,11 +132,11 @@ impl Replica {
             wait,
             ..
         } = request;
-        let (_, reign_state) = self.serving_for(session, client).await?;
-        let table = &reign_state.leases;
+        self.serving_for(session, client).await?;
+        let table = &self.state.leases;
         table.begin_cache(session, cache);
-        if reign == reign_state.reign {
-            table.forget_files(session, &reign_state.writers.remove(session, requested, &returned));
+        if reign == self.state.reign {
+            table.forget_files(session, &self.state.writers.remove(session, requested, &returned));
             table.confirm(session, done, unwritten);
         }
         let deadline = Instant::now() + wait.min(ATTEMPT_TIMEOUT);
@@ -157,7 +153,7 @@ impl Replica {
                     .copied()
                     .filter(|inode| table.is_recalled(session, *inode))
                     .collect();
-                let (reign, lock_leases) = (reign_state.reign, table.pending_lock_leases(session));
+                let (reign, lock_leases) = (self.state.reign, table.pending_lock_leases(session));
                 return Ok(RecallsReply { reign, last, inodes, shared, lock_leases });
             }
         }
@@ -170,20 +166,20 @@ impl Replica {
         client: ClientId,
     ) -> Result<Option<ObjectLeases>, Refusal> {
         let LeasesRequest { session, inode, name, .. } = request;
-        let (_, reign_state) = self.serving_for(session, client).await?;
-        self.check_ownership(inode)?;
+        self.serving_for(session, client).await?;
+        self.member.check_ownership(inode)?;
         self.linearize().await?;
-        let namespace = *self.machine.namespace();
+        let namespace = *self.member.machine.namespace();
         let inode = match name {
             None => Some(inode),
             Some(name) => {
-                let found = self.machine.read(|state| namespace.find(state, inode, &name));
-                found.map_err(|error| self.unreadable(&error))?.map(|(_, inode)| inode)
+                let found = self.member.machine.read(|state| namespace.find(state, inode, &name));
+                found.map_err(|error| self.member.unreadable(&error))?.map(|(_, inode)| inode)
             }
         };
         let Some(inode) = inode else { return Ok(None) };
-        let (mut found, last_recall) = reign_state.leases.report(inode);
-        let writers = reign_state.writers.of_file(inode).into_iter();
+        let (mut found, last_recall) = self.state.leases.report(inode);
+        let writers = self.state.writers.of_file(inode).into_iter();
         found.extend(
             writers.map(|(session, since)| (session, LeaseKind::Write, since, false, None)),
         );
@@ -192,14 +188,14 @@ impl Replica {
             let regions = if kind == LeaseKind::Cache {
                 read
             } else {
-                reign_state.writers.regions(session, inode)
+                self.state.writers.regions(session, inode)
             };
             Some(LeaseReport { client, kind, regions, age: since.elapsed(), is_recalled })
         };
         let mut leases: Vec<LeaseReport> = found.into_iter().filter_map(report).collect();
         leases.sort_by_key(|lease| (lease.client, lease.kind));
-        let found = self.machine.read(|state| namespace.locks_on(state, inode));
-        let found = found.map_err(|error| self.unreadable(&error))?;
+        let found = self.member.machine.read(|state| namespace.locks_on(state, inode));
+        let found = found.map_err(|error| self.member.unreadable(&error))?;
         let lock = |kind: LockKind, held: HeldLock, is_waiting| {
             let HeldLock { session, pid, mode, range } = held;
             let client = self.sessions.client(session)?;

@@ -1,7 +1,7 @@
 //! Gives existing directories to a client for itself, and files whose names it wants to change.
 //!
 //! The client then makes changes in them without the minister, as in its new directories
-//! ([`super::changes`]). See decision 0027.
+//! ([`super::changes`]). See `docs/design/leases.md`.
 //!
 //! # Invariants
 //!
@@ -19,13 +19,14 @@ use ministry_types::{ClientId, FileKind, InodeId, SessionId};
 use ministry_wire::minister::{OwnReply, OwnRequest, Refusal};
 use tokio::time::Instant;
 
-use super::leases::{Author, OwnKind};
-use super::replica::{ReignState, Replica};
+use super::Minister;
+use super::state::ReignState;
+use super::state::leases::{Author, OwnKind};
 
 /// A reply gets no further object when it has this size.
 const REPLY_BYTES: usize = 2 << 20;
 
-impl Replica {
+impl Minister {
     /// Gives existing objects to a client for itself, as far as possible.
     ///
     /// # Cancel safety
@@ -33,8 +34,8 @@ impl Replica {
     /// Cancel safe. It has the effect of a lost reply.
     pub async fn own(&self, request: OwnRequest, client: ClientId) -> Result<OwnReply, Refusal> {
         let OwnRequest { session, mut inodes, entries_max, .. } = request;
-        let (epoch, reign_state) = self.serving_for(session, client).await?;
-        let ReignState { leases, unlogged, writers, .. } = &*reign_state;
+        self.serving_for(session, client).await?;
+        let ReignState { leases, unlogged, writers, .. } = &self.state;
         let (started, entries_max) = (Instant::now(), entries_max.min(OWN_ENTRIES_MAX));
         inodes.truncate(OWN_NAMES_AT_ONCE_MAX);
         inodes.retain(|inode| !writers.has(*inode) && leases.may_give(session, *inode));
@@ -44,9 +45,9 @@ impl Replica {
         let deadline = started + ATTEMPT_TIMEOUT;
         let mut change = leases.begin(Vec::new(), deadline).await?;
         let by = Author::Journal(session);
-        self.take_back(&reign_state, &mut change, inodes.clone(), by, deadline).await?;
+        self.take_back(&mut change, inodes.clone(), by, deadline).await?;
         let written = inodes.into_iter().filter(|inode| !unlogged.is_clean(*inode));
-        self.settle_files(epoch, &reign_state, written).await?;
+        self.settle_files(written).await?;
         // Checked after it is given, because no write or right to write can be added then.
         let is_at_rest = |inode| unlogged.is_clean(inode) && !writers.has(inode);
         let given = wanted.into_iter().filter_map(|(inode, kind)| {
@@ -60,11 +61,11 @@ impl Replica {
         }
 
         self.linearize().await?;
-        let given = self.own_records(&reign_state, &given, entries_max)?;
+        let given = self.own_records(&given, entries_max)?;
         metrics::counter!("ministry_minister_own_grants_total").increment(given.len() as u64);
         metrics::histogram!("ministry_minister_query_seconds", "query" => "own")
             .record(started.elapsed().as_secs_f64());
-        Ok(OwnReply { given, time: self.context.clock.now() })
+        Ok(OwnReply { given, time: self.member.context.clock.now() })
     }
 
     /// Returns those objects that the state allows to give.
@@ -74,11 +75,11 @@ impl Replica {
         inodes: &[InodeId],
         entries_max: u32,
     ) -> Result<Vec<(InodeId, OwnKind)>, Refusal> {
-        let namespace = self.machine.namespace();
-        let found = self.machine.read(|state| {
+        let namespace = self.member.machine.namespace();
+        let found = self.member.machine.read(|state| {
             let mut found = Vec::new();
             // Changes that wait at the client could not be logged.
-            if self.context.disk.is_short() || namespace.is_late(state, session)? {
+            if self.member.context.disk.is_short() || namespace.is_late(state, session)? {
                 return Ok(found);
             }
             for inode in inodes {
@@ -89,18 +90,17 @@ impl Replica {
             }
             Ok(found)
         });
-        found.map_err(|error| self.unreadable(&error))
+        found.map_err(|error| self.member.unreadable(&error))
     }
 
     /// Reads the records of given objects, with their unlogged access times.
     fn own_records(
         &self,
-        reign_state: &ReignState,
         inodes: &[InodeId],
         entries_max: u32,
     ) -> Result<Vec<OwnRecords>, Refusal> {
-        let namespace = self.machine.namespace();
-        let given = self.look(reign_state, |view| {
+        let namespace = self.member.machine.namespace();
+        let given = self.look(|view| {
             let (mut given, mut bytes) = (Vec::new(), 0);
             for inode in inodes {
                 if bytes < REPLY_BYTES
@@ -116,6 +116,6 @@ impl Replica {
             }
             Ok(given)
         });
-        given.map_err(|error| self.unreadable(&error))
+        given.map_err(|error| self.member.unreadable(&error))
     }
 }

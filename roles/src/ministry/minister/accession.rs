@@ -1,0 +1,90 @@
+//! The log entries with which a reign begins.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use ministry_namespace::Command;
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::{Epoch, InodeId};
+use ministry_wire::minister::{Refusal, ReignId};
+use tokio::time::Instant;
+
+use super::Minister;
+use super::state::ReignState;
+use super::state::sessions::Sessions;
+use crate::ministry::member::Member;
+
+impl Minister {
+    /// Logs the first entries of a reign, and returns its minister. That accepts only the reports
+    /// of clients until [`Minister::reclaim_all`] returns. `before`: the last one on this node.
+    pub(in crate::ministry) async fn begin(
+        member: &Arc<Member>,
+        epoch: Epoch,
+        before: Option<&Minister>,
+    ) -> Result<Minister, Refusal> {
+        let Member { group, machine, context, .. } = &**member;
+        let me = context.me;
+        if before.is_some_and(Minister::has_unlogged) {
+            // Apply everything first, so that the previous reign is known for certain.
+            group.linearize(ATTEMPT_TIMEOUT).await.map_err(|_| member.not_minister())?;
+        }
+        let last = machine.reign();
+        if last != Some((epoch, me)) {
+            let time = context.clock.now();
+            member.command(&Command::Reign { epoch, node: me, time }).await?;
+        }
+        if let Some(before) = before.filter(|before| last == Some((before.epoch, me))) {
+            // This node was also the previous minister: it logs its soft state, even of lost
+            // clients.
+            let (_, files) = before.state.unlogged.to_settle(false);
+            before.settle_files_in(epoch, files).await?;
+        }
+        found(member, epoch).await?;
+        take_ranges(member, epoch).await?;
+        let known = machine.namespace().sessions(machine.reader()).map_err(|_| Refusal::Unknown)?;
+        let incarnation = match before.filter(|before| before.epoch == epoch) {
+            Some(before) => before.state.reign.incarnation.wrapping_add(1),
+            None => context.incarnation,
+        };
+        let (reign, unheard) = (ReignId { epoch, incarnation }, known.iter().copied().collect());
+        Ok(Minister {
+            member: Arc::clone(member),
+            epoch,
+            sessions: Sessions::new(known, before.map(|before| &before.sessions), Instant::now()),
+            state: ReignState::new(reign, unheard, context.leased_inodes_max),
+            has_resigned: AtomicBool::new(false),
+        })
+    }
+}
+
+/// Creates the root directory, if this is the root ministry and it has none.
+async fn found(member: &Member, epoch: Epoch) -> Result<(), Refusal> {
+    let map = member.context.map.borrow().clone();
+    let is_root =
+        map.ministries.get(&member.ministry).is_some_and(|entry| entry.root == InodeId::ROOT);
+    let founded = member.machine.namespace().is_founded(member.machine.reader());
+    if is_root && !founded.map_err(|_| Refusal::Unknown)? {
+        let time = member.context.clock.now();
+        member.command(&Command::Found { epoch, time }).await?;
+    }
+    Ok(())
+}
+
+/// Adds the inode ranges of the cluster map that the ministry's state does not have yet.
+pub(super) async fn take_ranges(member: &Member, epoch: Epoch) -> Result<(), Refusal> {
+    let ranges = member.machine.namespace().ranges(member.machine.reader());
+    let known = ranges.map_err(|_| Refusal::Unknown)?.list;
+    let map = member.context.map.borrow().clone();
+    let granted: Vec<_> = map
+        .ownership
+        .intervals()
+        .iter()
+        .filter(|interval| interval.owner == member.ministry && interval.generation == 1)
+        .map(|interval| (interval.start.inode, interval.end.inode))
+        .filter(|(first, _)| !known.iter().any(|(from, to)| from <= first && first < to))
+        .collect();
+    if !granted.is_empty() {
+        member.command(&Command::AddRanges { epoch, ranges: granted }).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! The minister of one reign. Its methods serve the clients, and each file has those of one subject.
+//!
+//! # Invariants
+//!
+//! A [`Minister`] can outlive its reign, so each request checks that it still serves. A request uses
+//! only the epoch and the [`state`] of the reign in which it arrived.
+
+mod accession;
+mod appends;
+mod changes;
+mod chunk_cleanup;
+mod lease_requests;
+mod locks;
+mod maintenance;
+mod own_requests;
+mod queries;
+mod session_requests;
+mod state;
+mod truncations;
+mod write_rights;
+mod writes;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ministry_raft::ReadError;
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::{ClientId, Epoch, LogIndex, SessionId};
+use ministry_wire::minister::Refusal;
+use tokio::time::{Instant, timeout};
+
+use super::member::Member;
+use state::ReignState;
+use state::sessions::Sessions;
+
+/// This node as the minister of one reign.
+pub(crate) struct Minister {
+    member: Arc<Member>,
+    epoch: Epoch,
+    sessions: Sessions,
+    state: ReignState,
+    /// One epoch can have several reigns, so the log does not show the end of each.
+    has_resigned: AtomicBool,
+}
+
+impl Minister {
+    /// Returns the epoch of its appointment.
+    pub(super) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    /// Ends the reign.
+    pub(super) fn resign(&self) {
+        self.has_resigned.store(true, Ordering::Release);
+    }
+
+    pub(super) fn has_resigned(&self) -> bool {
+        self.has_resigned.load(Ordering::Acquire)
+    }
+
+    /// Returns whether its reign is the last applied one, and this node is leader as far as it
+    /// knows. Reads also need [`Minister::linearize`].
+    pub(super) fn serves(&self) -> bool {
+        let Member { machine, group, context, .. } = &*self.member;
+        !self.has_resigned()
+            && machine.reign() == Some((self.epoch, context.me))
+            && group.is_leader()
+    }
+
+    fn check_serves(&self) -> Result<(), Refusal> {
+        if self.serves() { Ok(()) } else { Err(self.member.not_minister()) }
+    }
+
+    /// Ensures that this node is the minister and that a read now sees all acknowledged changes.
+    async fn linearize(&self) -> Result<LogIndex, Refusal> {
+        let index =
+            self.member.group.linearize(ATTEMPT_TIMEOUT).await.map_err(|error| match error {
+                ReadError::TimedOut => Refusal::Busy { retry_after: Duration::from_millis(20) },
+                ReadError::NotLeader { .. } | ReadError::Fatal(_) => self.member.not_minister(),
+            })?;
+        // The reign may have ended during the wait.
+        self.check_serves()?;
+        Ok(index)
+    }
+
+    /// Waits until the session is served, unless it is refused.
+    pub async fn serving_for(&self, session: SessionId, client: ClientId) -> Result<(), Refusal> {
+        self.known_session(session, client)?;
+        if !self.state.reclaim.was_heard(session) {
+            return Err(Refusal::ReclaimFirst { reign: self.state.reign });
+        }
+        self.opened().await
+    }
+
+    /// Like [`Minister::serving_for`], but also before the reclaim is complete.
+    fn known_session(&self, session: SessionId, client: ClientId) -> Result<(), Refusal> {
+        self.check_serves()?;
+        if !self.sessions.heard(session, client, Instant::now()) {
+            return Err(Refusal::UnknownSession);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the reclaim is complete.
+    pub fn is_open(&self) -> bool {
+        self.state.reclaim.is_open()
+    }
+
+    /// Waits until the minister serves all clients.
+    async fn opened(&self) -> Result<(), Refusal> {
+        let opened = timeout(ATTEMPT_TIMEOUT, self.state.reclaim.opened()).await;
+        opened.map_err(|_| Refusal::Busy { retry_after: Duration::from_millis(20) })
+    }
+}

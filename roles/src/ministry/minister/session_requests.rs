@@ -1,0 +1,127 @@
+//! Opens, renews and closes the sessions of clients.
+
+use std::time::Duration;
+
+use ministry_namespace::{Command, CommandReply};
+use ministry_types::limits::SESSION_TIMEOUT;
+use ministry_types::{ClientId, SessionId};
+use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, Refusal};
+use tokio::time::Instant;
+
+use super::Minister;
+
+/// Maximum number of removed files in the reply to a keep-alive.
+const ORPHANS_PER_KEEP_ALIVE: usize = 1024;
+
+impl Minister {
+    /// Returns the number of sessions.
+    pub fn session_count(&self) -> usize {
+        self.sessions.count()
+    }
+
+    /// Records that a request of a session was not admitted. It still shows that the client is alive.
+    pub fn note_refused(&self, session: SessionId, client: ClientId) {
+        self.sessions.heard(session, client, Instant::now());
+    }
+
+    /// Opens a session. Succeeds if it is already open.
+    pub async fn open_session(
+        &self,
+        session: SessionId,
+        client: ClientId,
+    ) -> Result<KeepAliveReply, Refusal> {
+        self.check_serves()?;
+        if !self.sessions.has_room() {
+            return Err(Refusal::Busy { retry_after: Duration::from_secs(1) });
+        }
+        if self.sessions.is_of_another(session, client) {
+            return Err(Refusal::UnknownSession);
+        }
+        // This may be a delayed copy, from a client that has used the session since.
+        if !self.state.reclaim.was_heard(session) {
+            return Err(Refusal::ReclaimFirst { reign: self.state.reign });
+        }
+        self.opened().await?;
+        // Added before it is logged: if the outcome is never known, the session expires.
+        if !self.sessions.add(session, client, Instant::now()) {
+            return Err(Refusal::UnknownSession);
+        }
+        let (_, reply) = self
+            .member
+            .command(&Command::OpenSession { epoch: self.epoch, session, client })
+            .await?;
+        if reply != CommandReply::Done {
+            // The limit was reached in the log in the meantime.
+            self.sessions.remove(session);
+            return Err(Refusal::Busy { retry_after: Duration::from_secs(1) });
+        }
+        self.alive(session)
+    }
+
+    /// Ends a session.
+    pub async fn close_session(&self, session: SessionId, client: ClientId) -> Result<(), Refusal> {
+        self.serving_for(session, client).await?;
+        // The client has written everything.
+        self.state.leases.forget_files(session, &self.state.leases.files_of(session));
+        self.state.writers.forget_session(session);
+        self.end_session(session).await?;
+        self.state.unlogged.forget_session(session);
+        self.state.leases.forget_session(session);
+        Ok(())
+    }
+
+    /// Renews a session and records the removed files that the client has closed.
+    pub async fn keep_alive(
+        &self,
+        request: KeepAliveRequest,
+        client: ClientId,
+    ) -> Result<KeepAliveReply, Refusal> {
+        let session = request.session;
+        self.serving_for(session, client).await?;
+        if self.state.leases.is_overdue(session) {
+            // A change waits until it gives up its leases or they lapse.
+            return Err(Refusal::Busy { retry_after: Duration::from_millis(50) });
+        }
+        if let Some(open) = &request.open {
+            self.sessions.set_open(session, open);
+        }
+        if request.released.reign == self.state.reign {
+            self.state.leases.release(session, &request.released.leases);
+        }
+        let idle = self.state.writers.remove(session, request.requested, &request.returned);
+        self.state.leases.forget_files(session, &idle);
+        if request.caught_up == Some(self.state.reign) {
+            self.member.command(&Command::CatchUp { epoch: self.epoch, session }).await?;
+            tracing::info!(ministry = %self.member.ministry, %session, "a late session has caught up");
+        }
+        if !request.closed.is_empty() {
+            let inodes = request.closed.clone();
+            self.member
+                .command(&Command::ConfirmClosed { epoch: self.epoch, session, inodes })
+                .await?;
+            self.state.leases.forget_objects(session, &request.closed);
+        }
+        // The client relies on this reply, so a replaced minister must not send it.
+        self.linearize().await?;
+        self.alive(session)
+    }
+
+    fn alive(&self, session: SessionId) -> Result<KeepAliveReply, Refusal> {
+        let logged_until = self.state.unlogged.logged_until();
+        let namespace = self.member.machine.namespace();
+        let orphans = namespace
+            .orphans_awaiting(self.member.machine.reader(), session, ORPHANS_PER_KEEP_ALIVE)
+            .map_err(|_| Refusal::Unknown)?;
+        let reign = self.state.reign;
+        if !self.sessions.renew(session, Instant::now()) {
+            return Err(Refusal::UnknownSession);
+        }
+        Ok(KeepAliveReply {
+            epoch: self.epoch,
+            orphans,
+            lives_for: SESSION_TIMEOUT,
+            reign,
+            logged_until,
+        })
+    }
+}

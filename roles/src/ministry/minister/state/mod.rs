@@ -1,0 +1,54 @@
+//! The tables that a minister keeps in memory. They send no messages and log nothing.
+
+pub mod append_turns;
+pub mod leases;
+pub mod reclaim;
+pub mod sessions;
+pub mod unlogged;
+pub mod writers;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ministry_types::{ClientId, SessionId};
+use ministry_wire::minister::ReignId;
+
+use append_turns::AppendTurns;
+use leases::LeaseTable;
+use reclaim::Reclaim;
+use unlogged::UnloggedTable;
+use writers::Writers;
+
+/// Soft state of a minister, lost at the end of its reign.
+pub(super) struct ReignState {
+    /// Unlogged writes and access times.
+    pub unlogged: Arc<UnloggedTable>,
+    /// Turns to append.
+    pub append_turns: Arc<AppendTurns>,
+    /// What clients cache.
+    pub leases: LeaseTable,
+    /// Who changes file data at storage.
+    pub writers: Writers,
+    /// Reports of writes that the previous minister had not logged.
+    pub reclaim: Reclaim,
+    /// The reign.
+    pub reign: ReignId,
+}
+
+impl ReignState {
+    /// Creates the state of a new reign. These sessions have to report their unlogged writes.
+    pub fn new(
+        reign: ReignId,
+        sessions: BTreeMap<SessionId, ClientId>,
+        leased_inodes_max: usize,
+    ) -> ReignState {
+        ReignState {
+            reign,
+            unlogged: Arc::default(),
+            append_turns: Arc::default(),
+            leases: LeaseTable::new(leased_inodes_max),
+            writers: Writers::default(),
+            reclaim: Reclaim::new(reign, sessions),
+        }
+    }
+}
