@@ -131,6 +131,8 @@ struct Inner {
     machines: Arc<MachineClock>,
     /// Whether ministers ignore renewals of sessions.
     deaf: watch::Sender<bool>,
+    /// Whether requests for write rights are delayed on their way.
+    delays_rights: watch::Sender<bool>,
     are_disks_full: AtomicBool,
 }
 
@@ -171,6 +173,7 @@ impl Cluster {
                 slept: Mutex::default(),
             }),
             deaf: watch::Sender::new(false),
+            delays_rights: watch::Sender::new(false),
             are_disks_full: AtomicBool::default(),
         };
         let cluster = Cluster { inner: Arc::new(inner) };
@@ -411,6 +414,21 @@ impl Cluster {
     /// Sets whether ministers ignore renewals of sessions.
     pub fn set_deaf(&self, deaf: bool) {
         self.inner.deaf.send_replace(deaf);
+    }
+
+    /// Runs `work` after a client has sent a request for write rights, and before that arrives.
+    pub async fn before_next_rights<T>(&self, work: impl Future<Output = T>) -> T {
+        let delays = &self.inner.delays_rights;
+        delays.send_replace(true);
+        let sent = async {
+            while delays.receiver_count() == 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(1), sent).await.expect("a client requests rights");
+        let result = work.await;
+        delays.send_replace(false);
+        result
     }
 
     /// Lets the clients' machines sleep for this time.
@@ -827,6 +845,8 @@ impl Ministry for Node {
         _: Context,
         request: WriteRightsRequest,
     ) -> Result<WriteRightsReply, Refusal> {
+        let mut delays = self.cluster.inner.delays_rights.subscribe();
+        let _ended_with_the_test = delays.wait_for(|delays| !delays).await.is_err();
         self.replica(request.ministry)?;
         if !self.cluster.lives(request.ministry, request.session) {
             return Err(Refusal::UnknownSession);
@@ -834,12 +854,18 @@ impl Ministry for Node {
         let epoch = self.cluster.inner.replicas.lock()[&request.ministry].epoch;
         let reign = ReignId { epoch, incarnation: 0 };
         let ownership = if request.alone { Ownership::Alone } else { Ownership::Shared };
+        // These ministers send no truncation to storage, so it may lack each of them.
+        let newest_mark = |inode: &InodeId| {
+            let replica = &self.cluster.inner.replicas.lock()[&request.ministry];
+            let found = replica.rules.attributes(&replica.state, *inode).unwrap()?;
+            Some((*inode, found.layout.truncate_sequence()))
+        };
         let reply = WriteRightsReply {
             reign,
             ownership,
             regions: None,
             is_contested: false,
-            truncate_sequences: BTreeMap::new(),
+            truncate_sequences: request.inodes.iter().filter_map(newest_mark).collect(),
         };
         self.cluster.reply(Call::WriteRights, Ok(reply)).await
     }

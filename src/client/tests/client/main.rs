@@ -11,5 +11,6 @@ mod reclaim;
 mod routing;
 mod space;
 mod storage;
+mod truncation;
 mod write_behind;
 mod writing;

@@ -27,6 +27,8 @@ struct Stored {
     loses_power: bool,
     /// Writes at this offset fail.
     damaged: Option<u64>,
+    /// The truncate sequence of each accepted change.
+    changes: Vec<u64>,
 }
 
 /// State that all clients of a test share.
@@ -44,6 +46,11 @@ impl Storage {
     /// Returns all stored bytes, including those beyond the end of the file.
     pub fn bytes(&self, inode: InodeId) -> Vec<u8> {
         self.files.lock().get(&inode).map_or(Vec::new(), |stored| stored.bytes.clone())
+    }
+
+    /// Returns the truncate sequence of each change of a file since the last call.
+    pub fn take_changes(&self, inode: InodeId) -> Vec<u64> {
+        std::mem::take(&mut self.files.lock().entry(inode).or_default().changes)
     }
 
     /// Lets all replicas of a file lose power just before its next sync.
@@ -171,6 +178,7 @@ impl FileData for MemoryPath {
             self.pass().await;
             tokio::task::yield_now().await;
             self.storage.with(place, |stored| {
+                stored.changes.push(stored.seen);
                 for (offset, data) in list {
                     if stored.damaged == Some(*offset) {
                         return Err(DataFailure::Damaged(format!("at {offset}")));
@@ -243,6 +251,7 @@ impl FileData for MemoryPath {
         async move {
             self.pass().await;
             self.storage.with(place, |stored| {
+                stored.changes.push(stored.seen);
                 let (from, to) = (bytes.start as usize, bytes.end as usize);
                 if change == SpaceChange::Punch {
                     let end = stored.bytes.len();
