@@ -21,11 +21,6 @@ const ACCEPTED: &[(&str, &str, &str)] = &[
         "the proposer is the task behind `Group::propose`, and returns its result type",
     ),
     (
-        "src/client",
-        "calls client locks open_files sessions write write_behind write_rights",
-        "each has a table of the client, and the methods of `Client` that use it",
-    ),
-    (
         "src/fuse",
         "access_times fusermount mount",
         "`mount` calls the other two, which use its types",
@@ -132,6 +127,23 @@ fn modules_do_not_import_each_other_in_cycles() {
     let accepted =
         ACCEPTED.iter().map(|(parent, names, _)| (parent.to_string(), names.to_string()));
     assert_eq!(found, accepted.collect(), "move what the modules share into one below them");
+}
+
+/// An import through a re-export of `lib.rs` names no layer, and fails too: it could hide a cycle.
+#[test]
+fn each_layer_of_the_client_uses_only_those_before_it() {
+    let lib = std::fs::read_to_string(root().join("src/client/src/lib.rs")).expect("text");
+    let rows = lib.lines().filter_map(|line| line.strip_prefix("//! | `")?.split_once("/`"));
+    let layers: Vec<&str> = rows.map(|(folder, _)| folder).collect();
+    for (path, text) in all_sources() {
+        let is_in_layer = |module: &Module| module[0] == "src/client" && module.len() > 1;
+        let Some(module) = module_of(&path).filter(is_in_layer) else { continue };
+        let own = layers.iter().position(|layer| *layer == module[1]);
+        let allowed = &layers[..=own.expect("the table in lib.rs lists each folder")];
+        for used in imports(&module, &text).iter().filter_map(|used| used.get(1)) {
+            assert!(allowed.contains(&used.as_str()), "{} must not use {used}", path.display());
+        }
+    }
 }
 
 #[test]

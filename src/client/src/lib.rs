@@ -25,27 +25,29 @@
 //! | [`client`] | connecting, the cluster map, shutdown |
 //! | [`names`] | operations on names and attributes |
 //! | [`open`], [`read`], [`write`], [`space`] | operations on open files |
-//! | [`locks`] | advisory locks, and their release at close |
 //! | [`whole_file`] | reading or writing a whole file in one call |
-//! | [`open_files`] | open inodes and their cached attributes |
-//! | `calls` | one change or query, with its retries |
-//! | `sessions`, `slots` | exactly-once execution of changes |
-//! | [`session_lease`] | how long the client can rely on a session |
-//! | `routing`, `map_cache` | from an inode to the minister that serves it |
-//! | `unlogged` | acknowledged writes that the minister has not logged yet |
-//! | `write_lock` | which writes to one file may run concurrently |
-//! | `record_cache` | answers under leases, without a message |
-//! | `data_cache`, `read_ahead` | file data under leases |
-//! | `write_rights` | the right to change file data at storage |
-//! | `write_behind` | written data that storage does not have yet |
-//! | `verifiers` | unsynced data that storage may have lost |
-//! | `leases` | who has leases on an object, for operators |
-//! | `held_leases` | the leases that this client relies on |
-//! | `reports` | batches of write reports to the minister |
-//! | `retry` | outcomes of an attempt, and backoff |
-//! | [`data_path`], [`file_data`] | the chunks of files, on storage nodes |
 //! | [`regions`] | leases on parts of a file that several clients write |
+//! | [`open_files`] | open inodes and their cached attributes |
+//! | [`session_lease`] | how long the client can rely on a session |
+//! | [`data_path`], [`file_data`] | the chunks of files, on storage nodes |
 //! | [`progress`] | longer deadlines for syncs that make progress |
+//!
+//! # Layers
+//!
+//! Each folder of the source uses only those before it.
+//!
+//! | folder | owners | job |
+//! |---|---|---|
+//! | `cluster/` | `Ministries`, `Usage` | the map, single attempts, backoff, deadlines |
+//! | `storage/` | `DataPath` | chunks on storage nodes |
+//! | `cache/` | `RecordCache`, `DataCache` | what leases allow to answer without a message |
+//! | `files/` | `FileTables` | open files and held locks |
+//! | `pending/` | `Pending`, `Journal`, `WriteRights` | changes that are not durable yet |
+//! | `sessions/` | `Session`, `Sessions` | renewals, recalls, reclaims, sending the journal |
+//! | `metadata/` | `Metadata`, `Names` | changes and queries, with their retries |
+//! | `io/` | `Reader`, `Writer` | file data: the `Route` of a write, and its `ChunkChange` |
+//! | `locks/` | `Locks` | advisory locks and their leases |
+//! | `api/` | [`Client`] | assembles the owners, and has the public calls |
 //!
 //! # Invariants
 //!
@@ -55,48 +57,27 @@
 //! if messages are lost. When a minister or a storage node fails, calls wait for its successor.
 //! Dropping the future of a call is always safe; its change may or may not take effect.
 
-pub mod client;
-pub mod data_path;
-pub mod file_data;
-pub mod journal;
+mod api;
+mod cache;
+mod cluster;
+mod files;
+mod io;
 mod locks;
-pub mod names;
-pub mod open;
-pub mod open_files;
-pub mod progress;
-pub mod read;
-pub mod regions;
-pub mod session_lease;
-pub mod space;
-pub mod whole_file;
-pub mod write;
-
-mod calls;
-mod data_cache;
-mod held_leases;
-mod leases;
-mod map_cache;
-mod reachability;
-mod read_ahead;
-mod read_pacing;
-mod read_regions;
-mod record_cache;
-mod reports;
-mod retry;
-mod routing;
+mod metadata;
+mod pending;
 mod sessions;
-mod slots;
-mod unlogged;
-mod verifiers;
-mod write_behind;
-mod write_lock;
-mod write_pattern;
-mod write_rights;
+mod storage;
 
+pub use api::{client, names, open, read, regions, space, whole_file, write};
+pub use cluster::{progress, session_lease};
+pub use files::open_files;
+pub use pending::journal;
+pub use storage::{data_path, file_data};
+
+pub use api::held_leases::{HeldLease, HeldLeases, LeaseCounts};
 pub use client::{Caching, Client, ClientConfig, ConnectError, DataSetup};
 pub use file_data::FileData;
-pub use held_leases::{HeldLease, HeldLeases, LeaseCounts};
-pub use locks::{LockRequest, WaitFor};
+pub use locks::request::{LockRequest, WaitFor};
 pub use ministry_transport::trace;
 pub use names::{Listing, NewMode, NewObject};
 pub use open::Hold;

@@ -10,12 +10,13 @@ use ministry_wire::minister::{JournalRequest, RequestId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Session, Sessions};
-use crate::file_data::{FileData, Place};
-use crate::journal::{Batch, Journal, Upload};
-use crate::retry::{Attempt, Backoff, Refused};
-use crate::routing::Ministries;
-use crate::slots::TakenSlot;
+use super::Sessions;
+use super::session::Session;
+use crate::cluster::retry::{Attempt, Backoff, Refused};
+use crate::cluster::routing::Ministries;
+use crate::pending::journal::{Batch, Journal, Upload};
+use crate::sessions::slots::TakenSlot;
+use crate::storage::file_data::{FileData, Place};
 
 /// How long the journal waits for storage. Longer than a failover there, and short enough for a recall: two such
 /// waits must end before the minister gives up.

@@ -8,12 +8,13 @@ use ministry_types::{InodeId, MinistryId};
 use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, ReignId};
 use tokio::time::{Instant, timeout_at};
 
-use super::{CONFIRMATION_DELAY, Session, Sessions};
-use crate::open_files::OpenTable;
-use crate::retry::{Attempt, Backoff, Refused};
-use crate::routing::Ministries;
-use crate::session_lease::SessionLeases;
-use crate::write_behind::WriteBehind;
+use super::Sessions;
+use super::session::{CONFIRMATION_DELAY, Session};
+use crate::cluster::retry::{Attempt, Backoff, Refused};
+use crate::cluster::routing::Ministries;
+use crate::cluster::session_lease::SessionLeases;
+use crate::files::open_files::OpenTable;
+use crate::pending::write_behind::WriteBehind;
 
 /// Lifetime of a cache, so that access times that are a day old are updated.
 const CACHED_FOR: Duration = Duration::from_secs(3600);
@@ -166,7 +167,7 @@ impl Keeper {
             self.open_files.orphaned(*orphan);
         }
         if let Some(sessions) = self.sessions.upgrade() {
-            sessions.unlogged.logged(self.ministry, reply.reign, reply.logged_until);
+            sessions.pending.unlogged.logged(self.ministry, reply.reign, reply.logged_until);
         }
     }
 }

@@ -17,11 +17,12 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use ministry_wire::minister::{RecallsRequest, ReignId};
 
-use super::{Session, Sessions};
-use crate::locks::LockLeases;
-use crate::retry::{Attempt, Backoff};
-use crate::routing::Ministries;
-use crate::write_behind::WriteBehind;
+use super::Sessions;
+use super::session::Session;
+use crate::cluster::retry::{Attempt, Backoff};
+use crate::cluster::routing::Ministries;
+use crate::files::lock_leases::LockLeases;
+use crate::pending::write_behind::WriteBehind;
 
 /// How long the minister may delay the reply to a request for recalls: less than an attempt.
 const RECALLS_WAIT: Duration = Duration::from_millis(1500);

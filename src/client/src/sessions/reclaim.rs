@@ -6,9 +6,10 @@ use std::sync::Arc;
 use ministry_types::FsError;
 use ministry_wire::minister::{KeepAliveRequest, ReclaimReply, ReclaimRequest, ReignId};
 
-use super::{Session, Sessions};
-use crate::retry::{Attempt, Backoff, Refused};
-use crate::write_rights::HeldRights;
+use super::Sessions;
+use super::session::Session;
+use crate::cluster::retry::{Attempt, Backoff, Refused};
+use crate::pending::write_rights::HeldRights;
 
 /// Maximum number of writes in one reclaim request: a few MiB if they are large.
 const WRITES_PER_RECLAIM: usize = 512;
@@ -30,7 +31,7 @@ impl Sessions {
         let mut told = reign;
         for _ in 0..REIGNS_PER_RECLAIM {
             let refused = match told {
-                Some(reign) if self.unlogged.was_told(ministry, id, reign) => return Ok(()),
+                Some(reign) if self.pending.unlogged.was_told(ministry, id, reign) => return Ok(()),
                 Some(reign) => self.tell(session, reign).await,
                 // No minister has this reign. The present minister refuses, and returns its own.
                 None => {
@@ -57,7 +58,7 @@ impl Sessions {
 
     /// Makes sure that a minister of this reign, which has just replied, has the unlogged writes.
     pub(super) async fn reclaim_if_due(&self, session: &Session, reign: ReignId) {
-        if !self.unlogged.was_told(session.ministry, session.id, reign) {
+        if !self.pending.unlogged.was_told(session.ministry, session.id, reign) {
             // If this fails, the next reply leads here again.
             let _told = self.reclaim(session, Some(reign)).await.is_ok();
         }
@@ -66,7 +67,7 @@ impl Sessions {
     /// Sends all unlogged writes to the minister of a reign, or none if it was replaced.
     async fn tell(&self, session: &Session, reign: ReignId) -> Result<(), Attempt<()>> {
         let ministry = session.ministry;
-        let Some(telling) = self.unlogged.begin_reclaim(ministry, session.id, reign) else {
+        let Some(telling) = self.pending.unlogged.begin_reclaim(ministry, session.id, reign) else {
             return Err(Attempt::NotDone(Refused::NotMinister { hint: false }));
         };
         // The new minister grants leases to others when it has heard of this session.
@@ -74,7 +75,7 @@ impl Sessions {
         let HeldRights { writing, regions, mut alone, appending, requested } =
             session.write_rights.end_reign();
         // Also files that others want to use, until their data is written.
-        alone.extend(self.behind.unwritten_in((session.id, session.write_rights.lapses())));
+        alone.extend(self.pending.behind.unwritten_in(session.term()));
         let mut lost = BTreeSet::new();
         let (mut told, mut is_late) = (0, false);
         loop {
@@ -114,10 +115,10 @@ impl Sessions {
         tracing::debug!(%ministry, count = told, ?reign, is_late, "reclaimed");
         session.cache.begin_reign(reign);
         session.write_rights.begin_reign(reign);
-        for inode in self.unlogged.reclaimed(ministry, session.id, reign, &telling, &lost) {
+        for inode in self.pending.unlogged.reclaimed(ministry, session.id, reign, &telling, &lost) {
             tracing::error!(%ministry, %inode,
                 "writes are lost: the file was changed by others while this client was out of contact");
-            if let Some(file) = self.open_files.find(inode) {
+            if let Some(file) = self.files.open.find(inode) {
                 file.writes_lost(FsError::Damaged);
             }
         }
@@ -152,7 +153,7 @@ impl Sessions {
                 session.told_caught_up(caught_up, reply.reign);
                 self.renewed(session, sent, reply.lives_for);
                 self.reclaim_if_due(session, reply.reign).await;
-                self.unlogged.logged(ministry, reply.reign, reply.logged_until);
+                self.pending.unlogged.logged(ministry, reply.reign, reply.logged_until);
             }
             Attempt::NotDone(Refused::ReclaimFirst(reign)) => {
                 self.reclaim_if_due(session, reign).await;

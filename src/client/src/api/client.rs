@@ -1,0 +1,253 @@
+//! The [`Client`]: connecting, the cluster map, space usage, shutdown.
+//!
+//! A program creates one [`Client`] and clones it freely. The file-system calls are in
+//! [`super::names`], [`super::open`], [`super::read`] and [`super::write`].
+//!
+//! # Invariants
+//!
+//! All tasks of a client end when its last clone is dropped. Dropping it without
+//! [`Client::shutdown`] is safe: its sessions expire without keep-alives.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_transport::data_stream::DataStreams;
+use ministry_transport::data_stream::router::DataRouter;
+use ministry_transport::{Connector, Dialer, Peers, Revocations, Security, Suspects, Target};
+use ministry_types::government::ClusterMap;
+use ministry_types::{FsError, InodeId, MapVersion};
+use ministry_wire::minister::FsUsage;
+use parking_lot::Mutex;
+use rand::RngCore;
+use rand::rngs::SmallRng;
+use tokio::sync::{Notify, watch};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::cluster::deadline::timed;
+use crate::cluster::map_cache::{self, MapCache, POLLERS, Poller};
+use crate::cluster::reachability;
+use crate::cluster::routing::Ministries;
+use crate::cluster::session_lease::LeaseClock;
+use crate::cluster::usage::Usage;
+use crate::files::open_files::{AccessRules, OpenTable};
+use crate::io::opener::Opener;
+use crate::io::reader::Reader;
+use crate::io::writer::Writer;
+use crate::locks::Locks;
+use crate::metadata::Metadata;
+use crate::metadata::names::Names;
+use crate::sessions::Sessions;
+use crate::storage::data_path::DataPath;
+use crate::storage::file_data::FileData;
+
+pub use crate::cache::Caching;
+
+/// Configuration of a [`Client`].
+pub struct ClientConfig {
+    /// Identity of this client, and whom it trusts.
+    pub security: Arc<Security>,
+    /// Opens connections: [`ministry_transport::TcpConnector`], or a simulated network.
+    pub connector: Arc<dyn Connector>,
+    /// Seed nodes. One that answers is enough, because the map lists the others.
+    pub addresses: Vec<SocketAddr>,
+    /// The only source of randomness: session ids, and jitter of waits.
+    pub rng: SmallRng,
+    /// Measures the leases of sessions: [`crate::BootClock`], or a simulated clock.
+    pub clock: Arc<dyn LeaseClock>,
+    /// What the client keeps under leases.
+    pub cache: Caching,
+}
+
+/// Parts from which the data path is built.
+#[derive(Debug)]
+pub struct DataSetup {
+    /// Opens connections to storage nodes.
+    pub dialer: Arc<Dialer>,
+    /// The cluster map, with its updates.
+    pub map: watch::Receiver<Arc<ClusterMap>>,
+    /// Must be notified when the map seems to be outdated.
+    pub map_wanted: Arc<Notify>,
+    /// Random number by which storage nodes distinguish this client from others.
+    pub incarnation: u64,
+    open_files: Arc<OpenTable>,
+    suspects: Arc<Suspects>,
+}
+
+impl DataSetup {
+    /// Builds the production data path: streams to the masters of the placement groups.
+    pub fn path(self) -> DataPath {
+        let streams = DataStreams::new(self.dialer, self.incarnation);
+        let router = DataRouter::new(Arc::new(streams), self.map, self.map_wanted);
+        DataPath::for_open_files(router.reporting_to(self.suspects), self.open_files)
+    }
+}
+
+/// Why a client could not connect.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ConnectError {
+    /// The list of addresses is empty.
+    #[error("no node address given: specify at least one")]
+    NoAddresses,
+    /// No node returned a map. Contains one reason per node.
+    #[error("no node of the cluster answers: {}", .0.iter()
+        .map(|(address, reason)| format!("{address}: {reason}"))
+        .collect::<Vec<_>>()
+        .join("; "))]
+    NoAnswer(Vec<(SocketAddr, String)>),
+}
+
+/// Access to the file system of one cluster. Clones share all state.
+#[derive(Clone)]
+pub struct Client {
+    pub(super) core: Arc<ClientInner>,
+}
+
+/// The parts of a client. None of them refers back to it, so their tasks end when it is dropped.
+pub(super) struct ClientInner {
+    pub sessions: Arc<Sessions>,
+    pub metadata: Arc<Metadata>,
+    pub names: Names,
+    pub reader: Arc<Reader>,
+    pub locks: Locks,
+    pub writer: Writer,
+    usage: Arc<Usage>,
+    // Declared last, so that they end after all other users of the map.
+    _map_tasks: Vec<AbortOnDropHandle<()>>,
+}
+
+impl ClientInner {
+    fn assemble(
+        sessions: Arc<Sessions>,
+        data: Arc<dyn FileData>,
+        usage: Arc<Usage>,
+        map_tasks: Vec<AbortOnDropHandle<()>>,
+    ) -> ClientInner {
+        let metadata = Arc::new(Metadata::new(Arc::clone(&sessions)));
+        ClientInner {
+            names: Names::new(Arc::clone(&metadata)),
+            reader: Arc::new(Reader::new(Arc::clone(&metadata), Arc::clone(&data))),
+            locks: Locks::start(Arc::clone(&metadata)),
+            writer: Writer::start(Arc::clone(&metadata), data, Arc::clone(&usage)),
+            sessions,
+            metadata,
+            usage,
+            _map_tasks: map_tasks,
+        }
+    }
+
+    pub fn opener(&self) -> Opener<'_> {
+        let ClientInner { sessions, metadata, names, writer, .. } = self;
+        Opener { open_files: &sessions.files.open, metadata, names, writer }
+    }
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let map = self.core.sessions.ministries.maps.newest();
+        write!(f, "Client(cluster {}, map {})", map.cluster, map.version)
+    }
+}
+
+impl Client {
+    /// Fetches the map from the first node that answers, and starts the client. Must be called
+    /// within a tokio runtime, which runs the tasks of the client.
+    pub async fn connect(config: ClientConfig) -> Result<Client, ConnectError> {
+        Client::connect_with_data(config, |setup| Arc::new(setup.path())).await
+    }
+
+    /// Sets how many bytes of file data the client caches, and how many bytes of metadata for each ministry. The
+    /// default is [`ministry_types::limits::CACHED_BYTES_MAX`].
+    pub fn set_cache_size(&self, bytes: usize) {
+        self.core.sessions.data_cache.set_size(bytes);
+    }
+
+    /// As [`Client::connect`], with another data path.
+    pub async fn connect_with_data(
+        config: ClientConfig,
+        data: impl FnOnce(DataSetup) -> Arc<dyn FileData>,
+    ) -> Result<Client, ConnectError> {
+        let ClientConfig { security, connector, addresses: seeds, mut rng, clock, cache } = config;
+        let revocations = Revocations::default();
+        let dialer = Dialer::new(Arc::clone(&connector), security, revocations.clone());
+        let peers = Peers::new(Arc::new(dialer));
+        let first = first_map(&peers, &seeds).await?;
+        let maps = Arc::new(MapCache::new(first, peers.clone(), revocations));
+        let open_files = Arc::new(OpenTable::default());
+        let suspects = Arc::new(Suspects::default());
+        let data = data(DataSetup {
+            suspects: Arc::clone(&suspects),
+            open_files: Arc::clone(&open_files),
+            dialer: Arc::clone(peers.dialer()),
+            map: maps.watch(),
+            map_wanted: maps.doubts(),
+            incarnation: rng.next_u64(),
+        });
+        let rng = Arc::new(Mutex::new(rng));
+        let pollers = (0..POLLERS).map(|number| Poller {
+            maps: Arc::clone(&maps),
+            peers: peers.clone(),
+            seeds: seeds.clone(),
+            number,
+            rng: Arc::clone(&rng),
+        });
+        let pollers = pollers.map(|poller| AbortOnDropHandle::new(tokio::spawn(poller.run())));
+        let mut tasks: Vec<AbortOnDropHandle<()>> = pollers.collect();
+        let probing =
+            reachability::run(Arc::clone(&maps), peers.clone(), connector, Arc::clone(&suspects));
+        tasks.push(AbortOnDropHandle::new(tokio::spawn(probing)));
+        let ministries = Arc::new(Ministries::new(maps, peers.clone(), suspects, rng));
+        let usage = Arc::new(Usage::new(Arc::clone(&ministries), peers, seeds));
+        let sessions = Sessions::new(ministries, Arc::clone(&data), open_files, clock, cache);
+        Ok(Client { core: Arc::new(ClientInner::assemble(sessions, data, usage, tasks)) })
+    }
+
+    /// Returns the newest cluster map, and every later one.
+    pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
+        self.core.sessions.ministries.maps.watch()
+    }
+
+    /// Sets the rules by which later reads of this client update access times.
+    pub fn set_access_rules(&self, rules: AccessRules) {
+        self.core.reader.set_access_rules(rules);
+    }
+
+    /// Makes the changes of a directory durable. Fails once with [`FsError::Damaged`] if changes of this
+    /// client were lost.
+    pub async fn fsync_directory(&self, directory: InodeId) -> Result<(), FsError> {
+        timed("fsyncdir", |_| self.core.metadata.sync_directory(directory)).await
+    }
+
+    /// Returns the space usage of the file system.
+    pub async fn statfs(&self) -> Result<FsUsage, FsError> {
+        timed("statfs", |_| self.core.usage.fetch()).await
+    }
+
+    /// Waits until all writes are logged, and closes all sessions, so that no server waits for this
+    /// client. Calls still in progress continue under new sessions.
+    pub async fn shutdown(&self) {
+        self.core.writer.settle_all().await;
+        self.core.sessions.settle_all().await;
+        self.core.locks.return_all_leases().await;
+        self.core.sessions.close_all().await;
+    }
+}
+
+/// Returns the map of the first node that has one.
+async fn first_map(peers: &Peers, seeds: &[SocketAddr]) -> Result<ClusterMap, ConnectError> {
+    if seeds.is_empty() {
+        return Err(ConnectError::NoAddresses);
+    }
+    let mut failures = Vec::new();
+    for address in seeds {
+        let ask =
+            map_cache::ask(peers, Target::any(*address), MapVersion::default(), Duration::ZERO);
+        let reason = match ask.await {
+            Ok(Some(map)) => return Ok(map),
+            Ok(None) => "it has no cluster map yet".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        failures.push((*address, reason));
+    }
+    Err(ConnectError::NoAnswer(failures))
+}

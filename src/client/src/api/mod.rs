@@ -1,0 +1,13 @@
+//! The public calls. Each checks its arguments, and passes them to the owner of the state.
+
+pub mod client;
+pub(crate) mod held_leases;
+mod leases;
+mod locks;
+pub mod names;
+pub mod open;
+pub mod read;
+pub mod regions;
+pub mod space;
+pub mod whole_file;
+pub mod write;

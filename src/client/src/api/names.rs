@@ -1,0 +1,265 @@
+//! Operations on names and attributes.
+//!
+//! The mount makes one of these calls for each request of the kernel. Like the kernel, they
+//! identify an object by its inode, or by a directory and a name. The minister checks the
+//! permissions of the [`Caller`]. A call that is not done within
+//! [`ministry_types::limits::OPERATION_TIMEOUT`] fails with [`FsError::TimedOut`].
+
+use bytes::Bytes;
+use ministry_types::limits::LISTING_ENTRIES_MAX;
+use ministry_types::operations::{
+    Answer, Name, Operation, Outcome, Query, RenameMode, SetAttributes, XattrMode,
+};
+use ministry_types::{Attributes, Caller, FsError, InodeId};
+
+use super::client::Client;
+use crate::cluster::deadline::timed;
+use crate::files::open_files::FileHandle;
+use crate::metadata::unexpected;
+
+pub use crate::metadata::names::{Listing, NewMode, NewObject};
+
+impl Client {
+    /// Looks up a name in a directory. Accepts `.` and `..`.
+    pub async fn lookup(
+        &self,
+        caller: &Caller,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Result<Attributes, FsError> {
+        timed("lookup", |_| self.core.names.lookup(caller, parent, name)).await
+    }
+
+    /// Returns the attributes of an object.
+    pub async fn getattr(&self, caller: &Caller, inode: InodeId) -> Result<Attributes, FsError> {
+        self.core.writer.settle(inode).await;
+        timed("getattr", |_| self.core.metadata.attributes(caller, inode)).await
+    }
+
+    /// Sets attributes. A new size truncates or extends the file. With
+    /// [`SetAttributes::size_by_handle`], the caller guarantees that it has the file open for
+    /// writing.
+    pub async fn setattr(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        set: SetAttributes,
+    ) -> Result<Attributes, FsError> {
+        self.core.writer.setattr(caller, inode, set).await
+    }
+
+    /// As [`Client::setattr`], through an open file. A new size counts as a write through it.
+    pub async fn setattr_by(
+        &self,
+        caller: &Caller,
+        file: &FileHandle,
+        set: SetAttributes,
+    ) -> Result<Attributes, FsError> {
+        match set.size {
+            Some(_) => self.core.writer.resize(caller, file, set).await,
+            None => self.core.writer.setattr(caller, file.inode(), set).await,
+        }
+    }
+
+    /// Creates an object.
+    pub async fn create(
+        &self,
+        caller: &Caller,
+        parent: InodeId,
+        name: &[u8],
+        new: NewObject,
+    ) -> Result<Attributes, FsError> {
+        timed("create", |_| self.core.names.create(caller, parent, name, new)).await
+    }
+
+    /// Creates a hard link to an object that is not a directory.
+    pub async fn link(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Result<Attributes, FsError> {
+        self.core.writer.settle(inode).await;
+        let operation = Operation::Link { inode, parent, name: name.to_vec() };
+        let change = timed("link", |_| self.core.metadata.change(caller, operation));
+        match change.await? {
+            Outcome::Attributes(attributes) => Ok(self.core.metadata.learned(attributes)),
+            other => Err(unexpected("link", &other)),
+        }
+    }
+
+    /// Removes a name of an object that is not a directory. Its open files stay usable.
+    pub async fn unlink(
+        &self,
+        caller: &Caller,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Result<(), FsError> {
+        let operation = Operation::Unlink { parent, name: name.to_vec() };
+        let change = timed("unlink", |_| self.core.metadata.change(caller, operation));
+        match change.await? {
+            Outcome::Unlinked { inode, orphan } => {
+                if orphan {
+                    self.core.metadata.orphaned(inode);
+                }
+                Ok(())
+            }
+            other => Err(unexpected("unlink", &other)),
+        }
+    }
+
+    /// Removes an empty directory.
+    pub async fn rmdir(
+        &self,
+        caller: &Caller,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Result<(), FsError> {
+        let operation = Operation::RemoveDirectory { parent, name: name.to_vec() };
+        let change = timed("rmdir", |_| self.core.metadata.change(caller, operation));
+        match change.await? {
+            Outcome::Done => Ok(()),
+            other => Err(unexpected("rmdir", &other)),
+        }
+    }
+
+    /// Renames an object.
+    pub async fn rename(
+        &self,
+        caller: &Caller,
+        (parent, name): (InodeId, &[u8]),
+        (new_parent, new_name): (InodeId, &[u8]),
+        mode: RenameMode,
+    ) -> Result<(), FsError> {
+        self.core.names.before_rename(caller, parent, name).await;
+        let (name, new_name) = (name.to_vec(), new_name.to_vec());
+        let operation = Operation::Rename { parent, name, new_parent, new_name, mode };
+        let change = timed("rename", |_| self.core.metadata.change(caller, operation));
+        match change.await? {
+            Outcome::Renamed { displaced, orphan } => {
+                if let (Some(inode), true) = (displaced, orphan) {
+                    self.core.metadata.orphaned(inode);
+                }
+                Ok(())
+            }
+            other => Err(unexpected("rename", &other)),
+        }
+    }
+
+    /// Returns the target of a symbolic link.
+    pub async fn readlink(&self, caller: &Caller, inode: InodeId) -> Result<Vec<u8>, FsError> {
+        let access = self.core.reader.access_rules().files;
+        let query = Query::ReadLink { inode, access };
+        match timed("readlink", |_| self.core.metadata.query(caller, query)).await? {
+            Answer::Target(target) => Ok(target),
+            other => Err(unexpected("readlink", &other)),
+        }
+    }
+
+    /// Lists up to `max` entries of a directory after the cookie `after` (0: from the beginning),
+    /// with their attributes if requested. If an entry is removed before its attributes are
+    /// fetched, the listing contains it without them.
+    pub async fn list(
+        &self,
+        caller: &Caller,
+        directory: InodeId,
+        after: u64,
+        max: usize,
+        attributes: bool,
+    ) -> Result<Listing, FsError> {
+        let entries_max = max.clamp(1, LISTING_ENTRIES_MAX) as u32;
+        let access = self.core.reader.access_rules().directories;
+        let query = Query::List { inode: directory, after, entries_max, attributes, access };
+        timed("list", |_| self.core.names.list(caller, query)).await
+    }
+
+    /// Returns the value of an extended attribute.
+    pub async fn getxattr(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        name: &[u8],
+    ) -> Result<Bytes, FsError> {
+        let query = Query::GetXattr { inode, name: name.to_vec() };
+        match timed("getxattr", |_| self.core.metadata.query(caller, query)).await? {
+            Answer::Value(value) => Ok(value),
+            other => Err(unexpected("getxattr", &other)),
+        }
+    }
+
+    /// Returns the names of the extended attributes.
+    pub async fn listxattr(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+    ) -> Result<Vec<Vec<u8>>, FsError> {
+        let query = Query::ListXattrs { inode };
+        match timed("listxattr", |_| self.core.metadata.query(caller, query)).await? {
+            Answer::Names(names) => Ok(names),
+            other => Err(unexpected("listxattr", &other)),
+        }
+    }
+
+    /// Sets an extended attribute.
+    pub async fn setxattr(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        name: &[u8],
+        value: Bytes,
+        mode: XattrMode,
+    ) -> Result<(), FsError> {
+        // A write that came later would remove `security.capability`.
+        self.core.writer.settle(inode).await;
+        let operation = Operation::SetXattr { inode, name: name.to_vec(), value, mode };
+        match timed("setxattr", |_| self.core.metadata.change(caller, operation)).await? {
+            Outcome::Done => Ok(()),
+            other => Err(unexpected("setxattr", &other)),
+        }
+    }
+
+    /// Removes an extended attribute.
+    pub async fn removexattr(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        name: &[u8],
+    ) -> Result<(), FsError> {
+        let operation = Operation::RemoveXattr { inode, name: name.to_vec() };
+        match timed("removexattr", |_| self.core.metadata.change(caller, operation)).await? {
+            Outcome::Done => Ok(()),
+            other => Err(unexpected("removexattr", &other)),
+        }
+    }
+
+    /// Checks permissions like `access(2)`. `mask` combines `R_OK`, `W_OK` and `X_OK`.
+    pub async fn access(&self, caller: &Caller, inode: InodeId, mask: u32) -> Result<(), FsError> {
+        let query = Query::Access { inode, mask };
+        match timed("access", |_| self.core.metadata.query(caller, query)).await? {
+            Answer::Done => Ok(()),
+            other => Err(unexpected("access", &other)),
+        }
+    }
+
+    /// Returns the directory that contains an object, and its name there: one of them, if it has
+    /// several. For the root, returns the root itself and no name.
+    pub async fn parent(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+    ) -> Result<(InodeId, Name), FsError> {
+        timed("parent", |_| self.core.names.parent(caller, inode)).await
+    }
+
+    /// Returns the path of an object from the root: one of them, if it has several. Each component
+    /// is a separate query, so a concurrent rename can lead to a path that never existed.
+    pub async fn path_of(&self, caller: &Caller, inode: InodeId) -> Result<Vec<u8>, FsError> {
+        timed("path_of", |_| self.core.names.path_of(caller, inode)).await
+    }
+
+    /// Resolves a path from the root, without following symbolic links.
+    pub async fn resolve(&self, caller: &Caller, path: &[u8]) -> Result<Attributes, FsError> {
+        timed("resolve", |_| self.core.names.resolve(caller, path)).await
+    }
+}

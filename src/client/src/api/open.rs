@@ -1,0 +1,65 @@
+//! Opens and closes files.
+//!
+//! Permissions are checked at open, and not again for reads and writes through the handle.
+
+use ministry_types::{Attributes, Caller, FsError, InodeId};
+
+use super::client::Client;
+use crate::cluster::deadline::timed;
+use crate::files::open_files::{FileHandle, OpenFlags, Opened};
+use crate::metadata::names::NewMode;
+
+/// Keeps an object after the removal of its last name, until it is dropped.
+#[derive(Debug)]
+pub struct Hold {
+    _opened: Opened,
+}
+
+impl Client {
+    /// Opens a file. The minister checks the caller's permissions.
+    pub async fn open(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        flags: OpenFlags,
+    ) -> Result<FileHandle, FsError> {
+        let opener = self.core.opener();
+        timed("open", |deadline| opener.open(caller, inode, flags, deadline)).await
+    }
+
+    /// Keeps an object as if it were open, without a message and without access to it. `None`: it was removed
+    /// already, or too many files are open.
+    pub fn hold(&self, inode: InodeId) -> Option<Hold> {
+        self.core.sessions.files.open.begin(inode).ok().map(|opened| Hold { _opened: opened })
+    }
+
+    /// Creates a regular file and opens it. The creator gets the requested access, whatever the
+    /// permissions of the new file are. If the file exists, it is opened instead, unless
+    /// `exclusive` is set.
+    pub async fn create_and_open(
+        &self,
+        caller: &Caller,
+        parent: InodeId,
+        name: &[u8],
+        mode: impl Into<NewMode>,
+        flags: OpenFlags,
+        exclusive: bool,
+    ) -> Result<(Attributes, FileHandle), FsError> {
+        let (opener, mode) = (self.core.opener(), mode.into());
+        let create =
+            |deadline| opener.create(caller, (parent, name), mode, flags, exclusive, deadline);
+        timed("create_and_open", create).await
+    }
+
+    /// Reports lost writes, as `close(2)` does for one descriptor. Waits until storage has all data, but not until
+    /// it is durable: the minister has all writes in memory and logs them soon. If it fails before, this client
+    /// sends them to the next one.
+    pub async fn flush(&self, handle: &FileHandle) -> Result<(), FsError> {
+        self.core.writer.flush(handle).await
+    }
+
+    /// Closes the handle. The file is closed with its last handle.
+    pub async fn close(&self, handle: FileHandle) {
+        drop(handle);
+    }
+}

@@ -1,0 +1,21 @@
+//! Reads files.
+//!
+//! A read that begins after another client's write has returned sees that write.
+
+use bytes::Bytes;
+use ministry_types::FsError;
+
+use super::client::Client;
+use crate::files::open_files::FileHandle;
+
+impl Client {
+    /// Reads up to `length` bytes from `offset`. Returns fewer only at the end of the file.
+    pub async fn read(
+        &self,
+        handle: &FileHandle,
+        offset: u64,
+        length: usize,
+    ) -> Result<Bytes, FsError> {
+        self.core.reader.read(handle, offset, length).await
+    }
+}

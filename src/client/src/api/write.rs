@@ -1,0 +1,54 @@
+//! Writes files, and makes them durable.
+//!
+//! When a write has returned, later reads of all clients see it. It is durable after
+//! [`Client::fsync`]. [`FsError::TimedOut`] may leave a write done in part.
+
+use bytes::Bytes;
+use ministry_types::FsError;
+
+use super::client::Client;
+use crate::files::open_files::FileHandle;
+
+impl Client {
+    /// Writes all of `data` at `offset`, or at the end if the file was opened for appending.
+    /// Returns the number of written bytes, which is always all.
+    pub async fn write(
+        &self,
+        handle: &FileHandle,
+        offset: u64,
+        data: Bytes,
+    ) -> Result<u64, FsError> {
+        let offset = (!handle.flags.append).then_some(offset);
+        self.core.writer.write(handle, offset, data, false).await
+    }
+
+    /// Writes all of `data` at `offset`, even if the file was opened for appending.
+    pub async fn write_at(
+        &self,
+        handle: &FileHandle,
+        offset: u64,
+        data: Bytes,
+    ) -> Result<u64, FsError> {
+        self.core.writer.write(handle, Some(offset), data, false).await
+    }
+
+    /// Writes back the dirty pages of a memory map. As [`Client::write_at`], but drops the bytes
+    /// beyond the end of the file, where another client has truncated it.
+    pub async fn write_back(
+        &self,
+        handle: &FileHandle,
+        offset: u64,
+        pages: Bytes,
+    ) -> Result<u64, FsError> {
+        self.core.writer.write(handle, Some(offset), pages, true).await
+    }
+
+    /// Makes everything that any client has written to the file durable, with its size, times and
+    /// mode. With `data_only`, the times of writes may be missing, as for `fdatasync(2)`; a write
+    /// over existing bytes then needs no commit of the log. Takes as long as the disks of the
+    /// storage nodes need, even beyond the time of an operation. Fails once with
+    /// [`FsError::Damaged`] if acknowledged writes of this client were lost.
+    pub async fn fsync(&self, handle: &FileHandle, data_only: bool) -> Result<(), FsError> {
+        self.core.writer.fsync(handle, data_only).await
+    }
+}

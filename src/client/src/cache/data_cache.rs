@@ -1,0 +1,482 @@
+//! Caches the data of files in chunks, under the leases on their inodes.
+//!
+//! [`crate::io::reader`] asks this cache first. [`crate::cache::record_cache`] and [`crate::pending::journal`] decide which
+//! files may be in it, and remove them when their leases end. All sessions of a client share it.
+//!
+//! # Invariants
+//!
+//! A file is here only while this client has a lease on it and no other client may write to it
+//! ([`crate::pending::write_rights`]). So a cached block has the newest bytes. A file that leaves and returns
+//! gets another id. With it, a read detects that the lease has ended meanwhile.
+//!
+//! Under a lease on regions ([`crate::io::reader`]), only blocks within these are here.
+//!
+//! This client's own changes remove the blocks that they touch, before they reach storage. A read of the
+//! same blocks at the same time adds nothing.
+//!
+//! # Failure modes
+//!
+//! When the cache is full, the blocks leave that were not used for the longest time. Blocks that were read together
+//! share one buffer. It counts with its full size until the last of them has left.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use ministry_types::limits::CACHED_BYTES_MAX;
+use ministry_types::regions::Regions;
+use ministry_types::{Attributes, InodeId, mutant};
+use parking_lot::Mutex;
+
+/// Size of a cached block. Storage is read in whole blocks.
+pub(crate) const CACHE_BLOCK: u64 = 64 << 10;
+/// Number of changes of a file whose places are kept. A read that lasts longer adds nothing.
+const RECENT_CHANGES_MAX: usize = 64;
+
+/// The cached data of one client.
+#[derive(Debug, Default)]
+pub(crate) struct DataCache {
+    inner: Mutex<Inner>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    files: HashMap<InodeId, CachedFile>,
+    /// The blocks of each change of this client that is under way.
+    changing: HashMap<InodeId, Vec<Range<u64>>>,
+    /// The blocks in the order of their last use.
+    order: BTreeMap<u64, (InodeId, u64)>,
+    /// Source of ids and of the numbers in `order`.
+    clock: u64,
+    bytes: usize,
+    /// All bytes that were ever added.
+    added: u64,
+    /// Replaces [`CACHED_BYTES_MAX`].
+    size: Option<usize>,
+}
+
+#[derive(Debug, Default)]
+struct CachedFile {
+    id: u64,
+    /// The truncations that the blocks include.
+    truncate_sequence: u64,
+    /// Grows with each change of this client.
+    version: u64,
+    /// The blocks of the changes that led to this version, the newest first.
+    recent: VecDeque<Range<u64>>,
+    blocks: BTreeMap<u64, Block>,
+    /// Set if the lease is not on the whole file.
+    part: Option<Box<RegionLease>>,
+}
+
+/// A read lease on regions of a file.
+#[derive(Debug)]
+pub(crate) struct RegionLease {
+    pub regions: Regions,
+    /// The file at the time of the grant. It can only have grown since.
+    pub attributes: Attributes,
+}
+
+impl CachedFile {
+    fn covers(&self, bytes: &Range<u64>) -> bool {
+        self.part.as_ref().is_none_or(|part| part.regions.covers(bytes))
+    }
+
+    fn note_change(&mut self, blocks: Range<u64>) {
+        self.version += 1;
+        self.recent.truncate(RECENT_CHANGES_MAX - 1);
+        self.recent.push_front(blocks);
+    }
+
+    /// Returns whether certainly no change of these blocks has begun after that version.
+    fn is_unchanged(&self, blocks: &Range<u64>, version: u64) -> bool {
+        let count = (self.version - version) as usize;
+        count <= self.recent.len()
+            && !self.recent.iter().take(count).any(|changed| overlap(changed, blocks))
+    }
+}
+
+#[derive(Debug)]
+struct Block {
+    extent: Arc<Extent>,
+    used: u64,
+}
+
+/// The buffer of one or more blocks. Only blocks refer to it while the cache is not locked.
+#[derive(Debug)]
+struct Extent {
+    /// Offset of the first block in the file.
+    offset: u64,
+    data: Bytes,
+}
+
+impl Extent {
+    fn end(&self) -> u64 {
+        self.offset + self.data.len() as u64
+    }
+
+    /// Returns the bytes of the file that it has of one of its blocks.
+    fn block(&self, number: u64) -> Range<u64> {
+        number * CACHE_BLOCK..self.end().min((number + 1) * CACHE_BLOCK)
+    }
+
+    fn slice(&self, bytes: Range<u64>) -> Bytes {
+        self.data.slice((bytes.start - self.offset) as usize..(bytes.end - self.offset) as usize)
+    }
+}
+
+/// A read of storage that may add blocks.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Fill {
+    inode: InodeId,
+    id: u64,
+    truncate_sequence: u64,
+    version: u64,
+}
+
+/// A change of file data by this client. When it is dropped, its blocks can be cached again.
+#[derive(Debug)]
+pub(crate) struct CacheChange {
+    cache: Arc<DataCache>,
+    inode: InodeId,
+    blocks: Range<u64>,
+    /// Id and version of the file, if it was here.
+    file: Option<(u64, u64)>,
+    /// The blocks that were removed. After the change, they are correct again with the new bytes.
+    removed: BTreeMap<u64, Bytes>,
+}
+
+/// Returns the numbers of the blocks that a range touches.
+fn blocks(bytes: &Range<u64>) -> Range<u64> {
+    bytes.start / CACHE_BLOCK..bytes.end.div_ceil(CACHE_BLOCK)
+}
+
+fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
+    one.start < other.end && other.start < one.end
+}
+
+/// Splits written data at the borders of blocks. Copies the parts, because the data may lie in a larger buffer.
+fn parts(offset: u64, data: &Bytes) -> Vec<(u64, Bytes)> {
+    let end = offset + data.len() as u64;
+    if blocks(&(offset..end)).count() <= 1 {
+        return vec![(offset, data.clone())];
+    }
+    let part = |number: u64| {
+        let from = offset.max(number * CACHE_BLOCK);
+        let to = end.min((number + 1) * CACHE_BLOCK);
+        let part = &data[(from - offset) as usize..(to - offset) as usize];
+        (from, Bytes::copy_from_slice(part))
+    };
+    blocks(&(offset..end)).map(part).collect()
+}
+
+impl Inner {
+    fn size(&self) -> usize {
+        self.size.unwrap_or(CACHED_BYTES_MAX)
+    }
+
+    fn tick(&mut self) -> u64 {
+        self.clock += 1;
+        self.clock
+    }
+
+    fn remove_file(&mut self, inode: InodeId) {
+        if let Some(file) = self.files.remove(&inode) {
+            self.count_removed(file.blocks.into_values());
+        }
+    }
+
+    fn count_removed(&mut self, blocks: impl IntoIterator<Item = Block>) {
+        for block in blocks {
+            self.order.remove(&block.used);
+            self.release(block.extent);
+        }
+    }
+
+    fn release(&mut self, extent: Arc<Extent>) {
+        self.bytes -= Arc::into_inner(extent).map_or(0, |freed| freed.data.len());
+    }
+
+    /// Returns bytes of a file, in one part for each buffer, if all are cached.
+    fn use_bytes(
+        &mut self,
+        inode: InodeId,
+        truncate_sequence: u64,
+        bytes: &Range<u64>,
+    ) -> Option<Vec<Bytes>> {
+        let file = self.files.get_mut(&inode)?;
+        if file.truncate_sequence != truncate_sequence {
+            return None;
+        }
+        let mut parts = Vec::new();
+        // The extent of the last part, and where that part begins.
+        let mut last = (std::ptr::null(), 0);
+        for number in blocks(bytes) {
+            let block = file.blocks.get_mut(&number)?;
+            let to = bytes.end.min((number + 1) * CACHE_BLOCK);
+            if to > block.extent.end() {
+                return None;
+            }
+            if bytes.end <= block.extent.end()
+                && parts.is_empty()
+                && mutant!("cached-read-skips-a-written-block")
+            {
+                return Some(vec![block.extent.slice(bytes.clone())]);
+            }
+            if last.0 == Arc::as_ptr(&block.extent) {
+                parts.pop();
+            } else {
+                last = (Arc::as_ptr(&block.extent), bytes.start.max(number * CACHE_BLOCK));
+            }
+            parts.push(block.extent.slice(last.1..to));
+            self.order.remove(&block.used);
+            self.clock += 1;
+            block.used = self.clock;
+            self.order.insert(block.used, (inode, number));
+        }
+        Some(parts)
+    }
+
+    /// Adds the blocks from number `first` on.
+    fn put(&mut self, inode: InodeId, first: u64, data: Bytes) {
+        self.bytes += data.len();
+        self.added += data.len() as u64;
+        let extent = Arc::new(Extent { offset: first * CACHE_BLOCK, data });
+        for number in blocks(&(extent.offset..extent.end())) {
+            let used = self.tick();
+            let file = self.files.get_mut(&inode).filter(|file| file.covers(&extent.block(number)));
+            let Some(file) = file else { continue };
+            let before = file.blocks.insert(number, Block { extent: Arc::clone(&extent), used });
+            self.order.insert(used, (inode, number));
+            self.count_removed(before);
+        }
+        self.release(extent);
+        while self.bytes > self.size()
+            && let Some((_, (inode, number))) = self.order.pop_first()
+        {
+            let oldest = self.files.get_mut(&inode).and_then(|file| file.blocks.remove(&number));
+            self.count_removed(oldest);
+        }
+    }
+}
+
+impl DataCache {
+    /// Returns how many bytes the cache may have.
+    pub fn size(&self) -> usize {
+        self.inner.lock().size()
+    }
+
+    /// Sets that. A cache that is too large shrinks with the next block.
+    pub fn set_size(&self, bytes: usize) {
+        self.inner.lock().size = Some(bytes);
+    }
+
+    /// Returns how many times the added bytes would have filled the cache.
+    pub fn turnover(&self) -> f64 {
+        let inner = self.inner.lock();
+        inner.added as f64 / inner.size().max(1) as f64
+    }
+
+    /// Allows to cache a file. The caller must hold the lease on it, also during this call.
+    pub fn allow(&self, inode: InodeId) {
+        let mut inner = self.inner.lock();
+        let id = inner.tick();
+        inner
+            .files
+            .entry(inode)
+            .or_insert_with(|| CachedFile { id, ..CachedFile::default() })
+            .part = None;
+    }
+
+    /// Allows to cache regions of a file, as [`DataCache::allow`].
+    pub fn allow_regions(&self, lease: RegionLease) {
+        let mut inner = self.inner.lock();
+        let id = inner.tick();
+        match inner.files.entry(lease.attributes.inode) {
+            Entry::Vacant(place) => {
+                place.insert(CachedFile {
+                    id,
+                    part: Some(Box::new(lease)),
+                    ..CachedFile::default()
+                });
+            }
+            // An older reply has fewer regions. The others stay leased, so their blocks are still correct.
+            Entry::Occupied(mut file) => {
+                if let Some(part) = &mut file.get_mut().part {
+                    **part = lease;
+                }
+            }
+        }
+    }
+
+    /// Returns whether all of a file may be cached.
+    pub fn allows_all(&self, inode: InodeId) -> bool {
+        self.inner.lock().files.get(&inode).is_some_and(|file| file.part.is_none())
+    }
+
+    /// Returns the attributes of a lease on regions, if it covers these bytes and the file has all of them.
+    pub fn region(&self, inode: InodeId, bytes: &Range<u64>) -> Option<Attributes> {
+        let inner = self.inner.lock();
+        let RegionLease { regions, attributes } = inner.files.get(&inode)?.part.as_deref()?;
+        (regions.covers(bytes) && bytes.end <= attributes.size).then(|| attributes.clone())
+    }
+
+    /// Returns whether a file, or regions of it, may be cached.
+    pub fn allows(&self, inode: InodeId) -> bool {
+        self.inner.lock().files.contains_key(&inode)
+    }
+
+    /// Returns the bytes of a file that may be cached.
+    pub fn allowed(&self, inode: InodeId) -> Regions {
+        match self.inner.lock().files.get(&inode).map(|file| &file.part) {
+            None => Regions::default(),
+            Some(None) => Regions::from(0..u64::MAX),
+            Some(Some(part)) => part.regions.clone(),
+        }
+    }
+
+    /// Removes files, because their leases end.
+    pub fn forbid(&self, inodes: &[InodeId]) {
+        let mut inner = self.inner.lock();
+        inodes.iter().for_each(|inode| inner.remove_file(*inode));
+    }
+
+    /// Removes all files.
+    pub fn forbid_all(&self) {
+        let mut inner = self.inner.lock();
+        inner.files.clear();
+        inner.order.clear();
+        inner.bytes = 0;
+    }
+
+    /// Returns bytes of a file, if all are cached. They are not copied if they came in one read of storage.
+    pub fn read(&self, inode: InodeId, truncate_sequence: u64, bytes: Range<u64>) -> Option<Bytes> {
+        let mut parts = self.inner.lock().use_bytes(inode, truncate_sequence, &bytes)?;
+        if parts.len() <= 1 {
+            return parts.pop();
+        }
+        let mut whole = BytesMut::with_capacity((bytes.end - bytes.start) as usize);
+        parts.iter().for_each(|part| whole.extend_from_slice(part));
+        Some(whole.freeze())
+    }
+
+    /// Returns whether all these bytes are cached. They count as used, so that they stay until they are read.
+    pub fn touch(&self, inode: InodeId, truncate_sequence: u64, bytes: &Range<u64>) -> bool {
+        self.inner.lock().use_bytes(inode, truncate_sequence, bytes).is_some()
+    }
+
+    /// Begins a read of storage. `None`: these bytes may not be cached now.
+    pub fn begin_fill(
+        &self,
+        inode: InodeId,
+        truncate_sequence: u64,
+        bytes: &Range<u64>,
+    ) -> Option<Fill> {
+        let mut inner = self.inner.lock();
+        let mut changing = inner.changing.get(&inode).into_iter().flatten();
+        if changing.any(|changed| overlap(changed, &blocks(bytes))) {
+            return None;
+        }
+        let file = inner.files.get_mut(&inode).filter(|file| file.covers(bytes))?;
+        let mut outdated = BTreeMap::new();
+        if file.truncate_sequence != truncate_sequence {
+            file.truncate_sequence = truncate_sequence;
+            file.note_change(0..u64::MAX);
+            outdated = std::mem::take(&mut file.blocks);
+        }
+        let fill = Fill { inode, id: file.id, truncate_sequence, version: file.version };
+        inner.count_removed(outdated.into_values());
+        Some(fill)
+    }
+
+    /// Adds what was read from the beginning of a block. Returns `None` if the lease was not held all the time,
+    /// and otherwise whether the bytes are cached now.
+    pub fn fill(&self, fill: Fill, offset: u64, data: &Bytes) -> Option<bool> {
+        let Fill { inode, id, truncate_sequence, version } = fill;
+        let mut inner = self.inner.lock();
+        let file = inner.files.get(&inode).filter(|file| file.id == id)?;
+        let read = blocks(&(offset..offset + data.len() as u64));
+        let is_current =
+            file.truncate_sequence == truncate_sequence && file.is_unchanged(&read, version);
+        if is_current {
+            inner.put(inode, offset / CACHE_BLOCK, data.clone());
+        }
+        metrics::gauge!("ministry_client_cached_data_bytes").set(inner.bytes as f64);
+        Some(is_current)
+    }
+
+    /// Begins a change of these bytes.
+    pub fn begin_change(self: &Arc<DataCache>, inode: InodeId, bytes: Range<u64>) -> CacheChange {
+        let mut inner = self.inner.lock();
+        inner.changing.entry(inode).or_default().push(blocks(&bytes));
+        let (mut here, mut removed) = (None, BTreeMap::new());
+        if let Some(file) = inner.files.get_mut(&inode) {
+            file.note_change(blocks(&bytes));
+            here = Some((file.id, file.version));
+            let touched: BTreeMap<_, _> =
+                file.blocks.extract_if(blocks(&bytes), |_, _| true).collect();
+            for (number, Block { extent, .. }) in &touched {
+                removed.insert(*number, extent.slice(extent.block(*number)));
+            }
+            inner.count_removed(touched.into_values());
+        }
+        CacheChange { cache: Arc::clone(self), inode, blocks: blocks(&bytes), file: here, removed }
+    }
+}
+
+impl CacheChange {
+    /// Adds written bytes to the cache, when storage has them. Does nothing if another change of the file has
+    /// begun since: it can be about other bytes of the same blocks.
+    pub fn written(&mut self, truncate_sequence: u64, offset: u64, data: &Bytes) {
+        let parts = parts(offset, data);
+        let mut inner = self.cache.inner.lock();
+        let Some(file) = inner.files.get_mut(&self.inode) else { return };
+        if Some((file.id, file.version)) != self.file {
+            return;
+        }
+        if file.truncate_sequence != truncate_sequence {
+            if !file.blocks.is_empty() {
+                return;
+            }
+            file.truncate_sequence = truncate_sequence;
+            self.removed.clear();
+        }
+        for (from, new) in parts {
+            let number = from / CACHE_BLOCK;
+            let from = (from - number * CACHE_BLOCK) as usize;
+            let to = from + new.len();
+            let old = self.removed.remove(&number).unwrap_or_default();
+            if from > old.len() {
+                // The bytes before it are not known.
+                continue;
+            }
+            if from == 0 && to >= old.len() {
+                inner.put(self.inode, number, new);
+                continue;
+            }
+            let mut patched = BytesMut::with_capacity(old.len().max(to));
+            patched.extend_from_slice(&old[..from]);
+            patched.extend_from_slice(&new);
+            patched.extend_from_slice(old.get(to..).unwrap_or_default());
+            inner.put(self.inode, number, patched.freeze());
+        }
+        metrics::gauge!("ministry_client_cached_data_bytes").set(inner.bytes as f64);
+    }
+}
+
+impl Drop for CacheChange {
+    fn drop(&mut self) {
+        let mut inner = self.cache.inner.lock();
+        let changing = inner.changing.entry(self.inode).or_default();
+        let place = changing.iter().position(|blocks| *blocks == self.blocks);
+        changing.swap_remove(place.expect("this change is listed"));
+        if changing.is_empty() {
+            inner.changing.remove(&self.inode);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,647 @@
+//! Caches what ministers answer, under leases.
+//!
+//! A minister sends the records that it has read for an answer, and a lease on their inodes. This
+//! module keeps the records and answers later queries with the rules of the minister
+//! ([`Namespace::query`]). So names, absent names, attributes, listings, permissions and the content
+//! of small files need no message while nobody else changes them. Each session has its own cache.
+//! [`crate::metadata`] asks it first, and [`crate::sessions`] receives the recalls.
+//!
+//! # Invariants
+//!
+//! An answer from the cache shows every change that has returned anywhere, as an answer of the
+//! minister does. The minister takes a lease back before it applies a change of another client. This
+//! client's own changes suspend the records that they affect ([`RecordCache::begin`]). Before an answer
+//! is used, the caller checks that the lease on the session is still valid.
+//!
+//! Messages can overtake each other. Records are only added if their inode has not changed here since
+//! the question was sent: no recall has arrived, and no change of this client was under way.
+//!
+//! # Failure modes
+//!
+//! If a record is missing, the minister is asked. When the cache is full, it drops the least recently
+//! used quarter, and the next keep-alives give these leases up.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ministry_namespace::{Affected, Covered, Namespace, QueryRefusal, access_is_due};
+use ministry_types::kv::{KvError, KvRead, Visit};
+use ministry_types::leases::{LeasedRecords, RecentChanges};
+use ministry_types::limits::{CACHED_INODES_MAX, LISTING_ENTRIES_MAX};
+use ministry_types::operations::{AccessTimes, Answer, Operation, Query};
+use ministry_types::{Attributes, Caller, FsError, InodeId, MinistryId, mutant};
+use ministry_wire::minister::{CacheState, Leases, ReignId, ReleasedLeases};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::cache::data_cache::{DataCache, RegionLease};
+
+/// How long the client believes that other clients change the data of a file. Then it asks again.
+const WRITTEN_FOR: Duration = Duration::from_secs(1);
+/// Memory of a record beside its key and value: its place in a half-full B-tree, and two allocations.
+const RECORD_OVERHEAD_BYTES: usize = 192;
+/// Maximum number of leases that one keep-alive gives up.
+const RELEASES_PER_CALL_MAX: usize = 1 << 15;
+
+/// The cache of one session.
+#[derive(Debug)]
+pub(crate) struct RecordCache {
+    rules: Namespace,
+    is_on: bool,
+    inner: Mutex<Inner>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// The reign whose leases count. `None`: there is no cache until the next reign has received the
+    /// unlogged writes.
+    reign: Option<ReignId>,
+    /// Grows when all records are dropped. The minister then forgets the earlier leases.
+    number: u32,
+    /// The newest grant that was received.
+    granted: u64,
+    changes: RecentChanges,
+    inodes: HashMap<InodeId, Cached>,
+    bytes: usize,
+    /// Counts the uses of inodes.
+    clock: Cell<u64>,
+    /// Evicted inodes that the minister does not know of, each with the newest grant at that time.
+    released: Vec<(InodeId, u64)>,
+    /// The data of files with leases.
+    data: Arc<DataCache>,
+}
+
+/// The records about one inode.
+#[derive(Debug, Default)]
+struct Cached {
+    /// The record of the inode itself.
+    inode: Option<Bytes>,
+    /// Other records. `None`: there is no such record.
+    parts: BTreeMap<Bytes, Option<Bytes>>,
+    /// Ranges of keys, without their ends, of which all records are known.
+    ranges: BTreeMap<Bytes, Bytes>,
+    bytes: usize,
+    /// Value of [`Inner::clock`] at the last use.
+    used: Cell<u64>,
+    /// Changes of this client that are under way. Until they end, the records are not used.
+    changes: u32,
+    /// How many lookups have found the name but not its object.
+    misses: u32,
+    /// Such a lookup must not fetch other objects: that has not helped before.
+    is_narrow: bool,
+    /// When the minister said that other clients change the data of this file at storage.
+    written: Option<Instant>,
+}
+
+/// Returns the memory of a record.
+fn size_of(key: &Bytes, value: Option<&Bytes>) -> usize {
+    RECORD_OVERHEAD_BYTES + key.len() + value.map_or(0, Bytes::len)
+}
+
+impl Cached {
+    fn put(&mut self, covered: Covered, key: Bytes, value: Option<Bytes>, cache_size: usize) {
+        // Listing a huge directory must not empty the cache.
+        if self.bytes > cache_size / 2 {
+            self.ranges.clear();
+            for (key, value) in std::mem::take(&mut self.parts) {
+                self.bytes -= size_of(&key, value.as_ref());
+            }
+        }
+        self.bytes += size_of(&key, value.as_ref());
+        let before = match covered {
+            Covered::Inode(_) => std::mem::replace(&mut self.inode, value).map(Some),
+            Covered::Part(_) => self.parts.insert(key.clone(), value),
+        };
+        if let Some(before) = before {
+            self.bytes -= size_of(&key, before.as_ref());
+        }
+    }
+
+    /// Adds a range. Its records must be added next.
+    fn put_range(&mut self, mut from: Bytes, mut to: Bytes) {
+        let old: Vec<Bytes> =
+            self.parts.range(from.clone()..to.clone()).map(|(key, _)| key.clone()).collect();
+        for key in old {
+            let value = self.parts.remove(&key).flatten();
+            self.bytes -= size_of(&key, value.as_ref());
+        }
+        let touching = self.ranges.range(..=to.clone()).rev();
+        let touching: Vec<(Bytes, Bytes)> = touching
+            .take_while(|(_, end)| **end >= from)
+            .map(|(start, end)| (start.clone(), end.clone()))
+            .collect();
+        for (start, end) in touching {
+            self.ranges.remove(&start);
+            (from, to) = (from.min(start), to.max(end));
+        }
+        self.ranges.insert(from, to);
+    }
+
+    /// Returns the end of the known range that has this key.
+    fn known_until(&self, key: &[u8]) -> Option<&Bytes> {
+        let (_, end) =
+            self.ranges.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()?;
+        (key < end.as_ref()).then_some(end)
+    }
+}
+
+impl Inner {
+    /// Drops the records about an inode.
+    fn drop_records(&mut self, inode: InodeId) {
+        let Some(cached) = self.inodes.get_mut(&inode) else { return };
+        self.bytes -= cached.bytes;
+        match cached.changes {
+            0 => drop(self.inodes.remove(&inode)),
+            changes => *cached = Cached { changes, ..Cached::default() },
+        }
+    }
+
+    fn tick(&self) -> u64 {
+        self.clock.update(|now| now + 1);
+        self.clock.get()
+    }
+
+    /// Ends the use of the lease on an inode, also of one that is under way.
+    fn give_up(&mut self, inode: InodeId) {
+        self.drop_records(inode);
+        self.changes.note(inode);
+        self.data.forbid(&[inode]);
+    }
+
+    /// Frees a quarter of the cache, so that the search is rare.
+    fn evict(&mut self, size: usize) {
+        let unused = self.inodes.iter().filter(|(_, cached)| cached.changes == 0);
+        let mut unused: Vec<_> =
+            unused.map(|(inode, cached)| (cached.used.get(), *inode)).collect();
+        unused.sort_unstable();
+        let known = self.released.len();
+        for (_, inode) in unused {
+            if self.bytes <= size / 4 * 3 && self.inodes.len() <= CACHED_INODES_MAX / 4 * 3 {
+                break;
+            }
+            if mutant!("evicted-file-keeps-its-data") {
+                self.drop_records(inode)
+            } else {
+                self.give_up(inode)
+            }
+            self.released.push((inode, self.granted));
+        }
+        metrics::counter!("ministry_client_evictions_total")
+            .increment((self.released.len() - known) as u64);
+        if self.released.len() > CACHED_INODES_MAX {
+            // The keep-alives do not keep up. A new number ends all leases at once.
+            self.drop_all();
+        }
+    }
+
+    fn drop_all(&mut self) {
+        self.number += 1;
+        self.bytes = 0;
+        self.released.clear();
+        self.changes.note_all();
+        self.data.forbid_all();
+        self.inodes.retain(|_, cached| {
+            *cached = Cached { changes: cached.changes, ..Cached::default() };
+            cached.changes > 0
+        });
+    }
+
+    /// Adds the records of an answer to a question that was sent at the moment `since`. `written`: files whose data
+    /// other clients change.
+    fn add(&mut self, rules: &Namespace, records: LeasedRecords, written: &[InodeId], since: u64) {
+        let LeasedRecords { records, ranges } = records;
+        let written: HashSet<InodeId> = written.iter().copied().collect();
+        let (size, now) = (self.data.size(), self.tick());
+        let changes = &self.changes;
+        let inodes = &mut self.inodes;
+        let bytes = &mut self.bytes;
+        let mut change = |key: &Bytes, change: &mut dyn FnMut(Covered, &mut Cached)| {
+            let Some(covered) = rules.lease_of(key) else { return };
+            let inode = covered.inode();
+            let is_changing = inodes.get(&inode).is_some_and(|cached| cached.changes > 0);
+            let is_mutant = mutant!("overtaken-answer-is-cached");
+            if is_changing || (!changes.is_unchanged(inode, since) && !is_mutant) {
+                return;
+            }
+            let cached = inodes.entry(inode).or_default();
+            cached.used.set(now);
+            *bytes -= cached.bytes;
+            change(covered, cached);
+            *bytes += cached.bytes;
+        };
+        for (from, to) in ranges {
+            change(&from, &mut |_, cached| cached.put_range(from.clone(), to.clone()));
+        }
+        for (key, value) in records {
+            change(&key, &mut |covered, cached| {
+                if let Covered::Inode(inode) = covered {
+                    cached.written = written.contains(&inode).then(Instant::now);
+                }
+                cached.put(covered, key.clone(), value.clone(), size);
+            });
+        }
+        if self.inodes.len() > CACHED_INODES_MAX || self.bytes > size {
+            self.evict(size);
+        }
+        metrics::gauge!("ministry_client_cached_inodes").set(self.inodes.len() as f64);
+    }
+
+    /// Ends a change of this client.
+    fn end_change(&mut self, inode: InodeId) {
+        if let Some(cached) = self.inodes.get_mut(&inode) {
+            cached.changes -= 1;
+        }
+    }
+}
+
+/// The cached records, as the rules read them.
+struct View<'a> {
+    rules: &'a Namespace,
+    inner: &'a Inner,
+    /// Also reads records that this client is changing.
+    is_lax: bool,
+    /// A record was needed that is not in the cache.
+    is_incomplete: Cell<bool>,
+}
+
+impl<'a> View<'a> {
+    fn new(rules: &'a Namespace, inner: &'a Inner) -> View<'a> {
+        View { rules, inner, is_lax: false, is_incomplete: Cell::new(false) }
+    }
+
+    fn missing<T>(&self) -> Result<T, KvError> {
+        self.is_incomplete.set(true);
+        Err(KvError("the record is not in the cache".to_owned()))
+    }
+
+    fn cached(&self, key: &[u8]) -> Option<(Covered, &Cached)> {
+        let covered = self.rules.lease_of(key)?;
+        let cached = self.inner.inodes.get(&covered.inode())?;
+        cached.used.set(self.inner.tick());
+        (self.is_lax || cached.changes == 0).then_some((covered, cached))
+    }
+}
+
+impl KvRead for View<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        match self.cached(key) {
+            Some((Covered::Inode(_), Cached { inode: Some(value), .. })) => {
+                Ok(Some(value.to_vec()))
+            }
+            Some((Covered::Part(_), cached)) => match cached.parts.get(key) {
+                Some(value) => Ok(value.as_ref().map(|value| value.to_vec())),
+                None if cached.known_until(key).is_some() => Ok(None),
+                None => self.missing(),
+            },
+            _ => self.missing(),
+        }
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), KvError> {
+        let Some((_, cached)) = self.cached(from) else { return self.missing() };
+        let mut at = from;
+        while at < to {
+            let Some(end) = cached.known_until(at) else { return self.missing() };
+            let end = to.min(end.as_ref());
+            for (key, value) in
+                cached.parts.range::<[u8], _>((Bound::Included(at), Bound::Excluded(end)))
+            {
+                if let Some(value) = value
+                    && visit(key, value).is_break()
+                {
+                    return Ok(());
+                }
+            }
+            at = end;
+        }
+        Ok(())
+    }
+}
+
+impl RecordCache {
+    /// Creates the empty cache of a session. If it is not on, it stays empty.
+    pub fn new(ministry: MinistryId, is_on: bool, data: Arc<DataCache>) -> RecordCache {
+        let inner = Inner { number: 1, data, ..Inner::default() };
+        RecordCache { rules: Namespace::new(ministry.0, ministry), is_on, inner: Mutex::new(inner) }
+    }
+
+    /// Returns whether the client caches anything.
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Accepts leases of a reign from now on. It knows that this client has none of earlier reigns.
+    pub fn begin_reign(&self, reign: ReignId) {
+        self.inner.lock().reign = Some(reign);
+    }
+
+    /// Drops everything, before the next minister is told that this client has no leases.
+    pub fn end_reign(&self) {
+        let mut inner = self.inner.lock();
+        inner.drop_all();
+        (inner.reign, inner.granted) = (None, 0);
+    }
+
+    /// Drops everything.
+    pub fn begin_anew(&self) {
+        self.inner.lock().drop_all();
+    }
+
+    /// Drops the records about these inodes, because the minister takes the leases back, or because the
+    /// client knows that they are outdated.
+    pub fn recall(&self, inodes: &[InodeId]) {
+        let mut inner = self.inner.lock();
+        inodes.iter().for_each(|inode| inner.give_up(*inode));
+    }
+
+    /// Takes evicted leases, to tell the minister. If it is not told, it recalls them without need.
+    pub fn take_released(&self) -> ReleasedLeases {
+        let mut inner = self.inner.lock();
+        let count = inner.released.len().min(RELEASES_PER_CALL_MAX);
+        ReleasedLeases {
+            reign: inner.reign.unwrap_or_default(),
+            leases: inner.released.drain(..count).collect(),
+        }
+    }
+
+    /// Allows to cache the data of a file, if there is a lease on it and no other client changes the data.
+    /// Returns whether it may be cached.
+    pub fn allow_data(&self, inode: InodeId) -> bool {
+        let inner = self.inner.lock();
+        if !self.is_on || inner.reign.is_none() {
+            return false;
+        }
+        let is_leased = |cached: &Cached| cached.inode.is_some() && cached.written.is_none();
+        if inner.inodes.get(&inode).is_some_and(is_leased) {
+            inner.data.allow(inode);
+        }
+        // Also during a change of this client, which does not use the records.
+        inner.data.allows(inode)
+    }
+
+    /// Returns whether the record of an inode is cached.
+    pub fn has(&self, inode: InodeId) -> bool {
+        self.inner.lock().inodes.get(&inode).is_some_and(|cached| cached.inode.is_some())
+    }
+
+    /// Returns whether [`RecordCache::answer`] would use the record of an inode.
+    pub fn answers_about(&self, inode: InodeId) -> bool {
+        let inner = self.inner.lock();
+        let is_usable = |cached: &Cached| cached.inode.is_some() && cached.changes == 0;
+        inner.reign.is_some() && inner.inodes.get(&inode).is_some_and(is_usable)
+    }
+
+    /// Returns the number of cached inodes.
+    pub fn inode_count(&self) -> usize {
+        self.inner.lock().inodes.len()
+    }
+
+    /// Returns the data cache.
+    pub fn data(&self) -> Arc<DataCache> {
+        Arc::clone(&self.inner.lock().data)
+    }
+
+    /// Returns whether no lease on an inode was taken back after the moment `since`.
+    pub fn is_unchanged(&self, inode: InodeId, since: u64) -> bool {
+        self.inner.lock().changes.is_unchanged(inode, since)
+    }
+
+    /// Returns the number of the cache, which changes when it drops everything.
+    pub fn number(&self) -> u32 {
+        self.inner.lock().number
+    }
+
+    /// Answers a query, if all records are cached.
+    pub fn answer(&self, caller: &Caller, query: &Query) -> Option<Result<Answer, FsError>> {
+        if !self.is_on {
+            return None;
+        }
+        let inner = self.inner.lock();
+        inner.reign?;
+        if let Query::Read { inode, .. } = query
+            && let Some(Cached { written: Some(since), .. }) = inner.inodes.get(inode)
+            && since.elapsed() >= WRITTEN_FOR
+        {
+            // The other clients may have ended, so that the data can be cached.
+            return None;
+        }
+        let view = View::new(&self.rules, &inner);
+        let answer = self.rules.query(&view, caller, query);
+        let is_due = matches!(&answer, Ok(Ok(answer)) if self.is_access_due(&view, query, answer));
+        if view.is_incomplete.get() || is_due {
+            return None;
+        }
+        match answer.ok()? {
+            Ok(answer) => Some(Ok(answer)),
+            Err(QueryRefusal::Fs(error)) => Some(Err(error)),
+            Err(QueryRefusal::Elsewhere { .. }) => None,
+        }
+    }
+
+    /// Returns whether the query changes an access time, which the minister must do. An access time
+    /// that is a day old is updated later, because the cache begins anew from time to time.
+    fn is_access_due(&self, view: &View<'_>, query: &Query, answer: &Answer) -> bool {
+        let is_due = |access, of: &Attributes| access_is_due(of, access, of.atime);
+        match (query, answer) {
+            (Query::Get { .. }, Answer::Content { attributes, .. }) => {
+                is_due(AccessTimes::Relative, attributes)
+            }
+            (Query::Read { access, .. }, Answer::Content { attributes, .. }) => {
+                is_due(*access, attributes)
+            }
+            (
+                Query::List { inode, after: 0, access, .. } | Query::ReadLink { inode, access },
+                _,
+            ) if *access != AccessTimes::Never => {
+                let attributes = self.rules.attributes(view, *inode).ok().flatten();
+                attributes.is_none_or(|attributes| is_due(*access, &attributes))
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns a query for the objects of several names, if the names are cached and the objects are
+    /// not: a program that lists a directory often looks up all names in it.
+    pub fn wider(&self, query: &Query) -> Option<Query> {
+        let Query::Lookup { parent, name } = query else { return None };
+        let mut inner = self.inner.lock();
+        let view = View::new(&self.rules, &inner);
+        let (cookie, inode) = self.rules.find(&view, *parent, name).ok()??;
+        let is_unknown =
+            |inode| inner.inodes.get(&inode).is_none_or(|cached| cached.inode.is_none());
+        if !is_unknown(inode) {
+            return None;
+        }
+        let misses = inner.inodes.get(parent).filter(|cached| !cached.is_narrow)?.misses;
+        let entries_max = (4 << (2 * misses.min(4))).min(LISTING_ENTRIES_MAX as u32);
+        let list = |entries_max, attributes| Query::List {
+            inode: *parent,
+            after: cookie - 1,
+            entries_max,
+            attributes,
+            access: AccessTimes::Never,
+        };
+        let listed = self.rules.query(&view, &Caller::root(), &list(entries_max, false));
+        let Ok(Ok(Answer::Listing { entries, .. })) = listed else { return None };
+        let unknown = entries.iter().take_while(|entry| is_unknown(entry.inode)).count() as u32;
+        inner.inodes.get_mut(parent)?.misses += 1;
+        (unknown > 1).then(|| list(unknown, true))
+    }
+
+    /// Records that [`RecordCache::wider`] has not helped: another ministry has the objects, or the caller
+    /// may not list the directory.
+    pub fn narrow(&self, query: &Query) {
+        if let Query::Lookup { parent, .. } = query
+            && let Some(cached) = self.inner.lock().inodes.get_mut(parent)
+        {
+            cached.is_narrow = true;
+        }
+    }
+
+    /// Returns the number of the cache and the present moment, to send a question.
+    pub fn ask(&self) -> (Option<u32>, u64) {
+        if !self.is_on {
+            return (None, 0);
+        }
+        let inner = self.inner.lock();
+        (inner.reign.map(|_| inner.number), inner.changes.now())
+    }
+
+    /// Adds the records of an answer to a question that was sent at the moment `since`.
+    pub fn add(&self, reign: ReignId, leases: Option<Leases>, since: u64) {
+        let Some(Leases { number, granted, records, written }) = leases else { return };
+        let mut inner = self.inner.lock();
+        if inner.reign == Some(reign) && inner.number == number {
+            inner.granted = inner.granted.max(granted);
+            inner.add(&self.rules, records, &written, since);
+        }
+    }
+
+    /// Adds a read lease on regions. `asked`: the result of [`RecordCache::ask`] for its request.
+    pub fn add_regions(&self, reign: ReignId, lease: RegionLease, asked: (Option<u32>, u64)) {
+        let (inner, (number, since), of) = (self.inner.lock(), asked, &lease.attributes);
+        let is_current = inner.reign == Some(reign) && Some(inner.number) == number;
+        // The minister removes a file without a name without taking leases back.
+        if is_current
+            && inner.changes.is_unchanged(of.inode, since)
+            && of.layout.is_chunked()
+            && of.links > 0
+        {
+            inner.data.allow_regions(lease);
+        }
+    }
+
+    /// Begins a change of this client. Until it ends, the cache has no answer about the affected
+    /// inodes: others may see the new state before this client has the reply.
+    pub fn begin(&self, operation: &Operation) -> Option<OwnChange<'_>> {
+        if !self.is_on {
+            return None;
+        }
+        let mut inner = self.inner.lock();
+        // An outdated name does no harm here. The minister takes back the leases on objects that are not
+        // known.
+        let view = View { is_lax: true, ..View::new(&self.rules, &inner) };
+        let affected = self.rules.affected(&view, operation).unwrap_or_else(|_| Affected {
+            names: Affected::names(operation),
+            objects: Vec::new(),
+        });
+        let suspended = affected.inodes();
+        for inode in &suspended {
+            inner.inodes.entry(*inode).or_default().changes += 1;
+            inner.changes.note(*inode);
+        }
+        affected.objects.iter().for_each(|object| inner.drop_records(*object));
+        let (number, granted) = (inner.number, inner.granted);
+        let reign = inner.reign.unwrap_or_default();
+        let state = CacheState { reign, number, granted, suspended, wants_own: false };
+        Some(OwnChange { cache: self, state, since: inner.changes.now(), has_ended: false })
+    }
+}
+
+/// A change of this client that is under way. If it is dropped before [`OwnChange::end`], its outcome is
+/// unknown, and the affected records are dropped.
+#[derive(Debug)]
+pub(crate) struct OwnChange<'a> {
+    cache: &'a RecordCache,
+    state: CacheState,
+    since: u64,
+    has_ended: bool,
+}
+
+impl OwnChange<'_> {
+    /// Returns the moment when the change began.
+    pub fn since(&self) -> u64 {
+        self.since
+    }
+
+    /// Returns the present state of the cache for an attempt: nothing of the suspended inodes is used, whenever it
+    /// has arrived.
+    pub fn state(&self) -> CacheState {
+        let inner = self.cache.inner.lock();
+        let (number, granted) = (inner.number, inner.granted);
+        let reign = inner.reign.unwrap_or_default();
+        CacheState { reign, number, granted, ..self.state.clone() }
+    }
+
+    /// Ends the change with its reply. `is_done`: it has changed something.
+    pub fn end(mut self, reign: ReignId, is_done: bool, leases: Option<Leases>) {
+        self.has_ended = true;
+        let (rules, since) = (&self.cache.rules, self.since);
+        let mut inner = self.cache.inner.lock();
+        let inner = &mut *inner;
+        let is_current = |number| inner.reign == Some(reign) && inner.number == number;
+        let leases = leases.filter(|leases| is_current(leases.number));
+        let records = leases.map(|leases| {
+            inner.granted = inner.granted.max(leases.granted);
+            (leases.records, leases.written)
+        });
+        let renewed: Vec<InodeId> = records
+            .iter()
+            .flat_map(|(records, _)| &records.records)
+            .filter_map(|(key, _)| match rules.lease_of(key)? {
+                Covered::Inode(inode) => Some(inode),
+                Covered::Part(_) => None,
+            })
+            .collect();
+        for inode in &self.state.suspended {
+            inner.end_change(*inode);
+            // Directories have kept their records. They are present if nothing else has changed them,
+            // and the reply has what this change did.
+            let is_alone = inner.changes.is_unchanged(*inode, since);
+            let stays = |cached: &Cached| {
+                cached.changes == 0
+                    && if is_done { renewed.contains(inode) } else { cached.inode.is_some() }
+            };
+            if !is_alone || !inner.inodes.get(inode).is_some_and(stays) {
+                inner.drop_records(*inode);
+            }
+        }
+        if let Some((records, written)) = records {
+            inner.add(rules, records, &written, since);
+        }
+        for inode in &self.state.suspended {
+            inner.changes.note(*inode);
+        }
+    }
+}
+
+impl Drop for OwnChange<'_> {
+    fn drop(&mut self) {
+        if self.has_ended {
+            return;
+        }
+        let mut inner = self.cache.inner.lock();
+        for inode in &self.state.suspended {
+            inner.end_change(*inode);
+            inner.drop_records(*inode);
+            inner.changes.note(*inode);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

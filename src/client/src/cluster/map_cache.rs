@@ -1,0 +1,251 @@
+//! The cached cluster map, and the tasks that update it.
+//!
+//! [`crate::Client`] owns one [`MapCache`] and two pollers. Each poller sends a *long poll* for the
+//! map to a node. When a minister is appointed, the reply comes at once, and all requests that wait
+//! for the old minister go to the new one. There are two pollers, on different nodes, because the
+//! node that one of them polls may be the one that has just failed.
+//!
+//! # Invariants
+//!
+//! The map version only grows, and the map is always of the same cluster. If no node answers, the
+//! last map stays in use, and the pollers continue.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use ministry_transport::{CallError, Peers, Revocations, RevokedIds, Service, Target};
+use ministry_types::MapVersion;
+use ministry_types::government::{ClusterMap, NodeCondition};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_wire::minister::MinistryClient;
+use parking_lot::Mutex;
+use rand::rngs::SmallRng;
+use tokio::sync::{Notify, watch};
+
+use crate::cluster::retry::Backoff;
+
+/// Number of nodes that are polled at the same time.
+pub(crate) const POLLERS: usize = 2;
+/// How long a node may keep a long poll open.
+const POLL_WAIT: Duration = Duration::from_secs(5);
+
+/// Holds the newest known map.
+#[derive(Debug)]
+pub(crate) struct MapCache {
+    newest: watch::Sender<Arc<ClusterMap>>,
+    doubted: Arc<Notify>,
+    peers: Peers,
+    revocations: Revocations,
+    polled: Mutex<Polled>,
+}
+
+impl MapCache {
+    /// Starts with the map that a node returned. Keeps `peers` and `revocations` up to date with
+    /// the nodes that have left or were revoked.
+    pub fn new(first: ClusterMap, peers: Peers, revocations: Revocations) -> MapCache {
+        revocations.set(revoked(&first));
+        let newest = watch::Sender::new(Arc::new(first));
+        MapCache { newest, doubted: Arc::default(), peers, revocations, polled: Mutex::default() }
+    }
+
+    pub fn newest(&self) -> Arc<ClusterMap> {
+        Arc::clone(&self.newest.borrow())
+    }
+
+    /// Returns a receiver of every newer map.
+    pub fn watch(&self) -> watch::Receiver<Arc<ClusterMap>> {
+        self.newest.subscribe()
+    }
+
+    /// Reports that the map seems outdated. A poller then queries another node at once.
+    pub fn doubt(&self) {
+        self.doubted.notify_one();
+    }
+
+    /// Returns the notifier of [`MapCache::doubt`], for other users.
+    pub fn doubts(&self) -> Arc<Notify> {
+        Arc::clone(&self.doubted)
+    }
+
+    /// Brings the map up to date by a linearizable read at the president. Returns `false` where no
+    /// node answers as president.
+    ///
+    /// Cancel safety: safe.
+    pub async fn confirm(&self) -> bool {
+        let known = self.newest();
+        let version = known.version;
+        let ask = |target| {
+            let call = async move |client: MinistryClient, context| {
+                client.confirm_map(context, version).await
+            };
+            self.peers.call(target, Service::Client, ATTEMPT_TIMEOUT, call)
+        };
+        let mut answers: FuturesUnordered<_> = targets(&known, &[]).into_iter().map(ask).collect();
+        while let Some(answer) = answers.next().await {
+            if let Ok(Ok(map)) = answer {
+                map.into_iter().for_each(|map| self.offer(map));
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Stores a map if it is newer.
+    fn offer(&self, map: ClusterMap) {
+        let taken = self.newest.send_if_modified(|newest| {
+            if map.cluster != newest.cluster {
+                tracing::error!(ours = %newest.cluster, theirs = %map.cluster,
+                    "a node sent the map of another cluster; it is ignored");
+                return false;
+            }
+            let newer = map.version > newest.version;
+            if newer {
+                tracing::debug!(version = %map.version, "received a newer cluster map");
+                *newest = Arc::new(map);
+            }
+            newer
+        });
+        if taken {
+            let map = self.newest();
+            self.revocations.set(revoked(&map));
+            self.peers.retain(|target| {
+                target.node.is_none_or(|node| map.address(node) == Some(target.address))
+            });
+        }
+    }
+}
+
+fn revoked(map: &ClusterMap) -> RevokedIds {
+    let nodes = map.nodes.iter().filter(|(_, entry)| entry.condition == NodeCondition::Revoked);
+    RevokedIds { nodes: nodes.map(|(node, _)| *node).collect(), ..RevokedIds::default() }
+}
+
+/// Requests the map of a node, if it is newer than `known`.
+pub(crate) async fn ask(
+    peers: &Peers,
+    target: Target,
+    known: MapVersion,
+    wait: Duration,
+) -> Result<Option<ClusterMap>, CallError> {
+    let limit = wait + ATTEMPT_TIMEOUT;
+    let call = async move |client: MinistryClient, context| client.map(context, known, wait).await;
+    peers.call(target, Service::Client, limit, call).await
+}
+
+/// Task that keeps the map up to date.
+pub(crate) struct Poller {
+    /// Where the map is stored.
+    pub maps: Arc<MapCache>,
+    /// Connections to nodes.
+    pub peers: Peers,
+    /// Seed addresses, in addition to those of the map.
+    pub seeds: Vec<SocketAddr>,
+    /// Number of this poller, below [`POLLERS`].
+    pub number: usize,
+    /// For the jitter of waits.
+    pub rng: Arc<Mutex<SmallRng>>,
+}
+
+impl Poller {
+    /// Runs until it is dropped. Cancel-safe.
+    pub async fn run(self) {
+        let mut backoff = Backoff::new();
+        let mut target = self.next_target();
+        loop {
+            let known = self.maps.newest().version;
+            let poll = ask(&self.peers, target, known, POLL_WAIT);
+            let answer = tokio::select! {
+                biased;
+                answer = poll => answer,
+                () = self.maps.doubted.notified() => {
+                    target = self.next_target();
+                    self.ask_at_once(target).await;
+                    // Many requests may report an outdated map at once: one query serves them all.
+                    tokio::time::sleep(backoff.wait(&self.rng)).await;
+                    continue;
+                }
+            };
+            match answer {
+                Ok(map) => {
+                    backoff = Backoff::new();
+                    map.into_iter().for_each(|map| self.maps.offer(map));
+                    let all = targets(&self.maps.newest(), &self.seeds);
+                    if !self.maps.polled.lock().may_stay(self.number, &all) {
+                        target = self.next_target();
+                    }
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "cluster map query failed");
+                    target = self.next_target();
+                    tokio::time::sleep(backoff.wait(&self.rng)).await;
+                }
+            }
+        }
+    }
+
+    /// Requests the map without a long poll.
+    async fn ask_at_once(&self, target: Target) {
+        let known = self.maps.newest().version;
+        match ask(&self.peers, target, known, Duration::ZERO).await {
+            Ok(map) => map.into_iter().for_each(|map| self.maps.offer(map)),
+            Err(error) => tracing::debug!(%error, "cluster map query failed"),
+        }
+    }
+
+    fn next_target(&self) -> Target {
+        self.maps.polled.lock().advance(self.number, &targets(&self.maps.newest(), &self.seeds))
+    }
+}
+
+/// The node of each poller.
+#[derive(Debug, Default)]
+struct Polled([Option<Target>; POLLERS]);
+
+impl Polled {
+    fn is_of_another(&self, poller: usize, target: Target) -> bool {
+        self.0.iter().enumerate().any(|(other, polled)| other != poller && *polled == Some(target))
+    }
+
+    fn may_stay(&self, poller: usize, all: &[Target]) -> bool {
+        self.0[poller]
+            .is_some_and(|target| all.contains(&target) && !self.is_of_another(poller, target))
+    }
+
+    /// Moves a poller to the next node that no other one polls. If both waited for a node that hangs, the
+    /// client would not hear of its successor.
+    fn advance(&mut self, poller: usize, all: &[Target]) -> Target {
+        let present = all.iter().position(|target| self.0[poller] == Some(*target));
+        let mut lap = all.iter().cycle().skip(present.map_or(0, |at| at + 1)).take(all.len());
+        let free = lap.find(|target| !self.is_of_another(poller, **target));
+        *self.0[poller].insert(*free.or(all.first()).expect("a client has at least one address"))
+    }
+}
+
+/// Returns all nodes that can be queried: those of the map, and the seeds that are not in it.
+pub(crate) fn targets(map: &ClusterMap, seeds: &[SocketAddr]) -> Vec<Target> {
+    let nodes = map.nodes.iter().filter(|(_, entry)| entry.condition != NodeCondition::Revoked);
+    let known = nodes.map(|(node, entry)| Target::node(*node, entry.profile.address));
+    let strangers =
+        seeds.iter().filter(|seed| map.nodes.values().all(|entry| entry.profile.address != **seed));
+    known.chain(strangers.map(|seed| Target::any(*seed))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_poller_visits_every_node_except_that_of_the_other_one() {
+        let all: Vec<Target> =
+            (0..5).map(|port| Target::any(([10, 0, 0, 1], port).into())).collect();
+        let mut polled = Polled::default();
+        assert_eq!(polled.advance(0, &all[..1]), polled.advance(1, &all[..1]));
+        assert!(!polled.may_stay(1, &all), "the cluster has grown");
+        let visited: Vec<u16> = (0..6).map(|_| polled.advance(1, &all).address.port()).collect();
+        assert_eq!(visited, [1, 2, 3, 4, 1, 2]);
+        assert!(polled.may_stay(0, &all) && !polled.may_stay(0, &all[1..]));
+    }
+}

@@ -1,0 +1,280 @@
+//! Finds the minister for an inode, and makes single attempts of a call to it.
+//!
+//! [`crate::metadata`] and [`crate::sessions`] make their attempts here. The ownership map gives the
+//! ministry of an inode. The cluster map gives the minister of the ministry, unless another node
+//! has named one with a newer epoch (a *hint*). It also gives the address of the minister.
+//!
+//! # Invariants
+//!
+//! An attempt ends within its timeout. It ends at once if another minister is appointed during the
+//! call; otherwise, each change of minister would cost a whole timeout. It has one of three
+//! outcomes ([`Attempt`]).
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_transport::trace::{self, Stage};
+use ministry_transport::{CallError, Peers, Service, Suspects, Target};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::{Epoch, InodeId, LogIndex, MapVersion, MinistryId, NodeId, SessionId};
+use ministry_wire::minister::{MinistryClient, Refusal};
+use parking_lot::Mutex;
+use rand::rngs::SmallRng;
+use rand::{Rng, RngCore};
+use tarpc::client::RpcError;
+use tarpc::context::Context;
+use tokio::time::timeout;
+
+use crate::cluster::map_cache::MapCache;
+use crate::cluster::retry::{Attempt, Backoff, Refused, UnknownReason};
+
+/// The minister of a ministry, and how to reach it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Route {
+    node: NodeId,
+    target: Target,
+    epoch: Epoch,
+}
+
+/// What this client knows of a ministry beyond the map.
+#[derive(Debug, Default)]
+struct Known {
+    /// A minister with a newer epoch than in the map, named by another node.
+    hint: Option<(Epoch, NodeId)>,
+    /// Highest index of the ministry's log that a reply contained.
+    seen: LogIndex,
+}
+
+/// Routes to the ministers.
+pub(crate) struct Ministries {
+    pub maps: Arc<MapCache>,
+    peers: Peers,
+    suspects: Arc<Suspects>,
+    known: Mutex<BTreeMap<MinistryId, Known>>,
+    rng: Arc<Mutex<SmallRng>>,
+}
+
+impl Ministries {
+    pub fn new(
+        maps: Arc<MapCache>,
+        peers: Peers,
+        suspects: Arc<Suspects>,
+        rng: Arc<Mutex<SmallRng>>,
+    ) -> Ministries {
+        Ministries { maps, peers, suspects, known: Mutex::default(), rng }
+    }
+
+    /// Returns a random id for a new session.
+    pub fn draw_session_id(&self) -> SessionId {
+        let mut id = SessionId::default();
+        self.rng.lock().fill_bytes(&mut id.0);
+        id
+    }
+
+    /// Waits before a file-system call starts again.
+    pub async fn after_conflict(&self, backoff: &mut Backoff) {
+        let _waiting = trace::waiting(Stage::Retry);
+        metrics::counter!("ministry_client_retries_total", "reason" => "conflict").increment(1);
+        tokio::time::sleep(backoff.wait(&self.rng)).await;
+    }
+
+    /// Returns the ministry that owns an inode, according to the map.
+    pub fn owner(&self, inode: InodeId) -> Option<MinistryId> {
+        self.maps.newest().ownership.owner(inode)
+    }
+
+    /// Whether the president confirms that no ministry owns an inode. `false` while no president
+    /// answers, and before the first ministry exists.
+    pub async fn is_owned_by_none(&self, inode: InodeId) -> bool {
+        let is_confirmed = self.maps.confirm().await;
+        let map = self.maps.newest();
+        is_confirmed && !map.ministries.is_empty() && map.ownership.owner(inode).is_none()
+    }
+
+    /// Returns the newest epoch that this client knows for a ministry.
+    pub fn epoch(&self, ministry: MinistryId) -> Epoch {
+        self.route(ministry).map_or(Epoch(0), |route| route.epoch)
+    }
+
+    /// Waits until this client knows a newer epoch than `known`.
+    pub async fn newer_epoch(&self, ministry: MinistryId, known: Epoch) -> Epoch {
+        let mut maps = self.maps.watch();
+        loop {
+            let epoch = self.epoch(ministry);
+            if epoch > known {
+                return epoch;
+            }
+            if maps.changed().await.is_err() {
+                // The client is being dropped, and this future with it.
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Returns the highest log index of the ministry that this client has seen.
+    pub fn seen(&self, ministry: MinistryId) -> LogIndex {
+        self.known.lock().get(&ministry).map_or(LogIndex::default(), |known| known.seen)
+    }
+
+    /// Records the log index of a reply.
+    pub fn saw(&self, ministry: MinistryId, index: LogIndex) {
+        let mut known = self.known.lock();
+        let seen = &mut known.entry(ministry).or_default().seen;
+        *seen = index.max(*seen);
+    }
+
+    /// Makes one attempt of a call to the minister of `ministry`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the outcome unknown.
+    pub async fn attempt<T, F>(
+        &self,
+        ministry: MinistryId,
+        call: impl FnOnce(MinistryClient, Context) -> F,
+    ) -> Attempt<T>
+    where
+        F: Future<Output = Result<Result<T, Refusal>, RpcError>>,
+    {
+        let _waiting = trace::waiting(Stage::Minister);
+        let Some(route) = self.route(ministry) else {
+            return Attempt::NotDone(Refused::NobodyKnown);
+        };
+        // Boxed, because the futures that contain it are moved, and would be as large.
+        let call = Box::pin(self.peers.call(route.target, Service::Client, ATTEMPT_TIMEOUT, call));
+        let answer = tokio::select! {
+            biased;
+            answer = call => answer,
+            () = self.moved(ministry, route) => return Attempt::Unknown(UnknownReason::Moved),
+        };
+        let error = match answer {
+            Ok(Ok(value)) => return Attempt::Done(value),
+            Ok(Err(refusal)) => return self.refused(ministry, route, refusal),
+            Err(error) => error,
+        };
+        tracing::debug!(%ministry, %error, "no answer from the minister");
+        self.forget_hint(ministry, route.node);
+        self.suspects.add(route.node);
+        match error {
+            CallError::Busy { .. } => Attempt::NotDone(Refused::Busy(Duration::ZERO)),
+            CallError::TimedOut { .. } => Attempt::Unknown(UnknownReason::NoAnswer),
+            error if error.was_not_done() => Attempt::NotDone(Refused::Unreachable),
+            _ => Attempt::Unknown(UnknownReason::Broken),
+        }
+    }
+
+    /// Returns whether a refusal means that the session with the ministry has ended, not only that
+    /// the minister is unreachable.
+    pub fn is_end(&self, ministry: MinistryId, refused: Refused) -> bool {
+        match refused {
+            Refused::UnknownSession | Refused::WrongMinistry(_) => true,
+            Refused::NobodyKnown => !self.maps.newest().ministries.contains_key(&ministry),
+            _ => false,
+        }
+    }
+
+    /// Waits after a refused attempt, for a newer map or for the backoff.
+    pub async fn after_refusal(&self, refused: Refused, backoff: &mut Backoff) {
+        let _waiting = trace::waiting(Stage::Retry);
+        metrics::counter!("ministry_client_retries_total", "reason" => refused.word()).increment(1);
+        match refused {
+            Refused::NotMinister { hint: true } if backoff.follow_hint() => {}
+            Refused::UnknownSession if backoff.follow_hint() => {}
+            Refused::Busy(retry_after) => {
+                // Respects the requested delay within bounds, because the operation has its own
+                // deadline. Adds jitter, because the server requests the same delay from all
+                // clients that it refuses at that moment.
+                let told = retry_after.min(ATTEMPT_TIMEOUT);
+                let told = told.mul_f64(self.rng.lock().random_range(1.0..1.5));
+                tokio::time::sleep(backoff.wait(&self.rng).max(told)).await;
+            }
+            Refused::WrongMinistry(version) => self.pause(version, backoff).await,
+            // The caller has sent the unlogged writes meanwhile.
+            Refused::ReclaimFirst(_) if backoff.follow_hint() => {}
+            _ => self.pause(self.maps.newest().version.next(), backoff).await,
+        }
+    }
+
+    /// Waits after an attempt whose outcome is unknown.
+    pub async fn after_doubt(&self, doubt: UnknownReason, backoff: &mut Backoff) {
+        let _waiting = trace::waiting(Stage::Retry);
+        metrics::counter!("ministry_client_retries_total", "reason" => doubt.word()).increment(1);
+        match doubt {
+            UnknownReason::Moved => *backoff = Backoff::new(),
+            _ => self.pause(self.maps.newest().version.next(), backoff).await,
+        }
+    }
+
+    /// Waits for the backoff, or until a map of `version` arrives.
+    async fn pause(&self, version: MapVersion, backoff: &mut Backoff) {
+        self.maps.doubt();
+        let mut maps = self.maps.watch();
+        let wait = backoff.wait(&self.rng);
+        let is_awaited = maps.borrow().version < version;
+        let has_come = timeout(wait, maps.wait_for(|map| map.version >= version)).await.is_ok();
+        if is_awaited && has_come {
+            // A new minister may get this map a moment later than the client.
+            *backoff = Backoff::new();
+        }
+    }
+
+    fn route(&self, ministry: MinistryId) -> Option<Route> {
+        let map = self.maps.newest();
+        let entry = map.ministries.get(&ministry)?;
+        let hint = self.known.lock().get(&ministry).and_then(|known| known.hint);
+        let hint =
+            hint.filter(|(epoch, node)| *epoch > entry.epoch && map.nodes.contains_key(node));
+        let (epoch, node) = match hint {
+            Some(hint) => hint,
+            None => (entry.epoch, entry.minister?),
+        };
+        Some(Route { node, target: Target::node(node, map.address(node)?), epoch })
+    }
+
+    /// Waits until `route` is outdated: another node has become minister, with a newer epoch.
+    async fn moved(&self, ministry: MinistryId, route: Route) {
+        let mut maps = self.maps.watch();
+        loop {
+            match self.route(ministry) {
+                Some(now) if now.node != route.node && now.epoch > route.epoch => return,
+                _ => {}
+            }
+            if maps.changed().await.is_err() {
+                // The client is being dropped, and this future with it.
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Removes a hint to a node that did not help, so that the map is used again.
+    fn forget_hint(&self, ministry: MinistryId, node: NodeId) {
+        if let Some(known) = self.known.lock().get_mut(&ministry)
+            && known.hint.is_some_and(|(_, hinted)| hinted == node)
+        {
+            known.hint = None;
+        }
+    }
+
+    fn refused<T>(&self, ministry: MinistryId, asked: Route, refusal: Refusal) -> Attempt<T> {
+        Attempt::NotDone(match refusal {
+            Refusal::NotMinister { epoch, hint, .. } => {
+                self.forget_hint(ministry, asked.node);
+                let hint = hint.filter(|node| *node != asked.node && epoch > asked.epoch);
+                if let Some(node) = hint {
+                    self.known.lock().entry(ministry).or_default().hint = Some((epoch, node));
+                }
+                // Only a node with a known address can be asked at once.
+                let known = hint.is_some_and(|node| self.maps.newest().address(node).is_some());
+                Refused::NotMinister { hint: known }
+            }
+            Refusal::WrongMinistry { map_version, .. } => Refused::WrongMinistry(map_version),
+            Refusal::UnknownSession => Refused::UnknownSession,
+            Refusal::StaleRequest => Refused::Stale,
+            Refusal::Busy { retry_after } => Refused::Busy(retry_after),
+            Refusal::ReclaimFirst { reign } => Refused::ReclaimFirst(reign),
+            Refusal::Unknown => return Attempt::Unknown(UnknownReason::Unresolved),
+        })
+    }
+}

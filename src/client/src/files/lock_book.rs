@@ -1,0 +1,481 @@
+//! Table of the owners of this client that hold or requested locks, by file.
+//!
+//! # Invariants
+//!
+//! An owner is in the table while one of its requests is in progress, and until the ministry has
+//! confirmed that it holds nothing. A lock that was granted under an ended session is never
+//! recorded as held.
+
+mod io_guard;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use ministry_types::locks::{LockKind, LockOwner};
+use ministry_types::{InodeId, SessionId, mutant};
+use parking_lot::Mutex;
+
+use crate::cluster::session_lease::SessionLeases;
+
+/// A lock owner on a file.
+pub(crate) type Key = (InodeId, LockOwner);
+
+#[derive(Debug, Default)]
+struct Entry {
+    /// Open files through which it requested locks, each with the number of its last event.
+    handles: BTreeMap<u64, u64>,
+    /// Number of requests and grants.
+    events: u64,
+    /// Number of the last grant among them.
+    granted: u64,
+    /// Those of them that are closed, while their locks are still being released.
+    closed: BTreeSet<u64>,
+    /// Whether the program knows that it holds a lock.
+    holds: bool,
+    /// Requests whose outcome is unknown, with their open files.
+    open: BTreeMap<u64, u64>,
+    /// Session under which the newest lock was granted.
+    session: Option<SessionId>,
+    /// Number of unanswered requests, and of tasks that wait for their turn.
+    under_way: usize,
+    /// Held during a release.
+    order: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Debug, Default)]
+struct Book {
+    entries: BTreeMap<Key, Entry>,
+    /// Handles whose locks were lost with their session, and their files.
+    lost: BTreeMap<u64, InodeId>,
+}
+
+impl Book {
+    fn of_file(&self, inode: InodeId) -> impl Iterator<Item = (&Key, &Entry)> {
+        self.entries.range(owners_of(inode))
+    }
+}
+
+/// The table of owners.
+#[derive(Debug)]
+pub(crate) struct LockBook {
+    /// Leases of the sessions under which locks were granted.
+    pub(crate) leases: Arc<SessionLeases>,
+    inner: Mutex<Book>,
+    /// Number of owners and lost handles, so that the usual case takes no mutex.
+    size: AtomicUsize,
+    last_request: AtomicU64,
+}
+
+/// The locks that a call on a file relies on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LockScope {
+    /// The file.
+    pub inode: InodeId,
+    /// The open file through which the locks were taken. `None` means any, for pages of a mapping:
+    /// the kernel does not report through which open file they were written.
+    pub handle: Option<u64>,
+}
+
+/// Whether the locks in a [`LockScope`] are held.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LockState {
+    /// No other client can have got them. Also used if there are no locks.
+    Held,
+    /// The lease of their session has expired: they may belong to another client, or still be held.
+    Doubtful,
+    /// They were lost with their session.
+    Lost,
+}
+
+/// Marks a request or release of an owner as in progress, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct UnderWay {
+    book: Arc<LockBook>,
+    pub(crate) key: Key,
+    /// Held during a release. Later requests wait for it.
+    pub(crate) order: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl LockBook {
+    pub(crate) fn new(leases: Arc<SessionLeases>) -> LockBook {
+        LockBook {
+            leases,
+            inner: Mutex::default(),
+            size: AtomicUsize::new(0),
+            last_request: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns a number that no earlier request of this client had.
+    pub(crate) fn next_request(&self) -> u64 {
+        self.last_request.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Registers a request of an owner, before it is sent.
+    pub(crate) fn begin(self: &Arc<LockBook>, key: Key) -> UnderWay {
+        let mut inner = self.inner.lock();
+        let entry = inner.entries.entry(key).or_default();
+        entry.under_way += 1;
+        let order = Arc::clone(&entry.order);
+        self.measure(&inner);
+        UnderWay { book: Arc::clone(self), key, order }
+    }
+
+    /// As [`LockBook::begin`], if the owner is in the table.
+    pub(crate) fn begin_known(self: &Arc<LockBook>, key: Key) -> Option<UnderWay> {
+        let known = self.inner.lock().entries.contains_key(&key);
+        // An owner that is removed in between holds nothing: the request is then harmless.
+        known.then(|| self.begin(key))
+    }
+
+    /// Returns the owners with this number on a file.
+    pub(crate) fn owners(&self, inode: InodeId, number: u64) -> Vec<Key> {
+        let inner = self.inner.lock();
+        let kinds = [LockKind::Flock, LockKind::Posix];
+        let keys = kinds.map(|kind| (inode, LockOwner { number, kind }));
+        keys.into_iter().filter(|key| inner.entries.contains_key(key)).collect()
+    }
+
+    /// Returns the owners that requested locks on a file through this handle.
+    pub(crate) fn owners_by_handle(&self, inode: InodeId, handle: u64) -> Vec<Key> {
+        let inner = self.inner.lock();
+        let by_handle =
+            inner.of_file(inode).filter(|(_, entry)| entry.handles.contains_key(&handle));
+        by_handle.map(|(key, _)| *key).collect()
+    }
+
+    /// Returns the mutexes that are held during releases on a file, one per owner.
+    pub(crate) fn orders(&self, inode: InodeId) -> Vec<Arc<tokio::sync::Mutex<()>>> {
+        self.inner.lock().of_file(inode).map(|(_, entry)| Arc::clone(&entry.order)).collect()
+    }
+
+    /// Records that a session has ended, and with it the locks that were granted under it.
+    pub(crate) fn session_ended(&self, session: SessionId) {
+        let mut inner = self.inner.lock();
+        let Book { entries, lost } = &mut *inner;
+        let before = lost.len();
+        for ((inode, _), entry) in entries.iter_mut() {
+            if entry.holds && entry.session == Some(session) {
+                let open = entry.handles.keys().filter(|handle| !entry.closed.contains(handle));
+                lost.extend(open.map(|handle| (*handle, *inode)));
+                entry.holds = false;
+            }
+        }
+        let handles = lost.len() - before;
+        self.measure(&inner);
+        // Under the mutex: a concurrent grant is either recorded before this, or rejected after it.
+        self.leases.ended(session);
+        drop(inner);
+        if handles > 0 {
+            tracing::warn!(handles, "locks lost with their session; I/O on their files fails");
+        }
+    }
+
+    /// Returns whether an open file of an inode has lost its locks.
+    pub(crate) fn has_lost(&self, inode: InodeId) -> bool {
+        if mutant!("data-is-kept-beside-lost-locks") {
+            return false;
+        }
+        !self.is_empty() && self.inner.lock().lost.values().any(|lost| *lost == inode)
+    }
+
+    /// Returns whether the locks that a call relies on are held.
+    fn standing(&self, scope: LockScope) -> LockState {
+        if self.is_empty() {
+            return LockState::Held;
+        }
+        let LockScope { inode, handle } = scope;
+        let inner = self.inner.lock();
+        let lost = match handle {
+            Some(handle) => inner.lost.contains_key(&handle),
+            None => inner.lost.values().any(|lost| *lost == inode),
+        };
+        if lost {
+            return LockState::Lost;
+        }
+        // There are few sessions, but there may be many lock owners.
+        if self.leases.all_last() {
+            return LockState::Held;
+        }
+        let mut relied_on = inner.of_file(inode).filter(|(_, entry)| {
+            entry.holds && handle.is_none_or(|handle| entry.handles.contains_key(&handle))
+        });
+        let lasts = |session: Option<SessionId>| session.is_some_and(|of| self.leases.lasts(of));
+        let held = relied_on.all(|(_, entry)| lasts(entry.session));
+        if held { LockState::Held } else { LockState::Doubtful }
+    }
+
+    /// Returns whether the table is empty. No call relies on a lock then.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.size.load(Ordering::Acquire) == 0
+    }
+
+    /// Records that a handle is closed.
+    pub(crate) fn forget_handle(&self, inode: InodeId, handle: u64) {
+        if self.is_empty() {
+            return;
+        }
+        let mut inner = self.inner.lock();
+        inner.lost.remove(&handle);
+        let of_file = inner.entries.range_mut(owners_of(inode));
+        for (_, entry) in of_file.filter(|(_, entry)| entry.handles.contains_key(&handle)) {
+            entry.closed.insert(handle);
+        }
+        self.measure(&inner);
+    }
+
+    fn measure(&self, book: &Book) {
+        self.size.store(book.entries.len() + book.lost.len(), Ordering::Release);
+        metrics::gauge!("ministry_client_locks").set(book.entries.len() as f64);
+    }
+}
+
+/// Returns the key range of all possible owners on a file.
+fn owners_of(inode: InodeId) -> RangeInclusive<Key> {
+    let lowest = LockOwner { number: 0, kind: LockKind::Flock };
+    let highest = LockOwner { number: u64::MAX, kind: LockKind::Posix };
+    (inode, lowest)..=(inode, highest)
+}
+
+impl UnderWay {
+    fn entry<T>(&self, work: impl FnOnce(&mut Entry) -> T) -> T {
+        let mut inner = self.book.inner.lock();
+        let entry = inner.entries.get_mut(&self.key);
+        work(entry.expect("an owner with something under way is in the book"))
+    }
+
+    /// Records a request that is sent through this handle.
+    pub(crate) fn asks(&self, handle: u64, request: u64) {
+        self.entry(|entry| {
+            entry.events += 1;
+            entry.handles.insert(handle, entry.events);
+            entry.open.insert(request, handle);
+        });
+    }
+
+    /// Records a granted lock. Returns `false` if the session has ended since: the lock is gone,
+    /// and the program must not be told that it holds it.
+    #[must_use]
+    pub(crate) fn granted(&self, request: u64, session: SessionId) -> bool {
+        self.entry(|entry| {
+            entry.events += 1;
+            if let Some(handle) = entry.open.remove(&request) {
+                entry.handles.insert(handle, entry.events);
+            }
+            let lives = self.book.leases.lives(session);
+            if lives {
+                (entry.holds, entry.granted) = (true, entry.events);
+                entry.session = Some(session);
+            }
+            lives
+        })
+    }
+
+    /// Records that a request was refused or has ended without a lock.
+    pub(crate) fn refused(&self, request: u64) {
+        self.entry(|entry| entry.open.remove(&request));
+    }
+
+    /// Returns whether nothing else of this owner is in progress.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.entry(|entry| entry.under_way == 1)
+    }
+
+    /// Returns whether the program knows of no lock and nothing else is in progress. If the
+    /// ministry still has a lock for the owner, it is unused.
+    pub(crate) fn has_nothing(&self) -> bool {
+        self.entry(|entry| !entry.holds && entry.under_way == 1)
+    }
+
+    /// Returns whether the owner requested locks through this handle.
+    pub(crate) fn asked_by(&self, handle: u64) -> bool {
+        self.entry(|entry| entry.handles.contains_key(&handle))
+    }
+
+    /// Returns the present moment, for [`UnderWay::gave_back`].
+    pub(crate) fn now(&self) -> u64 {
+        self.entry(|entry| entry.events)
+    }
+
+    /// Records that a release which began at a moment has left the owner no lock. Requests of other threads may have
+    /// got one since, so their open files stay.
+    pub(crate) fn gave_back(&self, since: u64) {
+        self.entry(|entry| {
+            let Entry { handles, closed, open, holds, .. } = entry;
+            if entry.under_way == 1 && entry.events == since {
+                open.clear();
+            }
+            handles.retain(|handle, event| *event > since || open.values().any(|of| of == handle));
+            if mutant!("release-forgets-a-later-lock") {
+                handles.clear();
+            }
+            closed.retain(|handle| handles.contains_key(handle));
+            *holds &= entry.granted > since;
+        });
+    }
+}
+
+impl Drop for UnderWay {
+    fn drop(&mut self) {
+        let mut inner = self.book.inner.lock();
+        let Some(entry) = inner.entries.get_mut(&self.key) else { return };
+        entry.under_way -= 1;
+        if entry.under_way == 0 && !entry.holds && entry.open.is_empty() {
+            inner.entries.remove(&self.key);
+        }
+        self.book.measure(&inner);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::cluster::session_lease::tests::HandClock;
+
+    const INODE: InodeId = InodeId(9);
+    const SESSION: SessionId = SessionId([1; 16]);
+    const OTHER: SessionId = SessionId([2; 16]);
+    const LIVES: Duration = Duration::from_secs(5);
+
+    fn key(number: u64, kind: LockKind) -> Key {
+        (INODE, LockOwner { number, kind })
+    }
+
+    /// Returns a table with two live sessions, and its clock.
+    fn book() -> (Arc<LockBook>, Arc<HandClock>) {
+        let clock = Arc::new(HandClock::default());
+        let leases = SessionLeases::new(clock.clone());
+        for session in [SESSION, OTHER] {
+            leases.opened(session, leases.now(), LIVES);
+        }
+        (Arc::new(LockBook::new(leases)), clock)
+    }
+
+    /// Gives a lock to the owner and the handle with this number.
+    fn hold(book: &Arc<LockBook>, number: u64, session: SessionId) {
+        let asking = book.begin(key(number, LockKind::Flock));
+        asking.asks(number, number);
+        assert!(asking.granted(number, session));
+    }
+
+    fn standing(book: &LockBook, handle: u64) -> LockState {
+        book.standing(LockScope { inode: INODE, handle: Some(handle) })
+    }
+
+    #[test]
+    fn a_release_forgets_its_open_file_and_not_those_of_other_threads() {
+        for is_granted_first in [false, true] {
+            let (book, _) = book();
+            let owner = key(1, LockKind::Flock);
+            hold(&book, 1, SESSION);
+            let (asking, releasing) = (book.begin(owner), book.begin(owner));
+            asking.asks(2, 2);
+            let since = releasing.now();
+            let grant = move || assert!(asking.granted(2, SESSION));
+            if is_granted_first {
+                grant();
+                releasing.gave_back(since);
+            } else {
+                releasing.gave_back(since);
+                grant();
+            }
+            drop(releasing);
+            assert!(
+                book.owners_by_handle(INODE, 1).is_empty(),
+                "its last close would release the new lock"
+            );
+            assert_eq!(book.owners_by_handle(INODE, 2), [owner]);
+        }
+    }
+
+    #[test]
+    fn an_owner_is_known_until_everything_is_given_back() {
+        let (book, _) = book();
+        let posix = key(7, LockKind::Posix);
+        let asking = book.begin(posix);
+        asking.asks(3, 1);
+        assert!(asking.granted(1, SESSION));
+        drop(asking);
+        assert_eq!(book.owners(INODE, 7), [posix]);
+        assert_eq!(book.owners_by_handle(INODE, 3), [posix]);
+        assert_eq!(book.owners_by_handle(INODE, 4), []);
+        assert_eq!(book.owners_by_handle(InodeId(8), 3), []);
+        let releasing = book.begin_known(posix).unwrap();
+        releasing.gave_back(releasing.now());
+        drop(releasing);
+        assert!(book.begin_known(posix).is_none() && book.owners(INODE, 7).is_empty());
+        assert!(book.is_empty());
+    }
+
+    #[test]
+    fn an_owner_whose_request_was_not_answered_stays_known() {
+        let (book, _) = book();
+        let flock = key(7, LockKind::Flock);
+        let asking = book.begin(flock);
+        asking.asks(3, 1);
+        asking.asks(3, 2);
+        asking.refused(2);
+        drop(asking);
+        assert_eq!(book.owners_by_handle(INODE, 3), [flock], "the ministry may have granted it");
+        let asking = book.begin(flock);
+        asking.refused(1);
+        drop(asking);
+        assert_eq!(book.owners_by_handle(INODE, 3), [], "a refused one costs nothing at close");
+    }
+
+    #[test]
+    fn handles_are_lost_with_the_session_of_their_locks_until_they_are_closed() {
+        let (book, _) = book();
+        hold(&book, 1, SESSION);
+        hold(&book, 2, OTHER);
+        book.session_ended(SESSION);
+        assert_eq!((standing(&book, 1), standing(&book, 2)), (LockState::Lost, LockState::Held));
+        let pages = LockScope { inode: INODE, handle: None };
+        assert_eq!(book.standing(pages), LockState::Lost, "they may have come by the first");
+        assert_eq!(book.standing(LockScope { inode: InodeId(8), ..pages }), LockState::Held);
+        book.forget_handle(INODE, 1);
+        assert_eq!((standing(&book, 1), book.standing(pages)), (LockState::Held, LockState::Held));
+    }
+
+    #[test]
+    fn a_handle_that_was_closed_before_its_session_ended_is_not_lost() {
+        let (book, _) = book();
+        hold(&book, 1, SESSION);
+        book.forget_handle(INODE, 1);
+        book.session_ended(SESSION);
+        assert_eq!(book.standing(LockScope { inode: INODE, handle: None }), LockState::Held);
+    }
+
+    #[test]
+    fn a_lock_that_was_granted_under_a_session_that_has_ended_is_not_held() {
+        let (book, _) = book();
+        let asking = book.begin(key(1, LockKind::Flock));
+        asking.asks(1, 1);
+        book.session_ended(SESSION);
+        assert!(!asking.granted(1, SESSION), "the answer was overtaken by the end");
+        assert!(asking.granted(1, OTHER));
+        assert_eq!(standing(&book, 1), LockState::Held);
+    }
+
+    #[test]
+    fn locks_are_in_doubt_from_the_end_of_the_lease_until_it_is_renewed() {
+        let (book, clock) = book();
+        hold(&book, 1, SESSION);
+        hold(&book, 2, OTHER);
+        clock.advance(LIVES);
+        book.leases.renewed(OTHER, book.leases.now(), LIVES);
+        let pages = LockScope { inode: INODE, handle: None };
+        assert_eq!(
+            (standing(&book, 1), standing(&book, 2)),
+            (LockState::Doubtful, LockState::Held)
+        );
+        assert_eq!(standing(&book, 3), LockState::Held, "it has no locks");
+        assert_eq!(book.standing(pages), LockState::Doubtful);
+        book.leases.renewed(SESSION, book.leases.now(), LIVES);
+        assert_eq!((standing(&book, 1), book.standing(pages)), (LockState::Held, LockState::Held));
+    }
+}

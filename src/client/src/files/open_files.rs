@@ -1,0 +1,684 @@
+//! Table of the inodes that are open in this client, with their cached attributes.
+//!
+//! The file calls ([`crate::io::reader`], [`crate::io::writer`]) share one [`OpenFile`] for all handles of an
+//! inode. The sessions ([`crate::sessions`]) check this table before they report to a minister that
+//! a removed inode is *not open here*. The minister may purge the inode after that.
+//!
+//! # Invariants
+//!
+//! An inode is in the table before its open request is sent. Once it was reported as "not open
+//! here", this client never opens it again. So a removed file is never purged while it is open, and
+//! never opened while it is being purged. Until that report it can still be opened, because a program may have looked
+//! its name up just before another file replaced it.
+//!
+//! The reply to a creation can be delayed until another client has removed the new file. So removed
+//! files that are unknown here are not reported before all earlier creations have ended ([`Creation`]).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ministry_types::limits::{OPEN_FILES_MAX, REPORTED_OPEN_FILES_MAX};
+use ministry_types::operations::AccessTimes;
+use ministry_types::{Attributes, Caller, FsError, InodeId, mutant};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::cache::read_ahead::ReadAhead;
+use crate::cache::read_pacing::ReadPacing;
+use crate::files::lock_book::LockScope;
+use crate::files::reports::Reports;
+use crate::files::term::AloneSince;
+use crate::files::write_lock::WriteLock;
+use crate::files::write_pattern::WritePattern;
+use crate::storage::verifiers::{OpenVerifiers, Verifiers};
+
+/// Maximum number of inodes that are remembered as reported "not open here". They have no name any
+/// more. At worst, a long-delayed request opens a forgotten one, and its reads return `ESTALE`
+/// after the purge.
+const GIVEN_UP_MAX: usize = 1 << 14;
+/// Number of writes within [`RECENT`] from which on a client wants a file for itself.
+const MANY_WRITES: u32 = 3;
+/// See [`MANY_WRITES`]. Also the longest pause between two such requests.
+const RECENT: Duration = Duration::from_secs(1);
+/// Number of writes that end this pause. Only a reply tells the client of new writers, which get no regions until it has
+/// narrowed its right. The number doubles while the client keeps losing the file, because each recall delays others.
+const WRITES_PER_PAUSE: u32 = 64;
+/// Maximum number of pending confirmations. The minister repeats its query for the others.
+const CONFIRMATIONS_MAX: usize = 1 << 14;
+
+/// How a file is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct OpenFlags {
+    /// Opens for reading.
+    pub read: bool,
+    /// Opens for writing.
+    pub write: bool,
+    /// Opens for execution: checks the execute permission instead of the read permission.
+    pub execute: bool,
+    /// Every write appends, whatever offset it carries.
+    pub append: bool,
+    /// Truncates the file to size 0 first.
+    pub truncate: bool,
+    /// Reads do not update the access time (`O_NOATIME`).
+    pub no_access_time: bool,
+    /// Writes return when storage has the data (`O_DIRECT`, `O_SYNC`).
+    pub write_through: bool,
+}
+
+impl OpenFlags {
+    /// Opens for reading only.
+    pub const READ: OpenFlags = OpenFlags {
+        read: true,
+        write: false,
+        execute: false,
+        append: false,
+        truncate: false,
+        no_access_time: false,
+        write_through: false,
+    };
+    /// Opens for reading and writing.
+    pub const READ_WRITE: OpenFlags = OpenFlags { write: true, ..OpenFlags::READ };
+}
+
+/// When reads of a client update access times.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct AccessRules {
+    /// For files and symbolic links.
+    pub files: AccessTimes,
+    /// For directories.
+    pub directories: AccessTimes,
+}
+
+/// An open file. Clones refer to the same one, which is closed with the last of them.
+#[derive(Debug, Clone)]
+pub struct FileHandle {
+    pub(crate) opened: Arc<Opened>,
+    pub(crate) caller: Caller,
+    pub(crate) flags: OpenFlags,
+}
+
+impl FileHandle {
+    /// Returns the open inode.
+    pub fn inode(&self) -> InodeId {
+        self.opened.file.inode
+    }
+
+    /// Returns the flags of the open file.
+    pub fn flags(&self) -> OpenFlags {
+        self.flags
+    }
+
+    /// Returns the same open file, for calls on behalf of another user.
+    #[must_use]
+    pub fn on_behalf_of(mut self, caller: Caller) -> FileHandle {
+        self.caller = caller;
+        self
+    }
+
+    /// Returns the same open file with appending on or off, as `fcntl(2)` can change it.
+    #[must_use]
+    pub fn appending(mut self, append: bool) -> FileHandle {
+        self.flags.append = append;
+        self
+    }
+
+    /// Returns the same open file with or without waiting for storage in each write.
+    #[must_use]
+    pub fn writing_through(mut self, write_through: bool) -> FileHandle {
+        self.flags.write_through = write_through;
+        self
+    }
+
+    /// Returns the newest attributes of the file that any reply contained.
+    pub fn known(&self) -> Option<Attributes> {
+        self.file().known()
+    }
+
+    /// Returns whether a write may have to clear set-id bits, as far as this client knows.
+    pub fn may_have_set_ids(&self) -> bool {
+        self.file().known().is_none_or(|known| known.permissions & 0o6000 != 0)
+    }
+
+    /// Returns a number that identifies this open file among those of this client. Lock requests
+    /// contain it ([`crate::LockRequest::handle`]).
+    pub fn id(&self) -> u64 {
+        self.opened.id
+    }
+
+    /// Returns the locks that a call through this open file relies on.
+    pub(crate) fn locks(&self) -> LockScope {
+        LockScope { inode: self.inode(), handle: Some(self.id()) }
+    }
+
+    pub(crate) fn file(&self) -> &OpenFile {
+        &self.opened.file
+    }
+
+    /// Fails once if acknowledged writes of this client to the inode were lost since the file was
+    /// opened. Local file systems report a failed write-back in the same way.
+    pub(crate) fn check_losses(&self) -> Result<(), FsError> {
+        self.report_losses(&self.opened.losses_reported)
+    }
+
+    /// As [`FileHandle::check_losses`], but the next `fsync` fails too. A child process closes inherited descriptors
+    /// and ignores the result.
+    pub(crate) fn check_losses_at_close(&self) -> Result<(), FsError> {
+        let reported = self.opened.losses_reported.load(Ordering::Acquire);
+        self.opened.losses_at_close.fetch_max(reported, Ordering::AcqRel);
+        self.report_losses(&self.opened.losses_at_close)
+    }
+
+    fn report_losses(&self, reported: &AtomicU64) -> Result<(), FsError> {
+        let losses = self.file().losses();
+        if reported.fetch_max(losses, Ordering::AcqRel) >= losses {
+            return Ok(());
+        }
+        Err(self.file().lost_by.lock().unwrap_or(FsError::Damaged))
+    }
+}
+
+/// State that all handles of one inode share.
+#[derive(Debug)]
+pub(crate) struct OpenFile {
+    pub inode: InodeId,
+    /// Orders the writes of this client.
+    pub write_lock: WriteLock,
+    /// This client has created the file, and no `fsync` of it has begun here. `None`: neither is known.
+    pub is_new: Mutex<Option<bool>>,
+    /// Where this client writes.
+    pub pattern: Mutex<WritePattern>,
+    /// When this client asks for read leases on regions.
+    pub read_pacing: Mutex<ReadPacing>,
+    /// Where storage has unsynced changes of this client.
+    verifiers: Arc<Mutex<Verifiers>>,
+    /// Reports of the writes in progress.
+    reports: Mutex<Weak<Reports>>,
+    newest: Mutex<Option<Attributes>>,
+    /// How many times acknowledged writes were lost.
+    losses: AtomicU64,
+    /// Why that happened last.
+    lost_by: Mutex<Option<FsError>>,
+    /// Recent writes that storage had before they returned.
+    recent: Mutex<Recent>,
+    /// Whether the client had the file for itself when the newest of them began.
+    began: Mutex<Option<AloneSince>>,
+}
+
+/// Recent writes of one file.
+#[derive(Debug, Default)]
+struct Recent {
+    count: u32,
+    since: Option<Instant>,
+    /// When the client last wanted the file for itself.
+    asked: Option<Instant>,
+    /// Number of writes since then, and how many end the pause.
+    waited: u32,
+    patience: u32,
+}
+
+impl OpenFile {
+    /// Records that acknowledged writes of this client are lost. Each open file reports it once.
+    pub fn writes_lost(&self, why: FsError) {
+        *self.lost_by.lock() = Some(why);
+        self.losses.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Returns how many times acknowledged writes were lost.
+    fn losses(&self) -> u64 {
+        // Held until the loss is counted, so that concurrent calls see it too.
+        let mut verifiers = self.verifiers.lock();
+        if verifiers.take_loss() {
+            self.writes_lost(FsError::Damaged);
+        }
+        self.losses.load(Ordering::Acquire)
+    }
+
+    /// Begins to write to storage. `alone`: the result of [`crate::sessions::Sessions::alone_since`].
+    pub fn begins_write(&self, alone: Option<AloneSince>) {
+        *self.began.lock() = alone;
+    }
+
+    /// Returns the argument of the last [`OpenFile::begins_write`].
+    pub fn began_write(&self) -> Option<AloneSince> {
+        *self.began.lock()
+    }
+
+    /// Counts a write. Returns whether there are so many that later ones should not wait for storage, at most once
+    /// in a while.
+    pub fn writes_often(&self) -> bool {
+        let mut recent = self.recent.lock();
+        let now = Instant::now();
+        if recent.since.is_none_or(|since| now.duration_since(since) >= RECENT) {
+            (recent.count, recent.since) = (0, Some(now));
+        }
+        recent.count += 1;
+        recent.waited = recent.waited.saturating_add(1);
+        let passed = recent.asked.map_or(Duration::MAX, |asked| now - asked);
+        let is_paused = passed < RECENT && recent.waited < recent.patience;
+        let is_often = recent.count >= MANY_WRITES && !is_paused;
+        if is_often {
+            let has_lasted = passed >= 2 * RECENT;
+            recent.patience =
+                if has_lasted { WRITES_PER_PAUSE } else { recent.patience.saturating_mul(2) };
+            (recent.asked, recent.waited) = (Some(now), 0);
+        }
+        is_often
+    }
+
+    /// Returns the newest attributes of any reply. Other clients may have changed the file since.
+    pub fn known(&self) -> Option<Attributes> {
+        self.newest.lock().clone()
+    }
+
+    /// Returns the reports that concurrent writes share, as long as one of them holds it.
+    pub fn reports(&self) -> Arc<Reports> {
+        let mut reports = self.reports.lock();
+        reports.upgrade().unwrap_or_else(|| {
+            let new = Arc::default();
+            *reports = Arc::downgrade(&new);
+            new
+        })
+    }
+
+    /// Caches the attributes of a reply, if they are newer.
+    pub fn learn(&self, attributes: &Attributes) {
+        assert_eq!(attributes.inode, self.inode, "attributes of another inode");
+        let mut newest = self.newest.lock();
+        // Replies can overtake each other. Each change increases ctime, except moving out, which
+        // happens only once.
+        let newer = newest.as_ref().is_none_or(|known| {
+            let moved_back = known.layout.is_chunked() && !attributes.layout.is_chunked();
+            known.ctime <= attributes.ctime && !moved_back
+        });
+        if newer {
+            *newest = Some(attributes.clone());
+        }
+    }
+}
+
+/// Table of all inodes that are open or being opened.
+#[derive(Debug, Default)]
+pub(crate) struct OpenTable {
+    inner: Mutex<Table>,
+    confirmations: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    open: BTreeMap<InodeId, Entry>,
+    given_up: BTreeSet<InodeId>,
+    given_up_order: VecDeque<InodeId>,
+    to_confirm: BTreeSet<InodeId>,
+    /// Creations that have no reply yet.
+    creations: BTreeSet<u64>,
+    /// Removed files that an earlier creation may have made, with the newest of these creations.
+    doubtful: BTreeMap<InodeId, u64>,
+    last_id: u64,
+}
+
+/// A creation of a file that will be opened. Dropped after the file is in the table, or when there will
+/// be none.
+#[derive(Debug)]
+pub(crate) struct Creation {
+    table: Arc<OpenTable>,
+    id: u64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    file: Arc<OpenFile>,
+    handles: usize,
+    /// It has no name any more. Its minister waits for the report that it is closed.
+    orphan: bool,
+}
+
+/// One open of an inode, from before the request is sent until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Opened {
+    table: Arc<OpenTable>,
+    file: Arc<OpenFile>,
+    /// Number of losses that this open file has reported, or that happened before it was opened.
+    losses_reported: AtomicU64,
+    /// The same, with those that only `close` has reported.
+    losses_at_close: AtomicU64,
+    pub read_ahead: Arc<ReadAhead>,
+    id: u64,
+}
+
+impl OpenTable {
+    /// Adds an open of an inode. Must be called before the minister is asked.
+    pub fn begin(self: &Arc<OpenTable>, inode: InodeId) -> Result<Opened, FsError> {
+        let mut inner = self.inner.lock();
+        if inner.given_up.contains(&inode) {
+            return Err(FsError::Stale);
+        }
+        if inner.open.len() >= OPEN_FILES_MAX && !inner.open.contains_key(&inode) {
+            return Err(FsError::TooManyOpenFiles);
+        }
+        let orphan = inner.to_confirm.remove(&inode);
+        let entry = inner.open.entry(inode).or_insert_with(|| Entry {
+            file: Arc::new(OpenFile {
+                inode,
+                write_lock: WriteLock::default(),
+                is_new: Mutex::default(),
+                pattern: Mutex::default(),
+                read_pacing: Mutex::default(),
+                verifiers: Arc::default(),
+                reports: Mutex::default(),
+                newest: Mutex::default(),
+                losses: AtomicU64::new(0),
+                lost_by: Mutex::default(),
+                recent: Mutex::default(),
+                began: Mutex::default(),
+            }),
+            handles: 0,
+            orphan,
+        });
+        entry.handles += 1;
+        let file = Arc::clone(&entry.file);
+        inner.last_id += 1;
+        let id = inner.last_id;
+        metrics::gauge!("ministry_client_open_files").set(inner.open.len() as f64);
+        let losses_reported = AtomicU64::new(file.losses());
+        let (losses_at_close, read_ahead) = Default::default();
+        Ok(Opened {
+            table: Arc::clone(self),
+            file,
+            losses_reported,
+            losses_at_close,
+            read_ahead,
+            id,
+        })
+    }
+
+    /// Returns the open files to report to a ministry.
+    pub fn reported(&self, is_wanted: impl Fn(&InodeId) -> bool) -> Vec<InodeId> {
+        self.inner
+            .lock()
+            .open
+            .keys()
+            .copied()
+            .filter(is_wanted)
+            .take(REPORTED_OPEN_FILES_MAX)
+            .collect()
+    }
+
+    /// Begins to create a file. Must be called before the minister is asked. If the reply is delayed,
+    /// another client can remove the file before this one knows its number.
+    pub fn begin_creation(self: &Arc<OpenTable>) -> Creation {
+        let mut inner = self.inner.lock();
+        inner.last_id += 1;
+        let id = inner.last_id;
+        inner.creations.insert(id);
+        Creation { table: Arc::clone(self), id }
+    }
+
+    /// Returns the shared state of an open inode.
+    pub fn find(&self, inode: InodeId) -> Option<Arc<OpenFile>> {
+        self.inner.lock().open.get(&inode).map(|entry| Arc::clone(&entry.file))
+    }
+
+    /// Records that an inode has lost its last name. If it is not open here, the next keep-alive
+    /// confirms that. Otherwise this happens after it is closed.
+    pub fn orphaned(&self, inode: InodeId) {
+        self.inner.lock().orphaned(inode);
+    }
+
+    /// Records that the removal of these inodes was lost, so they can be opened again. If one is removed all the
+    /// same, its minister asks about it.
+    pub fn restored(&self, inodes: &[InodeId]) {
+        let mut inner = self.inner.lock();
+        for inode in inodes {
+            inner.to_confirm.remove(inode);
+            inner.doubtful.remove(inode);
+            inner.open.entry(*inode).and_modify(|entry| entry.orphan = false);
+            if inner.given_up.remove(inode) {
+                inner.given_up_order.retain(|other| other != inode);
+            }
+        }
+    }
+
+    /// Triggers a keep-alive with the pending confirmations at once, because they free disk space.
+    pub fn confirm_soon(&self) {
+        self.confirmations.notify_waiters();
+    }
+
+    /// Returns whether [`OpenTable::confirmations`] would return any inode.
+    pub fn has_confirmations(&self, wanted: impl Fn(InodeId) -> bool) -> bool {
+        self.inner.lock().to_confirm.iter().copied().any(wanted)
+    }
+
+    /// Returns up to `limit` inodes to confirm as "not open here", if `wanted` accepts them. They cannot be opened any more.
+    pub fn confirmations(&self, limit: usize, wanted: impl Fn(InodeId) -> bool) -> Vec<InodeId> {
+        let mut inner = self.inner.lock();
+        let closed = inner.to_confirm.iter().copied().filter(|inode| wanted(*inode));
+        let closed: Vec<InodeId> = closed.take(limit).collect();
+        closed.iter().for_each(|inode| inner.give_up(*inode));
+        closed
+    }
+
+    /// Records that these inodes were confirmed.
+    pub fn confirmed(&self, inodes: &[InodeId]) {
+        let mut inner = self.inner.lock();
+        for inode in inodes {
+            inner.to_confirm.remove(inode);
+        }
+    }
+
+    /// Waits until there may be a new confirmation. Cancel-safe: [`OpenTable::confirmations`] also
+    /// returns those that a dropped call has missed.
+    pub async fn something_to_confirm(&self) {
+        self.confirmations.notified().await;
+    }
+
+    fn end(&self, inode: InodeId) {
+        let mut inner = self.inner.lock();
+        let entry = inner.open.get_mut(&inode).expect("an open inode is in the table");
+        assert!(entry.handles > 0, "an open inode has handles");
+        entry.handles -= 1;
+        if entry.handles > 0 {
+            return;
+        }
+        let orphan = entry.orphan;
+        inner.open.remove(&inode);
+        if orphan {
+            inner.orphaned(inode);
+        }
+        metrics::gauge!("ministry_client_open_files").set(inner.open.len() as f64);
+        drop(inner);
+        if orphan {
+            self.confirm_soon();
+        }
+    }
+}
+
+impl OpenVerifiers for OpenTable {
+    fn verifiers(&self, inode: InodeId) -> Option<Arc<Mutex<Verifiers>>> {
+        Some(Arc::clone(&self.inner.lock().open.get(&inode)?.file.verifiers))
+    }
+}
+
+impl Table {
+    fn orphaned(&mut self, inode: InodeId) {
+        match self.creations.last() {
+            Some(newest) if !self.open.contains_key(&inode) => {
+                // The minister names the others again later.
+                if self.doubtful.len() < CONFIRMATIONS_MAX {
+                    self.doubtful.entry(inode).or_insert(*newest);
+                }
+            }
+            _ => self.confirm_unless_open(inode),
+        }
+    }
+
+    fn confirm_unless_open(&mut self, inode: InodeId) {
+        if let Some(entry) = self.open.get_mut(&inode) {
+            entry.orphan = true;
+        } else if self.to_confirm.len() < CONFIRMATIONS_MAX {
+            self.to_confirm.insert(inode);
+            if mutant!("replaced-file-is-stale-at-once") {
+                self.give_up(inode);
+            }
+        }
+    }
+
+    fn give_up(&mut self, inode: InodeId) {
+        if self.given_up.insert(inode) {
+            self.given_up_order.push_back(inode);
+        }
+        if self.given_up_order.len() > GIVEN_UP_MAX
+            && let Some(oldest) = self.given_up_order.pop_front()
+        {
+            self.given_up.remove(&oldest);
+            self.to_confirm.remove(&oldest);
+        }
+    }
+}
+
+impl Drop for Creation {
+    fn drop(&mut self) {
+        let mut inner = self.table.inner.lock();
+        inner.creations.remove(&self.id);
+        let oldest = inner.creations.first().copied().unwrap_or(u64::MAX);
+        let certain = inner.doubtful.extract_if(.., |_, newest| *newest < oldest);
+        let certain: Vec<InodeId> = certain.map(|(inode, _)| inode).collect();
+        if certain.is_empty() {
+            return;
+        }
+        certain.into_iter().for_each(|inode| inner.confirm_unless_open(inode));
+        drop(inner);
+        self.table.confirm_soon();
+    }
+}
+
+impl Drop for Opened {
+    fn drop(&mut self) {
+        self.table.end(self.file.inode);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INODE: InodeId = InodeId(7);
+
+    fn to_confirm(table: &OpenTable) -> Vec<InodeId> {
+        table.confirmations(100, |_| true)
+    }
+
+    #[test]
+    fn an_open_orphan_is_confirmed_only_when_its_last_handle_is_closed() {
+        let table = Arc::new(OpenTable::default());
+        let first = table.begin(INODE).unwrap();
+        let second = table.begin(INODE).unwrap();
+        table.orphaned(INODE);
+        drop(first);
+        assert_eq!(to_confirm(&table), []);
+        drop(second);
+        assert_eq!(to_confirm(&table), [INODE]);
+        table.confirmed(&[INODE]);
+        assert_eq!(to_confirm(&table), []);
+    }
+
+    #[test]
+    fn an_open_file_whose_removal_was_lost_can_be_opened_again() {
+        let table = Arc::new(OpenTable::default());
+        let opened = table.begin(INODE).unwrap();
+        table.orphaned(INODE);
+        table.restored(&[INODE]);
+        drop(opened);
+        table.begin(INODE).unwrap();
+    }
+
+    #[test]
+    fn what_was_said_to_be_closed_is_never_opened_again() {
+        let table = Arc::new(OpenTable::default());
+        table.orphaned(INODE);
+        let opened = table.begin(INODE).expect("nothing was said yet");
+        assert_eq!(to_confirm(&table), []);
+        drop(opened);
+        assert_eq!(to_confirm(&table), [INODE]);
+        assert_eq!(table.begin(INODE).unwrap_err(), FsError::Stale);
+        table.confirmed(&[INODE]);
+        assert_eq!(table.begin(INODE).unwrap_err(), FsError::Stale);
+    }
+
+    #[test]
+    fn a_new_file_can_be_opened_although_it_was_removed_before_the_reply() {
+        let table = Arc::new(OpenTable::default());
+        let [first, second] = [(); 2].map(|()| table.begin_creation());
+        table.orphaned(INODE);
+        let later = table.begin_creation();
+        drop(first);
+        assert_eq!(to_confirm(&table), []);
+        let opened = table.begin(INODE).unwrap();
+        drop(second);
+        assert_eq!(to_confirm(&table), [], "it is open");
+        drop(later);
+        drop(opened);
+        assert_eq!(to_confirm(&table), [INODE]);
+    }
+
+    #[test]
+    fn a_removed_file_is_confirmed_when_the_earlier_creations_have_ended() {
+        let table = Arc::new(OpenTable::default());
+        let earlier = table.begin_creation();
+        table.orphaned(INODE);
+        let _later = table.begin_creation();
+        drop(earlier);
+        assert_eq!(to_confirm(&table), [INODE]);
+    }
+
+    #[test]
+    fn the_table_is_empty_when_everything_is_closed() {
+        let table = Arc::new(OpenTable::default());
+        let opened: Vec<_> = (1..50).map(|inode| table.begin(InodeId(inode)).unwrap()).collect();
+        assert!(table.find(InodeId(3)).is_some());
+        drop(opened);
+        assert!(table.inner.lock().open.is_empty());
+        assert_eq!(to_confirm(&table), []);
+    }
+
+    #[test]
+    fn one_open_file_too_many_is_refused_and_those_that_are_open_can_be_opened_again() {
+        let table = Arc::new(OpenTable::default());
+        let most = OPEN_FILES_MAX as u64;
+        let mut opened: Vec<_> =
+            (1..=most).map(|inode| table.begin(InodeId(inode)).unwrap()).collect();
+        assert_eq!(table.begin(InodeId(most + 1)).unwrap_err(), FsError::TooManyOpenFiles);
+        drop(table.begin(InodeId(most)).unwrap());
+        drop(opened.pop());
+        table.begin(InodeId(most + 1)).unwrap();
+    }
+
+    #[test]
+    fn what_is_remembered_of_closed_orphans_is_bounded() {
+        let table = Arc::new(OpenTable::default());
+        for inode in 0..2 * GIVEN_UP_MAX as u64 {
+            table.orphaned(InodeId(inode + 1));
+            table.confirmed(&to_confirm(&table));
+        }
+        for inode in 0..2 * CONFIRMATIONS_MAX as u64 {
+            table.orphaned(InodeId(inode + 1));
+        }
+        let inner = table.inner.lock();
+        assert_eq!(inner.given_up.len(), GIVEN_UP_MAX);
+        assert!(inner.to_confirm.len() <= CONFIRMATIONS_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_writer_does_not_wait_a_second_to_learn_of_others() {
+        let table = Arc::new(OpenTable::default());
+        let _opened = table.begin(INODE).unwrap();
+        let file = table.find(INODE).unwrap();
+        for _ in 0..2 {
+            let asking: Vec<u32> = (1..500).filter(|_| file.writes_often()).collect();
+            assert_eq!(asking, [3, 67, 195, 451]);
+            tokio::time::advance(2 * RECENT).await;
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Opens files.
+//!
+//! Reads are in [`crate::io::reader`], writes in [`crate::io::writer`]. The minister checks the caller's
+//! permissions at open, and not again for reads and writes through the handle, as in POSIX.
+//!
+//! # Invariants
+//!
+//! The inode is in the table of open files before the minister is asked ([`crate::files::open_files`]
+//! explains why), and leaves it when the last handle is closed.
+
+use std::sync::Arc;
+
+use ministry_types::operations::{Answer, Query};
+use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId};
+use tokio::time::Instant;
+
+use super::writer::Writer;
+use crate::cluster::retry::Backoff;
+use crate::files::open_files::{FileHandle, OpenFlags, OpenTable, Opened};
+use crate::metadata::names::{Names, NewMode, NewObject};
+use crate::metadata::{Metadata, unexpected};
+
+/// Opens files. It has no state of its own.
+pub(crate) struct Opener<'a> {
+    pub open_files: &'a Arc<OpenTable>,
+    pub metadata: &'a Metadata,
+    pub names: &'a Names,
+    pub writer: &'a Writer,
+}
+
+impl Opener<'_> {
+    pub async fn open(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        flags: OpenFlags,
+        deadline: Instant,
+    ) -> Result<FileHandle, FsError> {
+        let opened = self.open_files.begin(inode)?;
+        self.writer.settle(inode).await;
+        let OpenFlags { read, write, execute, .. } = flags;
+        let query = Query::Open { inode, read, write: write || flags.truncate, execute };
+        let attributes = match self.metadata.query(caller, query).await? {
+            Answer::Attributes(attributes) => self.metadata.learned(attributes),
+            other => return Err(unexpected("open", &other)),
+        };
+        if flags.truncate && attributes.kind == FileKind::Regular {
+            self.writer.truncate_at_open(caller, inode, deadline).await?;
+        }
+        Ok(handle(opened, caller, flags))
+    }
+
+    /// Creates a regular file and opens it, or opens an existing one unless `exclusive` is set.
+    pub async fn create(
+        &self,
+        caller: &Caller,
+        (parent, name): (InodeId, &[u8]),
+        NewMode { permissions, umask }: NewMode,
+        flags: OpenFlags,
+        exclusive: bool,
+        deadline: Instant,
+    ) -> Result<(Attributes, FileHandle), FsError> {
+        let mut backoff = Backoff::new();
+        loop {
+            let new = NewObject { umask, ..NewObject::file(permissions) };
+            let _creation = self.open_files.begin_creation();
+            let error = match self.names.create(caller, parent, name, new).await {
+                Ok(attributes) => return self.opened_new(caller, attributes, flags),
+                Err(FsError::Exists) if exclusive => return Err(FsError::Exists),
+                Err(FsError::Exists) => {
+                    match self.open_existing(caller, parent, name, flags, deadline).await {
+                        Ok(opened) => return Ok(opened),
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => return Err(error),
+            };
+            // Removed between the two calls: it can be created now.
+            if !matches!(error, FsError::NotFound | FsError::Stale) {
+                return Err(error);
+            }
+            self.metadata.wait(&mut backoff).await;
+        }
+    }
+
+    async fn open_existing(
+        &self,
+        caller: &Caller,
+        parent: InodeId,
+        name: &[u8],
+        flags: OpenFlags,
+        deadline: Instant,
+    ) -> Result<(Attributes, FileHandle), FsError> {
+        let found = self.names.lookup(caller, parent, name).await?;
+        let handle = self.open(caller, found.inode, flags, deadline).await?;
+        let attributes = handle.file().known().unwrap_or(found);
+        Ok((attributes, handle))
+    }
+
+    fn opened_new(
+        &self,
+        caller: &Caller,
+        attributes: Attributes,
+        flags: OpenFlags,
+    ) -> Result<(Attributes, FileHandle), FsError> {
+        let opened = self.open_files.begin(attributes.inode)?;
+        let handle = handle(opened, caller, flags);
+        handle.file().learn(&attributes);
+        handle.file().is_new.lock().get_or_insert(true);
+        Ok((attributes, handle))
+    }
+}
+
+fn handle(opened: Opened, caller: &Caller, flags: OpenFlags) -> FileHandle {
+    FileHandle { opened: std::sync::Arc::new(opened), caller: caller.clone(), flags }
+}

@@ -1,0 +1,149 @@
+//! Writes that return before storage has them: staged and kept ones.
+
+mod regions;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ministry_types::FsError;
+use ministry_types::limits::OPERATION_TIMEOUT;
+use tokio::time::{Instant, timeout};
+
+use super::room::RoomProbe;
+use crate::cluster::retry::Backoff;
+use crate::files::open_files::FileHandle;
+use crate::pending::journal::Here;
+use crate::pending::write_behind::{Keeping, WriteBehind};
+use crate::pending::write_rights::needed;
+use crate::sessions::Sessions;
+
+/// Decides whether a write may be deferred, and requests the rights that allow it.
+pub(super) struct DeferredWriter {
+    sessions: Arc<Sessions>,
+    behind: Arc<WriteBehind>,
+    room: Arc<RoomProbe>,
+}
+
+impl DeferredWriter {
+    pub fn new(sessions: Arc<Sessions>, room: Arc<RoomProbe>) -> DeferredWriter {
+        DeferredWriter { behind: Arc::clone(&sessions.pending.behind), sessions, room }
+    }
+
+    /// Returns whether writes through a handle can be kept at all.
+    fn may_keep(&self, handle: &FileHandle) -> bool {
+        // Kept data relies on the locks of all open files, because it does not belong to one of them.
+        let must_wait = handle.flags.write_through
+            || handle.may_have_set_ids()
+            || self.sessions.files.locks.has_lost(handle.inode());
+        // Asked for each write, so that a disk that fills up is reported by the write itself.
+        self.behind.is_on() && !must_wait && self.room.has_room()
+    }
+
+    /// Adds a write that outgrows its inode to the journal, if the file is new and in an own
+    /// directory. `false`: it is an ordinary write.
+    pub async fn stage(
+        &self,
+        handle: &FileHandle,
+        offset: Option<u64>,
+        data: &Bytes,
+    ) -> Result<bool, FsError> {
+        let file = handle.file();
+        if !self.may_keep(handle) {
+            return Ok(false);
+        }
+        let Some(session) = self.sessions.open_session_of(file.inode) else { return Ok(false) };
+        let stage = || {
+            // Locked during the change: an `fsync` that begins later finds the staged file.
+            let is_new = file.is_new.lock();
+            let is_allowed = *is_new == Some(true) && self.sessions.is_reliable(&session);
+            is_allowed.then(|| session.journal.stage(&handle.caller, file.inode, offset, data))
+        };
+        let began = Instant::now();
+        loop {
+            match stage() {
+                Some(Here::Done(attributes)) => break file.learn(&attributes),
+                Some(Here::Wait) if began.elapsed() >= OPERATION_TIMEOUT => {
+                    return Err(FsError::TimedOut);
+                }
+                Some(Here::Wait) => session.journal.progress().await,
+                _ => return Ok(false),
+            }
+        }
+        if self.sessions.is_reliable(&session) {
+            return Ok(true);
+        }
+        // This process was stopped meanwhile, and others may have used the directory.
+        match timeout(OPERATION_TIMEOUT, session.journal.flush()).await {
+            Ok(true) => Ok(true),
+            _ => Err(FsError::TimedOut),
+        }
+    }
+
+    /// Keeps a write, to write it later. `false`: it must be written now.
+    pub async fn keep(
+        &self,
+        handle: &FileHandle,
+        offset: Option<u64>,
+        data: &[u8],
+    ) -> Result<bool, FsError> {
+        let inode = handle.inode();
+        if !self.may_keep(handle) {
+            return Ok(false);
+        }
+        let (began, bytes) = (Instant::now(), needed(offset, data.len() as u64));
+        loop {
+            let Some(term) = self.sessions.term(inode) else { return Ok(false) };
+            let alone = || self.sessions.alone_since(inode, &bytes);
+            match self.behind.keep(handle, offset, data, alone) {
+                Keeping::Done => {}
+                Keeping::Full if began.elapsed() < OPERATION_TIMEOUT => {
+                    self.behind.written().await;
+                    continue;
+                }
+                Keeping::Full => return Err(FsError::TimedOut),
+                Keeping::No => return Ok(false),
+            }
+            if self.sessions.term(inode) != Some(term) {
+                // This process was stopped meanwhile, and others may have used the file.
+                self.behind.settle(inode).await;
+                handle.check_losses()?;
+            }
+            return Ok(true);
+        }
+    }
+
+    /// Decides after a write whether later ones can be kept.
+    pub async fn after_write(&self, handle: &FileHandle, bytes: &Range<u64>) {
+        let inode = handle.inode();
+        let known = || {
+            let known = handle.file().known();
+            known.filter(|known| known.layout.is_chunked() && known.links > 0)
+        };
+        let may_keep = self.behind.is_on() && !handle.flags.write_through && known().is_some();
+        if !may_keep || !self.room.has_room() {
+            return;
+        }
+        let present = self.sessions.alone_since(inode, bytes);
+        if let Some(alone) = present {
+            // Since before the write, so that the client knows the size of the file.
+            if present == handle.file().began_write() {
+                self.behind.begin(alone, known);
+            }
+            return;
+        }
+        let session = self.sessions.open_session_of(inode);
+        let Some(session) = session else { return };
+        if !self.sessions.is_confined(inode) && handle.file().writes_often() {
+            let mut backoff = Backoff::new();
+            let asked = session.request_write_rights(
+                &self.sessions.ministries,
+                vec![inode],
+                true,
+                &mut backoff,
+            );
+            // Best effort: without it, each write waits for storage.
+            let _asked = asked.await.is_ok();
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! Writes files, changes their size, and makes them durable.
+//!
+//! A small file is inline in its inode. A write to it is one message to the minister, which has the
+//! write in memory when it answers, and in its log soon after ([`crate::pending::unlogged`]). A file that
+//! grows beyond the limit is *moved out* once: the client writes and syncs its content to a chunk,
+//! then reports that to the minister. After that, writes go to the storage nodes. When every
+//! in-sync replica has a write, the client reports its end and allocation to the minister
+//! (`Operation::ReportWrite`). The write returns only then, so that later reads of all clients
+//! see it. If the client has the file for itself, it may return earlier ([`crate::pending::write_behind`]).
+//! A new file in an own directory is *staged* instead of moved out: its content goes to storage with the journal.
+//! [`Route`] names all these ways.
+//!
+//! # Invariants
+//!
+//! Writes of this client to one file run concurrently if they stay within its size and do not
+//! overlap ([`crate::files::write_lock`]). All others run one after the other, in the order of their
+//! calls. A write that conflicts with a truncation or another change of the layout is repeated as a
+//! whole. To extend a file, the client uses `Operation::Extend`, which only raises the size.
+//! Setting the size could truncate data of another client.
+//!
+//! Appends to a chunked file take turns at the minister, so that those of several clients never
+//! overlap. For an inline file, the minister itself appends the data. Another write that extends a chunked file needs
+//! no turn at first. The minister rejects its report if an append may have overwritten it, and the client writes again.
+//!
+//! # Failure modes
+//!
+//! [`FsError::TimedOut`] may leave a write done in part. An interrupted move leaves the file
+//! inline. The next move, or the removal of the file, removes what it wrote to the chunks.
+
+mod chunk_change;
+mod deferred;
+mod direct;
+mod flush;
+mod flusher;
+mod move_out;
+mod room;
+mod route;
+mod space;
+mod sync;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ministry_types::limits::{FILE_BYTES_MAX, INLINE_BYTES_MAX};
+use ministry_types::operations::SetAttributes;
+use ministry_types::{Attributes, Caller, FsError, InodeId, SpaceChange};
+use tokio::time::Instant;
+
+use self::chunk_change::Chunks;
+use self::deferred::DeferredWriter;
+use self::direct::{DirectWriter, Write};
+use self::flusher::{Flusher, FlusherTask};
+use self::move_out::Mover;
+use self::room::RoomProbe;
+use self::route::Route;
+use self::space::copy::CopyOrigin;
+use self::space::{Change, Space};
+use self::sync::Syncer;
+use super::reader::Reader;
+use crate::cluster::deadline::timed;
+use crate::cluster::retry::Backoff;
+use crate::cluster::usage::Usage;
+use crate::files::lock_book::LockBook;
+use crate::files::open_files::FileHandle;
+use crate::metadata::Metadata;
+use crate::pending::write_behind::WriteBehind;
+use crate::pending::write_rights::needed;
+use crate::storage::file_data::{FileData, Place};
+
+/// Maximum size of one copy, which certainly completes within an operation. The caller continues.
+const COPY_BYTES_MAX: u64 = 256 << 20;
+/// Up to this size, the client copies the bytes itself, because that also takes one round trip.
+const SMALL_COPY_BYTES: u64 = INLINE_BYTES_MAX as u64;
+
+/// The entry for all calls that change file data. It orders each with the kept data, the other
+/// writes and the advisory locks of its file, and passes it to one of its parts.
+pub(crate) struct Writer {
+    metadata: Arc<Metadata>,
+    behind: Arc<WriteBehind>,
+    locks: Arc<LockBook>,
+    deferred: DeferredWriter,
+    direct: Arc<DirectWriter>,
+    space: Space,
+    syncer: Syncer,
+    _flusher: Option<FlusherTask>,
+}
+
+impl Writer {
+    /// Also starts the task that writes kept data, which ends with the writer.
+    pub fn start(metadata: Arc<Metadata>, data: Arc<dyn FileData>, usage: Arc<Usage>) -> Writer {
+        let sessions = &metadata.sessions;
+        let chunks = Arc::new(Chunks::new(metadata.clone(), data.clone()));
+        let mover = Arc::new(Mover::new(metadata.clone(), chunks.clone(), data.clone()));
+        let direct = Arc::new(DirectWriter::new(metadata.clone(), chunks.clone(), mover.clone()));
+        let start_flusher = || Flusher::start(metadata.clone(), chunks.clone(), direct.clone());
+        Writer {
+            _flusher: sessions.writes_behind().then(start_flusher),
+            behind: sessions.pending.behind.clone(),
+            locks: sessions.files.locks.clone(),
+            deferred: DeferredWriter::new(sessions.clone(), RoomProbe::new(usage.clone())),
+            space: Space::new(metadata.clone(), chunks, mover, usage, data.clone()),
+            syncer: Syncer::new(metadata.clone(), data),
+            direct,
+            metadata,
+        }
+    }
+
+    /// Writes the kept data of a file, before a call that must see it or follow it. Cancel safe.
+    pub async fn settle(&self, inode: InodeId) {
+        self.behind.settle(inode).await;
+    }
+
+    /// Writes all kept data.
+    pub async fn settle_all(&self) {
+        self.behind.settle_all().await;
+    }
+
+    /// Writes at an offset, or appends. `within`: drops the bytes beyond the end of the file.
+    pub async fn write(
+        &self,
+        handle: &FileHandle,
+        offset: Option<u64>,
+        data: Bytes,
+        within: bool,
+    ) -> Result<u64, FsError> {
+        if !handle.flags.write && !handle.flags.append {
+            // The kernel refuses such calls itself, with EBADF.
+            return Err(FsError::Invalid);
+        }
+        let written = data.len() as u64;
+        if written == 0 {
+            return Ok(0);
+        }
+        if offset.unwrap_or(0).checked_add(written).is_none_or(|end| end > FILE_BYTES_MAX) {
+            return Err(FsError::FileTooLarge);
+        }
+        let (bytes, is_placed) = (needed(offset, written), offset.is_some() && !within);
+        if is_placed {
+            handle.file().pattern.lock().note(&bytes);
+        }
+        let deferred = &self.deferred;
+        let route = Route::propose(|| handle.known(), offset, written, within);
+        let is_deferred = match route {
+            Route::Staged => {
+                deferred.stage(handle, offset, &data).await?
+                    || deferred.keep(handle, offset, &data).await?
+            }
+            Route::Kept => deferred.keep(handle, offset, &data).await?,
+            Route::Direct => false,
+        };
+        if is_deferred {
+            metrics::counter!("ministry_client_bytes_total", "direction" => "write")
+                .increment(written);
+            return Ok(written);
+        }
+        let mut locks = handle.locks();
+        if within {
+            // Pages of a mapping can come from any open file that can write.
+            locks.handle = None;
+        }
+        let pause = self.behind.pause(handle.inode()).await;
+        let write = async |deadline| {
+            if is_placed {
+                deferred.request_regions(handle, &bytes).await;
+            }
+            let (file, caller) = (handle.file(), &handle.caller);
+            let term = None;
+            let write = Write { file, caller, offset, data, within, locks, term, deadline };
+            let _locked = match file.known().and_then(|known| write.overwrites(&known)) {
+                Some(bytes) => file.write_lock.range(bytes).await,
+                None => file.write_lock.whole().await,
+            };
+            self.direct.write(write).await
+        };
+        let write = |deadline| self.locks.guard(locks, write(deadline));
+        timed("write", write).await?;
+        drop(pause);
+        deferred.after_write(handle, &bytes).await;
+        metrics::counter!("ministry_client_bytes_total", "direction" => "write").increment(written);
+        Ok(written)
+    }
+
+    pub fn fsync(
+        &self,
+        handle: &FileHandle,
+        data_only: bool,
+    ) -> impl Future<Output = Result<(), FsError>> {
+        self.syncer.fsync(handle, data_only)
+    }
+
+    /// Writes the kept data of a file that a program closes, and reports lost writes.
+    pub async fn flush(&self, handle: &FileHandle) -> Result<(), FsError> {
+        self.behind.settle(handle.inode()).await;
+        if handle.flags.write
+            && let Some(session) = self.metadata.sessions.open_session_of(handle.inode())
+        {
+            session.write_rights.closed(handle.inode());
+        }
+        handle.check_losses_at_close()
+    }
+
+    pub async fn setattr(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        set: SetAttributes,
+    ) -> Result<Attributes, FsError> {
+        let _pause = self.behind.pause(inode).await;
+        timed("setattr", |deadline| self.direct.set_attributes(caller, inode, set, deadline)).await
+    }
+
+    /// Sets attributes that include the size. This relies on locks, as a write through `file` does.
+    pub async fn resize(
+        &self,
+        caller: &Caller,
+        file: &FileHandle,
+        set: SetAttributes,
+    ) -> Result<Attributes, FsError> {
+        let _pause = self.behind.pause(file.inode()).await;
+        let cut = |deadline| {
+            let cut = self.direct.set_attributes(caller, file.inode(), set, deadline);
+            self.locks.guard(file.locks(), cut)
+        };
+        timed("setattr", cut).await
+    }
+
+    /// Empties a file, within the deadline of the call that opens it.
+    pub async fn truncate_at_open(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        deadline: Instant,
+    ) -> Result<Attributes, FsError> {
+        let set = SetAttributes { size: Some(0), size_by_handle: true, ..Default::default() };
+        let _pause = self.behind.pause(inode).await;
+        self.direct.set_attributes(caller, inode, set, deadline).await
+    }
+
+    /// Changes the space of a range that is not empty.
+    pub async fn fallocate(
+        &self,
+        handle: &FileHandle,
+        bytes: Range<u64>,
+        change: SpaceChange,
+        keep_size: bool,
+    ) -> Result<(), FsError> {
+        let (caller, locks) = (&handle.caller, handle.locks());
+        let work = async |deadline| {
+            let _turn = handle.file().write_lock.whole().await;
+            let change = Change { caller, bytes, change, keep_size, locks, deadline };
+            self.space.fallocate(handle, &change).await
+        };
+        let _pause = self.behind.pause(handle.inode()).await;
+        let work = |deadline| self.locks.guard(locks, work(deadline));
+        timed("fallocate", work).await
+    }
+
+    /// Copies between ranges that do not overlap. Returns the number of copied bytes.
+    pub async fn copy_range(
+        &self,
+        reader: &Arc<Reader>,
+        (source, from): (&FileHandle, u64),
+        (target, to): (&FileHandle, u64),
+        length: u64,
+    ) -> Result<u64, FsError> {
+        let locks = &self.locks;
+        let copy = |deadline| {
+            // Boxed, because it contains a read and a write, and each guard doubles its size.
+            let copy = Box::pin(self.copy(reader, (source, from), (target, to), length, deadline));
+            locks.guard(source.locks(), locks.guard(target.locks(), copy))
+        };
+        let copied = timed("copy_range", copy).await?;
+        metrics::counter!("ministry_client_bytes_total", "direction" => "copy").increment(copied);
+        Ok(copied)
+    }
+
+    async fn copy(
+        &self,
+        reader: &Arc<Reader>,
+        (source, from): (&FileHandle, u64),
+        (target, to): (&FileHandle, u64),
+        length: u64,
+        deadline: Instant,
+    ) -> Result<u64, FsError> {
+        let mut backoff = Backoff::new();
+        loop {
+            self.behind.settle(source.inode()).await;
+            let access = reader.access_rules().files;
+            let (found, inline) =
+                self.metadata.content(&source.caller, source.inode(), access).await?;
+            let length = length.min(found.size.saturating_sub(from)).min(COPY_BYTES_MAX);
+            if length == 0 {
+                return Ok(0);
+            }
+            if inline.is_some() || length <= SMALL_COPY_BYTES {
+                let bytes = reader.read(source, from, length as usize).await?;
+                return self.write(target, Some(to), bytes, false).await;
+            }
+            let _pause = self.behind.pause(target.inode()).await;
+            let _turn = target.file().write_lock.whole().await;
+            // Only outdated attributes have no chunks here.
+            let Some(place) = Place::of(source.inode(), found.layout, deadline) else { continue };
+            let origin = CopyOrigin { place, offset: from };
+            if let Some(copied) = self.space.copy_chunks(&origin, target, to, length).await? {
+                return Ok(copied);
+            }
+            self.metadata.forget_cached(source.inode());
+            self.metadata.forget_cached(target.inode());
+            self.metadata.wait(&mut backoff).await;
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Makes a file durable: its attributes in the minister's log, and its chunks on the disks.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use ministry_types::operations::{Operation, Outcome};
+use ministry_types::{Attributes, FsError, InodeId, Layout};
+use tokio::time::Instant;
+
+use crate::cluster::deadline::timed_with_progress;
+use crate::cluster::progress::Progress;
+use crate::cluster::retry::Backoff;
+use crate::files::open_files::FileHandle;
+use crate::metadata::{Metadata, unexpected};
+use crate::pending::write_behind::{Unsynced, WriteBehind};
+use crate::pending::write_rights::WHOLE_FILE;
+use crate::storage::file_data::{FileData, Place, as_fs_error};
+
+/// Number of chunks up to which an `fsync` syncs only those with unsynced data.
+const SINGLE_SYNCS_MAX: usize = 16;
+
+/// Carries out `fsync` and `fdatasync`.
+pub(super) struct Syncer {
+    metadata: Arc<Metadata>,
+    behind: Arc<WriteBehind>,
+    data: Arc<dyn FileData>,
+}
+
+impl Syncer {
+    pub fn new(metadata: Arc<Metadata>, data: Arc<dyn FileData>) -> Syncer {
+        Syncer { behind: Arc::clone(&metadata.sessions.pending.behind), metadata, data }
+    }
+
+    pub async fn fsync(&self, handle: &FileHandle, data_only: bool) -> Result<(), FsError> {
+        let progress = Progress::default();
+        *handle.file().is_new.lock() = Some(false);
+        let kept = self.behind.report(handle.inode()).await;
+        let sync = |deadline| self.sync(handle, data_only, kept, deadline, &progress);
+        timed_with_progress("fsync", &progress, sync).await?;
+        handle.check_losses()
+    }
+
+    /// Syncs the minister's log and the storage nodes at the same time, using the cached
+    /// attributes. `kept`: the number of the newest write that storage may not have yet.
+    async fn sync(
+        &self,
+        handle: &FileHandle,
+        data_only: bool,
+        kept: u64,
+        deadline: Instant,
+        progress: &Progress,
+    ) -> Result<(), FsError> {
+        let inode = handle.inode();
+        let mut backoff = Backoff::new();
+        let mut guess = handle.file().known();
+        if let Some(session) = self.metadata.sessions.open_session_of(inode)
+            && session.journal.unstage(inode).await
+        {
+            // So storage and the log are synced at the same time. An error comes again below.
+            guess = self.metadata.attributes(&handle.caller, inode).await.ok();
+        }
+        let mut is_guess_settled = false;
+        loop {
+            let late_data = self.metadata.late_data();
+            let settled =
+                self.metadata.change(&handle.caller, Operation::Settle { inode, data_only });
+            let synced = async {
+                if !is_guess_settled {
+                    self.behind.until_written(inode, kept).await;
+                    progress.note();
+                }
+                let Some(known) = &guess else { return Ok(true) };
+                self.sync_chunks(known, deadline, progress).await
+            };
+            let (settled, synced) = tokio::join!(settled, synced);
+            let attributes = match settled? {
+                Outcome::Attributes(attributes) => self.metadata.learned(attributes),
+                other => return Err(unexpected("settle", &other)),
+            };
+            let synced = synced?;
+            let same = |known: &Attributes| {
+                (known.size, &known.layout) == (attributes.size, &attributes.layout)
+            };
+            let nothing_to_sync = !attributes.layout.is_chunked();
+            // Attributes settled during this call cover all earlier writes, even if the file grows.
+            let is_early = self.metadata.late_data() != late_data;
+            let is_covered = is_guess_settled || (guess.as_ref().is_some_and(same) && !is_early);
+            if nothing_to_sync || (synced && is_covered) {
+                return Ok(());
+            }
+            if !synced {
+                self.metadata.forget_cached(inode);
+                self.metadata.wait(&mut backoff).await;
+            }
+            (guess, is_guess_settled) = (Some(attributes), true);
+        }
+    }
+
+    /// Syncs the chunks of a file. Returns `false` if it was truncated after `known`.
+    async fn sync_chunks(
+        &self,
+        known: &Attributes,
+        deadline: Instant,
+        progress: &Progress,
+    ) -> Result<bool, FsError> {
+        let Layout::Chunked { chunk_bytes, truncates } = &known.layout else { return Ok(true) };
+        let (inode, chunk_bytes) = (known.inode, *chunk_bytes);
+        let place = Place { inode, chunk_bytes, truncates: truncates.clone(), deadline };
+        let unsynced = self.unsynced(inode);
+        let ranges = match &unsynced {
+            Some(Unsynced { chunks: Some(chunks), .. }) if chunks.len() <= SINGLE_SYNCS_MAX => {
+                chunks.iter().map(|chunk| *chunk..chunk + 1).collect()
+            }
+            _ => {
+                let size = unsynced.as_ref().map_or(0, |unsynced| unsynced.size).max(known.size);
+                Vec::from_iter(Some(0..size.div_ceil(chunk_bytes)))
+            }
+        };
+        let syncs = ranges.into_iter().map(|chunks| self.data.sync(&place, chunks, progress));
+        match try_join_all(syncs).await.map_err(as_fs_error) {
+            Ok(_) => {
+                if let Some(synced) = &unsynced {
+                    self.behind.synced(inode, synced);
+                }
+                Ok(true)
+            }
+            Err(Some(error)) => Err(error),
+            Err(None) => Ok(false),
+        }
+    }
+
+    /// Returns the chunks of a file that may have unsynced data at storage. `None`: others may have written to the file.
+    fn unsynced(&self, inode: InodeId) -> Option<Unsynced> {
+        self.behind.unsynced(inode, self.metadata.sessions.alone_since(inode, &WHOLE_FILE)?)
+    }
+}

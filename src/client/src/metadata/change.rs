@@ -1,0 +1,378 @@
+//! Executes a change exactly once: in the journal, or at the minister.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ministry_types::limits::SETTLE_INTERVAL;
+use ministry_types::operations::{Answer, Operation, Outcome, Query};
+use ministry_types::{
+    Attributes, Caller, ChangeStamp, Epoch, FsError, InodeId, MinistryId, SessionId,
+};
+use ministry_wire::minister::{CacheState, ChangeReply, ChangeRequest, RequestId, UnloggedWrite};
+
+use super::{Metadata, unexpected};
+use crate::cluster::retry::{Attempt, Backoff, Refused};
+use crate::pending::journal::Here;
+use crate::pending::unlogged;
+use crate::sessions::session::Session;
+
+/// Outcome of a change under one request id.
+enum ChangeAttempt {
+    Answered(Result<Outcome, FsError>),
+    /// Certainly not executed: it can be sent again under a new id.
+    NotDone,
+    /// Possibly executed. The outcome can no longer be queried.
+    Lost,
+}
+
+impl Metadata {
+    /// Executes a change exactly once. Retries until it is answered.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the outcome unknown, as a lost reply does.
+    pub async fn change(&self, caller: &Caller, operation: Operation) -> Result<Outcome, FsError> {
+        self.change_in(caller, operation).await.map(|(_, outcome)| outcome)
+    }
+
+    /// As [`Metadata::change`]. Also returns the session under which the change was executed.
+    pub async fn change_in(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+    ) -> Result<(SessionId, Outcome), FsError> {
+        self.change_growing(caller, operation, None).await
+    }
+
+    /// As [`Metadata::change_in`], with [`ChangeRequest::grows_from`].
+    pub async fn change_growing(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        mut grows_from: Option<u64>,
+    ) -> Result<(SessionId, Outcome), FsError> {
+        let inode = operation.routing_inode();
+        let mut backoff = Backoff::new();
+        let (losses, mut asked) = (self.sessions.pending.losses.count(), BTreeSet::new());
+        let is_overtaken =
+            || follows_all(&operation) && self.sessions.pending.losses.count() != losses;
+        loop {
+            let session = self.sessions.session_of(inode, &mut backoff).await?;
+            if is_overtaken()
+                || (operation.may_add() && self.sessions.pending.losses.take_incomplete(inode))
+            {
+                return Err(FsError::Damaged);
+            }
+            match self.change_here(&session, caller, &operation, &mut asked).await {
+                Here::Done(result) => return result.map(|outcome| (session.id, outcome)),
+                Here::Elsewhere => {}
+                _ => continue,
+            }
+            // Uses the current session each time: refreshing an ended one frees no space.
+            if operation.may_stay_unlogged()
+                && self.sessions.pending.unlogged.is_full(session.ministry)
+            {
+                tokio::time::sleep(SETTLE_INTERVAL / 2).await;
+                self.sessions.refresh(&session).await;
+                continue;
+            }
+            if is_overtaken() {
+                return Err(FsError::Damaged);
+            }
+            match self.change_once(caller, &operation, grows_from, &session, &mut backoff).await {
+                ChangeAttempt::Answered(result) => {
+                    return result.map(|outcome| (session.id, outcome));
+                }
+                ChangeAttempt::NotDone => {}
+                // The lost attempt may have extended the file. A conflict would repeat the write.
+                ChangeAttempt::Lost if is_harmless_twice(&operation) => grows_from = None,
+                ChangeAttempt::Lost => {
+                    tracing::warn!(operation = operation.word(), %inode,
+                        "the session ended before the outcome of a change was known");
+                    return Err(FsError::TimedOut);
+                }
+            }
+        }
+    }
+
+    /// Carries out a change in this client's own directories. With any result except [`Here::Done`] and
+    /// [`Here::Elsewhere`], the caller must try again. `asked`: see [`Session::request_own`].
+    async fn change_here(
+        &self,
+        session: &Arc<Session>,
+        caller: &Caller,
+        operation: &Operation,
+        asked: &mut BTreeSet<InodeId>,
+    ) -> Here<Result<Outcome, FsError>> {
+        let journal = &session.journal;
+        if !journal.is_on() {
+            return Here::Elsewhere;
+        }
+        if !self.sessions.is_reliable(session) && journal.has(operation.routing_inode()) {
+            journal.progress().await;
+            return Here::Wait;
+        }
+        let here = journal.change(caller, operation);
+        if matches!(here, Here::Elsewhere | Here::GiveBack(_))
+            && session.request_own(&self.sessions.ministries, operation, asked).await
+        {
+            return Here::Wait;
+        }
+        match &here {
+            Here::Done(Ok(_)) if !self.sessions.is_reliable(session) => {
+                // This process was stopped meanwhile, and others may have used the directory.
+                if !journal.flush().await {
+                    return Here::Done(Err(FsError::TimedOut));
+                }
+            }
+            Here::Done(Err(_)) if !self.sessions.is_reliable(session) => {
+                // The copy may be outdated.
+                journal.progress().await;
+                return Here::Wait;
+            }
+            // The log must have a move before storage gets data: otherwise nothing removes that data after a crash.
+            Here::Done(Ok(_))
+                if matches!(
+                    operation,
+                    Operation::MoveOut { .. } | Operation::AnnounceMove { .. }
+                ) || journal.is_truncating(operation.routing_inode()) =>
+            {
+                if !journal.flush().await {
+                    return Here::Done(Err(FsError::Damaged));
+                }
+            }
+            Here::Elsewhere if follows_all(operation) && !journal.lets_pass(operation) => {
+                if !journal.flush().await {
+                    return Here::Done(Err(FsError::Damaged));
+                }
+            }
+            Here::Done(_) | Here::Elsewhere => {}
+            Here::GiveBack(inodes) => {
+                asked.extend(inodes);
+                // If the session has ended, so have the changes. The caller uses the next one.
+                let _given = session.give_back(&self.sessions.ministries, inodes).await.is_ok();
+            }
+            Here::Flush => {
+                // Only `fsync` comes here.
+                if !journal.flush().await {
+                    return Here::Done(Err(FsError::Damaged));
+                }
+                let query = Query::GetAttributes { inode: operation.routing_inode() };
+                if let Here::Done(Ok(Answer::Attributes(attributes))) =
+                    journal.query(caller, &query)
+                {
+                    return Here::Done(Ok(Outcome::Attributes(attributes)));
+                }
+            }
+            Here::Wait => journal.progress().await,
+            Here::Numbers => {
+                let reserve = Operation::ReserveNumbers { inode: operation.routing_inode() };
+                let reserved = Box::pin(self.change_in(&Caller::root(), reserve)).await;
+                match reserved {
+                    Ok((id, Outcome::Numbers { first, end })) if id == session.id => {
+                        journal.add_numbers(first, end);
+                    }
+                    Ok(_) => {}
+                    Err(error) => return Here::Done(Err(error)),
+                }
+            }
+        }
+        here
+    }
+
+    /// Sends all changes that this client has made in its own directories to the minister of a directory.
+    /// Fails once if some were lost.
+    pub async fn sync_directory(&self, directory: InodeId) -> Result<(), FsError> {
+        if !self.sessions.writes_behind() {
+            return Ok(());
+        }
+        let session = self.sessions.session_of(directory, &mut Backoff::new()).await?;
+        let is_logged = session.journal.flush().await;
+        let has_lost = self.sessions.pending.losses.take_loss(session.ministry);
+        if is_logged && !has_lost { Ok(()) } else { Err(FsError::Damaged) }
+    }
+
+    /// Makes attempts under one request id.
+    async fn change_once(
+        &self,
+        caller: &Caller,
+        operation: &Operation,
+        grows_from: Option<u64>,
+        session: &Arc<Session>,
+        backoff: &mut Backoff,
+    ) -> ChangeAttempt {
+        let ministry = session.ministry;
+        let _place = match operation {
+            Operation::Lock { .. } => Some(session.slots.request_lock().await),
+            _ => None,
+        };
+        let slot = session.slots.take().await;
+        let id = RequestId { session: session.id, slot: slot.number(), sequence: slot.sequence() };
+        let mut doubtful = false;
+        let under_way = operation.may_stay_unlogged().then(|| {
+            let write = unlogged_write(id, caller, None, operation.clone());
+            self.sessions.pending.unlogged.begin(ministry, session.id, write)
+        });
+        let cached = session.cache.begin(operation);
+        loop {
+            let request = ChangeRequest {
+                ministry,
+                id,
+                caller: caller.clone(),
+                operation: operation.clone(),
+                cache: cached.as_ref().map(|cached| CacheState {
+                    wants_own: session.journal.is_on(),
+                    ..cached.state()
+                }),
+                grows_from,
+            };
+            let attempt =
+                self.sessions.ministries.attempt(ministry, |client, context| async move {
+                    client.change(context, request).await
+                });
+            let attempt = attempt.await;
+            if !matches!(&attempt, Attempt::Done(reply) if !reply.has_waited) {
+                // Without an answer, the next one may not say so.
+                self.late_data.fetch_add(1, Ordering::Relaxed);
+            }
+            match attempt {
+                Attempt::Done(reply) => {
+                    if self.acknowledged(ministry, id, caller, operation, &reply) {
+                        if let Some(cached) = cached {
+                            let since = cached.since();
+                            cached.end(reply.reign, reply.result.is_ok(), reply.leases);
+                            if let Ok(Outcome::Attributes(of)) = &reply.result {
+                                session.journal.follow(of.ctime);
+                            }
+                            if let (Some(own), Ok(Outcome::Attributes(of))) =
+                                (reply.own, &reply.result)
+                            {
+                                session.journal.adopt(of.inode, own, &session.cache, since);
+                            }
+                        }
+                        return ChangeAttempt::Answered(reply.result);
+                    }
+                    doubtful = true;
+                    let told = self.sessions.reclaim(session, Some(reply.reign)).await;
+                    if told.is_err() {
+                        self.wait(backoff).await;
+                    }
+                }
+                Attempt::Unknown(doubt) => {
+                    doubtful = true;
+                    self.sessions.ministries.after_doubt(doubt, backoff).await;
+                }
+                Attempt::NotDone(refused) => {
+                    if refused == Refused::Stale {
+                        tracing::error!(?id, "the replay slot has already seen a later change");
+                        return ChangeAttempt::Lost;
+                    }
+                    self.sessions.after_refusal(session, refused, backoff).await;
+                    if self.sessions.ministries.is_end(ministry, refused) {
+                        doubtful |=
+                            under_way.as_ref().is_some_and(unlogged::UnderWay::was_reported);
+                        return if doubtful { ChangeAttempt::Lost } else { ChangeAttempt::NotDone };
+                    }
+                }
+            }
+        }
+    }
+
+    /// Processes a reply. Returns `false` if the reply does not count and the change must be sent
+    /// again. Either the minister was replaced meanwhile, and its successor does not know of the
+    /// change; or the minister has not received earlier writes of this client, and so cannot know
+    /// that they are logged.
+    fn acknowledged(
+        &self,
+        ministry: MinistryId,
+        id: RequestId,
+        caller: &Caller,
+        operation: &Operation,
+        reply: &ChangeReply,
+    ) -> bool {
+        let says_logged = matches!(operation, Operation::Settle { .. });
+        if says_logged
+            && !self.sessions.pending.unlogged.was_told(ministry, id.session, reply.reign)
+        {
+            return false;
+        }
+        if let (Some(mark), Ok(outcome)) = (reply.unlogged, &reply.result) {
+            let placed = match outcome {
+                Outcome::Written { offset, .. } => unlogged::placed(operation, *offset),
+                _ => operation.clone(),
+            };
+            let stamp = ChangeStamp { time: mark.time, epoch: mark.reign.epoch };
+            let write = unlogged_write(id, caller, Some(stamp), placed);
+            if !self.sessions.pending.unlogged.keep(ministry, id.session, mark, write) {
+                return false;
+            }
+        }
+        self.sessions.ministries.saw(ministry, reply.index);
+        self.sessions.pending.unlogged.logged(ministry, reply.reign, reply.logged_until);
+        true
+    }
+
+    /// Returns the attributes of a file without the data that others keep. A query would wait for that data.
+    pub async fn attributes_beside_regions(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+    ) -> Result<Attributes, FsError> {
+        match self.change(caller, Operation::Extend { inode, size: 0 }).await? {
+            Outcome::Attributes(attributes) => Ok(self.learned(attributes)),
+            other => Err(unexpected("extend", &other)),
+        }
+    }
+}
+
+fn unlogged_write(
+    id: RequestId,
+    caller: &Caller,
+    stamp: Option<ChangeStamp>,
+    operation: Operation,
+) -> UnloggedWrite {
+    let RequestId { slot, sequence, .. } = id;
+    UnloggedWrite {
+        slot,
+        sequence,
+        caller: caller.clone(),
+        stamp,
+        reported_to: Epoch(0),
+        operation,
+    }
+}
+
+/// Returns whether programs expect that their earlier changes are in the log before this one, also those in
+/// other directories: they sync a file, or give a name to what they have prepared. The journal makes an exception
+/// for times ([`crate::pending::journal::Journal::lets_pass`]).
+fn follows_all(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::Settle { .. } | Operation::Rename { .. } | Operation::Link { .. }
+    )
+}
+
+/// Returns whether a change can be executed twice without harm, whatever others did in between.
+fn is_harmless_twice(operation: &Operation) -> bool {
+    match operation {
+        // The locks have ended together with the session.
+        Operation::Lock { .. }
+        | Operation::Unlock { .. }
+        | Operation::CancelLock { .. }
+        | Operation::InsistLock { .. }
+        | Operation::LeaseLocks { .. }
+        | Operation::ReturnLocks { .. } => true,
+        // These only raise the size, and a file that was moved out refuses a second move. An append
+        // whose report is refused would be written a second time.
+        Operation::ReportWrite { turn, .. } => *turn == 0,
+        Operation::Extend { .. }
+        | Operation::MoveOut { .. }
+        | Operation::Settle { .. }
+        | Operation::RenewMark { .. }
+        | Operation::AnnounceMove { .. }
+        | Operation::ReserveNumbers { .. }
+        | Operation::Access { .. } => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,781 @@
+//! Makes changes in this client's own directories, and sends them to the minister later.
+//!
+//! When a client creates a directory, the minister can give it to the client for itself. The client also
+//! requests existing directories that it changes often (`existing`). Nobody else
+//! sees such a directory until the minister has taken it back. Until then, this module carries out changes
+//! in it on a copy of its records, with the rules of the minister ([`Namespace::rehearse`]). It answers
+//! queries from this copy. [`crate::sessions`] sends the changes in order, many at a time. This follows
+//! the asynchronous directory operations of CephFS and the metadata write-back cache of Lustre.
+//!
+//! Each session has its own journal. [`crate::metadata`] asks it first.
+//!
+//! # Invariants
+//!
+//! An inode is *here* if the copy has all records about it, or those that a change of its names needs.
+//! While it is here, the copy is the present
+//! state, and the records of the minister and of [`crate::cache::record_cache`] may be outdated. An operation is
+//! carried out here only if all inodes that it affects are here.
+//!
+//! A directory is given back only after all changes in it are in the log of the minister.
+//!
+//! # Failure modes
+//!
+//! If this client dies, the changes that were not sent are lost, the newest ones first. If the minister
+//! rejects a change, it and all later ones are lost: open files report that once, and so does the next
+//! `fsync` of a directory.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::time::Duration;
+
+use ministry_namespace::{Affected, Namespace, Overlay, QueryRefusal, Rehearsed, access_is_due};
+use ministry_transport::trace::{self, Origin, Stage};
+use ministry_types::kv::{KvError, Step};
+use ministry_types::leases::DIRSYNC_XATTR;
+use ministry_types::limits::INODE_BLOCK;
+use ministry_types::operations::{AccessTimes, Answer, JournalStep, Operation, Outcome, Query};
+use ministry_types::{
+    Attributes, Caller, FileKind, FsError, InodeId, MinistryId, SessionId, Timestamp, mutant,
+};
+use ministry_wire::minister::OwnDirectory;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::cache::record_cache::RecordCache;
+pub(crate) use existing::Wanted;
+use pacing::Pacing;
+pub(crate) use sending::Batch;
+use staging::Staging;
+pub(crate) use staging::Upload;
+
+mod existing;
+mod pacing;
+mod sending;
+mod staging;
+
+/// How long a change waits for others, so that they are sent together.
+const GATHER: Duration = Duration::from_millis(20);
+/// Maximum number of changes in one request.
+const STEPS_AT_ONCE: usize = 256;
+/// Maximum number of changes that wait. Further changes wait until some are sent.
+const STEPS_MAX: usize = 1 << 12;
+/// How far changes here can be ahead of the minister's clock, to be newer than those of the minister.
+const AHEAD_MAX: Duration = Duration::from_secs(1);
+/// Maximum size of the copy. When met, all directories are given back.
+const COPY_BYTES_MAX: usize = 64 << 20;
+
+type Records = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// What to do with an operation or a query.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Here<T> {
+    /// It was carried out here.
+    Done(T),
+    /// It does not concern this client's own directories. Ask the minister.
+    Elsewhere,
+    /// The minister must carry it out. Give these inodes back first.
+    GiveBack(Vec<InodeId>),
+    /// The minister must answer it. Send all changes first.
+    Flush,
+    /// More inode numbers are needed.
+    Numbers,
+    /// Wait for [`Journal::progress`], then try again.
+    Wait,
+}
+
+/// The journal of one session.
+#[derive(Debug)]
+pub(crate) struct Journal {
+    rules: Namespace,
+    session: SessionId,
+    is_on: bool,
+    inner: Mutex<Inner>,
+    /// Signals the first change to send.
+    due: Notify,
+    /// Signals that somebody waits until all changes are sent.
+    urgent: Notify,
+    /// Signals that changes were sent, or directories given back.
+    progress: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    copy: Records,
+    /// Size of the copy.
+    bytes: usize,
+    /// The inodes that are here.
+    here: HashSet<InodeId>,
+    /// Those of them that are directories.
+    directories: BTreeSet<InodeId>,
+    /// Those of them that are existing files. Only their names can be changed here.
+    names: BTreeSet<InodeId>,
+    /// Inodes with a request under way, and whether the reply counts.
+    requested: HashMap<InodeId, bool>,
+    pacing: Pacing,
+    staging: Staging,
+    /// Number of calls that are giving directories back. Until they end, nothing is changed here.
+    closing: usize,
+    /// Others may have used the directories without the last changes. The minister knows.
+    is_doubtful: bool,
+    /// The changes to send, with the calls that made them.
+    steps: VecDeque<(JournalStep, Origin)>,
+    /// Number of changes that were sent or lost.
+    ended: u64,
+    /// Files in chunks with a new truncation, and the number of changes until it is in the log. Storage must
+    /// not see it before: if it were lost, the file could not be read.
+    truncated: BTreeMap<InodeId, u64>,
+    /// Number of changes until the log has the last report that changed more than times.
+    grown: u64,
+    /// Removed files that are not open, and the number of changes until the minister knows that.
+    removed: BTreeMap<InodeId, u64>,
+    /// Number of times that inodes have left.
+    departures: u64,
+    /// How many times changes were lost.
+    losses: u64,
+    /// Nothing is sent any more.
+    has_ended: bool,
+    /// The minister's time at a moment.
+    clock: Option<(Timestamp, Instant)>,
+    newest: Timestamp,
+}
+
+impl Inner {
+    /// Returns the present time by the minister's clock.
+    fn clock_time(&self) -> Timestamp {
+        self.clock.map_or(self.newest, |(time, at)| {
+            let passed = i64::try_from(at.elapsed().as_nanos()).unwrap_or(i64::MAX);
+            Timestamp(time.0.saturating_add(passed))
+        })
+    }
+
+    /// Returns the time of a new change, later than all earlier ones.
+    fn time(&mut self) -> Timestamp {
+        self.newest = self.newest.advance(self.clock_time());
+        self.newest
+    }
+
+    fn set_clock(&mut self, time: Timestamp) {
+        self.clock = Some((time, Instant::now()));
+        // The clock of an earlier minister may have been far ahead.
+        self.newest = self.newest.min(self.latest());
+    }
+
+    /// Returns the latest time that a new change may have.
+    fn latest(&self) -> Timestamp {
+        let ahead = i64::try_from(AHEAD_MAX.as_nanos()).unwrap_or(i64::MAX);
+        Timestamp(self.clock_time().0.saturating_add(ahead))
+    }
+
+    /// Returns the number of changes when all present ones are sent or lost.
+    fn until(&self) -> u64 {
+        self.ended + self.steps.len() as u64
+    }
+
+    /// Returns whether a new truncation of a file is not in the log yet.
+    fn is_truncating(&mut self, inode: InodeId) -> bool {
+        let ended = self.ended;
+        let is_logged = self.truncated.get(&inode).is_none_or(|until| *until <= ended);
+        if is_logged {
+            self.truncated.remove(&inode);
+        }
+        !is_logged
+    }
+
+    /// Returns whether there are changes to send, and all of them only set the times of overwritten files.
+    fn has_only_overwrites(&self) -> bool {
+        let is_report = |(step, _): &(JournalStep, Origin)| {
+            matches!(step.operation, Operation::ReportWrite { .. })
+        };
+        self.grown <= self.ended && !self.steps.is_empty() && self.steps.iter().all(is_report)
+    }
+
+    /// Returns whether the copy has all records about an inode, and certainly nobody else has used it.
+    fn owns(&self, inode: InodeId) -> bool {
+        self.here.contains(&inode) && !self.names.contains(&inode) && !self.is_doubtful
+    }
+
+    /// Ignores these inodes in the replies that are under way.
+    fn recall_requested<'a>(&mut self, inodes: impl IntoIterator<Item = &'a InodeId>) {
+        for inode in inodes {
+            self.requested
+                .entry(*inode)
+                .and_modify(|counts| *counts &= mutant!("recalled-directory-is-adopted"));
+        }
+    }
+
+    /// Makes changes in the copy.
+    fn write(&mut self, steps: Vec<Step>) {
+        for step in steps {
+            match step {
+                Step::Put(key, value) => {
+                    self.bytes += key.len() + value.len();
+                    let length = key.len();
+                    if let Some(before) = self.copy.insert(key, value) {
+                        self.bytes -= length + before.len();
+                    }
+                }
+                Step::Delete(key) => self.remove(&key),
+                Step::DeleteRange(from, to) => self.remove_range((from, to)),
+            }
+        }
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        if let Some(value) = self.copy.remove(key) {
+            self.bytes -= key.len() + value.len();
+        }
+    }
+
+    fn remove_range(&mut self, (from, to): (Vec<u8>, Vec<u8>)) {
+        let keys: Vec<Vec<u8>> = self.copy.range(from..to).map(|(key, _)| key.clone()).collect();
+        keys.iter().for_each(|key| self.remove(key));
+    }
+
+    /// Returns whether all these names are free, or their objects are here. `false` also if one is a
+    /// directory and `files` is set.
+    fn knows_names(
+        &self,
+        rules: &Namespace,
+        names: &[(InodeId, Vec<u8>)],
+        files: bool,
+    ) -> Result<bool, KvError> {
+        for (directory, name) in names {
+            let Some((_, inode)) = rules.find(&self.copy, *directory, name)? else { continue };
+            if !self.here.contains(&inode) || (files && self.directories.contains(&inode)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Journal {
+    /// Creates the empty journal of a session. If it is not on, it stays empty.
+    pub fn new(ministry: MinistryId, session: SessionId, is_on: bool) -> Journal {
+        let rules = Namespace::new(ministry.0, ministry);
+        let mut inner = Inner::default();
+        let mut copy = Overlay::new(&inner.copy);
+        rules.begin_copy(&mut copy, session);
+        let begun = copy.into_batch().steps;
+        inner.write(begun);
+        Journal {
+            rules,
+            session,
+            is_on,
+            inner: Mutex::new(inner),
+            due: Notify::new(),
+            urgent: Notify::new(),
+            progress: Notify::new(),
+        }
+    }
+
+    /// Returns whether the client wants own directories.
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Returns whether an inode is here.
+    pub fn has(&self, inode: InodeId) -> bool {
+        self.is_on && self.inner.lock().here.contains(&inode)
+    }
+
+    /// Returns whether an inode is here, and certainly nobody else has used it.
+    pub fn changes(&self, inode: InodeId) -> bool {
+        let inner = self.inner.lock();
+        inner.here.contains(&inode) && !inner.is_doubtful
+    }
+
+    /// Returns the inodes that are here.
+    pub fn inodes(&self) -> Vec<InodeId> {
+        self.inner.lock().here.iter().copied().collect()
+    }
+
+    /// Allows to cache the data of a file, if it is here. Returns whether it may be cached.
+    pub fn allow_data(&self, inode: InodeId, cache: &RecordCache) -> bool {
+        if !self.is_on {
+            return false;
+        }
+        let inner = self.inner.lock();
+        let is_here = inner.owns(inode);
+        if is_here {
+            cache.data().allow(inode);
+        }
+        is_here
+    }
+
+    /// Returns whether an inode is here as a whole, and certainly nobody else has used it.
+    pub fn owns(&self, inode: InodeId) -> bool {
+        self.is_on && self.inner.lock().owns(inode)
+    }
+
+    /// Makes later changes here newer than a change that the minister has made.
+    pub fn follow(&self, change: Timestamp) {
+        if self.is_on {
+            let mut inner = self.inner.lock();
+            inner.newest = inner.newest.max(change.min(inner.latest()));
+        }
+    }
+
+    /// Returns a number that changes when inodes leave. An answer of the minister from before is outdated
+    /// for them.
+    pub fn departures(&self) -> u64 {
+        if self.is_on { self.inner.lock().departures } else { 0 }
+    }
+
+    /// Adds a new directory that the minister has given to this client. `since`: the moment of the
+    /// cache before the request.
+    pub fn adopt(&self, directory: InodeId, own: OwnDirectory, cache: &RecordCache, since: u64) {
+        let mut inner = self.inner.lock();
+        // It may have been taken back already. The recall is noted before it arrives here.
+        if !self.is_on || inner.is_doubtful || !cache.is_unchanged(directory, since) {
+            return;
+        }
+        // Another call may have found and requested it.
+        if !inner.here.insert(directory) {
+            return;
+        }
+        let mut copy = Overlay::new(&inner.copy);
+        self.rules.add_directory(&mut copy, directory, own.record.to_vec());
+        let added = copy.into_batch().steps;
+        inner.write(added);
+        inner.directories.insert(directory);
+        inner.set_clock(own.time);
+    }
+
+    /// Adds inode numbers that the session has reserved.
+    pub fn add_numbers(&self, first: InodeId, end: InodeId) {
+        let mut inner = self.inner.lock();
+        let mut copy = Overlay::new(&inner.copy);
+        self.rules.add_numbers(&mut copy, first, end);
+        let added = copy.into_batch().steps;
+        inner.write(added);
+    }
+
+    /// Carries out an operation, if it concerns only inodes that are here.
+    pub fn change(&self, caller: &Caller, operation: &Operation) -> Here<Result<Outcome, FsError>> {
+        if !self.is_on || matches!(operation, Operation::ReserveNumbers { .. }) {
+            return Here::Elsewhere;
+        }
+        let mut inner = self.inner.lock();
+        let inner = &mut *inner;
+        if inner.here.is_empty() {
+            return Here::Elsewhere;
+        }
+        let names = Affected::names(operation);
+        let mut inodes: Vec<InodeId> = names.iter().map(|(directory, _)| *directory).collect();
+        match operation {
+            Operation::Link { inode, .. } => inodes.push(*inode),
+            _ => inodes.push(operation.routing_inode()),
+        }
+        let are_here: Vec<InodeId> =
+            inodes.iter().copied().filter(|inode| inner.here.contains(inode)).collect();
+        if are_here.is_empty() {
+            return Here::Elsewhere;
+        }
+        if inner.is_doubtful || inner.closing > 0 {
+            return Here::Wait;
+        }
+        if let Some(file) = are_here.iter().find(|inode| inner.names.contains(inode)) {
+            return Here::GiveBack(vec![*file]);
+        }
+        let is_truncating = inodes.iter().any(|inode| inner.is_truncating(*inode));
+        if is_truncating || inner.staging.delays(operation) {
+            self.urgent.notify_one();
+            return Here::Wait;
+        }
+        if let Operation::Settle { inode, data_only } = *operation {
+            let attributes = self.rules.attributes(&inner.copy, inode).ok().flatten();
+            return match attributes.filter(|_| data_only && inner.has_only_overwrites()) {
+                Some(attributes) => Here::Done(Ok(Outcome::Attributes(attributes))),
+                None => Here::Flush,
+            };
+        }
+        if inner.steps.len() >= STEPS_MAX {
+            self.urgent.notify_one();
+            return Here::Wait;
+        }
+        if inner.bytes >= COPY_BYTES_MAX {
+            return Here::GiveBack(inner.here.iter().copied().collect());
+        }
+        let is_possible = are_here.len() == inodes.len()
+            && match operation {
+                Operation::Unlink { .. } | Operation::RemoveDirectory { .. } => {
+                    inner.knows_names(&self.rules, &names, false).unwrap_or(false)
+                }
+                Operation::Rename { parent, new_parent, mode, .. } => {
+                    // To move a directory, all directories above the new name must be known.
+                    let files = parent != new_parent;
+                    !mode.leaves_whiteout()
+                        && inner.knows_names(&self.rules, &names, files).unwrap_or(false)
+                }
+                Operation::Lock { .. }
+                | Operation::Unlock { .. }
+                | Operation::CancelLock { .. }
+                | Operation::InsistLock { .. }
+                | Operation::LeaseLocks { .. }
+                | Operation::ReturnLocks { .. } => false,
+                Operation::ReportWrite { turn, .. } => *turn == 0,
+                Operation::SetXattr { name, .. } => name != DIRSYNC_XATTR,
+                _ => true,
+            };
+        if !is_possible {
+            return Here::GiveBack(are_here);
+        }
+        let is_new = matches!(operation, Operation::Create { .. } | Operation::Put { .. });
+        if is_new && self.rules.free_numbers(&inner.copy).unwrap_or(0) < INODE_BLOCK {
+            return Here::Numbers;
+        }
+        match self.rehearse(inner, caller, operation) {
+            // Too many truncations that storage has not confirmed: the minister sees when it has.
+            Ok(Err(FsError::Overloaded)) => Here::GiveBack(are_here),
+            Ok(result) => {
+                let is_removal = matches!(operation, Operation::Unlink { .. });
+                if let Some((directory, _)) = names.first() {
+                    inner.pacing.served(*directory, is_removal, Instant::now());
+                }
+                Here::Done(result)
+            }
+            Err(error) => {
+                tracing::error!(%error, "a change cannot be carried out here");
+                Here::GiveBack(are_here)
+            }
+        }
+    }
+
+    /// Carries out an operation and adds it to the changes to send.
+    fn rehearse(
+        &self,
+        inner: &mut Inner,
+        caller: &Caller,
+        operation: &Operation,
+    ) -> Result<Result<Outcome, FsError>, KvError> {
+        let time = inner.time();
+        let inode = operation.routing_inode();
+        let before = self.rules.attributes(&inner.copy, inode)?;
+        let mut copy = Overlay::new(&inner.copy);
+        let rehearsed = self.rules.rehearse(&mut copy, self.session, caller, time, operation)?;
+        let Rehearsed { outcome, step } = match rehearsed {
+            Ok(rehearsed) => rehearsed,
+            Err(error) => return Ok(Err(error)),
+        };
+        let changes = copy.into_batch().steps;
+        inner.write(changes);
+        let Some(step) = step else { return Ok(Ok(outcome)) };
+        if let Some(number) = step.number {
+            inner.here.insert(number);
+            if let Outcome::Attributes(Attributes { kind: FileKind::Directory, .. }) = &outcome {
+                inner.directories.insert(number);
+            }
+        }
+        inner.steps.push_back((step, trace::current()));
+        let after = self.rules.attributes(&inner.copy, inode)?;
+        if let Some((before, after)) = before.zip(after).filter(|(of, _)| of.layout.is_chunked()) {
+            if before.layout.truncate_sequence() < after.layout.truncate_sequence() {
+                inner.truncated.insert(inode, inner.until());
+            }
+            if (Attributes { mtime: after.mtime, ctime: after.ctime, ..before }) != after {
+                inner.grown = inner.until();
+                if mutant!("fdatasync-ignores-growth") {
+                    inner.grown = 0;
+                }
+            }
+        }
+        match inner.steps.len() {
+            1 => self.due.notify_one(),
+            STEPS_AT_ONCE => self.urgent.notify_one(),
+            _ => {}
+        }
+        metrics::counter!("ministry_client_journal_steps_total").increment(1);
+        Ok(Ok(outcome))
+    }
+
+    /// Returns whether an operation on another file need not wait for the changes here: it is an `fdatasync`, and they
+    /// only set the times of overwritten files.
+    pub fn lets_pass(&self, operation: &Operation) -> bool {
+        (mutant!("fsync-passes-the-journal")
+            || matches!(operation, Operation::Settle { data_only: true, .. }))
+            && self.inner.lock().has_only_overwrites()
+    }
+
+    /// Returns whether the caller must call [`Journal::flush`] before it uses the new truncation of a file.
+    pub fn is_truncating(&self, inode: InodeId) -> bool {
+        self.is_on && self.inner.lock().is_truncating(inode)
+    }
+
+    /// Answers a query about an inode that is here.
+    pub fn query(&self, caller: &Caller, query: &Query) -> Here<Result<Answer, FsError>> {
+        if !self.is_on {
+            return Here::Elsewhere;
+        }
+        let mut inner = self.inner.lock();
+        let inner = &mut *inner;
+        let inode = query.routing_inode();
+        if !inner.here.contains(&inode) {
+            return Here::Elsewhere;
+        }
+        if inner.is_doubtful {
+            return Here::Wait;
+        }
+        if inner.is_truncating(inode) {
+            self.urgent.notify_one();
+            return Here::Wait;
+        }
+        let read = match query {
+            Query::GetAttributes { .. } | Query::Access { .. } => None,
+            Query::Get { parent, name } => {
+                self.rules.find(&inner.copy, *parent, name).ok().flatten().map(|(_, file)| file)
+            }
+            _ => Some(inode),
+        };
+        if let Some(file) = read.filter(|read| {
+            inner.names.contains(read) && !mutant!("existing-file-is-read-without-its-content")
+        }) {
+            return Here::GiveBack(vec![file]);
+        }
+        let is_known = match query {
+            Query::TestLock { .. } => false,
+            Query::Parent { .. } => {
+                let parents = self.rules.parents(&inner.copy, inode).unwrap_or_default();
+                parents.first().is_some_and(|parent| inner.here.contains(parent))
+            }
+            _ => true,
+        };
+        if !is_known {
+            return Here::Flush;
+        }
+        let answer = match self.rules.query(&inner.copy, caller, query) {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(QueryRefusal::Fs(error))) => return Here::Done(Err(error)),
+            Ok(Err(QueryRefusal::Elsewhere { .. })) => return Here::Flush,
+            Err(error) => {
+                tracing::error!(%error, "a query cannot be answered here");
+                return Here::GiveBack(vec![inode]);
+            }
+        };
+        // The answer to a lookup would tell storage of the truncation too.
+        let shown = match &answer {
+            Answer::Attributes(of)
+            | Answer::Content { attributes: of, .. }
+            | Answer::Entry { attributes: Some(of), .. } => Some(of.inode),
+            _ => None,
+        };
+        if shown.is_some_and(|inode| inner.is_truncating(inode)) {
+            self.urgent.notify_one();
+            return Here::Wait;
+        }
+        if inner.closing == 0
+            && let Some(read) = self.accessed(inner, query, &answer)
+        {
+            // Only the access time changes. If this fails, it stays.
+            let _ = self.rehearse(inner, &Caller::root(), &Operation::Access { inode: read });
+        }
+        Here::Done(Ok(answer))
+    }
+
+    /// Returns the inode whose access time a query changes.
+    fn accessed(&self, inner: &mut Inner, query: &Query, answer: &Answer) -> Option<InodeId> {
+        let (of, access) = match (query, answer) {
+            (Query::Get { .. }, Answer::Content { attributes, .. }) => {
+                (attributes.clone(), AccessTimes::Relative)
+            }
+            (Query::Read { access, .. }, Answer::Content { attributes, .. }) => {
+                (attributes.clone(), *access)
+            }
+            (
+                Query::List { inode, after: 0, access, .. } | Query::ReadLink { inode, access },
+                _,
+            ) => (self.rules.attributes(&inner.copy, *inode).ok().flatten()?, *access),
+            _ => return None,
+        };
+        let now = inner.time();
+        (access != AccessTimes::Never && access_is_due(&of, access, now)).then_some(of.inode)
+    }
+
+    /// Replaces the attributes in an answer of the minister or of the cache by those that are here.
+    pub fn refresh(&self, answer: &mut Answer) {
+        if !self.is_on {
+            return;
+        }
+        let inner = self.inner.lock();
+        if inner.here.is_empty() {
+            return;
+        }
+        let refresh = |of: &mut Attributes| {
+            if inner.here.contains(&of.inode)
+                && let Ok(Some(newest)) = self.rules.attributes(&inner.copy, of.inode)
+            {
+                *of = newest;
+            }
+        };
+        match answer {
+            Answer::Attributes(of)
+            | Answer::Content { attributes: of, .. }
+            | Answer::Entry { attributes: Some(of), .. } => refresh(of),
+            Answer::Listing { entries, .. } => {
+                entries.iter_mut().filter_map(|entry| entry.attributes.as_mut()).for_each(refresh);
+            }
+            _ => {}
+        }
+    }
+
+    /// Waits until a call that was told to wait can be tried again, at most for a moment.
+    pub async fn progress(&self) {
+        let _waiting = trace::waiting(Stage::WriteBehind);
+        // The next attempt decides. A notification that was missed costs no more than this time.
+        let _ = tokio::time::timeout(GATHER, self.progress.notified()).await;
+    }
+
+    /// Sends all changes. Returns whether they are in the log. If not, they are lost.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn flush(&self) -> bool {
+        let (until, losses) = {
+            let inner = self.inner.lock();
+            (inner.until(), inner.losses)
+        };
+        loop {
+            let progress = self.progress.notified();
+            tokio::pin!(progress);
+            progress.as_mut().enable();
+            {
+                let inner = self.inner.lock();
+                if inner.ended >= until || inner.has_ended {
+                    return inner.ended >= until && inner.losses == losses;
+                }
+            }
+            let _waiting = trace::waiting(Stage::WriteBehind);
+            self.urgent.notify_one();
+            progress.await;
+        }
+    }
+
+    /// Gives inodes back to the minister, with their directories and all files in these. Returns when all
+    /// changes are in the log.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: the inodes stay here.
+    pub async fn give_back(&self, inodes: &[InodeId], cache: &RecordCache) {
+        let Some(_closing) = self.close(inodes) else { return };
+        self.flush().await;
+        let mut inner = self.inner.lock();
+        let inner = &mut *inner;
+        let mut leaving: BTreeSet<InodeId> =
+            inodes.iter().copied().filter(|inode| inner.here.contains(inode)).collect();
+        let mut directories = BTreeSet::new();
+        for inode in &leaving {
+            match inner.directories.contains(inode) {
+                true => drop(directories.insert(*inode)),
+                // The minister knows that this client has the file, so it does not depend on its directory.
+                false if inner.names.contains(inode) => {}
+                false => {
+                    directories.extend(self.rules.parents(&inner.copy, *inode).unwrap_or_default());
+                }
+            }
+        }
+        directories.retain(|directory| inner.here.contains(directory));
+        for directory in directories {
+            leaving.insert(directory);
+            let children = self.rules.children(&inner.copy, directory).unwrap_or_default();
+            let files = children.into_iter().filter(|(_, kind)| *kind != FileKind::Directory);
+            leaving.extend(files.map(|(file, _)| file).filter(|file| inner.here.contains(file)));
+        }
+        self.leave(inner, &leaving, cache);
+    }
+
+    /// Forgets removed inodes that are not open, if the minister knows that they are removed.
+    pub fn forget(&self, inodes: &[InodeId], cache: &RecordCache) {
+        let mut inner = self.inner.lock();
+        let inner = &mut *inner;
+        if inner.here.is_empty() {
+            return;
+        }
+        let (ended, until) = (inner.ended, inner.until());
+        let changing: HashSet<InodeId> =
+            inner.steps.iter().map(|(step, _)| step.operation.routing_inode()).collect();
+        let mut leaving = BTreeSet::new();
+        for inode in inodes.iter().copied().filter(|inode| inner.here.contains(inode)) {
+            let known_at = *inner.removed.entry(inode).or_insert(until);
+            if known_at <= ended && !changing.contains(&inode) {
+                leaving.insert(inode);
+            }
+        }
+        // No answer from elsewhere can show them.
+        let departures = inner.departures;
+        self.leave(inner, &leaving, cache);
+        inner.departures = departures;
+    }
+
+    fn leave(&self, inner: &mut Inner, leaving: &BTreeSet<InodeId>, cache: &RecordCache) {
+        if leaving.is_empty() {
+            return;
+        }
+        // It may have records from before.
+        cache.recall(&leaving.iter().copied().collect::<Vec<_>>());
+        inner.recall_requested(leaving);
+        for inode in leaving {
+            for range in self.rules.records_about(self.session, *inode) {
+                inner.remove_range(range);
+            }
+            inner.here.remove(inode);
+            inner.directories.remove(inode);
+            inner.names.remove(inode);
+            inner.truncated.remove(inode);
+            inner.removed.remove(inode);
+        }
+        inner.departures += 1;
+    }
+
+    /// Stops changes here while inodes are given back. `None`: none of them is here.
+    fn close(&self, inodes: &[InodeId]) -> Option<Closing<'_>> {
+        let mut inner = self.inner.lock();
+        inner.recall_requested(inodes);
+        inodes.iter().any(|inode| inner.here.contains(inode)).then(|| {
+            inner.closing += 1;
+            Closing { journal: self }
+        })
+    }
+
+    /// The lease on the session has expired, so others may have used the directories. Everything waits
+    /// until the minister has accepted the last changes. Then all directories are given back.
+    pub fn doubt(&self) {
+        let mut inner = self.inner.lock();
+        if !inner.here.is_empty() {
+            inner.is_doubtful = true;
+            self.due.notify_one();
+        }
+    }
+
+    /// Returns whether this client has nothing for itself and nothing to send.
+    pub fn is_empty(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.here.is_empty() && inner.steps.is_empty()
+    }
+
+    /// Returns the directories that this client has for itself, for a new minister.
+    pub fn directories(&self) -> Vec<InodeId> {
+        self.inner.lock().directories.iter().copied().collect()
+    }
+
+    /// Returns the existing files whose names this client has for itself, in order.
+    pub fn names(&self) -> Vec<InodeId> {
+        self.inner.lock().names.iter().copied().collect()
+    }
+}
+
+/// Directories are being given back.
+struct Closing<'a> {
+    journal: &'a Journal,
+}
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        self.journal.inner.lock().closing -= 1;
+        self.journal.progress.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,149 @@
+//! Adds existing directories to a journal, and files whose names a program changes (decision 0027).
+//!
+//! # Invariants
+//!
+//! A reply counts only for inodes that were not recalled since the request was sent, and only in the same cache. A new
+//! minister or an expired lease on the session begins another cache.
+//!
+//! Of an existing file, the copy has only the attributes. It can be removed and renamed here. Any other use gives it back.
+
+use ministry_namespace::Affected;
+use ministry_types::kv::Step;
+use ministry_types::limits::OWN_ENTRIES_MAX;
+use ministry_types::operations::{Answer, Operation, Query};
+use ministry_types::{InodeId, mutant};
+use ministry_wire::minister::OwnReply;
+use tokio::time::Instant;
+
+use super::{Inner, Journal};
+use crate::cache::record_cache::RecordCache;
+
+/// What to do before a change goes to the minister.
+#[derive(Debug)]
+pub(crate) enum Wanted<'a> {
+    /// Nothing.
+    Nothing,
+    /// Another call is requesting its inodes. Wait for [`Journal::progress`], then try again.
+    Wait,
+    /// Request inodes, then try again.
+    Request(Requested<'a>),
+}
+
+/// A request for inodes that is under way.
+#[derive(Debug)]
+pub(crate) struct Requested<'a> {
+    journal: &'a Journal,
+    cache: u32,
+    pub inodes: Vec<InodeId>,
+    pub entries_max: u32,
+}
+
+impl Journal {
+    /// Returns which inodes to request, so that a change can be made here. `may_request` excludes inodes.
+    pub fn wanted(
+        &self,
+        operation: &Operation,
+        cache: &RecordCache,
+        may_request: impl Fn(InodeId) -> bool,
+    ) -> Wanted<'_> {
+        let is_possible =
+            !matches!(operation, Operation::Rename { mode, .. } if mode.leaves_whiteout());
+        let Some(cache) = cache.ask().0.filter(|_| is_possible) else { return Wanted::Nothing };
+        let mut inner = self.inner.lock();
+        let (inner, now) = (&mut *inner, Instant::now());
+        let names = Affected::names(operation);
+        let directories = inner.missing(names.iter().map(|(directory, _)| *directory));
+        let found: Vec<(u64, InodeId)> = match operation {
+            _ if !directories.is_empty() => Vec::new(),
+            Operation::Create { .. } | Operation::Put { .. } => Vec::new(),
+            _ => names
+                .iter()
+                .filter_map(|(directory, name)| {
+                    self.rules.find(&inner.copy, *directory, name).ok()?
+                })
+                .collect(),
+        };
+        let objects = inner.missing(found.iter().map(|(_, object)| *object));
+        let mut inodes = [directories.as_slice(), &objects].concat();
+        if inodes.iter().any(|inode| inner.requested.contains_key(inode)) {
+            return Wanted::Wait;
+        }
+        if inodes.is_empty() || !inodes.iter().all(|inode| may_request(*inode)) {
+            return Wanted::Nothing;
+        }
+        let due: Vec<_> = directories.iter().map(|one| inner.pacing.is_due(*one, now)).collect();
+        // `None` is the least: the change needs all its directories.
+        let Some(entries_max) = due.into_iter().min().unwrap_or(Some(OWN_ENTRIES_MAX)) else {
+            return Wanted::Nothing;
+        };
+        if let (Operation::Unlink { parent, .. }, [(cookie, _)]) = (operation, found.as_slice()) {
+            // Most programs remove files in the order of the listing.
+            let count = inner.pacing.files_ahead(now);
+            let mut next =
+                self.rules.files_after(&inner.copy, *parent, *cookie, count).unwrap_or_default();
+            next.retain(|file| !inner.requested.contains_key(file) && may_request(*file));
+            inodes = inner.missing(inodes.into_iter().chain(next));
+        }
+        inner.requested.extend(inodes.iter().map(|inode| (*inode, true)));
+        Wanted::Request(Requested { journal: self, cache, inodes, entries_max })
+    }
+
+    /// Records an answer from here. Returns whether to give its directory back, because the program reads many children
+    /// that are neither here nor cached.
+    pub fn is_read(&self, query: &Query, answer: &Answer, cache: &RecordCache) -> bool {
+        let unknown = match (query, answer) {
+            (_, Answer::Entry { inode, attributes: None, .. }) => usize::from(!cache.has(*inode)),
+            (Query::List { attributes: true, .. }, Answer::Listing { entries, .. }) => {
+                let missing = entries.iter().filter(|entry| entry.attributes.is_none());
+                missing.filter(|entry| !cache.has(entry.inode)).count()
+            }
+            _ => 0,
+        };
+        unknown > 0 && self.inner.lock().pacing.missed(query.routing_inode(), unknown)
+    }
+}
+
+impl Inner {
+    /// Returns those inodes that are not here, each one once.
+    fn missing(&self, inodes: impl Iterator<Item = InodeId>) -> Vec<InodeId> {
+        let mut missing: Vec<InodeId> = inodes.filter(|inode| !self.here.contains(inode)).collect();
+        missing.sort_unstable();
+        missing.dedup();
+        missing
+    }
+}
+
+impl Requested<'_> {
+    /// Adds the inodes that the minister has given.
+    pub fn answered(self, reply: OwnReply, cache: &RecordCache) {
+        let mut inner = self.journal.inner.lock();
+        // Checked while this is locked, so that the report to a new minister includes them.
+        if inner.is_doubtful
+            || (cache.number() != self.cache && !mutant!("directory-of-the-last-reign-is-adopted"))
+        {
+            return;
+        }
+        inner.set_clock(reply.time);
+        for own in reply.given {
+            if inner.requested.get(&own.inode) != Some(&true) || !inner.here.insert(own.inode) {
+                continue;
+            }
+            match own.is_directory {
+                true => inner.directories.insert(own.inode),
+                false => inner.names.insert(own.inode),
+            };
+            let records = own.records.into_iter();
+            inner.write(records.map(|(key, value)| Step::Put(key.into(), value.into())).collect());
+        }
+    }
+}
+
+impl Drop for Requested<'_> {
+    fn drop(&mut self) {
+        let mut inner = self.journal.inner.lock();
+        for inode in &self.inodes {
+            inner.requested.remove(inode);
+        }
+        self.journal.progress.notify_waiters();
+    }
+}

@@ -1,0 +1,128 @@
+//! Hands the changes of a journal to the task that sends them, and records the results.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::FutureExt;
+use ministry_transport::trace::Origin;
+use ministry_types::operations::JournalStep;
+use ministry_types::{InodeId, Timestamp};
+
+use super::{GATHER, Inner, Journal, STEPS_AT_ONCE};
+use crate::cache::record_cache::RecordCache;
+
+/// Maximum size of the changes in one request, well below the largest command.
+const BYTES_AT_ONCE: usize = 256 << 10;
+
+/// The steps of one request.
+#[derive(Debug)]
+pub(crate) struct Batch {
+    /// The announcements of staged files, then the oldest changes.
+    pub steps: Vec<JournalStep>,
+    /// Number of the announcements.
+    pub announcements: usize,
+}
+
+impl Journal {
+    /// Waits until there are changes to send, and a moment longer for others.
+    pub async fn due(&self) {
+        loop {
+            let due = self.due.notified();
+            {
+                let inner = self.inner.lock();
+                if inner.is_doubtful || inner.steps.len() >= STEPS_AT_ONCE {
+                    return;
+                }
+                if !inner.steps.is_empty() {
+                    break;
+                }
+            }
+            due.await;
+        }
+        // Either ends the wait.
+        let _ = tokio::time::timeout(GATHER, self.urgent.notified()).await;
+    }
+
+    /// Returns the next steps to send. The caller must send them until it has a reply.
+    pub fn next_batch(&self) -> Batch {
+        let mut inner = self.inner.lock();
+        let Inner { staging, steps: waiting, newest, .. } = &mut *inner;
+        let mut steps = staging.announce(*newest);
+        let announcements = steps.len();
+        let mut bytes = 0;
+        let is_ready = |step: &&JournalStep| {
+            let is_first = bytes == 0;
+            bytes += step.bytes();
+            (is_first || bytes <= BYTES_AT_ONCE) && !staging.holds_back(step)
+        };
+        let changes = waiting.iter().map(|(step, _)| step).take(STEPS_AT_ONCE);
+        steps.extend(changes.take_while(is_ready).cloned());
+        Batch { steps, announcements }
+    }
+
+    /// Returns the call under whose id the next `count` changes are sent, and logs that for the others.
+    pub fn origin(&self, count: usize) -> Origin {
+        let inner = self.inner.lock();
+        let mut origins = inner.steps.iter().take(count).map(|(_, origin)| *origin);
+        let first = origins.find(|origin| origin.id.is_some()).unwrap_or_default();
+        origins.for_each(|origin| origin.continues_as(first));
+        first
+    }
+
+    /// Records that the first changes are in the log.
+    pub fn sent(&self, count: usize, time: Timestamp, cache: &RecordCache) {
+        let mut inner = self.inner.lock();
+        // They may have been lost meanwhile, with the session.
+        let count = count.min(inner.steps.len());
+        inner.steps.drain(..count);
+        inner.ended += count as u64;
+        inner.set_clock(time);
+        if inner.steps.is_empty() {
+            // Nobody waits any more. A remaining signal would send the next change alone.
+            self.urgent.notified().now_or_never();
+        } else {
+            self.due.notify_one();
+        }
+        self.end_doubt(&mut inner, cache);
+        self.progress.notify_waiters();
+    }
+
+    /// Gives everything back after a doubt, if nothing is to be sent.
+    fn end_doubt(&self, inner: &mut Inner, cache: &RecordCache) {
+        if inner.is_doubtful && inner.steps.is_empty() {
+            let all = inner.here.iter().copied().collect();
+            self.leave(inner, &all, cache);
+            inner.is_doubtful = false;
+        }
+    }
+
+    /// As [`Journal::sent`], if there are no changes to send.
+    pub fn nothing_to_send(&self, cache: &RecordCache) {
+        self.end_doubt(&mut self.inner.lock(), cache);
+        self.progress.notify_waiters();
+    }
+
+    /// Drops all changes that were not sent, because the minister does not accept them. Returns how many
+    /// there were, and the inodes that were here. Increments `losses` if there were any, before another call
+    /// can see that nothing is here any more.
+    pub fn lose(&self, cache: &RecordCache, losses: &AtomicU64) -> (usize, Vec<InodeId>) {
+        let mut inner = self.inner.lock();
+        let count = inner.steps.len();
+        losses.fetch_add(u64::from(count > 0), Ordering::AcqRel);
+        inner.steps.clear();
+        inner.staging.clear();
+        inner.ended += count as u64;
+        inner.losses += u64::from(count > 0);
+        let all: BTreeSet<InodeId> = inner.here.iter().copied().collect();
+        self.leave(&mut inner, &all, cache);
+        inner.is_doubtful = false;
+        self.progress.notify_waiters();
+        (count, all.into_iter().collect())
+    }
+
+    /// Nobody sends changes any more.
+    pub fn end(&self) {
+        self.inner.lock().has_ended = true;
+        self.progress.notify_waiters();
+    }
+}

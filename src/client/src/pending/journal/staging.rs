@@ -1,0 +1,274 @@
+//! Keeps the content of new files in the journal, until it goes to storage with that of others (decision 0029).
+//!
+//! [`crate::io::writer`] stages writes here. The task that sends the journal announces the files, writes their content to
+//! storage, and reports the results ([`Journal::stored`]).
+//!
+//! # Invariants
+//!
+//! A staged write is sent without its data only when storage has all content of the file. Later changes wait behind
+//! it, so the log always has a prefix of the changes, with their data.
+//!
+//! Storage gets the content of a file only after the log has its announcement.
+//!
+//! While a file is staged, its content changes by staged writes only.
+//!
+//! # Failure modes
+//!
+//! If storage does not accept the content in time, the writes are sent with their data. Nothing is lost, and the
+//! journal goes on. No file is staged for [`PAUSE`] after that.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ministry_namespace::{Overlay, StagedContent, announcement};
+use ministry_transport::trace::{self, Stage};
+use ministry_types::kv::KvError;
+use ministry_types::limits::STAGED_BYTES_MAX;
+use ministry_types::operations::{JournalStep, Operation, Outcome};
+use ministry_types::{Attributes, Caller, InodeId, Timestamp, TruncateMark, mutant};
+use tokio::time::Instant;
+
+use super::{COPY_BYTES_MAX, Here, Inner, Journal, STEPS_MAX};
+use crate::cache::record_cache::RecordCache;
+
+/// Maximum number of staged files. Further ones wait.
+const FILES_MAX: usize = 256;
+/// How long no file is staged after storage has not accepted one.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// The staged files of a journal.
+#[derive(Debug, Default)]
+pub(super) struct Staging {
+    files: BTreeMap<InodeId, StagedFile>,
+    paused_until: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct StagedFile {
+    /// Bytes of its staged writes, which may overlap.
+    bytes: usize,
+    is_announced: bool,
+    /// It was written to since its content was last taken for storage.
+    has_changed: bool,
+    /// Its content has to go to storage a second time. It accepts no further writes, so that the journal can go on.
+    is_final: bool,
+}
+
+/// The content of a staged file, on its way to storage.
+#[derive(Debug, Clone)]
+pub(crate) struct Upload {
+    pub inode: InodeId,
+    pub mark: TruncateMark,
+    pub data: Bytes,
+}
+
+impl Staging {
+    /// Returns whether a write to this file must wait.
+    fn is_full(&self, inode: InodeId) -> bool {
+        let bytes: usize = self.files.values().map(|file| file.bytes).sum();
+        bytes >= STAGED_BYTES_MAX
+            || (self.files.len() >= FILES_MAX && !self.files.contains_key(&inode))
+    }
+
+    /// Returns whether a step cannot be sent yet.
+    pub fn holds_back(&self, step: &JournalStep) -> bool {
+        matches!(&step.operation, Operation::WriteStaged { inode, .. } if self.files.contains_key(inode))
+    }
+
+    /// Returns whether an operation must wait until its file is not staged any more.
+    pub fn delays(&self, operation: &Operation) -> bool {
+        let keeps_content = match operation {
+            Operation::SetAttributes { set, .. } => {
+                set.size.is_none() || mutant!("staged-file-is-truncated")
+            }
+            Operation::SetXattr { .. } | Operation::RemoveXattr { .. } => true,
+            _ => false,
+        };
+        !keeps_content && self.files.contains_key(&operation.routing_inode())
+    }
+
+    /// Returns the steps that announce the new files. They count as sent.
+    pub fn announce(&mut self, time: Timestamp) -> Vec<JournalStep> {
+        let new = self.files.iter_mut().filter(|(_, file)| !file.is_announced);
+        let announce = |(inode, file): (&InodeId, &mut StagedFile)| {
+            file.is_announced = true;
+            announcement(*inode, time)
+        };
+        new.map(announce).collect()
+    }
+
+    /// Forgets all files, because their steps are lost.
+    pub fn clear(&mut self) {
+        self.files.clear();
+    }
+}
+
+impl Journal {
+    /// Writes to a new file that outgrows its inode, at the end without an offset. The caller guarantees that nobody
+    /// has synced the file. Returns [`Here::Done`], [`Here::Wait`], or [`Here::Elsewhere`] for an ordinary write.
+    pub fn stage(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        offset: Option<u64>,
+        data: &Bytes,
+    ) -> Here<Attributes> {
+        let mut inner = self.inner.lock();
+        if !inner.owns(inode) || inner.closing > 0 || inner.bytes >= COPY_BYTES_MAX {
+            return Here::Elsewhere;
+        }
+        self.stage_in(&mut inner, caller, inode, offset, data).unwrap_or_else(|error| {
+            tracing::error!(%inode, %error, "a write cannot be staged");
+            Here::Elsewhere
+        })
+    }
+
+    fn stage_in(
+        &self,
+        inner: &mut Inner,
+        caller: &Caller,
+        inode: InodeId,
+        offset: Option<u64>,
+        data: &Bytes,
+    ) -> Result<Here<Attributes>, KvError> {
+        let is_paused = inner.staging.paused_until.is_some_and(|until| Instant::now() < until);
+        let is_possible = match inner.staging.files.get(&inode) {
+            Some(file) => !file.is_final,
+            None => !is_paused && self.rules.may_stage(&inner.copy, inode)?,
+        };
+        if !is_possible {
+            return Ok(Here::Elsewhere);
+        }
+        if inner.staging.is_full(inode) || inner.steps.len() >= STEPS_MAX {
+            self.urgent.notify_one();
+            return Ok(Here::Wait);
+        }
+        let offset = match offset {
+            Some(offset) => offset,
+            None => self.rules.attributes(&inner.copy, inode)?.map_or(0, |of| of.size),
+        };
+        let operation = Operation::WriteStaged { inode, offset, data: data.clone() };
+        let Ok(Outcome::Written { attributes, .. }) = self.rehearse(inner, caller, &operation)?
+        else {
+            return Ok(Here::Elsewhere);
+        };
+        let file = inner.staging.files.entry(inode).or_default();
+        file.bytes += data.len();
+        file.has_changed = true;
+        Ok(Here::Done(attributes))
+    }
+
+    /// Waits until a file is not staged any more. Returns whether it was.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn unstage(&self, inode: InodeId) -> bool {
+        let mut was_staged = false;
+        loop {
+            let progress = self.progress.notified();
+            tokio::pin!(progress);
+            progress.as_mut().enable();
+            {
+                let inner = self.inner.lock();
+                if inner.has_ended || !inner.staging.files.contains_key(&inode) {
+                    return was_staged;
+                }
+            }
+            was_staged = true;
+            let _waiting = trace::waiting(Stage::WriteBehind);
+            self.urgent.notify_one();
+            progress.await;
+        }
+    }
+
+    /// Returns the content of the announced files, if no change can be sent before. The caller must report the results
+    /// to [`Journal::stored`].
+    pub fn uploads(&self) -> Vec<Upload> {
+        let mut inner = self.inner.lock();
+        let Inner { staging, copy, steps, .. } = &mut *inner;
+        let mut uploads = Vec::new();
+        if !steps.front().is_some_and(|(step, _)| staging.holds_back(step)) {
+            return uploads;
+        }
+        staging.files.retain(|&inode, file| {
+            if !file.is_announced {
+                return true;
+            }
+            file.has_changed = false;
+            match self.rules.staged_content(copy, inode) {
+                Ok(StagedContent { mark, data }) => {
+                    uploads.push(Upload { inode, mark, data: data.into() });
+                    true
+                }
+                Err(error) => {
+                    tracing::error!(%inode, %error, "staged content cannot be read");
+                    false
+                }
+            }
+        });
+        uploads
+    }
+
+    /// Records which content storage has now. If `has_failed`, all other staged files are sent with their data.
+    pub fn stored(&self, stored: &[Upload], has_failed: bool, cache: &RecordCache) {
+        let mut inner = self.inner.lock();
+        let inner = &mut *inner;
+        let mut complete = BTreeSet::new();
+        for upload in stored {
+            match inner.staging.files.get_mut(&upload.inode) {
+                Some(file) if file.has_changed && !mutant!("changed-upload-counts-as-stored") => {
+                    file.is_final = true
+                }
+                Some(_) => {
+                    inner.staging.files.remove(&upload.inode);
+                    match self.mark_stored(inner, upload, cache) {
+                        Ok(()) => drop(complete.insert(upload.inode)),
+                        Err(error) => tracing::error!(%error, "a staged file stays inline"),
+                    }
+                }
+                // Its steps are lost.
+                None => {}
+            }
+        }
+        for (step, _) in &mut inner.steps {
+            if let Operation::WriteStaged { inode, offset, ref data } = step.operation
+                && complete.contains(&inode)
+            {
+                let length = data.len() as u64;
+                step.operation = Operation::WriteStored { inode, offset, length };
+            }
+        }
+        count("storage", complete.len());
+        if has_failed {
+            count("log", inner.staging.files.len());
+            inner.staging.files.clear();
+            inner.staging.paused_until = Some(Instant::now() + PAUSE);
+        }
+        self.progress.notify_waiters();
+    }
+
+    /// Moves the content of a file from the copy to the cache of data.
+    fn mark_stored(
+        &self,
+        inner: &mut Inner,
+        Upload { inode, mark, data }: &Upload,
+        cache: &RecordCache,
+    ) -> Result<(), KvError> {
+        let mut copy = Overlay::new(&inner.copy);
+        self.rules.mark_stored(&mut copy, *inode)?;
+        let changes = copy.into_batch().steps;
+        inner.write(changes);
+        // While the journal is locked, so that no later write comes first.
+        if inner.owns(*inode) {
+            cache.data().allow(*inode);
+            cache.data().begin_change(*inode, 0..data.len() as u64).written(mark.sequence, 0, data);
+        }
+        Ok(())
+    }
+}
+
+fn count(to: &'static str, files: usize) {
+    metrics::counter!("ministry_client_staged_files_total", "to" => to).increment(files as u64);
+}

@@ -1,0 +1,33 @@
+//! Changes that have returned to programs and are not durable yet, and the rights to make them.
+//!
+//! Nothing here sends a message. A journal and write rights belong to one session and end with it.
+//! [`Pending`] has the rest.
+
+pub mod journal;
+pub(crate) mod losses;
+pub(crate) mod unlogged;
+pub(crate) mod write_behind;
+pub(crate) mod write_rights;
+
+use std::sync::Arc;
+
+use self::losses::JournalLosses;
+use self::unlogged::UnloggedWrites;
+use self::write_behind::WriteBehind;
+use crate::cache::Caching;
+
+/// The pending changes that outlive a session.
+pub(crate) struct Pending {
+    /// Written data that storage does not have yet.
+    pub behind: Arc<WriteBehind>,
+    /// Writes that ministers have not logged yet.
+    pub unlogged: UnloggedWrites,
+    pub losses: JournalLosses,
+}
+
+impl Pending {
+    pub fn new(caching: Caching) -> Pending {
+        let behind = Arc::new(WriteBehind::new(caching == Caching::Full));
+        Pending { behind, unlogged: UnloggedWrites::default(), losses: JournalLosses::default() }
+    }
+}

@@ -1,0 +1,476 @@
+//! Keeps written data of files in chunks, and writes it to storage a moment later, many writes at a time.
+//!
+//! A program that writes a few kilobytes at a time would otherwise wait for storage and for the minister
+//! each time. [`crate::io::writer`] puts writes here if this client has the file for itself
+//! ([`crate::pending::write_rights`]). Its flusher writes them. This follows the
+//! write-back caching of CephFS and of Lustre.
+//!
+//! # Invariants
+//!
+//! No call on any mount sees the file without the kept data. The minister asks this client before it
+//! answers others about the file, and [`crate::sessions`] then writes the data ([`WriteBehind::kept_of`]).
+//! This client's own calls write it first too ([`WriteBehind::settle`]), except for reads of other bytes
+//! ([`WriteBehind::before_read`]). Calls that change the file in another way also keep new data out until they
+//! end ([`WriteBehind::pause`]).
+//!
+//! `fsync` and `close` return when the data is at storage. `syncing` has the rules for `fsync`.
+//!
+//! # Failure modes
+//!
+//! If this client dies, the data of open files that was kept for less than [`DELAY`] is lost. If storage
+//! rejects the data, the next `fsync` or `close` of each open file reports that. This does not happen because
+//! disks are full: no data is kept if the cluster has little room. If the client was out of
+//! contact and another one has changed the file meanwhile, the data is lost, and reported in the same way.
+
+mod extents;
+mod syncing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use ministry_transport::trace::{self, Origin, Stage};
+use ministry_types::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX};
+use ministry_types::{Attributes, FsError, InodeId, Timestamp};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+use tokio::time::Instant;
+
+use self::extents::Extents;
+use self::syncing::SyncState;
+use crate::files::open_files::FileHandle;
+use crate::files::term::{AloneSince, Term};
+
+pub(crate) use self::syncing::Unsynced;
+
+/// How long data waits for more.
+const DELAY: Duration = Duration::from_millis(20);
+/// Data of this size is written at once.
+const ENOUGH_BYTES: usize = 1 << 20;
+/// The same for data in this many places.
+const ENOUGH_PARTS: usize = 256;
+/// Maximum number of places in one file with data that waits.
+const PARTS_PER_FILE_MAX: usize = 1024;
+/// Files without new data for this long are forgotten.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+
+/// The kept data of one client.
+#[derive(Debug, Default)]
+pub(crate) struct WriteBehind {
+    is_on: bool,
+    inner: Mutex<Inner>,
+    /// Wakes the task that writes.
+    due: Notify,
+    /// Signals that data was written.
+    progress: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    files: BTreeMap<InodeId, Kept>,
+    /// Number of calls that keep new data out, for each file.
+    pauses: BTreeMap<InodeId, u32>,
+    /// Number of the newest write.
+    newest: u64,
+    /// Size of all data, also of what is being written.
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Kept {
+    /// Since when the client has had the file for itself.
+    alone: AloneSince,
+    /// The newest term in which it has.
+    term: Term,
+    /// Size of the file with the data.
+    size: u64,
+    /// Size of the file without the data.
+    written_size: u64,
+    /// The newest ctime that the client knows. Another one means that others have changed the file.
+    ctime: Timestamp,
+    data: Extents,
+    /// Through which the newest data was written.
+    handle: Option<FileHandle>,
+    /// The call that wrote the oldest data.
+    origin: Origin,
+    /// When the oldest data came.
+    since: Instant,
+    used: Instant,
+    /// Numbers of the newest write here and at storage.
+    newest: u64,
+    written: u64,
+    /// Size of the data that is being written.
+    sending: usize,
+    /// Its places.
+    sending_places: Vec<Range<u64>>,
+    /// A read has not waited for the data.
+    was_passed: bool,
+    /// Somebody waits for the data.
+    is_urgent: bool,
+    /// Storage has rejected data. Further writes wait for its answer.
+    has_failed: bool,
+    sync: SyncState,
+}
+
+impl Kept {
+    /// Returns whether the data changes the result of a read of these bytes.
+    fn affects(&self, bytes: &Range<u64>) -> bool {
+        let overlaps = |place: &Range<u64>| place.start < bytes.end && bytes.start < place.end;
+        bytes.end > self.written_size
+            || self.data.overlaps(bytes)
+            || self.sending_places.iter().any(overlaps)
+    }
+}
+
+/// What became of a write.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Keeping {
+    /// It is kept.
+    Done,
+    /// There is too much data. Try again after some was written.
+    Full,
+    /// It must be written now.
+    No,
+}
+
+/// Data that is being written.
+#[derive(Debug)]
+pub(crate) struct Sending {
+    pub handle: FileHandle,
+    pub origin: Origin,
+    pub term: Term,
+    pub ctime: Timestamp,
+    pub data: Vec<(u64, Bytes)>,
+    pub bytes: usize,
+    newest: u64,
+    /// An `fsync` waits for it.
+    pub is_for_sync: bool,
+}
+
+/// The result of writing kept data.
+#[derive(Debug)]
+pub(crate) struct Sent {
+    pub attributes: Attributes,
+    /// Storage has synced the chunks of the data.
+    pub is_synced: bool,
+}
+
+/// Keeps new data of a file out until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Pause<'a> {
+    behind: &'a WriteBehind,
+    inode: InodeId,
+}
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        let mut inner = self.behind.inner.lock();
+        let count = inner.pauses.get_mut(&self.inode).expect("this pause is counted");
+        *count -= 1;
+        if *count == 0 {
+            inner.pauses.remove(&self.inode);
+        }
+    }
+}
+
+impl Inner {
+    fn remove(&mut self, inode: InodeId) {
+        if let Some(file) = self.files.remove(&inode) {
+            self.bytes -= file.data.bytes();
+        }
+    }
+}
+
+impl WriteBehind {
+    pub fn new(is_on: bool) -> WriteBehind {
+        WriteBehind { is_on, ..WriteBehind::default() }
+    }
+
+    /// Returns whether the client writes data later at all.
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Allows to keep data of a file, after a write. `alone`: since before that write, the client has had the file for
+    /// itself. `known` returns the newest attributes, if data can be kept with them.
+    pub fn begin(&self, alone: AloneSince, known: impl FnOnce() -> Option<Attributes>) {
+        let mut inner = self.inner.lock();
+        // Read while this is locked: the change of another thread has either ended, or still has its pause.
+        let Some(attributes) = known().filter(|of| !inner.pauses.contains_key(&of.inode)) else {
+            return;
+        };
+        // A number of its own, which identifies the record.
+        inner.newest += 1;
+        let (now, newest) = (Instant::now(), inner.newest);
+        inner.files.entry(attributes.inode).or_insert_with(|| Kept {
+            alone,
+            term: alone.0,
+            size: attributes.size,
+            written_size: attributes.size,
+            ctime: attributes.ctime,
+            data: Extents::default(),
+            handle: None,
+            origin: Origin::default(),
+            since: now,
+            used: now,
+            newest,
+            written: newest,
+            sending: 0,
+            sending_places: Vec::new(),
+            was_passed: false,
+            is_urgent: false,
+            has_failed: false,
+            sync: SyncState::new(&attributes.layout, newest),
+        });
+        // Forgets it when it is idle.
+        self.due.notify_one();
+    }
+
+    /// Keeps a write, at the end of the file without an offset. `alone`: returns since when the client has the file
+    /// for itself, if it does at this moment.
+    pub fn keep(
+        &self,
+        handle: &FileHandle,
+        offset: Option<u64>,
+        data: &[u8],
+        alone: impl Fn() -> Option<AloneSince>,
+    ) -> Keeping {
+        let inode = handle.inode();
+        let mut inner = self.inner.lock();
+        let inner = &mut *inner;
+        if inner.pauses.contains_key(&inode) {
+            return Keeping::No;
+        }
+        let Some(file) = inner.files.get_mut(&inode) else { return Keeping::No };
+        // Checked while this is locked, so that `kept_of` finds the data if others want to use the file.
+        if file.has_failed || alone() != Some(file.alone) {
+            return Keeping::No;
+        }
+        let of_file = file.data.bytes() + file.sending;
+        let is_full =
+            of_file >= UNWRITTEN_BYTES_PER_FILE_MAX || file.data.parts() >= PARTS_PER_FILE_MAX;
+        if is_full || inner.bytes >= UNWRITTEN_BYTES_MAX {
+            return Keeping::Full;
+        }
+        let now = Instant::now();
+        if file.data.bytes() == 0 {
+            (file.since, file.origin, file.was_passed) = (now, trace::current(), false);
+            self.due.notify_one();
+        }
+        trace::current().continues_as(file.origin);
+        let offset = offset.unwrap_or(file.size);
+        inner.bytes += file.data.insert(offset, data);
+        file.size = file.size.max(offset + data.len() as u64);
+        inner.newest += 1;
+        (file.newest, file.used) = (inner.newest, now);
+        file.handle = Some(handle.clone());
+        let is_enough = file.data.bytes() >= ENOUGH_BYTES || file.data.parts() >= ENOUGH_PARTS;
+        if is_enough && file.sending == 0 {
+            self.due.notify_one();
+        }
+        metrics::gauge!("ministry_client_unwritten_bytes").set(inner.bytes as f64);
+        Keeping::Done
+    }
+
+    /// Waits until some data was written, at most for a moment.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn written(&self) {
+        let _waiting = trace::waiting(Stage::WriteBehind);
+        // A notification that was missed costs no more than this time.
+        let _either = tokio::time::timeout(DELAY, self.progress.notified()).await;
+    }
+
+    /// Returns whether there is data of a file that storage does not have.
+    pub fn has(&self, inode: InodeId) -> bool {
+        self.is_on
+            && self.inner.lock().files.get(&inode).is_some_and(|file| file.written < file.newest)
+    }
+
+    /// Returns all such files.
+    pub fn unwritten(&self) -> BTreeSet<InodeId> {
+        if !self.is_on {
+            return BTreeSet::new();
+        }
+        let inner = self.inner.lock();
+        let files = inner.files.iter().filter(|(_, file)| file.written < file.newest);
+        files.map(|(inode, _)| *inode).collect()
+    }
+
+    /// Returns those of them that the client has for itself in a term. Others may have the rest by now.
+    pub fn unwritten_in(&self, term: Term) -> Vec<InodeId> {
+        let inner = self.inner.lock();
+        let is_wanted = |file: &Kept| file.written < file.newest && file.term == term;
+        inner.files.iter().filter(|(_, file)| is_wanted(file)).map(|(inode, _)| *inode).collect()
+    }
+
+    /// Records that the client has got a file for itself again, in a later term.
+    pub fn resume(&self, inode: InodeId, term: Term) {
+        if let Some(file) = self.inner.lock().files.get_mut(&inode) {
+            file.term = term;
+        }
+    }
+
+    /// Writes all present data of a file. Returns when storage has it or has rejected it.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn settle(&self, inode: InodeId) {
+        if let Some(until) = self.hurry(inode, false) {
+            self.until_written(inode, until).await;
+        }
+    }
+
+    /// Waits until storage has the writes to a file up to a number, or has rejected them.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn until_written(&self, inode: InodeId, number: u64) {
+        self.wait_for(inode, |file| file.written >= number).await;
+    }
+
+    /// Makes the data of a file due. Returns the number of its newest write, if storage does not have that.
+    fn hurry(&self, inode: InodeId, is_for_sync: bool) -> Option<u64> {
+        let mut inner = self.is_on.then(|| self.inner.lock())?;
+        let file = inner.files.get_mut(&inode).filter(|file| file.written < file.newest)?;
+        file.is_urgent = true;
+        file.sync.is_wanted |= is_for_sync && file.data.bytes() > 0;
+        self.due.notify_one();
+        Some(file.newest)
+    }
+
+    /// Waits until a condition holds, or the file is forgotten.
+    async fn wait_for(&self, inode: InodeId, condition: impl Fn(&Kept) -> bool) {
+        loop {
+            let progress = self.progress.notified();
+            tokio::pin!(progress);
+            progress.as_mut().enable();
+            if self.inner.lock().files.get(&inode).is_none_or(&condition) {
+                return;
+            }
+            let _waiting = trace::waiting(Stage::WriteBehind);
+            progress.await;
+        }
+    }
+
+    /// Writes the data of a file if a read of these bytes depends on it. Returns whether this is the first read that
+    /// passes kept data: the minister does not know that the file has changed since its access time.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn before_read(&self, inode: InodeId, bytes: &Range<u64>) -> bool {
+        match self.inner.lock().files.get_mut(&inode).filter(|file| file.written < file.newest) {
+            None => return false,
+            Some(file) if !file.affects(bytes) => {
+                return !std::mem::replace(&mut file.was_passed, true);
+            }
+            Some(_) => {}
+        }
+        self.settle(inode).await;
+        false
+    }
+
+    /// Writes all data.
+    pub async fn settle_all(&self) {
+        let inodes: Vec<InodeId> = self.inner.lock().files.keys().copied().collect();
+        join_all(inodes.into_iter().map(|inode| self.settle(inode))).await;
+    }
+
+    /// Writes the data of a file and keeps new data out, because the caller changes the file in another way.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn pause(&self, inode: InodeId) -> Option<Pause<'_>> {
+        if !self.is_on {
+            return None;
+        }
+        *self.inner.lock().pauses.entry(inode).or_default() += 1;
+        let pause = Pause { behind: self, inode };
+        self.settle(inode).await;
+        // Its size may change.
+        self.inner.lock().remove(inode);
+        Some(pause)
+    }
+
+    /// Returns those files of which data is or was kept. If others want to use them, [`WriteBehind::pause`] must end
+    /// before.
+    pub fn kept_of(&self, inodes: &[InodeId]) -> Vec<InodeId> {
+        let inner = self.inner.lock();
+        inodes.iter().copied().filter(|inode| inner.files.contains_key(inode)).collect()
+    }
+
+    /// Completes when [`WriteBehind::next`] may have another result.
+    pub fn due(&self) -> Notified<'_> {
+        self.due.notified()
+    }
+
+    /// Returns the data to write now, and when to look again.
+    pub fn next(&self) -> (Vec<Sending>, Option<Instant>) {
+        let mut inner = self.inner.lock();
+        let now = Instant::now();
+        let (mut due, mut wake) = (Vec::new(), None::<Instant>);
+        let mut later = |at: Instant| wake = Some(wake.map_or(at, |wake| wake.min(at)));
+        inner.files.retain(|_, file| {
+            let bytes = file.data.bytes();
+            if file.sending > 0 {
+                return true;
+            }
+            let Some(handle) = file.handle.clone().filter(|_| bytes > 0) else {
+                later(file.used + IDLE_AFTER);
+                return now < file.used + IDLE_AFTER;
+            };
+            let is_enough = bytes >= ENOUGH_BYTES || file.data.parts() >= ENOUGH_PARTS;
+            if !file.is_urgent && !is_enough && now < file.since + DELAY {
+                later(file.since + DELAY);
+                return true;
+            }
+            (file.sending, file.is_urgent) = (bytes, false);
+            let (term, ctime, newest) = (file.alone.0, file.ctime, file.newest);
+            let data = file.data.take();
+            let places = data.iter().map(|(offset, part)| *offset..offset + part.len() as u64);
+            file.sending_places = places.collect();
+            let (origin, is_for_sync) = (file.origin, std::mem::take(&mut file.sync.is_wanted));
+            due.push(Sending { handle, origin, term, ctime, data, bytes, newest, is_for_sync });
+            true
+        });
+        (due, wake)
+    }
+
+    /// Records that data was written or rejected.
+    pub fn sent(&self, sending: &Sending, result: &Result<Sent, FsError>) {
+        let mut inner = self.inner.lock();
+        inner.bytes -= sending.bytes;
+        if let Some(file) = inner.files.get_mut(&sending.handle.inode()) {
+            file.sending = 0;
+            let is_synced = result.as_ref().is_ok_and(|sent| sent.is_synced);
+            file.sync.written(&file.sending_places, sending.newest, is_synced);
+            file.sending_places.clear();
+            file.written = sending.newest;
+            match result {
+                Ok(Sent { attributes, .. }) => {
+                    (file.ctime, file.written_size) = (attributes.ctime, attributes.size)
+                }
+                Err(_) => file.has_failed = true,
+            }
+            if file.data.bytes() == 0 {
+                file.handle = None;
+            }
+        }
+        metrics::gauge!("ministry_client_unwritten_bytes").set(inner.bytes as f64);
+        drop(inner);
+        self.progress.notify_waiters();
+        self.due.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests;

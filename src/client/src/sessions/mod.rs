@@ -1,0 +1,338 @@
+//! Sessions of this client, one with each ministry that it uses.
+//!
+//! The first call to a ministry opens the session. Each session has one task, its *keeper*. The
+//! keeper renews the session, and reports which removed files are not open here when the minister
+//! asks. The replay slots belong to the session ([`crate::sessions::slots`]).
+//!
+//! # Invariants
+//!
+//! A session id is used for one session only. If a minister no longer knows the session, all its
+//! state is gone. The next call opens a new session with a new id, and the outcome of unfinished
+//! changes stays unknown.
+
+mod by_inode;
+mod journal_sender;
+mod keeper;
+mod recalls;
+mod reclaim;
+pub(crate) mod session;
+pub(crate) mod slots;
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::task::Poll;
+use std::time::Duration;
+
+use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT, SETTLE_INTERVAL};
+use ministry_types::{FsError, MinistryId, mutant};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::session::Session;
+use crate::cache::Caching;
+use crate::cache::data_cache::DataCache;
+use crate::cluster::retry::{Attempt, Backoff, Refused};
+use crate::cluster::routing::Ministries;
+use crate::cluster::session_lease::{LeaseClock, SessionLeases};
+use crate::files::FileTables;
+use crate::files::open_files::OpenTable;
+use crate::pending::Pending;
+use crate::storage::file_data::FileData;
+
+/// All sessions of this client. It carries files and pending changes from one session to the next.
+pub(crate) struct Sessions {
+    this: Weak<Sessions>,
+    /// Cancelled when the client shuts down.
+    closed: CancellationToken,
+    table: Mutex<BTreeMap<MinistryId, Arc<Session>>>,
+    leases: Arc<SessionLeases>,
+    caching: Caching,
+    /// Receives the content of staged files.
+    data: Arc<dyn FileData>,
+    pub ministries: Arc<Ministries>,
+    pub data_cache: Arc<DataCache>,
+    pub files: FileTables,
+    pub pending: Pending,
+}
+
+impl Sessions {
+    pub fn new(
+        ministries: Arc<Ministries>,
+        data: Arc<dyn FileData>,
+        open_files: Arc<OpenTable>,
+        clock: Arc<dyn LeaseClock>,
+        caching: Caching,
+    ) -> Arc<Sessions> {
+        let leases = SessionLeases::new(clock);
+        let files = FileTables::new(open_files, Arc::clone(&leases), caching);
+        Arc::new_cyclic(|this| Sessions {
+            this: this.clone(),
+            closed: CancellationToken::new(),
+            table: Mutex::default(),
+            leases,
+            caching,
+            data,
+            ministries,
+            data_cache: Arc::default(),
+            files,
+            pending: Pending::new(caching),
+        })
+    }
+
+    /// Returns the session with a ministry, if there is one.
+    pub fn find(&self, ministry: MinistryId) -> Option<Arc<Session>> {
+        self.table.lock().get(&ministry).cloned()
+    }
+
+    /// Extends the lease on a session after a renewal that was sent at `sent`.
+    fn renewed(&self, session: &Session, sent: Duration, lives_for: Duration) {
+        if !self.is_reliable(session) {
+            // Others may have changed everything meanwhile.
+            session.cache.begin_anew();
+            session.journal.doubt();
+        }
+        self.leases.renewed(session.id, sent, lives_for);
+    }
+
+    /// Returns whether the minister cannot have ended the session or its leases yet.
+    pub fn is_reliable(&self, session: &Session) -> bool {
+        self.leases.lasts(session.id)
+    }
+
+    /// Returns the sessions for which [`Sessions::is_reliable`] holds.
+    pub fn reliable(&self) -> Vec<Arc<Session>> {
+        self.table.lock().values().filter(|session| self.is_reliable(session)).cloned().collect()
+    }
+
+    /// Does some work while the lease on a session is valid. Checks that before each poll, because the process
+    /// may have been stopped in between. `None`: the lease has expired, and the work was dropped.
+    pub async fn while_reliable<F: Future>(&self, session: &Session, work: F) -> Option<F::Output> {
+        let mut work = pin!(work);
+        let going_on = poll_fn(|context| match self.is_reliable(session) {
+            true => work.as_mut().poll(context).map(Some),
+            false => Poll::Ready(None),
+        });
+        going_on.await
+    }
+
+    /// Returns the session with a ministry, and opens it if necessary. Retries until it succeeds.
+    /// Returns `None` if the ministry no longer exists: the map then shows who owns its inodes.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the next caller continues to open the session.
+    pub async fn get(self: &Arc<Sessions>, ministry: MinistryId) -> Option<Arc<Session>> {
+        let mut backoff = Backoff::new();
+        loop {
+            let session = self.find_or_draw(ministry);
+            let opened = session.opened.get_or_try_init(|| self.open(&session, &mut backoff)).await;
+            match opened {
+                Ok(_) => return Some(session),
+                Err(refused) => {
+                    self.lost(&session);
+                    self.ministries.after_refusal(refused, &mut backoff).await;
+                    if refused != Refused::UnknownSession {
+                        return None;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Handles a refusal: updates the session if necessary, then waits.
+    pub async fn after_refusal(
+        &self,
+        session: &Arc<Session>,
+        refused: Refused,
+        backoff: &mut Backoff,
+    ) {
+        match refused {
+            Refused::UnknownSession => self.lost(session),
+            Refused::ReclaimFirst(reign) => {
+                // If this fails, the next attempt is refused for the same reason.
+                let _told = self.reclaim(session, Some(reign)).await.is_ok();
+            }
+            _ => {}
+        }
+        self.ministries.after_refusal(refused, backoff).await;
+    }
+
+    /// Removes a session that the minister no longer knows.
+    pub fn lost(&self, session: &Arc<Session>) {
+        let mut table = self.table.lock();
+        let current = table.get(&session.ministry);
+        if current.is_some_and(|current| Arc::ptr_eq(current, session)) {
+            // Before another session can allow to use its data.
+            session.cache.end_reign();
+            table.remove(&session.ministry);
+            self.files.locks.session_ended(session.id);
+            self.lose_journal(session, "the session has ended");
+            metrics::counter!("ministry_client_sessions_lost_total").increment(1);
+            tracing::warn!(ministry = %session.ministry, session = %session.id,
+                "the session has ended; a new one will be opened");
+            self.replace_for_open_files(session.ministry);
+        }
+    }
+
+    /// Opens a session in the background if files of a ministry are open. Only a session keeps them after their removal.
+    fn replace_for_open_files(&self, ministry: MinistryId) {
+        let map = self.ministries.maps.newest();
+        let open = self.files.open.reported(|inode| map.ownership.owner(*inode) == Some(ministry));
+        if mutant!("idle-client-stays-without-a-session") {
+            return;
+        }
+        if let Some(sessions) = self.this.upgrade().filter(|_| !open.is_empty()) {
+            // If this fails, the next call on such a file tries again.
+            tokio::spawn(async move {
+                let open = timeout(OPERATION_TIMEOUT, sessions.get(ministry));
+                sessions.closed.run_until_cancelled(open).await;
+            });
+        }
+    }
+
+    /// Drops the changes of a journal that the minister has not logged, and reports them as lost.
+    fn lose_journal(&self, session: &Session, reason: &str) {
+        // Nothing was written to these files.
+        let names = session.journal.names();
+        let lost = self.pending.losses.lose(session.ministry, &session.journal, &session.cache);
+        let Some((count, mut inodes)) = lost else { return };
+        metrics::counter!("ministry_client_journal_lost_total").increment(count as u64);
+        tracing::error!(ministry = %session.ministry, count, reason,
+            "the last changes in own directories of this client are lost");
+        self.files.open.restored(&inodes);
+        inodes.retain(|inode| names.binary_search(inode).is_err());
+        for file in inodes.into_iter().filter_map(|inode| self.files.open.find(inode)) {
+            file.writes_lost(FsError::Damaged);
+        }
+    }
+
+    /// Returns whether this client makes changes that it sends later.
+    pub fn writes_behind(&self) -> bool {
+        self.caching == Caching::Full
+    }
+
+    /// Waits until all writes of this client are logged, at most [`OPERATION_TIMEOUT`].
+    pub async fn settle_all(self: &Arc<Sessions>) {
+        let settle = async {
+            let sessions: Vec<_> = self.table.lock().values().cloned().collect();
+            for session in sessions {
+                session.journal.flush().await;
+            }
+            for ministry in self.pending.unlogged.ministries() {
+                // Under a new session if the old one has ended.
+                while let Some(session) = self.get(ministry).await {
+                    self.refresh(&session).await;
+                    if self.pending.unlogged.is_empty(ministry) {
+                        break;
+                    }
+                    tokio::time::sleep(SETTLE_INTERVAL / 2).await;
+                }
+            }
+        };
+        if timeout(OPERATION_TIMEOUT, settle).await.is_err() {
+            tracing::warn!("shutdown timed out before the ministers had logged all writes");
+        }
+    }
+
+    /// Closes all sessions, so that no server waits for this client.
+    pub async fn close_all(&self) {
+        self.closed.cancel();
+        let sessions = std::mem::take(&mut *self.table.lock());
+        let closing = sessions.into_values().map(|session| async move {
+            let (ministry, id) = (session.ministry, session.id);
+            self.files.locks.session_ended(id);
+            let call = self.ministries.attempt(ministry, |client, context| async move {
+                client.close_session(context, ministry, id).await
+            });
+            match timeout(ATTEMPT_TIMEOUT, call).await {
+                Ok(Attempt::Done(())) => {}
+                // It expires when the minister receives no more keep-alives.
+                _ => tracing::debug!(%ministry, "session not closed; it will expire"),
+            }
+        });
+        futures::future::join_all(closing).await;
+    }
+
+    fn find_or_draw(&self, ministry: MinistryId) -> Arc<Session> {
+        let mut table = self.table.lock();
+        let session = table.entry(ministry).or_insert_with(|| {
+            let id = self.ministries.draw_session_id();
+            Arc::new(Session::new(ministry, id, self.caching, Arc::clone(&self.data_cache)))
+        });
+        Arc::clone(session)
+    }
+
+    async fn open(
+        self: &Arc<Sessions>,
+        session: &Arc<Session>,
+        backoff: &mut Backoff,
+    ) -> Result<[AbortOnDropHandle<()>; 3], Refused> {
+        let (ministry, id) = (session.ministry, session.id);
+        if !self.find(ministry).is_some_and(|present| Arc::ptr_eq(&present, session)) {
+            // It has ended while this caller waited for another one that was opening it.
+            return Err(Refused::UnknownSession);
+        }
+        loop {
+            let sent = self.leases.now();
+            let attempt = self.ministries.attempt(ministry, |client, context| async move {
+                client.open_session(context, ministry, id).await
+            });
+            match attempt.await {
+                Attempt::Done(reply) => {
+                    tracing::debug!(%ministry, session = %id, "session opened");
+                    self.leases.opened(id, sent, reply.lives_for);
+                    let keeper = keeper::Keeper {
+                        ministry,
+                        sessions: Arc::downgrade(self),
+                        session: Arc::downgrade(session),
+                        ministries: Arc::clone(&self.ministries),
+                        open_files: Arc::clone(&self.files.open),
+                        leases: Arc::clone(&self.leases),
+                        behind: Arc::clone(&self.pending.behind),
+                    };
+                    keeper.heard(&reply);
+                    if !self.pending.unlogged.begin_session(ministry, id, reply.reign) {
+                        // Writes of an ended session. The minister may not have received them, and
+                        // must not answer other requests before it has.
+                        self.reclaim_for_certain(session, reply.reign, backoff).await?;
+                    } else {
+                        session.cache.begin_reign(reply.reign);
+                        session.write_rights.begin_reign(reply.reign);
+                    }
+                    let recalls = recalls::receive_recalls(
+                        Arc::downgrade(self),
+                        Arc::downgrade(session),
+                        Arc::clone(&self.pending.behind),
+                        Arc::clone(&self.files.lock_leases),
+                        Arc::clone(&self.ministries),
+                    );
+                    let journal = journal_sender::JournalSender {
+                        sessions: Arc::downgrade(self),
+                        session: Arc::downgrade(session),
+                        journal: Arc::clone(&session.journal),
+                        ministries: Arc::clone(&self.ministries),
+                        data: Arc::clone(&self.data),
+                    };
+                    let (recalls, journal) = (tokio::spawn(recalls), tokio::spawn(journal.run()));
+                    let tasks = [tokio::spawn(keeper.run()), recalls, journal];
+                    return Ok(tasks.map(AbortOnDropHandle::new));
+                }
+                Attempt::NotDone(refused) if self.ministries.is_end(ministry, refused) => {
+                    return Err(refused);
+                }
+                Attempt::NotDone(refused) => {
+                    if let Refused::ReclaimFirst(reign) = refused {
+                        // An earlier minister has opened it, and its reply was lost.
+                        self.reclaim_if_due(session, reign).await;
+                    }
+                    self.ministries.after_refusal(refused, backoff).await;
+                }
+                Attempt::Unknown(doubt) => self.ministries.after_doubt(doubt, backoff).await,
+            }
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The state that ends with one session, and the requests for its rights.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_types::operations::Operation;
+use ministry_types::{InodeId, MinistryId, SessionId};
+use ministry_wire::minister::{OwnRequest, Ownership, ReignId, WriteRightsRequest};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::slots::Slots;
+use crate::cache::Caching;
+use crate::cache::data_cache::DataCache;
+use crate::cache::record_cache::RecordCache;
+use crate::cluster::retry::{Attempt, Backoff, Refused};
+use crate::cluster::routing::Ministries;
+use crate::files::term::Term;
+use crate::pending::journal::{Journal, Wanted};
+use crate::pending::write_rights::{RightsRequest, WriteRights};
+
+/// How long a confirmation waits, so that others can join it.
+pub(super) const CONFIRMATION_DELAY: Duration = Duration::from_millis(50);
+
+/// A session with one ministry.
+#[derive(Debug)]
+pub(crate) struct Session {
+    pub ministry: MinistryId,
+    pub id: SessionId,
+    pub slots: Arc<Slots>,
+    pub cache: RecordCache,
+    /// Changes in this client's own directories.
+    pub journal: Arc<Journal>,
+    /// Files whose data this client may change at storage.
+    pub write_rights: WriteRights,
+    /// The keeper, the task that receives recalls, and the one that sends the journal.
+    pub(super) opened: OnceCell<[AbortOnDropHandle<()>; 3]>,
+    /// Held during a reclaim, so that there is one at a time.
+    pub(super) reclaiming: tokio::sync::Mutex<()>,
+    /// The reign that counts this session as late, and so gives it nothing for itself.
+    pub(super) late_in: Mutex<Option<ReignId>>,
+}
+
+impl Session {
+    /// Creates a session that is not open yet.
+    pub(super) fn new(
+        ministry: MinistryId,
+        id: SessionId,
+        caching: Caching,
+        data_cache: Arc<DataCache>,
+    ) -> Session {
+        Session {
+            ministry,
+            id,
+            slots: Slots::new(),
+            cache: RecordCache::new(ministry, caching != Caching::None, data_cache),
+            journal: Arc::new(Journal::new(ministry, id, caching == Caching::Full)),
+            write_rights: WriteRights::default(),
+            opened: OnceCell::new(),
+            reclaiming: tokio::sync::Mutex::default(),
+            late_in: Mutex::default(),
+        }
+    }
+
+    /// Returns the newest term of this session.
+    pub fn term(&self) -> Term {
+        (self.id, self.write_rights.lapses())
+    }
+
+    /// Returns the value for [`KeepAliveRequest::caught_up`].
+    ///
+    /// [`KeepAliveRequest::caught_up`]: ministry_wire::minister::KeepAliveRequest::caught_up
+    pub(super) fn caught_up(&self) -> Option<ReignId> {
+        let late_in = *self.late_in.lock();
+        late_in.filter(|_| self.journal.is_empty())
+    }
+
+    /// Records that a keep-alive with this result of [`Session::caught_up`] was answered.
+    pub(super) fn told_caught_up(&self, caught_up: Option<ReignId>, answered_by: ReignId) {
+        self.late_in.lock().take_if(|reign| caught_up == Some(*reign) && *reign == answered_by);
+    }
+
+    /// Allows to cache the data of a file, if this client has a lease on it and nobody else changes the data.
+    /// Returns whether it may be cached.
+    pub fn allow_data(&self, inode: InodeId) -> bool {
+        self.journal.allow_data(inode, &self.cache) || self.cache.allow_data(inode)
+    }
+
+    /// Gives inodes back to the minister, with their directories and all files in these. Returns when the
+    /// minister has all changes and knows which of these files are being written. Fails if the session has ended.
+    pub async fn give_back(
+        &self,
+        ministries: &Ministries,
+        inodes: &[InodeId],
+    ) -> Result<(), Refused> {
+        self.journal.give_back(inodes, &self.cache).await;
+        let undeclared = self.write_rights.undeclared();
+        let mut backoff = Backoff::new();
+        while !undeclared.is_empty() {
+            let asked =
+                self.request_write_rights(ministries, undeclared.clone(), false, &mut backoff);
+            match asked.await {
+                Ok(Some(_)) => break,
+                Ok(None) => tokio::time::sleep(CONFIRMATION_DELAY).await,
+                Err(refused) if ministries.is_end(self.ministry, refused) => return Err(refused),
+                // The keeper tells a new minister what it needs.
+                Err(refused) => ministries.after_refusal(refused, &mut backoff).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// Requests existing directories or files for this client, if that lets it make a change itself. Returns whether the
+    /// caller should try that again. `asked`: the inodes that were requested or given back for this change.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe.
+    pub async fn request_own(
+        &self,
+        ministries: &Ministries,
+        operation: &Operation,
+        asked: &mut BTreeSet<InodeId>,
+    ) -> bool {
+        let writing = match operation {
+            // If the minister had to recall such a file, the recall and the request for the right would wait for each other.
+            Operation::Unlink { .. } | Operation::Rename { .. } => self.write_rights.undeclared(),
+            Operation::Create { .. }
+            | Operation::Put { .. }
+            | Operation::RemoveDirectory { .. } => Vec::new(),
+            _ => return false,
+        };
+        let may_request = |inode| !asked.contains(&inode) && !writing.contains(&inode);
+        let requested = match self.journal.wanted(operation, &self.cache, may_request) {
+            Wanted::Nothing => return false,
+            Wanted::Wait => {
+                self.journal.progress().await;
+                return true;
+            }
+            Wanted::Request(requested) => requested,
+        };
+        asked.extend(&requested.inodes);
+        let (ministry, session) = (self.ministry, self.id);
+        let (inodes, entries_max) = (requested.inodes.clone(), requested.entries_max);
+        let request = OwnRequest { ministry, session, inodes, entries_max };
+        let attempt = ministries
+            .attempt(ministry, |client, context| async move { client.own(context, request).await });
+        // Without a reply, the change goes to the minister.
+        if let Attempt::Done(reply) = attempt.await {
+            requested.answered(reply, &self.cache);
+        }
+        true
+    }
+
+    /// Requests the right to change the data of files at storage. Returns when no other client caches it.
+    /// `alone`: the client also wants them for itself. `None`: the request must be repeated.
+    pub async fn request_write_rights(
+        &self,
+        ministries: &Ministries,
+        inodes: Vec<InodeId>,
+        alone: bool,
+        backoff: &mut Backoff,
+    ) -> Result<Option<Ownership>, Refused> {
+        self.ask_for_rights(ministries, self.write_rights.request(inodes), alone, backoff).await
+    }
+
+    /// As [`Session::request_write_rights`], for a request that has begun.
+    pub async fn ask_for_rights(
+        &self,
+        ministries: &Ministries,
+        asked: RightsRequest<'_>,
+        alone: bool,
+        backoff: &mut Backoff,
+    ) -> Result<Option<Ownership>, Refused> {
+        let (ministry, session) = (self.ministry, self.id);
+        let (number, inodes, regions) = (asked.number, asked.inodes.clone(), asked.regions.clone());
+        let request = WriteRightsRequest { ministry, session, number, inodes, alone, regions };
+        let attempt = ministries.attempt(ministry, |client, context| async move {
+            client.write_rights(context, request).await
+        });
+        match attempt.await {
+            Attempt::Done(reply) => Ok(asked.answered(&reply).then_some(reply.ownership)),
+            Attempt::Unknown(doubt) => {
+                ministries.after_doubt(doubt, backoff).await;
+                Ok(None)
+            }
+            Attempt::NotDone(refused) => Err(refused),
+        }
+    }
+}

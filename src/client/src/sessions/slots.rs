@@ -1,0 +1,125 @@
+//! Replay slots, which make a change take effect exactly once.
+//!
+//! A session has a fixed number of slots, and each slot carries one change at a time. A change
+//! takes a free slot and its next sequence number. All retries use the same (slot, sequence), so
+//! the ministry answers a repeated change from memory. Used by [`crate::metadata`].
+//!
+//! Queries are not recorded for replay. Only their number is limited: [`Slots::ask`].
+//!
+//! # Invariants
+//!
+//! A sequence number identifies one change for ever. If a change is abandoned, because of its
+//! deadline or because its caller dropped it, its number stays used. The next change of the slot
+//! has a larger number, and the ministry then refuses late messages of the old change.
+
+use std::sync::Arc;
+
+use ministry_types::limits::{QUESTIONS_PER_SESSION, SLOTS_PER_SESSION};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+
+/// The slots of one session.
+#[derive(Debug)]
+pub(crate) struct Slots {
+    free: Mutex<Vec<Slot>>,
+    permits: Arc<Semaphore>,
+    questions: Semaphore,
+    lock_requests: Semaphore,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Slot {
+    number: u32,
+    last_sequence: u64,
+}
+
+/// A slot that carries one change. It is free again when this is dropped.
+#[derive(Debug)]
+pub(crate) struct TakenSlot {
+    slots: Arc<Slots>,
+    slot: Slot,
+    // Released after the slot, because a permit guarantees a free slot.
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Slots {
+    pub fn new() -> Arc<Slots> {
+        let slot = |number| Slot { number, last_sequence: 0 };
+        Arc::new(Slots {
+            // The lowest number on top, so that a mostly idle client uses few slots.
+            free: Mutex::new((0..SLOTS_PER_SESSION).rev().map(slot).collect()),
+            permits: Arc::new(Semaphore::new(SLOTS_PER_SESSION as usize)),
+            questions: Semaphore::new(QUESTIONS_PER_SESSION),
+            lock_requests: Semaphore::new(SLOTS_PER_SESSION as usize / 2),
+        })
+    }
+
+    /// Waits until another query may start. Cancel-safe.
+    pub async fn ask(&self) -> SemaphorePermit<'_> {
+        self.questions.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Waits until another lock request may take a slot. Such a request can wait for the lease of another client, which
+    /// may in turn wait until this one returns a lease. So they get only half of the slots. Cancel-safe.
+    pub async fn request_lock(&self) -> SemaphorePermit<'_> {
+        self.lock_requests.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Waits for a free slot and takes it for one change. Cancel-safe: a dropped call takes none.
+    pub async fn take(self: &Arc<Slots>) -> TakenSlot {
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
+        let mut slot = self.free.lock().pop().expect("a permit promises a free slot");
+        slot.last_sequence += 1;
+        TakenSlot { slots: Arc::clone(self), slot, _permit: permit }
+    }
+}
+
+impl TakenSlot {
+    pub fn number(&self) -> u32 {
+        self.slot.number
+    }
+
+    /// Begins the next change in the same slot, after the outcome of the last one is known.
+    pub fn next_change(&mut self) {
+        self.slot.last_sequence += 1;
+    }
+
+    /// Returns the number of the change within the slot.
+    pub fn sequence(&self) -> u64 {
+        self.slot.last_sequence
+    }
+}
+
+impl Drop for TakenSlot {
+    fn drop(&mut self) {
+        self.slots.free.lock().push(self.slot);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slot_never_uses_a_sequence_twice_and_is_never_shared() {
+        let slots = Slots::new();
+        let mut taken = Vec::new();
+        for _ in 0..SLOTS_PER_SESSION {
+            taken.push(slots.take().await);
+        }
+        let mut numbers: Vec<_> = taken.iter().map(TakenSlot::number).collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        assert_eq!(numbers.len(), SLOTS_PER_SESSION as usize);
+        assert!(slots.take().now_or_never().is_none(), "every slot is in use");
+
+        let given_up = taken.pop().unwrap();
+        let (number, sequence) = (given_up.number(), given_up.sequence());
+        drop(given_up);
+        let next = slots.take().await;
+        assert_eq!((next.number(), next.sequence()), (number, sequence + 1));
+    }
+}
