@@ -8,10 +8,6 @@ use rand::{Rng, SeedableRng};
 use rustix::fs::{FallocateFlags, OFlags, RenameFlags, XattrFlags};
 
 use crate::call::{Call, Fill, SLOTS, Step, TEAM, Time, User, Whence};
-use crate::{
-    CALLS_NEW, CHOWN_OF_NOTHING_NEW, PROTECTED_HARDLINKS_NEW, UTIMENS_OF_OTHERS_NEW,
-    WRITE_CLEARS_SETUID_NEW,
-};
 
 /// Only a few names, so that calls affect the same files.
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -45,14 +41,10 @@ pub fn sequence(seed: u64, count: usize, mounts: usize) -> Vec<Step> {
     (0..count).map(|_| generator.step()).collect()
 }
 
-/// Returns whether only root may make the call, because of a known gap.
+/// Returns whether only root makes the call. Links by other users are not compared, because their
+/// result depends on `fs.protected_hardlinks`.
 fn for_root_only(call: &Call) -> bool {
-    match call {
-        Call::Link { .. } => !PROTECTED_HARDLINKS_NEW,
-        Call::Utimens { .. } => !UTIMENS_OF_OTHERS_NEW,
-        Call::Write { .. } | Call::Pwrite { .. } => !WRITE_CLEARS_SETUID_NEW,
-        _ => false,
-    }
+    matches!(call, Call::Link { .. })
 }
 
 impl Generator {
@@ -146,7 +138,7 @@ impl Generator {
             80..84 => Call::Fsync { slot, data_only: self.chance(50) },
             84..90 => Call::Fstat { slot },
             90..92 => Call::Fchmod { slot, mode: self.mode() },
-            92..97 if CALLS_NEW => self.range(slot),
+            92..97 => self.range(slot),
             _ => {
                 self.guess.open[slot] = false;
                 Call::Close { slot }
@@ -158,8 +150,8 @@ impl Generator {
         let whence = match self.random.random_range(0..6) {
             0 => Whence::Current,
             1 | 2 => Whence::End,
-            3 if CALLS_NEW => Whence::Data,
-            4 if CALLS_NEW => Whence::Hole,
+            3 => Whence::Data,
+            4 => Whence::Hole,
             _ => Whence::Start,
         };
         let offset = self.offset() as i64;
@@ -254,10 +246,7 @@ impl Generator {
                 let ids = [0, User::First.id(), User::Second.id(), TEAM];
                 let mut id =
                     || self.chance(70).then(|| ids[self.random.random_range(0..ids.len())]);
-                let (uid, mut gid) = (id(), id());
-                if (uid, gid) == (None, None) && !CHOWN_OF_NOTHING_NEW {
-                    gid = Some(0);
-                }
+                let (uid, gid) = (id(), id());
                 Call::Chown { path, uid, gid, follow: self.chance(70) }
             }
             40..58 => {

@@ -3,13 +3,13 @@
 //! Each history is checked twice. As recorded, it must be linearizable. With one answer changed to
 //! an impossible one, the checker must reject it.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, Program, sandbox};
 
+use crate::Seed;
 use crate::append_workers::{self, LARGE, SMALL, Shape, Written};
 use crate::appends;
 use crate::checker::{self, Model, Searched};
@@ -19,7 +19,6 @@ use crate::models::{
     NamesAnswer, NamesCall, Register, RegisterAnswer, RegisterCall,
 };
 use crate::workers::{self, ATTRIBUTES_FIRST, Lie, Recorded, Signs, WORKERS};
-use crate::{APPENDS_LARGE, LOCKS_ACROSS_MOUNTS, PAGES_SHOW_WRITES_EARLY, Seed};
 
 /// Minimum number of calls in a history of a few seconds; fewer prove nothing.
 const CALLS_MIN: usize = 300;
@@ -258,41 +257,6 @@ fn doubled_lock(part: &mut History<LocksCall, LocksAnswer>) -> bool {
     true
 }
 
-/// Removes reads of a value that a pending write through the same mount was about to write, and
-/// returns their number. The kernel copies the bytes into its page cache before it sends the
-/// request, and other programs on that machine see them.
-fn without_early_reads(
-    history: &mut History<(usize, RegisterCall), RegisterAnswer>,
-    mounts: usize,
-) -> usize {
-    let writes: BTreeMap<u64, (usize, u64, u64)> = history
-        .iter()
-        .filter_map(|one| match one.call.1 {
-            RegisterCall::Write(value) => {
-                let ended = if one.answer.is_some() { one.returned } else { u64::MAX };
-                Some((value, (one.worker % mounts, one.called, ended)))
-            }
-            RegisterCall::Read => None,
-        })
-        .collect();
-    let before = history.len();
-    history.retain(|one| {
-        let Some(RegisterAnswer::Value(value)) = one.answer else { return true };
-        let Some((mount, called, ended)) = writes.get(&value) else { return true };
-        let at_once = *called < one.returned && one.called < *ended;
-        !(at_once && *mount == one.worker % mounts)
-    });
-    before - history.len()
-}
-
-fn judge_blocks(mut recorded: Recorded<RegisterCall, RegisterAnswer>, mounts: usize) -> Searched {
-    if PAGES_SHOW_WRITES_EARLY {
-        let early = without_early_reads(&mut recorded.0, mounts);
-        println!("{early} reads of a write through the same mount that had not returned");
-    }
-    judge_registers("blocks", &recorded)
-}
-
 fn judge_names(recorded: &Recorded<NamesCall, NamesAnswer>) -> Searched {
     let searched = judge("names", &Names, recorded);
     must_be_found_out("names", &Names, &recorded.0, revived_name);
@@ -380,16 +344,12 @@ fn blocks_of_two_mounts_are_linearizable() {
     with_mounts("blocks_of_two_mounts_are_linearizable", |seed, mounts| {
         let run = |signs: &Signs| workers::blocks(mounts, seed, signs, Lie::None);
         let recorded = for_seconds(2 * WORKERS, run);
-        calm(judge_blocks(recorded, mounts.len()));
+        calm(judge_registers("blocks", &recorded));
     });
 }
 
 #[test]
 fn locks_of_two_mounts_are_linearizable() {
-    if !LOCKS_ACROSS_MOUNTS {
-        println!("left out: locks do not hold across mounts yet");
-        return;
-    }
     with_mounts("locks_of_two_mounts_are_linearizable", |seed, mounts| {
         let recorded = for_seconds(2 * WORKERS, |signs| workers::locks(mounts, seed, signs));
         calm(judge_locks(&recorded));
@@ -427,10 +387,6 @@ fn appends_of_two_mounts_to_small_files_are_once_whole_and_in_order() {
 
 #[test]
 fn appends_of_two_mounts_to_large_files_are_once_whole_and_in_order() {
-    if !APPENDS_LARGE {
-        println!("left out: appends of two mounts to a file over 4 KiB are not atomic yet");
-        return;
-    }
     append_in_rounds("appends_of_two_mounts_to_large_files_are_once_whole_and_in_order", LARGE);
 }
 
@@ -449,7 +405,7 @@ struct Everything {
     attributes: Recorded<AttributesCall, AttributesAnswer>,
     replaced: Recorded<RegisterCall, RegisterAnswer>,
     blocks: Recorded<RegisterCall, RegisterAnswer>,
-    locks: Option<Recorded<LocksCall, LocksAnswer>>,
+    locks: Recorded<LocksCall, LocksAnswer>,
     appends: Vec<(Shape, Written)>,
 }
 
@@ -459,19 +415,17 @@ fn record_everything(mounts: &[&Path], seed: u64, signs: &[Signs]) -> Everything
         let attributes = scope.spawn(|| workers::attributes(mounts, seed, &signs[1]));
         let replaced = scope.spawn(|| workers::replaced(mounts, seed, &signs[2]));
         let blocks = scope.spawn(|| workers::blocks(mounts, seed, &signs[3], Lie::None));
-        let shape = if APPENDS_LARGE { LARGE } else { SMALL };
         // Practically unlimited, because the appends must continue until the last fault.
-        let shape = Shape { share: if APPENDS_LARGE { 50 << 20 } else { shape.share }, ..shape };
+        let shape = Shape { share: 50 << 20, ..LARGE };
         let append =
             scope.spawn(move || append_workers::append(mounts, shape.name, shape, seed, &signs[4]));
-        let locks =
-            LOCKS_ACROSS_MOUNTS.then(|| scope.spawn(|| workers::locks(mounts, seed, &signs[5])));
+        let locks = scope.spawn(|| workers::locks(mounts, seed, &signs[5]));
         Everything {
             names: names.join().expect("no panic"),
             attributes: attributes.join().expect("no panic"),
             replaced: replaced.join().expect("no panic"),
             blocks: blocks.join().expect("no panic"),
-            locks: locks.map(|locks| locks.join().expect("no panic")),
+            locks: locks.join().expect("no panic"),
             appends: vec![(shape, append.join().expect("no panic"))],
         }
     })
@@ -560,8 +514,8 @@ fn judge_everything(mounts: &[&Path], everything: Everything) {
             scope.spawn(|| judge_names(&names)),
             scope.spawn(|| judge_attributes(&attributes)),
             scope.spawn(|| judge_registers("replaced files", &replaced)),
-            scope.spawn(|| judge_blocks(blocks, mounts.len())),
-            scope.spawn(|| locks.as_ref().map(judge_locks).unwrap_or_default()),
+            scope.spawn(|| judge_registers("blocks", &blocks)),
+            scope.spawn(|| judge_locks(&locks)),
             scope.spawn(|| {
                 for (shape, written) in &appends {
                     judge_appends(mounts, shape.name, written);
@@ -578,13 +532,10 @@ fn judge_everything(mounts: &[&Path], everything: Everything) {
     assert!(calls >= CALLS_MIN, "only {calls} calls");
 }
 
-/// Waits until each worker has made calls since the fault, except writers that have finished.
+/// Waits until each worker has made calls since the fault.
 fn wait_until_all_go_on(signs: &[Signs], before: &[Vec<u64>], killed: Instant) {
     loop {
-        let kinds = if LOCKS_ACROSS_MOUNTS { 6 } else { 5 };
-        let asked = signs.iter().zip(before).take(kinds).enumerate();
-        let mut asked = asked.filter(|(kind, _)| APPENDS_LARGE || *kind != 4);
-        if asked.all(|(_, (signs, before))| signs.go_on(before, CALLS_BEFORE)) {
+        if signs.iter().zip(before).all(|(signs, before)| signs.go_on(before, CALLS_BEFORE)) {
             return;
         }
         assert!(

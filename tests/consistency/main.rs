@@ -24,32 +24,6 @@ mod snapshot;
 mod subject;
 mod workers;
 
-/// Whether to test `fallocate`, `SEEK_DATA`, `SEEK_HOLE` and `copy_file_range`.
-pub const CALLS_NEW: bool = true;
-/// Whether to compare atime. It follows `relatime`, but a comparison of whole trees would have to
-/// track each access that the kernel answers from its cache: followed links and listed directories.
-pub const RELATIME_NEW: bool = false;
-/// Whether links to files of other users are refused as with `fs.protected_hardlinks`. Otherwise
-/// only root creates links.
-pub const PROTECTED_HARDLINKS_NEW: bool = false;
-/// Whether a write by a user other than root clears setuid and setgid even through a handle that
-/// root opened. Otherwise only root writes through handles.
-pub const WRITE_CLEARS_SETUID_NEW: bool = true;
-/// Whether only the owner may call `utimensat` with one time *now* and the other one kept or given.
-/// Otherwise only root sets times.
-pub const UTIMENS_OF_OTHERS_NEW: bool = true;
-/// Whether `chown` without a user or group updates ctime and clears setuid and setgid. Otherwise it
-/// is not called.
-pub const CHOWN_OF_NOTHING_NEW: bool = true;
-
-/// Whether to check appends by two mounts to a file of more than 4 KiB.
-pub const APPENDS_LARGE: bool = true;
-/// Whether to check `fcntl` locks across two mounts.
-pub const LOCKS_ACROSS_MOUNTS: bool = true;
-/// Whether a program may read the data of a pending write through the same mount. This is so if
-/// reads and writes use the kernel's page cache.
-pub const PAGES_SHOW_WRITES_EARLY: bool = false;
-
 /// The source of a test's random choices.
 struct Seed {
     test: &'static str,

@@ -10,7 +10,6 @@ use std::path::Path;
 use rustix::fs::{self, FileType, Stat};
 use rustix::io::Errno;
 
-use crate::RELATIME_NEW;
 use crate::subject;
 
 /// Times before this were set explicitly, because the generator uses no later ones.
@@ -81,10 +80,8 @@ impl Attributes {
             let found = format!("{:?}", self.mtime);
             return Some(("mtime", told(found, format!("{:?}", expected.mtime))));
         }
-        if RELATIME_NEW && by_hand(self.atime) != by_hand(expected.atime) {
-            let found = format!("{:?}", self.atime);
-            return Some(("atime", told(found, format!("{:?}", expected.atime))));
-        }
+        // atime is not compared: that would have to track each access that the kernel answers from
+        // its cache, such as followed links and listed directories.
         None
     }
 }

@@ -14,9 +14,6 @@ use rand::{Rng, SeedableRng};
 
 use crate::healthy;
 
-/// Whether these calls are supported.
-const ALLOCATION: bool = true;
-
 /// Less than a chunk is enough for holes.
 const LENGTH_MAX: usize = 1 << 20;
 
@@ -161,9 +158,6 @@ fn the_model_of_holes_is_that_of_the_local_disk() {
 
 #[test]
 fn zeroing_punching_and_looking_for_holes_equal_a_model() {
-    if !ALLOCATION {
-        return;
-    }
     let mut cluster = Cluster::with_two_mounts();
     for seed in 1..=3 {
         let folders = [cluster.mount(0), cluster.mount(1)];

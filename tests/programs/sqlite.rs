@@ -10,9 +10,6 @@ use ministry_tests::{Cluster, Program, wait};
 
 use crate::{MINUTE, healthy, text};
 
-/// Whether locks work across mounts; otherwise two mounts must not write to one database.
-const LOCKS_BETWEEN_MOUNTS: bool = true;
-
 const WRITERS: usize = 4;
 
 /// Transactions per writer. Each changes two tables, so a partial one is visible.
@@ -135,9 +132,6 @@ fn sqlite_with_a_write_ahead_log_and_several_writers_loses_no_row() {
 
 #[test]
 fn sqlite_with_a_journal_and_writers_on_two_mounts_loses_no_row() {
-    if !LOCKS_BETWEEN_MOUNTS {
-        return;
-    }
     let mut cluster = Cluster::with_two_mounts();
     let databases = [0, 1].map(|mount| cluster.mount(mount).join("data.db"));
     create(&databases[0], "delete");
