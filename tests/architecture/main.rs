@@ -1,13 +1,18 @@
 //! Checks the direction of dependencies between the crates, and rules for the whole source.
 
+mod configuration;
 mod cycles;
 mod limits;
+mod links;
 mod monitoring;
 mod mutants;
+mod shell;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use ministry_tests::pages::assert_current;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests lie below the root").to_owned()
@@ -141,7 +146,7 @@ fn every_metric_in_the_code_is_declared() {
 fn metrics_page() -> String {
     let mut page = String::from(
         "# Metrics\n\nEvery node and, with `--metrics`, every mount shows them at `/metrics` for Prometheus; `/health` \
-         says in JSON\nwhether the process serves. Stable names change only with a note in the changelog.\n\n\
+         says in JSON\nwhether the process serves. Later releases keep these names.\n\n\
          This page is made from `src/telemetry/src/names.rs`; \
          `MINISTRY_UPDATE_DOCS=1 tests/run unit` writes it anew.\n\n\
          | name | kind | unit | labels | stability | meaning |\n|---|---|---|---|---|---|\n",
@@ -162,37 +167,5 @@ fn metrics_page() -> String {
 
 #[test]
 fn the_metrics_page_says_what_the_code_declares() {
-    let path = root().join("docs/reference/metrics.md");
-    if std::env::var_os("MINISTRY_UPDATE_DOCS").is_some() {
-        std::fs::write(&path, metrics_page()).expect("the page can be written");
-    }
-    let page = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(page == metrics_page(), "the page is out of date: set MINISTRY_UPDATE_DOCS=1 once");
-}
-
-#[test]
-fn links_in_the_documentation_lead_somewhere() {
-    let mut pages = vec![root().join("README.md")];
-    let mut folders = vec![root().join("docs")];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).expect("a folder").flatten() {
-            let path = entry.path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "md") {
-                pages.push(path);
-            }
-        }
-    }
-    for page in pages {
-        let text = std::fs::read_to_string(&page).expect("text");
-        for link in text.split("](").skip(1) {
-            let target = link.split([')', '#']).next().unwrap_or_default();
-            if target.is_empty() || target.contains("://") {
-                continue;
-            }
-            let target_path = page.parent().expect("a folder").join(target);
-            assert!(target_path.exists(), "{} links to {target}", page.display());
-        }
-    }
+    assert_current("docs/reference/metrics.md", &metrics_page());
 }

@@ -78,7 +78,7 @@ pub fn healing(sizes: &Sizes) -> Result<()> {
         let mut file = File::create(cluster.mount(0).join(number.to_string()))?;
         file.write_all(&content).and_then(|()| file.sync_all())?;
     }
-    let copy = Program::script("cp -r $from copy && sync -f copy");
+    let copy = Program::script("cp -r $from copy; sync -f copy");
     let copy = copy.dir(&cluster.scratch()).env("from", cluster.data(2).join("chunks"));
     let copied = once(mib, || {
         copy.ok();

@@ -60,8 +60,8 @@ fn lists_are_set_shown_and_enforced() {
         ["user::rw-", "user:1000:rw-", "group::---", "group:2000:r--", "mask::rw-", "other::---"];
     assert_eq!(list(&there.join("f")), whole);
     assert_eq!(mode(&there.join("f")), 0o660);
-    may(&there, USER, &[], "cat f; echo more >> f; test -r f && test -w f && ! test -x f");
-    may(&there, 1002, &[TEAM], "cat f; ! test -w f");
+    may(&there, USER, &[], "cat f; echo more >> f; test -r f; test -w f; fails test -x f");
+    may(&there, 1002, &[TEAM], "cat f; fails test -w f");
     may_not(&there, 1002, &[TEAM], "echo more >> f", DENIED);
     may_not(&there, 1002, &[], "cat f", DENIED);
     // chmod sets the mask, not the group's entry.
@@ -73,7 +73,7 @@ fn lists_are_set_shown_and_enforced() {
     may(&here, OTHER, &[], "setfacl -b f");
     assert_eq!(list(&there.join("f")), ["user::rw-", "group::---", "other::---"]);
     may_not(&there, USER, &[], "cat f", DENIED);
-    may(&there, USER, &[], "! getfattr -m - f | grep -q posix_acl");
+    may(&there, USER, &[], "getfattr -m - f | fails grep posix_acl");
     healthy(&mut cluster);
 }
 
@@ -110,7 +110,7 @@ fn folders_with_lists_are_searched_listed_and_changed_by_them() {
 /// Commands whose output is compared; a failure prints its exit status.
 const COMPARED: &str = r#"
 show() { for at in "$@"; do stat -c '%n %a' "$at"; getfacl -cEpn "$at"; done; }
-try() { "$@" 2>/dev/null && echo "$1: yes" || echo "$1: $?"; }
+try() { if "$@" 2>/dev/null; then echo "$1: yes"; else echo "$1: $?"; fi; }
 umask 077
 mkdir plain shared
 touch plain/f; mkdir plain/d; mkfifo plain/p
@@ -168,7 +168,7 @@ fn attributes_of_all_name_spaces_follow_their_rules_and_limits() {
     may_not(top, USER, &[], "setfattr -n security.a -v 1 f", NOT_PERMITTED);
     may_not(top, USER, &[], "setfattr -n other.a -v 1 f", "Operation not supported");
     Program::script("setfattr -n trusted.a -v t f; setfattr -n security.a -v s f").dir(top).ok();
-    Program::script("! setfattr -h -n user.a -v 1 l; setfattr -h -n trusted.a -v 1 l")
+    Program::script("fails setfattr -h -n user.a -v 1 l; setfattr -h -n trusted.a -v 1 l")
         .dir(top)
         .ok();
     let seen = run(top, USER, &[], "getfattr -m - f").out;
@@ -204,7 +204,7 @@ fn rights_that_a_program_lends_are_lost_with_its_owner_and_its_content() {
     let cluster = Cluster::start();
     let (mount, local) = (cluster.mount(0).join("work"), cluster.scratch().join("work"));
     let lines = r#"
-seen() { stat -c "$1 %a" f; getfattr -n security.capability f >/dev/null 2>&1 && echo capable || true; }
+seen() { stat -c "$1 %a" f; if getfattr -n security.capability f >/dev/null 2>&1; then echo capable; fi; }
 new() { rm -f f; echo content > f; chown 1000:1000 f; chmod 6755 f
   setfattr -n security.capability -v 0x0100000200000000000000000000000000000000 f; }
 new; seen new

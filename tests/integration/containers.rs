@@ -18,7 +18,7 @@ fn an_overlay_has_its_upper_directory_on_a_mount() {
         grep two merged/dir/deep/two
         echo new > merged/dir/new; echo more >> merged/top; chmod 600 merged/dir/one
         rm merged/gone/three; [ -c \"$mnt/upper/gone/three\" ]; rmdir merged/gone
-        rm -r merged/replaced; mkdir merged/replaced; [ -z \"$(ls merged/replaced)\" ]
+        rm -r merged/replaced; mkdir merged/replaced; ls merged/replaced | fails grep .
         mv merged/dir merged/moved; mv merged/moved/deep merged/deep; ln merged/top merged/moved/linked
         listed() { ls \"$1\" | xargs; }
         [ \"$(listed merged)\" = 'deep moved replaced top' ]
@@ -26,15 +26,15 @@ fn an_overlay_has_its_upper_directory_on_a_mount() {
         # All changes are stored on the mount.
         mount -t overlay overlay -o \"$layers\" merged
         [ \"$(listed merged)\" = 'deep moved replaced top' ]
-        [ \"$(listed merged/moved)\" = 'linked new one' ]; [ -z \"$(listed merged/replaced)\" ]
+        [ \"$(listed merged/moved)\" = 'linked new one' ]; ls merged/replaced | fails grep .
         grep two merged/deep/two; grep more merged/moved/linked
         [ \"$(stat -c %a merged/moved/one)\" = 600 ]
-        rm -r merged/*; [ -z \"$(listed merged)\" ]
+        rm -r merged/*; ls merged | fails grep .
         umount merged
         [ \"$(listed lower)\" = 'dir gone replaced top' ]";
     // In its own mount namespace, so that the overlay is always unmounted.
-    Program::new("unshare")
-        .args(["--mount", "bash", "-euo", "pipefail", "-c", story])
+    Program::script(story)
+        .isolated()
         .env("scratch", cluster.scratch())
         .env("mnt", cluster.mount(0))
         .within(MINUTE)

@@ -156,7 +156,7 @@ fn a_folder_that_is_gone_takes_nothing_new() {
     assert_eq!(file.unwrap_err(), rustix::io::Errno::NOENT);
     // A shell whose working directory is removed sees an empty directory, or none.
     std::fs::create_dir(&here).unwrap();
-    let script = "rmdir \"$0\"; ls -a >/dev/null || true; ! touch late";
+    let script = "rmdir \"$0\"; ls -a >/dev/null || true; fails touch late";
     Program::script(script).dir(&here).arg(&there).ok();
     healthy(&mut cluster);
 }

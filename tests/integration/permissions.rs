@@ -71,9 +71,9 @@ fn files_open_only_for_those_whom_their_mode_names() {
     home.may_not("echo x >> secret", DENIED);
     home.may_not("echo x > secret", DENIED);
     home.may_not("truncate -s 0 secret", DENIED);
-    home.may("stat secret && ! test -r secret && ! test -w secret");
+    home.may("stat secret; fails test -r secret; fails test -w secret");
     home.file("readable", 0, 0, 0o644);
-    home.may("cat readable && test -r readable && ! test -w readable && ! test -x readable");
+    home.may("cat readable; test -r readable; fails test -w readable; fails test -x readable");
     home.may_not("echo x >> readable", DENIED);
     home.file("teams", 0, TEAM, 0o660);
     home.may_not("cat teams", DENIED);
@@ -89,7 +89,7 @@ fn files_open_only_for_those_whom_their_mode_names() {
     std::fs::write(home.top.join("program"), "#!/bin/sh\necho ran\n").unwrap();
     home.set("program", 0, 0, 0o644);
     home.may_not("./program", DENIED);
-    Program::script("! ./program").dir(home.top).ok();
+    Program::script("fails ./program").dir(home.top).ok();
     home.set("program", 0, 0, 0o711);
     Program::script("./program").dir(home.top).ok();
     // Root can read every file.

@@ -34,9 +34,8 @@ impl Place {
             down() { \"$scripts/down\" --state \"$state\" \"$@\"; }
             ctl() { \"$bin/ministryctl\" --admin \"$state/admin\" \"$@\"; }\n";
         let top = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests' folder");
-        Program::new("unshare")
-            .args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc"])
-            .args(["bash", "-euo", "pipefail", "-c", &format!("{prelude}{text}")])
+        Program::script(&format!("{prelude}{text}"))
+            .isolated()
             .env("scripts", top.join("deploy/local"))
             .env("bin", cluster::binaries())
             .env("state", self.path("state"))
@@ -57,7 +56,7 @@ fn up_brings_a_cluster_down_stops_it_and_up_brings_the_same_one_back() {
             up | grep 'already running'
             ctl status
             down
-            ! mountpoint -q \"$mount\"
+            fails findmnt \"$mount\"
             down
             echo '-- second time'; up --dashboards
             page() { exec 3<>/dev/tcp/127.0.0.1/$((port + 101)); printf 'GET %s HTTP/1.0\\r\\n\\r\\n' $1 >&3; cat <&3; }
@@ -71,7 +70,7 @@ fn up_brings_a_cluster_down_stops_it_and_up_brings_the_same_one_back() {
             [ \"$sum\" = \"$(sha256sum < \"$mount/data\")\" ]
             down --wipe
             [ ! -e \"$state\" ]
-            ! pgrep -f \"$state\"",
+            fails pgrep -f \"$state\"",
         )
         .ok();
     println!("{out}");

@@ -96,7 +96,7 @@ fn git_collects_and_checks_a_repository_with_history() {
     Program::script(
         "for number in $(seq 0 255); do
             folder=.git/objects/$(printf %02x $number)
-            mkdir -p $folder && touch $folder/tmp_obj_keep
+            mkdir -p $folder; touch $folder/tmp_obj_keep
         done",
     )
     .dir(&clone)

@@ -12,8 +12,8 @@ use crate::{MINUTE, builds, postgres};
 
 /// Each script verifies its own results, and can be repeated.
 const SCRIPTS: [&str; 4] = [
-    r#"rm -rf clone && git clone -q --no-local "$ORIGIN" clone && git -C clone fsck --full"#,
-    "echo 'int main(void) { return 0; }' > hello.c && make -s -B hello && ./hello",
+    r#"rm -rf clone; git clone -q --no-local "$ORIGIN" clone; git -C clone fsck --full"#,
+    "echo 'int main(void) { return 0; }' > hello.c; make -s -B hello; ./hello",
     r#""$FSX" -N 300 fsx"#,
     "fio --name=fio --size=2m --rw=randwrite --bsrange=4k-64k --verify=crc32c --verify_fatal=1",
 ];

@@ -13,6 +13,20 @@ use crate::process::end_with_parent;
 /// Default deadline of a program.
 const DEADLINE: Duration = Duration::from_secs(120);
 
+/// Functions of all scripts. They replace `! COMMAND`, whose result `bash -e` ignores.
+const ASSERTIONS: &str = r#"
+fails() {
+    local status=0; "$@" || status=$?
+    # 127: there is no such command.
+    case $status in 0 | 127) echo "this had to fail, but ended with $status: $*" >&2; exit 1 ;; esac
+}
+fails_with() {
+    local said
+    if said=$(fails "${@:2}" 2>&1) && [[ $said == *"$1"* ]]; then return; fi
+    echo "'${*:2}' had to fail with '$1': $said" >&2; exit 1
+}
+"#;
+
 /// A program to run.
 #[derive(Debug, Clone)]
 pub struct Program {
@@ -47,9 +61,19 @@ impl Program {
         }
     }
 
-    /// Creates a `bash` script that stops at the first error.
+    /// Creates a `bash` script that stops at the first error, also within `$(…)`. It can use
+    /// `fails COMMAND…` and `fails_with MESSAGE COMMAND…`.
     pub fn script(text: &str) -> Program {
-        Program::new("bash").args(["-euo", "pipefail", "-c", text])
+        let shell = Program::new("bash").args(["-euo", "pipefail", "-O", "inherit_errexit", "-c"]);
+        shell.arg(format!("{ASSERTIONS}{text}"))
+    }
+
+    /// Runs the program in new mount and process namespaces, so that its mounts and background
+    /// processes end with it.
+    pub fn isolated(mut self) -> Program {
+        let unshare = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
+        self.words.splice(..0, unshare.map(OsString::from));
+        self
     }
 
     /// Adds an argument.
@@ -159,7 +183,7 @@ impl Program {
     /// Returns the command line.
     pub fn line(&self) -> String {
         let words: Vec<_> = self.words.iter().map(|word| word.to_string_lossy()).collect();
-        words.join(" ")
+        words.join(" ").replace(ASSERTIONS, "")
     }
 }
 

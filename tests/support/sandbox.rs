@@ -46,6 +46,14 @@ pub fn enter_mount_namespace() {
     }
 }
 
+/// Gives the test an empty `/run` and `/var/log`, where mounts and mount(8) keep their files.
+pub fn cover_system_folders() {
+    enter_mount_namespace();
+    for folder in ["/run", "/var/log"] {
+        small_disk(Path::new(folder), 64 << 20);
+    }
+}
+
 /// Returns the mount points with their file system types.
 pub fn mounts() -> Vec<(PathBuf, String)> {
     let table = std::fs::read_to_string("/proc/thread-self/mountinfo").expect("/proc is there");
