@@ -39,6 +39,7 @@ Options for -o (see docs/operations/mount.md):
   ro, rw                  mount read-only or read-write
   allow_other             let other users access the mount (default for root; off: noallow_other)
   noexec, suid, dev       do not run programs; honour setuid bits; allow device nodes
+  allow_suid, allow_dev   suid and dev for mount(8) and /etc/fstab, which drop those two words
   uid=N, gid=N            show every file as owned by this user, of this group
   subdir=/PATH            directory to mount; the same as CLUSTER:/PATH
   noatime, relatime, strictatime, nodiratime, sync, dirsync

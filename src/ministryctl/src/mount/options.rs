@@ -26,7 +26,7 @@ use crate::mount::usage;
 const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev nodev relatime \
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
     timeout= log= log_format= trace slow= metrics= cache= cache_size= \
-    max_background= read_ahead= readdirplus noreaddirplus nonempty remount";
+    max_background= read_ahead= readdirplus noreaddirplus nonempty remount allow_suid allow_dev";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.
 const IGNORED: [&str; 22] = [
@@ -58,6 +58,36 @@ const IGNORED: [&str; 22] = [
 const SHOWN_BY_THE_KERNEL: [&str; 6] =
     ["user_id", "group_id", "rootmode", "fd", "max_read", "blksize"];
 
+/// The options for setuid bits, or those for device nodes. Both are off by default.
+///
+/// mount(8) does not pass `suid` and `dev` to a helper, because they are its own defaults. So each
+/// has a second name that it does pass.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Privilege {
+    /// The last of `suid` and `nosuid`, or of `dev` and `nodev`.
+    flag: Option<bool>,
+    /// `allow_suid` or `allow_dev`.
+    allowed: bool,
+}
+
+impl Privilege {
+    /// Turns it on, as a final `suid` or `dev` does.
+    pub fn grant(&mut self) {
+        self.flag = Some(true);
+    }
+
+    /// `repeats_flags`: this is a remount whose options include the current flags of the mount.
+    fn is_granted(self, repeats_flags: bool) -> bool {
+        if repeats_flags {
+            // `nosuid` is absent only if the mount lacks it, or if the user has given `suid`.
+            self.allowed || self.flag.unwrap_or(true)
+        } else {
+            // mount(8) moves `nosuid` to the front, so it must win in any position.
+            self.flag.unwrap_or(self.allowed)
+        }
+    }
+}
+
 /// The parsed options. An option that was not given is `None` or `false`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
@@ -65,10 +95,10 @@ pub struct Options {
     pub read_only: bool,
     /// `allow_other`, `noallow_other`.
     pub allow_other: Option<bool>,
-    /// `suid`.
-    pub suid: bool,
-    /// `dev`.
-    pub dev: bool,
+    /// `suid`, `nosuid`, `allow_suid`.
+    pub suid: Privilege,
+    /// `dev`, `nodev`, `allow_dev`.
+    pub dev: Privilege,
     /// `noexec`.
     pub no_exec: bool,
     /// `relatime`, `noatime`, `strictatime`.
@@ -178,10 +208,12 @@ impl Options {
             "noallow_other" => self.allow_other = Some(false),
             "exec" => self.no_exec = false,
             "noexec" => self.no_exec = true,
-            "suid" => self.suid = true,
-            "nosuid" => self.suid = false,
-            "dev" => self.dev = true,
-            "nodev" => self.dev = false,
+            "suid" => self.suid.grant(),
+            "nosuid" => self.suid.flag = Some(false),
+            "allow_suid" => self.suid.allowed = true,
+            "dev" => self.dev.grant(),
+            "nodev" => self.dev.flag = Some(false),
+            "allow_dev" => self.dev.allowed = true,
             "relatime" | "atime" => self.atime = Some(AccessTimes::Relative),
             "noatime" => self.atime = Some(AccessTimes::Never),
             "strictatime" => self.atime = Some(AccessTimes::Always),
@@ -247,11 +279,12 @@ impl Options {
     /// Returns the options for the FUSE mount. The caller sets the root, which it must look up.
     pub fn for_mount(&self, place: PathBuf, name: String) -> MountOptions {
         let plain = MountOptions::new(place);
+        let repeats_flags = self.remount && self.shown_by_the_kernel.is_some();
         MountOptions {
             read_only: self.read_only,
             allow_other: self.allow_other.unwrap_or(plain.allow_other),
-            allow_suid: self.suid,
-            allow_devices: self.dev,
+            allow_suid: self.suid.is_granted(repeats_flags),
+            allow_devices: self.dev.is_granted(repeats_flags),
             no_exec: self.no_exec,
             atime: self.atime.unwrap_or(plain.atime),
             no_directory_atime: self.no_directory_atime,
@@ -367,7 +400,7 @@ mod tests {
     fn of_two_that_contradict_the_later_holds() {
         assert!(!parse("ro,rw").read_only);
         assert!(parse("exec,suid,noexec,nosuid").no_exec);
-        assert!(!parse("suid,nosuid").suid);
+        assert!(!parse("suid,nosuid").suid.is_granted(false));
         assert_eq!(parse("noatime,relatime").atime, Some(AccessTimes::Relative));
         assert_eq!(parse("allow_other,noallow_other").allow_other, Some(false));
     }

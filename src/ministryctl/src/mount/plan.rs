@@ -39,8 +39,12 @@ impl Plan {
     pub fn of_arguments(args: &MountArgs, global: &Global) -> Result<Plan, Failure> {
         let mut options = Options::parse(&args.options.join(","), false)?;
         options.read_only |= args.read_only;
-        options.suid |= args.suid;
-        options.dev |= args.dev;
+        if args.suid {
+            options.suid.grant();
+        }
+        if args.dev {
+            options.dev.grant();
+        }
         options.metrics = options.metrics.or(args.metrics);
         options.log = options.log.or_else(|| args.log.clone());
         options.log_format = options.log_format.or(args.log_format);
