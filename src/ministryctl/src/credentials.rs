@@ -38,18 +38,23 @@ impl Credentials {
             Identity::load(folder, role).map_err(|error| explain(folder, role, error))?;
         let (_, until) = identity.validity();
         if until <= now_seconds() {
-            return Err(Failure::text(
-                Kind::Credentials,
-                format!(
-                    "the certificate in {} has expired: join again with a new token \
-                     (`ministryctl invite --{role}`)",
-                    folder.display()
-                ),
-            ));
+            return Err(expired(folder, role));
         }
         let addresses = if instead.is_empty() { read_addresses(folder)? } else { instead.to_vec() };
         Ok(Credentials { folder: folder.to_owned(), identity, addresses })
     }
+}
+
+fn expired(folder: &Path, role: Role) -> Failure {
+    let flag = if role == Role::Operator { "--admin" } else { "--identity" };
+    let text = format!(
+        "the certificate in {} has expired: check the clock of this machine; if it is right, get a \
+         token from an operator with a valid certificate (`ministryctl invite --{role}`) and run \
+         `ministryctl {role} join TOKEN {flag} NEW_FOLDER`; if there is no such operator, or the \
+         nodes have expired too, keep their data folders: `ministryctl rescue` copies the files out",
+        folder.display()
+    );
+    Failure::text(Kind::Credentials, text)
 }
 
 fn explain(folder: &Path, role: Role, error: IdentityFileError) -> Failure {
@@ -98,8 +103,12 @@ pub fn home() -> Option<PathBuf> {
     if let Some(home) = std::env::var_os("HOME").filter(|home| !home.is_empty()) {
         return Some(PathBuf::from(home));
     }
-    let table = fs::read_to_string("/etc/passwd").ok()?;
-    home_in(&table, rustix::process::geteuid().as_raw())
+    home_of(rustix::process::geteuid().as_raw())
+}
+
+/// Returns the home directory of a user from `/etc/passwd`.
+pub fn home_of(user: u32) -> Option<PathBuf> {
+    home_in(&fs::read_to_string("/etc/passwd").ok()?, user)
 }
 
 /// Finds the home directory of a user in lines of `name:password:user:group:comment:home:shell`.

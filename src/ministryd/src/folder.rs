@@ -253,7 +253,10 @@ fn check_validity(identity: &Identity) -> Result<(), Failure> {
     }
     Err(Failure::folder(anyhow!(
         "the certificate of this node has expired: check the clock of this machine; if it is \
-         right, join again as a new node with an empty data folder"
+         right, keep this data folder, because the other nodes may have expired too: \
+         `ministryctl rescue` then copies the files out of their folders; certificates cannot be \
+         renewed, but a cluster that still serves can replace this node by a new one in another \
+         folder (`ministryctl invite --node`)"
     )))
 }
 

@@ -64,7 +64,9 @@ pub enum AuthorityError {
         bytes: usize,
     },
     /// The authority's certificate has expired.
-    #[error("the authority's certificate ended at {ended_at} (seconds since 1970): renew it")]
+    #[error(
+        "the authority's certificate ended at {ended_at} (seconds since 1970): check the clock"
+    )]
     Ended {
         /// End of its validity.
         ended_at: u64,

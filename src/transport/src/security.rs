@@ -299,8 +299,8 @@ fn certificate_reason(error: &CertificateError) -> String {
                 .to_owned()
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "the other end's certificate has expired: check both clocks; if they are right, the \
-             other end must renew its certificate or join again"
+            "the other end's certificate has expired: check both clocks; if they are right, keep \
+             all data folders; `ministryd check` or `ministryctl` on that machine says what to do"
                 .to_owned()
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
@@ -320,9 +320,11 @@ fn alert_reason(alert: AlertDescription) -> String {
              different clusters; check the address, or join its cluster"
                 .to_owned()
         }
+        // TLS has one alert for both ends of the validity.
         AlertDescription::CertificateExpired => {
-            "the other end says that our certificate has expired: check both clocks; if they are \
-             right, renew it or join again"
+            "the other end says that our certificate has expired or is not valid yet: check both \
+             clocks; if they are right, keep all data folders; `ministryd check` or `ministryctl` \
+             on this machine says what to do"
                 .to_owned()
         }
         AlertDescription::BadCertificate | AlertDescription::UnsupportedCertificate => {
