@@ -7,7 +7,7 @@
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::PathBuf;
 
-use ministry_tests::{Cluster, Ended, Program, cluster};
+use ministry_tests::{Cluster, Ended, Program, cluster, sandbox};
 
 use crate::{MINUTE, healthy, text};
 
@@ -40,6 +40,7 @@ struct Place {
 
 impl Place {
     fn new() -> Place {
+        sandbox::cover_system_folders();
         let cluster = Cluster::start();
         let client = cluster.new_client("helper");
         let home = cluster.scratch().join("home");
@@ -54,9 +55,8 @@ impl Place {
 
     fn story(&self, text: &str) -> Program {
         let scratch = self.cluster.scratch();
-        Program::new("unshare")
-            .args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc"])
-            .args(["bash", "-euo", "pipefail", "-c", &format!("{PRELUDE}{text}")])
+        Program::script(&format!("{PRELUDE}{text}"))
+            .isolated()
             .env("bin", cluster::binaries())
             .env("scratch", &scratch)
             .env("mnt", scratch.join("mnt"))
@@ -97,18 +97,18 @@ fn mount_and_umount_work_as_with_any_file_system() {
             shown
             echo one > \"$mnt/file\"; grep one \"$other/file\"
             umount \"$mnt\"
-            ! mountpoint -q \"$mnt\"
+            fails shown
             mount -f -t fuse.ministry home:/ \"$mnt\" -o credentials=\"$client\"
-            ! mountpoint -q \"$mnt\"
+            fails shown
             mount -t fuse.ministry -o \"credentials=$client,name=mine\" home:/ \"$mnt\"
             shown
             umount -l \"$mnt\"
-            ! mountpoint -q \"$mnt\"
+            fails shown
             # A bind mount of a directory or a file is removed, and the original mount stays.
             mkdir \"$other/shown\"; echo in > \"$other/shown/file\"; touch \"$scratch/cover\"
             mount --bind \"$other/shown\" \"$mnt\"; grep in \"$mnt/file\"
             mount --bind \"$other/shown/file\" \"$scratch/cover\"; grep in \"$scratch/cover\"
-            timeout 10 umount \"$mnt\"; ! mountpoint -q \"$mnt\"
+            timeout 10 umount \"$mnt\"; fails shown
             timeout 10 \"$bin/ministryctl\" umount \"$scratch/cover\"
             [ ! -s \"$scratch/cover\" ]; grep in \"$other/shown/file\"",
         )
@@ -138,7 +138,7 @@ fn a_line_of_fstab_mounts_with_all_that_belongs_to_others_in_it() {
             [ \"$(grep -c \" $mnt \" /proc/self/mountinfo)\" = 1 ]
             umount \"$mnt\"
             sed -i 's/nofail/noauto/' \"$tab\"
-            mount -a -T \"$tab\"; ! mountpoint -q \"$mnt\"
+            mount -a -T \"$tab\"; fails shown
             mount -T \"$tab\" \"$mnt\"; umount \"$mnt\"",
         )
         .ok();
@@ -154,7 +154,7 @@ fn a_directory_can_be_the_root_of_a_mount() {
             grep three \"$mnt/file\"; grep three \"$mnt/link\"
             [ \"$(stat -c %i \"$mnt\")\" = \"$(stat -c %i \"$other/a/b\")\" ]
             [ \"$(stat -c %i \"$mnt/c\")\" = \"$(stat -c %i \"$other/a/b/c\")\" ]
-            [ \"$(cd \"$mnt/c/..\" && ls | sort | tr '\\n' ' ')\" = 'c file link ' ]
+            [ \"$(cd \"$mnt/c/..\"; ls | sort | tr '\\n' ' ')\" = 'c file link ' ]
             echo new > \"$mnt/new\"; mv \"$mnt/new\" \"$mnt/c/moved\"; mkdir \"$mnt/d\"; rmdir \"$mnt/d\"
             chmod 700 \"$mnt\"; [ \"$(stat -c %a \"$other/a/b\")\" = 700 ]
             grep new \"$other/a/b/c/moved\"
@@ -162,11 +162,11 @@ fn a_directory_can_be_the_root_of_a_mount() {
             mv \"$other/a/b\" \"$other/elsewhere\"; grep three \"$mnt/file\"
             rm -r \"$other/elsewhere\"
             # A removed directory is empty until no mount has it open.
-            ! mkdir \"$mnt/x\" 2> /dev/null
+            fails mkdir \"$mnt/x\"
             for _ in $(seq 100); do ls \"$mnt\" > /dev/null 2>&1 || break; sleep 0.1; done
-            ! said=$(ls \"$mnt\" 2>&1); echo \"$said\" | grep 'Stale file handle'
-            ! said=$(stat \"$mnt\" 2>&1); echo \"$said\" | grep 'Stale file handle'
-            ! mkdir \"$mnt/x\" 2> /dev/null
+            fails_with 'Stale file handle' ls \"$mnt\"
+            fails_with 'Stale file handle' stat \"$mnt\"
+            fails mkdir \"$mnt/x\"
             umount \"$mnt\"",
         )
         .ok();
@@ -226,26 +226,51 @@ fn flags_are_kept_by_the_kernel_and_changed_by_remount() {
         .story(
             "cp /bin/true \"$other/program\"
             mounted / ro; shown | grep ' ro,'
-            ! said=$(touch \"$mnt/x\" 2>&1); echo \"$said\" | grep 'Read-only file system'
+            fails_with 'Read-only file system' touch \"$mnt/x\"
             mount -o remount,rw \"$mnt\"; touch \"$mnt/x\"; rm \"$mnt/x\"
             mount -o remount,ro \"$mnt\"; shown | grep ' ro,'
-            ! touch \"$mnt/x\" 2>/dev/null
+            fails touch \"$mnt/x\"
             umount \"$mnt\"
             mounted / noexec,noatime,nodiratime,sync,dirsync,noallow_other
             shown | grep noexec | grep noatime | grep nodiratime | grep sync | grep dirsync
-            ! shown | grep allow_other
-            ! said=$(\"$mnt/program\" 2>&1); echo \"$said\" | grep 'Permission denied'
+            shown | fails grep allow_other
+            fails_with 'Permission denied' \"$mnt/program\"
             mount -o remount,exec \"$mnt\"; \"$mnt/program\"
-            ! said=$(as_user ls \"$mnt\" 2>&1); echo \"$said\" | grep 'Permission denied'
+            fails_with 'Permission denied' as_user ls \"$mnt\"
             umount \"$mnt\"
-            mounted / suid,dev,max_background=16,read_ahead=256,readdirplus
-            ! shown | grep -E 'nosuid|nodev'
+            mounted / allow_suid,allow_dev,max_background=16,read_ahead=256,readdirplus
+            shown | fails grep -E 'nosuid|nodev'
             device=$(findmnt -rn -o MAJ:MIN \"$mnt\" | tr -d ' ')
             [ \"$(cat /sys/class/bdi/$device/read_ahead_kb)\" = 256 ]
             ls -l \"$mnt\" | grep program
             umount \"$mnt\"",
         )
         .ok();
+}
+
+#[test]
+fn setuid_bits_and_devices_work_only_on_request() {
+    let story = r#"
+        install -m 4755 /usr/bin/id "$other/id"; mknod "$other/null" c 1 3
+        on() { [ "$(as_user "$mnt/id" -u)" = 0 ]; cat "$mnt/null"; }
+        off() { [ "$(as_user "$mnt/id" -u)" = $uid ]; fails_with denied cat "$mnt/null"; }
+        remount() { mount -T "$scratch/fstab" -o "remount,$1" "$mnt"; }
+        line() { echo "home:/ $mnt fuse.ministry credentials=$client,$1" > "$scratch/fstab"; }
+        touch "$scratch/fstab"
+        mounted /; off
+        remount noatime; off
+        remount suid,dev; on
+        remount relatime; on
+        remount nosuid,nodev; off
+        remount allow_suid,allow_dev; on
+        umount "$mnt"
+        # With a line in fstab, a remount starts from its options.
+        line allow_suid,allow_dev; mount -T "$scratch/fstab" "$mnt"; on
+        remount noatime; on
+        remount nosuid,nodev; off
+        line defaults; remount relatime; off
+        umount "$mnt""#;
+    Place::new().story(story).ok();
 }
 
 #[test]
@@ -272,7 +297,7 @@ fn access_times_move_as_the_options_of_the_mount_say() {
             mount -o remount,strictatime \"$mnt\"; becomes 'moved moved'
             until again; do sleep 0.02; done
             mount -o remount,noexec \"$mnt\"
-            if shown | grep relatime; then exit 1; fi
+            shown | fails grep relatime
             mount -o remount,relatime,nodiratime \"$mnt\"; becomes 'moved kept'
             if again; then exit 1; fi
             mount -o remount,relatime,diratime \"$mnt\"; becomes 'moved moved'
@@ -292,9 +317,9 @@ fn owners_are_shown_as_asked_for_and_judged_as_they_are() {
             "chmod 1777 \"$other\"; echo six > \"$other/roots\"; chmod 600 \"$other/roots\"
             mounted / uid=$uid,gid=77
             for each in roots .; do [ \"$(stat -c %u:%g \"$mnt/$each\")\" = $uid:77 ]; done
-            find \"$mnt\" ! -user $uid | grep . && exit 1
+            find \"$mnt\" ! -user $uid | fails grep .
             # The file is shown as the user's own, but belongs to root.
-            ! said=$(as_user cat \"$mnt/roots\" 2>&1); echo \"$said\" | grep 'Permission denied'
+            fails_with 'Permission denied' as_user cat \"$mnt/roots\"
             as_user touch \"$mnt/new\"
             [ \"$(stat -c %u:%g \"$mnt/new\")\" = $uid:77 ]
             [ \"$(stat -c %u:%g \"$other/new\")\" = $uid:$uid ]
@@ -317,13 +342,13 @@ fn an_ordinary_user_mounts_and_unmounts_by_fusermount3() {
             as_user sh -c 'echo seven > \"$1/file\"' sh \"$mnt\"
             grep seven \"$other/file\"; [ \"$(stat -c %u \"$other/file\")\" = $uid ]
             # Not even root can access the mount of a user.
-            ! ls \"$mnt\" 2>/dev/null
+            fails ls \"$mnt\"
             as_user \"$bin/ministryctl\" umount \"$mnt\"
-            ! mountpoint -q \"$mnt\"
+            fails shown
             as_user \"$bin/ministryctl\" mount client:/ \"$mnt\" -o ro,noexec
             shown | grep '^client:/ fuse.ministry ro,nosuid,nodev,noexec'
             as_user fusermount3 -u \"$mnt\"
-            ! mountpoint -q \"$mnt\"",
+            fails shown",
         )
         .ok();
     // With the option user in fstab, the setuid programs mount and unmount.
@@ -337,7 +362,7 @@ fn an_ordinary_user_mounts_and_unmounts_by_fusermount3() {
             as_user mount \"$mnt\"; shown | grep '^client:/ fuse.ministry rw' | grep noexec
             as_user ls \"$mnt\"
             as_user umount \"$mnt\"
-            ! mountpoint -q \"$mnt\"",
+            fails shown",
         )
         .ok();
     // fusermount3 decides where a user may mount.
@@ -384,31 +409,31 @@ fn a_busy_mount_stays_and_says_who_keeps_it_busy() {
             "mounted /
             mkdir \"$mnt/work\" \"$mnt/inner\"; cp /bin/sleep \"$mnt/program\"; echo x > \"$mnt/open file\"
             busy() {
-                ! said=$(\"$bin/ministryctl\" unmount \"$mnt\" 2>&1) || exit 1
+                said=$(fails \"$bin/ministryctl\" unmount \"$mnt\" 2>&1)
                 echo \"$said\"; mountpoint -q \"$mnt\"
                 [ \"$(echo \"$said\" | wc -l)\" = 1 ]
             }
-            (cd \"$mnt/work\" && exec sleep 100) & first=$!
+            (cd \"$mnt/work\"; exec sleep 100) & first=$!
             sleep 100 3< \"$mnt/open file\" & second=$!
             \"$mnt/program\" 100 & third=$!
             until [ \"$(readlink /proc/$third/exe)\" = \"$mnt/program\" ]; do sleep 0.05; done
             echo \"pids $first $second $third\"
             busy
-            ! umount \"$mnt\" 2>/dev/null
+            fails_with \"sleep (process $first)\" umount \"$mnt\"
             kill $first $second $third; wait || true
             mount -t tmpfs none \"$mnt/inner\"; busy; umount \"$mnt/inner\"
             \"$bin/ministryctl\" unmount \"$mnt\"
-            ! mountpoint -q \"$mnt\"
+            fails shown
             # The mount is detached at once, and the open file can still be used.
             mounted /
             exec 4> \"$mnt/late\"
             \"$bin/ministryctl\" unmount --lazy \"$mnt\"
-            ! mountpoint -q \"$mnt\"
+            fails shown
             echo eight >&4; exec 4>&-
             grep eight \"$other/late\"
             mounted /
             \"$bin/ministryctl\" unmount --force \"$mnt\"
-            ! mountpoint -q \"$mnt\"",
+            fails shown",
         )
         .ok();
     let pids = out.lines().find_map(|line| line.strip_prefix("pids ")).unwrap();
@@ -449,8 +474,44 @@ fn what_was_written_is_there_for_others_when_unmounting_has_ended() {
                 cmp \"$scratch/data\" \"$other/large\"
                 [ \"$(grep -c line \"$other/log\")\" = 50 ]
                 for _ in $(seq 100); do pgrep -f '^/sbin/mount' > /dev/null || break; sleep 0.1; done
-                ! pgrep -f '^/sbin/mount'"
+                fails pgrep -f '^/sbin/mount'"
             ))
             .ok();
+    }
+}
+
+#[test]
+fn umount_waits_for_the_last_writes_however_the_mount_was_made() {
+    let place = Place::new();
+    let ways = [
+        "mounted /",
+        r#"echo "home:/ $mnt fuse.ministry credentials=$client" > tab; mount -T tab "$mnt""#,
+        r#"echo "home:/ $mnt fuse.ministry credentials=$client,_netdev" > tab; mount -a -T tab"#,
+        r#""$bin/ministryctl" mount "$mnt" --identity "$client""#,
+        r#""$bin/ministryctl" mount "$mnt" --identity "$client" --foreground &
+        until shown; do sleep 0.02; done"#,
+        r#"mkdir first; "$bin/ministryctl" mount first --identity "$client"
+        mount --bind first "$mnt"; umount first"#,
+        r#"chmod 1777 "$other"; chown $uid "$mnt"; install -d -o $uid /run/user/$uid
+        as_user XDG_RUNTIME_DIR=/run/user/$uid "$bin/ministryctl" mount "$mnt"; writer=as_user"#,
+    ];
+    for (round, way) in ways.iter().enumerate() {
+        // One long backlog is enough, because the lock also shows whether `umount` has waited.
+        let files = if round == 0 { 300 } else { 30 };
+        let story = format!(
+            r#"mount -t tmpfs none /run; cd "$scratch"; writer=env
+            head -c $(({files} * 20000)) /dev/urandom > data
+            {way}
+            server=$(pgrep -x ministryctl)
+            $writer mkdir "$mnt/{round}"; $writer split -b 20000 - "$mnt/{round}/" < data
+            umount "$mnt"
+            # As the end of a container does. The process may have ended already.
+            kill -9 $server || true
+            cat "$other/{round}"/* | cmp - data
+            # Only a process that has finished removes its lock.
+            find /run -name 'mount-*' | fails grep .
+            fails grep -rF "$mnt" /run"#
+        );
+        place.story(&story).ok();
     }
 }

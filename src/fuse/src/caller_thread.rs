@@ -57,6 +57,12 @@ pub(crate) fn is_not_truncating(thread: u32) -> bool {
     call_number(thread).is_some_and(|number| !CALLS.contains(&number))
 }
 
+/// Returns whether a thread is known to belong to umount(8).
+pub(crate) fn is_umount(thread: u32) -> bool {
+    // `/proc` is served from memory: this does not block.
+    std::fs::read(format!("/proc/{thread}/comm")).is_ok_and(|name| name == b"umount\n")
+}
+
 fn call_number(thread: u32) -> Option<libc::c_long> {
     system_call(thread)?.split(' ').next()?.parse().ok()
 }

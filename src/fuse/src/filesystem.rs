@@ -30,6 +30,7 @@ use ministry_types::operations::{Entry, RenameMode};
 use ministry_types::{Caller, FileKind, FsError, InodeId, limits};
 
 use crate::adapter::{Adapter, WriteRequest};
+use crate::caller_thread;
 use crate::capabilities;
 use crate::convert::{self, SetFields, XattrReply};
 use crate::directory::{COOKIE_DOT, COOKIE_DOT_DOT, fill};
@@ -496,6 +497,13 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
+        // umount(8) asks only for the type. The answer would be `fuse`, and it would skip
+        // `umount.fuse.ministry`, which waits for the last writes. After an error it takes the full
+        // type from the mount table. An entry in libmount's `utab` has the same effect, but would
+        // outlive a killed mount and miss bind mounts.
+        if caller_thread::is_umount(req.pid()) {
+            return reply.error(Errno::ENOSYS);
+        }
         let call = self.call("statfs", req, ino);
         let work = |adapter: Arc<Adapter>| async move { Ok(adapter.client.statfs().await?) };
         self.serve(call, reply, work, |reply, usage| {

@@ -10,6 +10,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use ministry_types::operations::AccessTimes;
@@ -58,6 +59,11 @@ impl MountEntry {
         self.options.split(',').any(|option| option == flag)
     }
 
+    /// Returns the user who made this FUSE mount.
+    pub fn owner(&self) -> Option<u32> {
+        self.options.split(',').find_map(|option| option.strip_prefix("user_id=")?.parse().ok())
+    }
+
     /// Returns when reads update access times, apart from `ro` and `nodiratime`. The table has no
     /// word for `strictatime`.
     pub fn access_times(&self) -> AccessTimes {
@@ -84,11 +90,11 @@ pub fn find(mount_point: &Path) -> io::Result<Option<MountEntry>> {
     Ok(read()?.into_iter().rfind(|entry| entry.mount_point == mount_point))
 }
 
-/// Returns whether a file system is still mounted in any mount namespace, including bind mounts.
-/// `device` is its `major:minor`.
-pub fn is_mounted_anywhere(device: &str) -> bool {
+/// Identifies the file system that has the device `major:minor` now; a later one with the same
+/// device has another id. `None`: it is not mounted in any mount namespace, even by a bind mount.
+pub fn instance_id(device: &str) -> Option<u64> {
     // The kernel keeps this entry as long as the file system exists.
-    Path::new("/sys/class/bdi").join(device).exists()
+    Path::new("/sys/class/bdi").join(device).metadata().ok().map(|entry| entry.ino())
 }
 
 fn parse(table: &[u8]) -> Vec<MountEntry> {

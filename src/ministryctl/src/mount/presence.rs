@@ -7,14 +7,14 @@
 //! If the lock folder is not usable, the mount works without the lock and `umount` does not wait.
 
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
 use tokio::time::{Instant, sleep};
 
-use crate::credentials::home;
+use crate::credentials::{home, home_of};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct Presence {
     path: PathBuf,
-    _locked: File,
+    locked: File,
 }
 
 /// Returns the folder for lock files. Where possible, it is one that is emptied at boot.
@@ -38,13 +38,28 @@ fn folder() -> Option<PathBuf> {
 
 /// Returns the path of the lock file of the mount with this device number.
 pub fn path_of(device: &str) -> Option<PathBuf> {
-    folder().map(|folder| folder.join(format!("mount-{device}")))
+    folder().map(|folder| lock_in(&folder, device))
+}
+
+fn lock_in(folder: &Path, device: &str) -> PathBuf {
+    folder.join(format!("mount-{device}"))
+}
+
+/// Returns the usual results of [`folder`] for an ordinary user, whose environment is not known.
+fn folders_of(user: u32) -> impl Iterator<Item = PathBuf> {
+    let state = home_of(user).map(|home| home.join(".local/state/ministry"));
+    state.into_iter().chain([format!("/run/user/{user}/ministry").into()])
 }
 
 impl Presence {
     /// Creates and locks the lock file of the mount with this device number.
     pub fn announce(device: &str) -> Option<Presence> {
-        let path = path_of(device)?;
+        Presence::at(path_of(device)?)
+    }
+
+    fn at(path: PathBuf) -> Option<Presence> {
+        // The previous mount with this number may hold its lock until its sessions are closed.
+        let _ = std::fs::remove_file(&path);
         let taken = path
             .parent()
             .map_or(Ok(()), |folder| {
@@ -56,7 +71,7 @@ impl Presence {
                 Ok(file)
             });
         match taken {
-            Ok(locked) => Some(Presence { path, _locked: locked }),
+            Ok(locked) => Some(Presence { path, locked }),
             Err(error) => {
                 tracing::warn!(%error, path = %path.display(), "cannot take the mount's lock");
                 None
@@ -67,26 +82,38 @@ impl Presence {
 
 impl Drop for Presence {
     fn drop(&mut self) {
-        // A waiting `umount` has the file open and sees the lock released.
-        let _ = std::fs::remove_file(&self.path);
+        // Without a link, the path belongs to the next mount with this number.
+        if self.locked.metadata().is_ok_and(|file| file.nlink() > 0) {
+            // A waiting `umount` has the file open and sees the lock released.
+            let _ = std::fs::remove_file(&self.path);
+        }
     }
 }
 
 /// Waits for the process of a mount to exit.
 #[derive(Debug)]
-pub struct Watch(Option<File>);
+pub struct Watch(Vec<File>);
 
 impl Watch {
     /// Opens the lock file. Call it before unmounting: the device number can be reused later.
-    pub fn begin(device: &str) -> Watch {
-        Watch(path_of(device).and_then(|path| File::open(path).ok()))
+    /// `owner` made the mount, and may be another user than the one who unmounts.
+    pub fn begin(device: &str, owner: Option<u32>) -> Watch {
+        let others = owner.filter(|user| *user != 0).into_iter().flat_map(folders_of);
+        Watch::at(others.chain(folder()).map(|folder| lock_in(&folder, device)))
+    }
+
+    fn at(paths: impl IntoIterator<Item = PathBuf>) -> Watch {
+        let mut options = OpenOptions::new();
+        // Another user may have put a link or a named pipe there.
+        options.read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+        Watch(paths.into_iter().filter_map(|path| options.open(path).ok()).collect())
     }
 
     /// Waits until the process that served the mount has exited. Returns `false` on timeout.
     pub async fn ended(self, timeout: Duration) -> bool {
-        let Some(file) = self.0 else { return true };
         let deadline = Instant::now() + timeout;
-        while flock(&file, FlockOperation::NonBlockingLockShared).is_err() {
+        while self.0.iter().any(|file| flock(file, FlockOperation::NonBlockingLockShared).is_err())
+        {
             if Instant::now() >= deadline {
                 return false;
             }
@@ -102,13 +129,24 @@ mod tests {
 
     #[tokio::test]
     async fn the_end_of_a_mount_is_seen_when_its_process_lets_go() {
-        let device = format!("test:{}", std::process::id());
-        let Some(presence) = Presence::announce(&device) else { return };
-        let still = Watch::begin(&device).ended(Duration::from_millis(30)).await;
+        let folder = tempfile::tempdir().unwrap();
+        let path = lock_in(folder.path(), "0:50");
+        let presence = Presence::at(path.clone()).unwrap();
+        let still = Watch::at([path.clone()]).ended(Duration::from_millis(30)).await;
         assert!(!still, "it is being served");
-        let watch = Watch::begin(&device);
+        let watch = Watch::at([path.clone()]);
         drop(presence);
         assert!(watch.ended(Duration::from_secs(5)).await);
-        assert!(Watch::begin(&device).ended(Duration::ZERO).await, "nobody knows of it");
+        assert!(Watch::at([path.clone()]).ended(Duration::ZERO).await, "nobody knows of it");
+    }
+
+    #[tokio::test]
+    async fn a_mount_has_a_lock_although_the_previous_one_with_its_number_still_runs() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = lock_in(folder.path(), "0:50");
+        let previous = Presence::at(path.clone()).unwrap();
+        let _next = Presence::at(path.clone()).unwrap();
+        drop(previous);
+        assert!(!Watch::at([path]).ended(Duration::ZERO).await);
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use ministry_fuse::mount_table::is_mounted_anywhere;
+use ministry_fuse::mount_table::instance_id;
 use ministry_fuse::{Unmount, mount_users, unmount_path};
 
 use crate::cli::Global;
@@ -41,14 +41,16 @@ pub fn take_away(
     // If the working directory is inside the mount, this process itself would keep it busy.
     std::env::set_current_dir("/")?;
     let device = entry.device();
-    let watch = Watch::begin(&device);
+    let watch = Watch::begin(&device, entry.owner());
+    let instance = instance_id(&device);
     let how = match (force, lazy) {
         (true, _) => Unmount::ByForce,
         (false, true) => Unmount::Lazily,
         (false, false) => Unmount::IfIdle,
     };
     unmount_path(&place, how).map_err(|error| explain(&place, error))?;
-    if how != Unmount::IfIdle || is_mounted_anywhere(&device) {
+    let is_mounted_elsewhere = instance.is_some() && instance_id(&device) == instance;
+    if how != Unmount::IfIdle || is_mounted_elsewhere {
         // Do not wait: the process may be waiting for programs, may not answer, or continues
         // because the file system is mounted elsewhere too.
         return Ok(());
