@@ -189,6 +189,8 @@ async fn mount_and_wait(
     tracing::info!(path = %mount.path().display(), device = mount.device(), "mounted");
     if reporting {
         background::report_mounted();
+    } else if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        tracing::warn!(%error, "cannot notify the service manager");
     }
     let ended = tokio::select! {
         ended = mount.ended() => ended,

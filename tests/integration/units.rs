@@ -1,0 +1,111 @@
+//! The systemd units. The tests take the place of systemd and run the commands of a unit.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::process::Command;
+
+use ministry_tests::cluster::binaries;
+use ministry_tests::process::Spawner;
+use ministry_tests::{Cluster, Plan, Program, sandbox};
+
+use crate::{MINUTE, errno, text};
+
+const NODE: &str = include_str!("../../deploy/systemd/ministryd.service");
+const MOUNT: &str = include_str!("../../deploy/systemd/ministry-mount@.service");
+
+/// Returns the values of a key in one section. systemd ignores the key in any other.
+fn values(unit: &'static str, section: &str, key: &str) -> Vec<&'static str> {
+    let lines = unit.lines().skip_while(|line| *line != format!("[{section}]")).skip(1);
+    let lines = lines.take_while(|line| !line.starts_with('['));
+    lines.filter_map(|line| line.strip_prefix(key)?.strip_prefix('=')).collect()
+}
+
+fn lists(unit: &'static str, section: &str, key: &str, word: &str) -> bool {
+    values(unit, section, key).iter().flat_map(|value| value.split(' ')).any(|each| each == word)
+}
+
+/// Runs the commands of one key of the mount unit.
+fn run(key: &str, directory: &Path) {
+    for line in values(MOUNT, "Service", key) {
+        let words = line.trim_start_matches('-').split(' ');
+        let words = words.map(|word| word.replace("%f", text(directory)));
+        let ended = Program::new("env").args(words).run();
+        assert!(ended.status.success() || line.starts_with('-'), "{ended}");
+    }
+}
+
+#[test]
+fn units_never_give_up_and_a_mount_stops_before_the_local_node() {
+    for unit in [NODE, MOUNT] {
+        assert_eq!(values(unit, "Unit", "StartLimitIntervalSec"), ["0"]);
+        assert_eq!(values(unit, "Service", "Restart"), ["always"]);
+        assert_eq!(values(unit, "Service", "Type"), ["notify"]);
+    }
+    assert!(lists(MOUNT, "Unit", "After", "ministryd.service"));
+}
+
+#[test]
+fn a_node_whose_address_is_not_available_is_started_again() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
+    cluster.kill_all(true);
+    let settings = fs::read_to_string(cluster.data(0).join("ministryd.toml")).unwrap();
+    let settings: toml::Table = settings.parse().unwrap();
+    for name in ["listen", "metrics"] {
+        let address = settings[name].as_str().unwrap();
+        let _taken = TcpListener::bind(address).unwrap();
+        let ended = cluster.ministryd(&["run", "--data"]).arg(cluster.data(0)).fails();
+        assert!(ended.err.contains(address), "{ended}");
+        let code = ended.status.code().unwrap().to_string();
+        assert!(!lists(NODE, "Service", "RestartPreventExitStatus", &code), "{ended}");
+    }
+}
+
+#[test]
+fn the_mount_unit_is_ready_once_mounted_and_its_bare_directory_takes_no_files() {
+    sandbox::cover_system_folders();
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
+    let client = cluster.new_client("unit");
+    cluster.kill_all(true);
+    // On the test's own tmpfs, so that no immutable directory can stay behind.
+    let directory = Path::new("/run/projects");
+    let write = || fs::write(directory.join("file"), "text");
+    let systemd = UnixDatagram::bind("/run/notify").unwrap();
+    systemd.set_read_timeout(Some(MINUTE)).unwrap();
+
+    run("ExecStartPre", directory);
+    let mut command = Command::new(binaries().join("ministryctl"));
+    for word in values(MOUNT, "Service", "ExecStart")[0].split(' ').skip(1) {
+        match word {
+            "${SOURCE}" => command.arg("home:/"),
+            "${OPTIONS}" => command.arg(format!("credentials={},timeout=1m", text(&client))),
+            "%f" => command.arg(directory),
+            word => command.arg(word),
+        };
+    }
+    command.env("NOTIFY_SOCKET", "/run/notify");
+    let spawner = Spawner::new();
+    let mut mount = spawner.start(command, &cluster.top().join("log/unit.log"));
+    assert_eq!(errno(write()), libc::EPERM, "while it waits for the cluster");
+
+    (0..cluster.nodes()).for_each(|node| cluster.start_node(node));
+    let mut message = [0; 64];
+    let length = systemd.recv(&mut message).expect("the mount reports that it is ready");
+    assert_eq!(&message[..length], b"READY=1\n");
+    assert_eq!(sandbox::mounted_kind(directory).as_deref(), Some("fuse.ministry"));
+    write().unwrap();
+
+    mount.kill();
+    run("ExecStopPost", directory);
+    assert_eq!(errno(write()), libc::EPERM, "after a crash");
+    run("ExecStartPre", directory);
+}
+
+#[test]
+fn the_mount_unit_leaves_a_directory_with_files_writable() {
+    sandbox::cover_system_folders();
+    fs::create_dir_all("/run/projects/mine").unwrap();
+    run("ExecStartPre", Path::new("/run/projects"));
+    fs::remove_dir("/run/projects/mine").unwrap();
+}
