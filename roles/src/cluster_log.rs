@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ministry_raft::{Group, ProposeError};
 use ministry_transport::{Revocations, RevokedIds};
 use ministry_types::NodeId;
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::node::NodeRefusal;
@@ -59,6 +60,20 @@ impl ClusterLog {
         self.group.status().is_leader
     }
 
+    /// Returns whether the cluster is founded and has the feature level of this version. Until then,
+    /// the president gives no other orders.
+    pub fn is_at_level(&self) -> bool {
+        self.government().level() >= FeatureLevel::SUPPORTED
+    }
+
+    /// Waits a moment for that, and for the registration of this node. A new or upgraded cluster has
+    /// a president shortly before. Returns whether both are logged.
+    pub async fn await_ready(&self) -> bool {
+        let mut map = self.map();
+        let ready = map.wait_for(|map| map.nodes.contains_key(&self.me) && self.is_at_level());
+        matches!(timeout(ATTEMPT_TIMEOUT, ready).await, Ok(Ok(_)))
+    }
+
     /// Returns the president, if known here. A recent election may be missing.
     pub fn president(&self) -> Option<NodeId> {
         self.group.status().leader
@@ -101,7 +116,7 @@ impl ClusterLog {
     /// Registers a node, if this node is the president.
     pub async fn register(&self, node: NodeId, profile: NodeProfile) -> Result<(), NodeRefusal> {
         let hint = self.president();
-        if !self.is_president() || !self.government().is_founded() {
+        if !self.is_president() || !self.is_at_level() {
             return Err(NodeRefusal::NotPresident { hint });
         }
         let reason = "the node registered".to_owned();

@@ -312,3 +312,6 @@ async fn support_masters(log: ClusterLog, storekeeper: Arc<Storekeeper>) {
     log.group.replayed().await;
     storekeeper.map_is_current();
 }
+
+#[cfg(test)]
+mod tests;

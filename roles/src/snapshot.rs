@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ministry_raft::{Blocks, StateError};
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
 use ministry_types::limits::SNAPSHOT_BLOCK_BYTES;
 
@@ -18,6 +19,11 @@ const RECORD_OVERHEAD: usize = 16;
 /// Converts an error of the state store.
 pub(crate) fn kv_failed(error: KvError) -> StateError {
     StateError(error.to_string())
+}
+
+/// Fails if this version does not have the rules of the level.
+pub(crate) fn check_level(level: FeatureLevel) -> Result<(), StateError> {
+    level.check().map_err(|error| StateError(error.to_string()))
 }
 
 /// Reads the records from `from` to `to` of a fixed view, block by block.

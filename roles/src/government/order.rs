@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ministry_types::format::GOVERNMENT_FORMAT;
+use ministry_types::format::{FeatureLevel, GOVERNMENT_FORMAT};
 use ministry_types::government::{Divergence, MinistryCondition, NodeCondition, NodeProfile};
 use ministry_types::placement::GroupChange;
 use ministry_types::pools::{PoolId, Replication};
@@ -185,6 +185,11 @@ pub enum Order {
         /// The node.
         node: NodeId,
     },
+    /// Raises the feature level for all later orders. A node that does not support it stops.
+    SetLevel {
+        /// The level.
+        level: FeatureLevel,
+    },
 }
 
 /// A pool that no ministry uses.
@@ -236,6 +241,7 @@ impl Order {
             Order::SetShare { .. } => "share",
             Order::SetReplication { .. } => "pool",
             Order::Retire { .. } => "retire",
+            Order::SetLevel { .. } => "level",
         }
     }
 }

@@ -5,6 +5,7 @@ mod pools;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{
     ClusterMap, Divergence, Event, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry,
     NodeProfile,
@@ -129,12 +130,20 @@ pub struct Government {
     departures: BTreeMap<PgId, BTreeMap<NodeId, Epoch>>,
     /// See [`ClusterMap::losses`].
     losses: BTreeMap<PgId, Epoch>,
+    /// Stored under a key of its own, because the encoding of this record is fixed.
+    #[serde(skip)]
+    pub(super) level: FeatureLevel,
 }
 
 impl Government {
     /// Returns whether the cluster is founded.
     pub fn is_founded(&self) -> bool {
         !self.authority.is_empty()
+    }
+
+    /// Returns the level whose rules apply to the next order.
+    pub fn level(&self) -> FeatureLevel {
+        self.level
     }
 
     /// Returns certificate and key of the certificate authority, PEM.
@@ -307,6 +316,13 @@ impl Government {
                 self.cluster = *cluster;
                 self.authority = authority.clone();
                 self.initial_nodes = *initial_nodes;
+                OrderReply::Done
+            }
+            Order::SetLevel { level } if *level <= self.level => {
+                refused("the cluster already has this feature level or a higher one")
+            }
+            Order::SetLevel { level } => {
+                self.level = *level;
                 OrderReply::Done
             }
             Order::Invite { id, secret_hash, role, expires } => {

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use super::order::{DecodeError, Proposal, decode, encode};
 use super::state::Government;
-use crate::snapshot::{self, kv_failed};
+use crate::snapshot::{self, check_level, kv_failed};
 
 /// Key prefix of the cluster log's records. Ministries use their own number, which is never 0.
 const KEYSPACE: u64 = 0;
@@ -36,6 +36,10 @@ fn applied_key() -> Vec<u8> {
 
 fn state_key() -> Vec<u8> {
     key(b's', 0)
+}
+
+fn level_key() -> Vec<u8> {
+    key(b'l', 0)
 }
 
 fn event_key(index: u64) -> Vec<u8> {
@@ -77,7 +81,10 @@ impl GovernmentMachine {
     }
 
     fn load(&self) -> Result<(), StateError> {
-        let state: Government = self.read(&state_key())?.unwrap_or_default();
+        let level = self.read(&level_key())?.unwrap_or_default();
+        check_level(level)?;
+        let mut state: Government = self.read(&state_key())?.unwrap_or_default();
+        state.level = level;
         let applied: Applied = self.read(&applied_key())?.unwrap_or_default();
         let mut events = VecDeque::new();
         self.kv
@@ -163,6 +170,7 @@ impl StateMachine for GovernmentMachine {
                     for bytes in commands {
                         let proposal = Proposal::decode(&bytes)?;
                         let (answer, event) = state.apply(committed.position.index, &proposal);
+                        check_level(state.level)?;
                         if let Some(event) = event {
                             events.push_back(event.index);
                             writes.put(event_key(event.index), encode(&event));
@@ -177,6 +185,9 @@ impl StateMachine for GovernmentMachine {
             if let Some(oldest) = events.pop_front() {
                 writes.delete(event_key(oldest));
             }
+        }
+        if state.level != self.government().level {
+            writes.put(level_key(), encode(&state.level));
         }
         writes.put(state_key(), encode(&state));
         writes.put(applied_key(), encode(&applied));
@@ -215,5 +226,69 @@ impl StateMachine for GovernmentMachine {
 
     fn flush(&self) -> Result<(), StateError> {
         self.kv.flush().map_err(kv_failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ministry_types::format::FeatureLevel;
+    use ministry_types::kv::MemoryKv;
+    use ministry_types::{LogPosition, NodeId, Term, Timestamp};
+
+    use super::*;
+    use crate::government::{Order, OrderReply};
+
+    fn empty() -> GovernmentMachine {
+        GovernmentMachine::open(Arc::new(MemoryKv::default())).unwrap()
+    }
+
+    fn set_level(machine: &GovernmentMachine, level: u32) -> Result<OrderReply, StateError> {
+        let (president, order) = (NodeId([1; 32]), Order::SetLevel { level: FeatureLevel(level) });
+        let proposal = Proposal { president, time: Timestamp(1), reason: String::new(), order };
+        let index = LogIndex(machine.applied_index().0 + 1);
+        let position = LogPosition { term: Term(1), leader: president, index };
+        let body = Body::Commands(vec![proposal.encode().into()]);
+        Ok(OrderReply::decode(&machine.apply(vec![Committed { position, body }])?[0])?)
+    }
+
+    #[test]
+    fn the_feature_level_is_never_lowered_and_survives_restart_and_snapshot() {
+        let (machine, filled) = (empty(), empty());
+        assert_eq!(machine.government().level(), FeatureLevel(1));
+        assert_eq!(set_level(&machine, 2).unwrap(), OrderReply::Done);
+        for level in [2, 1] {
+            assert!(matches!(set_level(&machine, level), Ok(OrderReply::Refused(_))));
+        }
+        let restarted = GovernmentMachine::open(Arc::clone(&machine.kv)).unwrap();
+        let Snapshot { applied, blocks } = machine.snapshot().unwrap();
+        filled.install(applied, blocks).unwrap();
+        for machine in [machine, restarted, filled] {
+            assert_eq!(machine.government().level(), FeatureLevel(2));
+        }
+    }
+
+    #[test]
+    fn the_feature_level_does_not_change_the_records_of_earlier_entries() {
+        let machine = empty();
+        set_level(&machine, 1).unwrap();
+        assert_eq!(machine.kv.get(&level_key()).unwrap(), None);
+        let mut raised = Government::default();
+        raised.level = FeatureLevel(2);
+        assert_eq!(machine.kv.get(&state_key()).unwrap(), Some(encode(&raised)));
+    }
+
+    #[test]
+    fn an_unsupported_feature_level_in_log_state_or_snapshot_stops_the_node() {
+        let machine = empty();
+        let in_log = set_level(&machine, 99).err();
+        assert_eq!(machine.applied_index(), LogIndex(0));
+        let mut newer = Batch::default();
+        newer.put(level_key(), encode(&FeatureLevel(99)));
+        machine.kv.write(newer).unwrap();
+        let in_state = GovernmentMachine::open(Arc::clone(&machine.kv)).err();
+        let Snapshot { applied, blocks } = machine.snapshot().unwrap();
+        for error in [in_log, in_state, empty().install(applied, blocks).err()] {
+            assert!(error.unwrap().to_string().contains("feature level 99"));
+        }
     }
 }

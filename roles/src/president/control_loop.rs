@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use ministry_types::NodeId;
+use ministry_types::format::FeatureLevel;
+use ministry_types::limits::ATTEMPT_TIMEOUT;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -78,7 +80,10 @@ impl President {
                 return;
             }
             self.bootstrap_if_needed().await;
-            self.decide().await;
+            self.raise_level().await;
+            if node.log.is_at_level() {
+                self.decide().await;
+            }
         }
     }
 
@@ -95,6 +100,18 @@ impl President {
         let reason = "the first node was started with the cluster's authority".to_owned();
         if let Err(error) = self.node.log.order(order, reason).await {
             tracing::warn!(%error, "the cluster could not be founded; retrying");
+        }
+    }
+
+    /// Logs the feature level of this version, if the cluster has a lower one.
+    async fn raise_level(&self) {
+        let log = &self.node.log;
+        let is_due = || log.government().is_founded() && !log.is_at_level();
+        // After a restart, the order may be in the part of the log that is not applied yet.
+        if is_due() && log.group.linearize(ATTEMPT_TIMEOUT).await.is_ok() && is_due() {
+            let order = Order::SetLevel { level: FeatureLevel::SUPPORTED };
+            let reason = "this version of ministryd needs it".to_owned();
+            self.give(vec![Decision { order, reason }]).await;
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ministry_transport::token::JoinToken;
 use ministry_transport::{Authority, Role};
 use ministry_types::government::Event;
-use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX, JOIN_TOKENS_MAX};
+use ministry_types::limits::{HISTORY_MAX, JOIN_TOKENS_MAX};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, Timestamp};
 use ministry_wire::admin::{
@@ -16,7 +16,6 @@ use ministry_wire::admin::{
     Status,
 };
 use tarpc::context::Context;
-use tokio::time::timeout;
 
 use crate::activity::Activities;
 use crate::cluster_log::{ClusterLog, OrderError};
@@ -47,16 +46,10 @@ fn refused(why: impl ToString) -> AdminError {
 }
 
 impl AdminService {
-    /// Checks that this node is the president. A new cluster has a president shortly before it has
-    /// an authority and a registered node, so this waits until it has them.
+    /// Checks that this node is the president, and waits until it takes orders.
     async fn check_president(&self) -> Result<(), AdminError> {
         if self.log.is_president() {
-            let mut map = self.log.map();
-            let ready = map.wait_for(|map| map.nodes.contains_key(&self.log.me));
-            return match timeout(ATTEMPT_TIMEOUT, ready).await {
-                Ok(Ok(_)) => Ok(()),
-                Ok(Err(_)) | Err(_) => Err(AdminError::NoPresident),
-            };
+            return self.log.await_ready().await.then_some(()).ok_or(AdminError::NoPresident);
         }
         let president = self.log.president();
         match president {

@@ -69,6 +69,9 @@ impl JoinService {
             _ => "it showed the token".to_owned(),
         };
         let unavailable = |reason: String| JoinError::Unavailable { reason };
+        if !log.await_ready().await {
+            return Err(unavailable("the president is still starting".to_owned()));
+        }
         match log.order(Order::Enrol { id, subject }, reason).await {
             Ok(OrderReply::Enrolment(Enrolment::Accepted)) => {}
             Ok(OrderReply::Enrolment(Enrolment::Used(by))) => {

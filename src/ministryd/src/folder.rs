@@ -1,7 +1,7 @@
 //! The data folder of a node: its layout, its owner and the checks before it is used.
 //!
 //! ```text
-//! ministry.toml    marker: cluster and node, written once          identity/   key, certificate
+//! ministry.toml    marker: cluster, node and format                identity/   key, certificate
 //! ministryd.toml   settings                                        addresses   other nodes
 //! founding.toml    first node, until its first start: authority    lock        held by the process
 //! log/ state/ chunks/ snapshots/   the stores; stores-made: the stores must exist from now on
@@ -111,6 +111,8 @@ impl DataFolder {
         let lock = FolderLock::take(path).map_err(Failure::folder)?;
         if is_new {
             Marker::new(identity.peer().cluster, node).create(path).map_err(Failure::folder)?;
+        } else {
+            Marker::upgrade(path).map_err(Failure::folder)?;
         }
         Ok(DataFolder { path: path.to_owned(), identity, node, _lock: lock })
     }
@@ -407,6 +409,23 @@ mod tests {
         drop(folder);
         DataFolder::open(&path).unwrap();
         assert!(NewFolder::begin(&path).is_err(), "a node is never joined twice");
+    }
+
+    #[test]
+    fn only_the_process_that_opens_a_folder_upgrades_its_format() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path();
+        joined(path, &Authority::create(now_seconds()).unwrap());
+        let old = Marker { format: 3, ..Marker::read(path).unwrap() };
+        fs::remove_file(path.join(MARKER_FILE)).unwrap();
+        old.create(path).unwrap();
+        let running = FolderLock::take(path).unwrap();
+        inspect(path).unwrap();
+        assert!(refused(path).contains("in use"));
+        assert_eq!(Marker::read(path).unwrap(), old);
+        drop(running);
+        DataFolder::open(path).unwrap();
+        assert_eq!(Marker::read(path).unwrap().format, 4);
     }
 
     #[test]

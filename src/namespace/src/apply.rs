@@ -190,6 +190,7 @@ impl Work<'_> {
                 unreachable!("`Namespace::apply` handles these")
             }
             Command::CompareStates { .. } => {}
+            Command::SetLevel { level, .. } => self.set_level(*level)?,
             Command::Found { time, .. } => self.found(*time)?,
             Command::AddRanges { ranges, .. } => self.add_ranges(ranges)?,
             Command::OpenSession { session, client, .. } => {

@@ -5,10 +5,10 @@
 //!
 //! # Invariants
 //!
-//! Both types are stored on disk and sent between versions. New variants and fields are only
-//! appended, under a new feature level. Bytes that do not decode are rejected.
+//! Both types are stored on disk and sent between versions. Their variants never change. New ones
+//! are appended, under a new feature level. Bytes that do not decode are rejected.
 
-use ministry_types::format::NAMESPACE_FORMAT;
+use ministry_types::format::{FeatureLevel, NAMESPACE_FORMAT};
 use ministry_types::operations::{ChangeResult, JournalStep, Operation};
 use ministry_types::{
     Caller, ChangeStamp, ClientId, Epoch, FsError, InodeId, MinistryId, NodeId, SessionId,
@@ -209,6 +209,14 @@ pub enum Command {
         /// The session.
         session: SessionId,
     },
+    /// Raises the feature level for all later commands. No effect if the state has this level or a
+    /// higher one. A member that does not support it stops.
+    SetLevel {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The level.
+        level: FeatureLevel,
+    },
 }
 
 impl Command {
@@ -254,6 +262,7 @@ impl Command {
             | Command::WithoutRoom { epoch, .. }
             | Command::BeginWithout { epoch, .. }
             | Command::CatchUp { epoch, .. }
+            | Command::SetLevel { epoch, .. }
             | Command::CompareStates { epoch }
             | Command::Journal { epoch, .. } => *epoch,
             Command::Traced { command, .. } => command.epoch(),
@@ -401,5 +410,6 @@ mod tests {
         let journal = Command::Journal { epoch, session, slot, sequence, steps: Vec::new() };
         assert_eq!(number(&journal), 16);
         assert_eq!(number(&Command::CatchUp { epoch, session }), 19);
+        assert_eq!(number(&Command::SetLevel { epoch, level: FeatureLevel(2) }), 20);
     }
 }

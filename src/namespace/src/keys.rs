@@ -23,6 +23,7 @@ const AWAITED: u8 = 0x07;
 const OBJECT_COUNT: u8 = 0x08;
 const RESERVED: u8 = 0x09;
 const STAGED: u8 = 0x0a;
+const LEVEL: u8 = 0x0b;
 const INODE: u8 = 0x10;
 const CONTENT: u8 = 0x11;
 const DENTRY: u8 = 0x12;
@@ -153,6 +154,10 @@ impl Keys {
 
     pub(crate) fn reign(self) -> Vec<u8> {
         self.key(REIGN, &[])
+    }
+
+    pub(crate) fn level(self) -> Vec<u8> {
+        self.key(LEVEL, &[])
     }
 
     pub(crate) fn range(self, first: InodeId) -> Vec<u8> {

@@ -30,6 +30,7 @@ mod create;
 mod data;
 mod journal;
 mod keys;
+mod level;
 mod lock_lease;
 mod lock_table;
 mod locks;

@@ -1,19 +1,19 @@
 //! The marker file that identifies a data folder.
 //!
-//! `ministryd` writes `ministry.toml` into its data folder once, when it joins a cluster. It checks
+//! `ministryd` writes `ministry.toml` into its data folder when it joins a cluster. It checks
 //! the file at every start, so that a swapped, wiped or unmounted disk is detected before any other
 //! access. A lock on the folder keeps other processes out.
 //!
 //! # Invariants
 //!
-//! A check changes nothing in the folder. The marker is written atomically and never replaced. Each
-//! problem has its own error, which says what is wrong, where, and what to do.
+//! A check changes nothing in the folder. The marker is written atomically, and only its format
+//! ever changes. Each problem has its own error, which says what is wrong, where, and what to do.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use ministry_types::format::DATA_FOLDER_FORMAT;
+use ministry_types::format::{DATA_FOLDER_FORMAT, DATA_FOLDER_FORMAT_MIN};
 use ministry_types::{ClusterId, NodeId};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
@@ -133,8 +133,8 @@ pub enum FolderError {
     /// The folder was created by an older version.
     #[error(
         "the data folder {} has format {found} of an older version; this version of ministryd \
-         needs format {DATA_FOLDER_FORMAT} and cannot convert it: start the older version again, \
-         or create a new cluster",
+         needs at least format {DATA_FOLDER_FORMAT_MIN} and cannot convert it: start the older \
+         version again, or create a new cluster",
         folder.display()
     )]
     OlderFormat {
@@ -216,6 +216,22 @@ impl Marker {
         if path.try_exists().map_err(io_error("check for", &path))? {
             return Err(FolderError::Taken { folder: folder.to_owned() });
         }
+        self.write(folder)
+    }
+
+    /// Raises the format of a folder to that of this version, so that older versions refuse it.
+    /// Durable on return. The caller holds the [`FolderLock`], and has not opened a store yet.
+    pub fn upgrade(folder: &Path) -> Result<(), FolderError> {
+        let marker = Marker::read(folder)?;
+        if marker.format == DATA_FOLDER_FORMAT {
+            // The last process may have ended between its rename and its sync.
+            return sync_folder(folder);
+        }
+        Marker { format: DATA_FOLDER_FORMAT, ..marker }.write(folder)
+    }
+
+    fn write(&self, folder: &Path) -> Result<(), FolderError> {
+        let path = folder.join(MARKER_FILE);
         let text = MarkerText {
             format: self.format,
             cluster: self.cluster.to_string(),
@@ -229,13 +245,13 @@ impl Marker {
             path: path.clone(),
             source: io::Error::other(error),
         })?;
-        let comment = "# Whose data folder this is. Written once by ministryd; do not change it.\n";
+        let comment = "# Whose data folder this is. Written by ministryd; do not change it.\n";
         let mut file = File::create(&new_path).map_err(io_error("write", &new_path))?;
         file.write_all(format!("{comment}{body}").as_bytes())
             .and_then(|()| file.sync_all())
             .map_err(io_error("write", &new_path))?;
         std::fs::rename(&new_path, &path).map_err(io_error("write", &path))?;
-        File::open(folder).and_then(|dir| dir.sync_all()).map_err(io_error("sync", folder))
+        sync_folder(folder)
     }
 
     /// Reads the marker of a folder, which may belong to any node.
@@ -253,7 +269,7 @@ impl Marker {
         if format > DATA_FOLDER_FORMAT {
             return Err(FolderError::NewerFormat { folder: folder.to_owned(), found: format });
         }
-        if format < DATA_FOLDER_FORMAT {
+        if format < DATA_FOLDER_FORMAT_MIN {
             return Err(FolderError::OlderFormat { folder: folder.to_owned(), found: format });
         }
         let text: MarkerText = toml::from_str(&text).map_err(reason)?;
@@ -283,6 +299,10 @@ impl Marker {
         }
         Ok(marker)
     }
+}
+
+fn sync_folder(folder: &Path) -> Result<(), FolderError> {
+    File::open(folder).and_then(|dir| dir.sync_all()).map_err(io_error("sync", folder))
 }
 
 /// Returns why there is no marker.
@@ -428,5 +448,24 @@ mod tests {
         assert!(matches!(FolderLock::take(folder.path()), Err(FolderError::InUse { .. })));
         drop(lock);
         FolderLock::take(folder.path()).unwrap();
+    }
+
+    #[test]
+    fn an_upgrade_changes_only_the_format_and_can_be_repeated_after_a_failure() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, new) = (folder.path(), folder.path().join(NEW_MARKER_FILE));
+        let old = Marker { format: 3, created_by: "old".to_owned(), ..marker() };
+        old.create(path).unwrap();
+        std::fs::create_dir(&new).unwrap();
+        assert!(matches!(Marker::upgrade(path), Err(FolderError::Io { .. })));
+        assert_eq!(Marker::read(path).unwrap(), old);
+
+        std::fs::remove_dir(&new).unwrap();
+        std::fs::write(&new, "left by a crash").unwrap();
+        Marker::upgrade(path).unwrap();
+        assert_eq!(Marker::read(path).unwrap(), Marker { format: 4, ..old });
+
+        std::fs::create_dir(&new).unwrap();
+        Marker::upgrade(path).expect("later starts write nothing");
     }
 }

@@ -7,8 +7,8 @@
 //! # Invariants
 //!
 //! Types that are stored or sent are encoded by `serde`, with their fields in the order of
-//! declaration. A change of such a type is a change of format and needs a new format number (see
-//! [`format`]).
+//! declaration. A type that is stored, also in a log entry, only gets new variants at its end (see
+//! [`mod@format`]). A change of a type that is sent needs a new [`format::WIRE_VERSION`].
 
 pub mod caller;
 pub mod errors;

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::mem::discriminant;
 
 use ministry_roles::government::{Government, Order, OrderReply, Proposal};
+use ministry_types::format::FEATURE_LEVEL;
 use ministry_types::limits::PLACEMENT_GROUPS;
 use ministry_types::pools::Replication;
 use ministry_types::{GroupId, Incarnation, InodeId, LogIndex, NodeId};
@@ -59,6 +60,7 @@ pub(super) fn generate() -> Vec<Log> {
     let mut source = Arbitrary::new(1, 2);
     source.pool("NodeId", (0..NODES).map(node));
     source.pool("StoresId", [[5; 16]]);
+    source.pool("FeatureLevel", 1..=FEATURE_LEVEL);
     source.pool("InodeId", 2..100);
     source.pool("identity", [node(3).to_string(), "a".repeat(32), "b".repeat(32)]);
     source.pool("replication", [Replication::default(), Replication { min: 3, max: 5 }]);

@@ -1,6 +1,7 @@
 //! Random logs of a ministry. Values come from small pools, so that commands meet each other.
 
 use ministry_namespace::{Command, CommandReply, Namespace, Overlay, announcement};
+use ministry_types::format::FEATURE_LEVEL;
 use ministry_types::kv::MemoryKv;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::locks::LockRange;
@@ -45,6 +46,7 @@ fn source(seed: u64) -> Arbitrary {
     source.pool("caller", [0, 0, 0, 1, 2].map(user));
     source.pool("SessionId", SESSIONS);
     source.pool("ClientId", [[4; 16]]);
+    source.pool("FeatureLevel", 1..=FEATURE_LEVEL);
     source.pool("MinistryId", [2]);
     source.pool("id", [77]);
     for field in ["name", "new_name"] {

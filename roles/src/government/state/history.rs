@@ -14,6 +14,7 @@ impl Government {
             Order::Found { cluster: id, initial_nodes, .. } => {
                 (cluster(), format!("cluster {id} is founded for {initial_nodes} nodes"))
             }
+            Order::SetLevel { level } => (cluster(), format!("the feature level is {}", level.0)),
             Order::Invite { id, role, .. } => {
                 (format!("token {id}"), format!("a token for one {role:?} is made").to_lowercase())
             }

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use super::digests::Digests;
 use super::lock_waits::LockWaits;
-use crate::snapshot::{self, kv_failed};
+use crate::snapshot::{self, check_level, kv_failed};
 
 /// The state of one ministry on one node.
 pub struct NamespaceMachine {
@@ -69,6 +69,7 @@ impl NamespaceMachine {
     }
 
     fn load(&self) -> Result<(), StateError> {
+        check_level(self.namespace.level(self.reader()).map_err(kv_failed)?)?;
         let applied = self.kv.get(&self.namespace.applied_key()).map_err(kv_failed)?;
         let applied = applied.map_or(Ok(Applied::default()), |bytes| decode_applied(&bytes))?;
         let reign = self.namespace.reign(self.reader()).map_err(kv_failed)?;
@@ -238,6 +239,7 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::sync::mpsc;
 
+    use ministry_types::format::FeatureLevel;
     use ministry_types::kv::{MemoryKv, Visit};
     use ministry_types::{LogPosition, SessionId, Term, Timestamp};
 
@@ -375,5 +377,37 @@ mod tests {
         let machine = NamespaceMachine::open(MinistryId(1), disk).unwrap();
         let command = Command::EndSession { epoch: Epoch(1), session: SessionId([1; 16]) };
         assert!(machine.apply_at_once(&[first_entry(&command)]).unwrap().is_none());
+    }
+
+    fn empty() -> NamespaceMachine {
+        NamespaceMachine::open(MinistryId(1), Arc::new(MemoryKv::default())).unwrap()
+    }
+
+    fn set_level(level: u32) -> Vec<Committed> {
+        vec![first_entry(&Command::SetLevel { epoch: Epoch(0), level: FeatureLevel(level) })]
+    }
+
+    #[test]
+    fn a_snapshot_has_the_feature_level() {
+        let (source, target) = (empty(), empty());
+        source.apply(set_level(2)).unwrap();
+        let Snapshot { applied, blocks } = source.snapshot().unwrap();
+        target.install(applied, blocks).unwrap();
+        assert_eq!(target.namespace.level(target.reader()).unwrap(), FeatureLevel(2));
+    }
+
+    #[test]
+    fn an_unsupported_feature_level_in_log_state_or_snapshot_stops_the_member() {
+        let machine = empty();
+        let in_log = machine.apply(set_level(99)).err();
+        assert_eq!(machine.applied_index(), LogIndex(0));
+        let mut newer = Batch::default();
+        newer.put(vec![0, 0, 0, 0, 0, 0, 0, 1, 0x0b], vec![NAMESPACE_FORMAT, 99]);
+        machine.kv.write(newer).unwrap();
+        let in_state = NamespaceMachine::open(MinistryId(1), Arc::clone(&machine.kv)).err();
+        let Snapshot { applied, blocks } = machine.snapshot().unwrap();
+        for error in [in_log, in_state, empty().install(applied, blocks).err()] {
+            assert!(error.unwrap().to_string().contains("feature level 99"));
+        }
     }
 }

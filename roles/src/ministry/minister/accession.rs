@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use ministry_namespace::Command;
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Epoch, InodeId};
 use ministry_wire::minister::{Refusal, ReignId};
@@ -39,6 +40,7 @@ impl Minister {
             let (_, files) = before.state.unlogged.to_settle(false);
             before.settle_files_in(epoch, files).await?;
         }
+        raise_level(member, epoch).await?;
         found(member, epoch).await?;
         take_ranges(member, epoch).await?;
         let known = machine.namespace().sessions(machine.reader()).map_err(|_| Refusal::Unknown)?;
@@ -55,6 +57,16 @@ impl Minister {
             has_resigned: AtomicBool::new(false),
         })
     }
+}
+
+/// Logs the feature level of this version, if the state has a lower one. Also on a disk that is
+/// short of space: only a ministry that serves can remove files.
+async fn raise_level(member: &Member, epoch: Epoch) -> Result<(), Refusal> {
+    let level = member.machine.namespace().level(member.machine.reader());
+    if level.map_err(|_| Refusal::Unknown)? < FeatureLevel::SUPPORTED {
+        member.command(&Command::SetLevel { epoch, level: FeatureLevel::SUPPORTED }).await?;
+    }
+    Ok(())
 }
 
 /// Creates the root directory, if this is the root ministry and it has none.

@@ -3,6 +3,7 @@
 mod acls;
 mod against_model;
 mod contents;
+mod level;
 mod listing;
 mod lists;
 mod locks;
