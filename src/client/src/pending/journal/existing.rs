@@ -1,4 +1,4 @@
-//! Adds existing directories to a journal, and files whose names a program changes (decision 0027).
+//! Adds existing directories to a journal, and files whose names a program changes.
 //!
 //! # Invariants
 //!
