@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ministry_tests::{Cluster, Plan, tree};
+use ministry_types::limits::STAGED_FILES_MAX;
 use rustix::fs::{FallocateFlags, XattrFlags, fallocate, setxattr};
 
 use crate::budgets::sum;
@@ -71,6 +72,24 @@ fn what_was_synced_outlives_a_killed_mount_and_the_rest_is_a_prefix() {
         let may_be_empty = Some(name) == names.last();
         assert!(found == content(number) || (may_be_empty && found.is_empty()), "{name} differs");
     }
+}
+
+#[test]
+fn a_killed_mount_loses_only_the_last_files_although_storage_is_slow() {
+    let (mut cluster, [here, there]) = cluster();
+    fs::create_dir(here.join("new")).unwrap();
+    let slow = cluster.delay_calls(0, "pwrite64", Duration::from_millis(5));
+    for number in 0..300 {
+        fs::write(here.join(format!("new/{number}")), [7; 20_000]).unwrap();
+    }
+    cluster.mount_process(0).kill();
+    drop(slow);
+    let is_lost = |number: &u32| {
+        !fs::read(there.join(format!("new/{number}"))).is_ok_and(|found| found == [7; 20_000])
+    };
+    let lost = (0..300).filter(is_lost).count();
+    // Those on their way to storage, and those on their way to the log.
+    assert!(lost <= 2 * STAGED_FILES_MAX, "{lost} files are lost");
 }
 
 #[test]

@@ -33,7 +33,15 @@ pub const STAGED_FILE_BYTES_MAX: usize = 256 << 10;
 /// Bytes of the staged writes of a client in one ministry.
 ///
 /// When met: the write waits until they are at storage; no error.
-pub const STAGED_BYTES_MAX: usize = 8 << 20;
+pub const STAGED_BYTES_MAX: usize = 2 << 20;
+/// Staged files of a client in one ministry.
+///
+/// When met: as above.
+pub const STAGED_FILES_MAX: usize = 64;
+/// Age of the oldest change in a client's journal, or of the oldest kept data of a file.
+///
+/// When met: further changes wait until it is written; no error.
+pub const BACKLOG_AGE_MAX: Duration = Duration::from_millis(100);
 /// Bytes of an extended attribute's name (`XATTR_NAME_MAX`).
 ///
 /// When met: `ERANGE`.

@@ -24,11 +24,11 @@
 //! rejects a change, it and all later ones are lost: open files report that once, and so does the next
 //! `fsync` of a directory.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Namespace, Overlay, QueryRefusal, Rehearsed, access_is_due};
-use ministry_transport::trace::{self, Origin, Stage};
+use ministry_transport::trace::{self, Stage};
 use ministry_types::kv::{KvError, Step};
 use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::INODE_BLOCK;
@@ -42,12 +42,14 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::cache::record_cache::RecordCache;
+use backlog::{Backlog, STEPS_AT_ONCE};
 pub(crate) use existing::Wanted;
 use pacing::Pacing;
 pub(crate) use sending::Batch;
 use staging::Staging;
 pub(crate) use staging::Upload;
 
+mod backlog;
 mod existing;
 mod pacing;
 mod sending;
@@ -55,10 +57,6 @@ mod staging;
 
 /// How long a change waits for others, so that they are sent together.
 const GATHER: Duration = Duration::from_millis(20);
-/// Maximum number of changes in one request.
-const STEPS_AT_ONCE: usize = 256;
-/// Maximum number of changes that wait. Further changes wait until some are sent.
-const STEPS_MAX: usize = 1 << 12;
 /// How far changes here can be ahead of the minister's clock, to be newer than those of the minister.
 const AHEAD_MAX: Duration = Duration::from_secs(1);
 /// Maximum size of the copy. When met, all directories are given back.
@@ -117,8 +115,8 @@ struct Inner {
     closing: usize,
     /// Others may have used the directories without the last changes. The minister knows.
     is_doubtful: bool,
-    /// The changes to send, with the calls that made them.
-    steps: VecDeque<(JournalStep, Origin)>,
+    /// The changes to send.
+    steps: Backlog,
     /// Number of changes that were sent or lost.
     ended: u64,
     /// Files in chunks with a new truncation, and the number of changes until it is in the log. Storage must
@@ -183,9 +181,8 @@ impl Inner {
 
     /// Returns whether there are changes to send, and all of them only set the times of overwritten files.
     fn has_only_overwrites(&self) -> bool {
-        let is_report = |(step, _): &(JournalStep, Origin)| {
-            matches!(step.operation, Operation::ReportWrite { .. })
-        };
+        let is_report =
+            |step: &JournalStep| matches!(step.operation, Operation::ReportWrite { .. });
         self.grown <= self.ended && !self.steps.is_empty() && self.steps.iter().all(is_report)
     }
 
@@ -390,7 +387,7 @@ impl Journal {
                 None => Here::Flush,
             };
         }
-        if inner.steps.len() >= STEPS_MAX {
+        if inner.steps.is_full(Instant::now()) {
             self.urgent.notify_one();
             return Here::Wait;
         }
@@ -467,7 +464,7 @@ impl Journal {
                 inner.directories.insert(number);
             }
         }
-        inner.steps.push_back((step, trace::current()));
+        inner.steps.push(step, trace::current(), Instant::now());
         let after = self.rules.attributes(&inner.copy, inode)?;
         if let Some((before, after)) = before.zip(after).filter(|(of, _)| of.layout.is_chunked()) {
             if before.layout.truncate_sequence() < after.layout.truncate_sequence() {
@@ -694,7 +691,7 @@ impl Journal {
         }
         let (ended, until) = (inner.ended, inner.until());
         let changing: HashSet<InodeId> =
-            inner.steps.iter().map(|(step, _)| step.operation.routing_inode()).collect();
+            inner.steps.iter().map(|step| step.operation.routing_inode()).collect();
         let mut leaving = BTreeSet::new();
         for inode in inodes.iter().copied().filter(|inode| inner.here.contains(inode)) {
             let known_at = *inner.removed.entry(inode).or_insert(until);

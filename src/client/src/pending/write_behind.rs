@@ -17,7 +17,7 @@
 //!
 //! # Failure modes
 //!
-//! If this client dies, the data of open files that was kept for less than [`DELAY`] is lost. If storage
+//! If this client dies, an open file loses writes that span at most [`BACKLOG_AGE_MAX`]. If storage
 //! rejects the data, the next `fsync` or `close` of each open file reports that. This does not happen because
 //! disks are full: no data is kept if the cluster has little room. If the client was out of
 //! contact and another one has changed the file meanwhile, the data is lost, and reported in the same way.
@@ -32,7 +32,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use ministry_transport::trace::{self, Origin, Stage};
-use ministry_types::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX};
+use ministry_types::limits::{BACKLOG_AGE_MAX, UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX};
 use ministry_types::{Attributes, FsError, InodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -104,6 +104,8 @@ struct Kept {
     written: u64,
     /// Size of the data that is being written.
     sending: usize,
+    /// When the oldest of it came.
+    sending_since: Instant,
     /// Its places.
     sending_places: Vec<Range<u64>>,
     /// A read has not waited for the data.
@@ -116,6 +118,15 @@ struct Kept {
 }
 
 impl Kept {
+    /// Returns whether a further write must wait.
+    fn is_full(&self, now: Instant) -> bool {
+        let bytes = self.data.bytes() + self.sending;
+        let oldest = if self.sending > 0 { self.sending_since } else { self.since };
+        bytes >= UNWRITTEN_BYTES_PER_FILE_MAX
+            || self.data.parts() >= PARTS_PER_FILE_MAX
+            || (bytes > 0 && now >= oldest + BACKLOG_AGE_MAX)
+    }
+
     /// Returns whether the data changes the result of a read of these bytes.
     fn affects(&self, bytes: &Range<u64>) -> bool {
         let overlaps = |place: &Range<u64>| place.start < bytes.end && bytes.start < place.end;
@@ -130,7 +141,7 @@ impl Kept {
 pub(crate) enum Keeping {
     /// It is kept.
     Done,
-    /// There is too much data. Try again after some was written.
+    /// There is too much data, or it is too old. Try again after some was written.
     Full,
     /// It must be written now.
     No,
@@ -219,6 +230,7 @@ impl WriteBehind {
             newest,
             written: newest,
             sending: 0,
+            sending_since: now,
             sending_places: Vec::new(),
             was_passed: false,
             is_urgent: false,
@@ -249,13 +261,10 @@ impl WriteBehind {
         if file.has_failed || alone() != Some(file.alone) {
             return Keeping::No;
         }
-        let of_file = file.data.bytes() + file.sending;
-        let is_full =
-            of_file >= UNWRITTEN_BYTES_PER_FILE_MAX || file.data.parts() >= PARTS_PER_FILE_MAX;
-        if is_full || inner.bytes >= UNWRITTEN_BYTES_MAX {
+        let now = Instant::now();
+        if file.is_full(now) || inner.bytes >= UNWRITTEN_BYTES_MAX {
             return Keeping::Full;
         }
-        let now = Instant::now();
         if file.data.bytes() == 0 {
             (file.since, file.origin, file.was_passed) = (now, trace::current(), false);
             self.due.notify_one();
@@ -433,7 +442,7 @@ impl WriteBehind {
                 later(file.since + DELAY);
                 return true;
             }
-            (file.sending, file.is_urgent) = (bytes, false);
+            (file.sending, file.sending_since, file.is_urgent) = (bytes, file.since, false);
             let (term, ctime, newest) = (file.alone.0, file.ctime, file.newest);
             let data = file.data.take();
             let places = data.iter().map(|(offset, part)| *offset..offset + part.len() as u64);

@@ -24,23 +24,23 @@ pub(crate) struct Batch {
 }
 
 impl Journal {
-    /// Waits until there are changes to send, and a moment longer for others.
+    /// Waits until there are changes to send, and the oldest has waited a moment for others.
     pub async fn due(&self) {
-        loop {
+        let oldest = loop {
             let due = self.due.notified();
             {
                 let inner = self.inner.lock();
                 if inner.is_doubtful || inner.steps.len() >= STEPS_AT_ONCE {
                     return;
                 }
-                if !inner.steps.is_empty() {
-                    break;
+                if let Some(oldest) = inner.steps.oldest() {
+                    break oldest;
                 }
             }
             due.await;
-        }
+        };
         // Either ends the wait.
-        let _ = tokio::time::timeout(GATHER, self.urgent.notified()).await;
+        let _ = tokio::time::timeout_at(oldest + GATHER, self.urgent.notified()).await;
     }
 
     /// Returns the next steps to send. The caller must send them until it has a reply.
@@ -55,7 +55,7 @@ impl Journal {
             bytes += step.bytes();
             (is_first || bytes <= BYTES_AT_ONCE) && !staging.holds_back(step)
         };
-        let changes = waiting.iter().map(|(step, _)| step).take(STEPS_AT_ONCE);
+        let changes = waiting.iter().take(STEPS_AT_ONCE);
         steps.extend(changes.take_while(is_ready).cloned());
         Batch { steps, announcements }
     }
@@ -63,7 +63,7 @@ impl Journal {
     /// Returns the call under whose id the next `count` changes are sent, and logs that for the others.
     pub fn origin(&self, count: usize) -> Origin {
         let inner = self.inner.lock();
-        let mut origins = inner.steps.iter().take(count).map(|(_, origin)| *origin);
+        let mut origins = inner.steps.origins().take(count);
         let first = origins.find(|origin| origin.id.is_some()).unwrap_or_default();
         origins.for_each(|origin| origin.continues_as(first));
         first
@@ -74,7 +74,7 @@ impl Journal {
         let mut inner = self.inner.lock();
         // They may have been lost meanwhile, with the session.
         let count = count.min(inner.steps.len());
-        inner.steps.drain(..count);
+        inner.steps.remove_first(count);
         inner.ended += count as u64;
         inner.set_clock(time);
         if inner.steps.is_empty() {
@@ -109,7 +109,7 @@ impl Journal {
         let mut inner = self.inner.lock();
         let count = inner.steps.len();
         losses.fetch_add(u64::from(count > 0), Ordering::AcqRel);
-        inner.steps.clear();
+        inner.steps.remove_first(count);
         inner.staging.clear();
         inner.ended += count as u64;
         inner.losses += u64::from(count > 0);

@@ -1,4 +1,4 @@
-//! Keeps the content of new files in the journal, until it goes to storage with that of others (decision 0029).
+//! Keeps the content of new files in the journal, until it goes to storage with that of others.
 //!
 //! [`crate::io::writer`] stages writes here. The task that sends the journal announces the files, writes their content to
 //! storage, and reports the results ([`Journal::stored`]).
@@ -24,16 +24,14 @@ use bytes::Bytes;
 use ministry_namespace::{Overlay, StagedContent, announcement};
 use ministry_transport::trace::{self, Stage};
 use ministry_types::kv::KvError;
-use ministry_types::limits::STAGED_BYTES_MAX;
+use ministry_types::limits::{STAGED_BYTES_MAX, STAGED_FILES_MAX};
 use ministry_types::operations::{JournalStep, Operation, Outcome};
 use ministry_types::{Attributes, Caller, InodeId, Timestamp, TruncateMark, mutant};
 use tokio::time::Instant;
 
-use super::{COPY_BYTES_MAX, Here, Inner, Journal, STEPS_MAX};
+use super::{COPY_BYTES_MAX, Here, Inner, Journal};
 use crate::cache::record_cache::RecordCache;
 
-/// Maximum number of staged files. Further ones wait.
-const FILES_MAX: usize = 256;
 /// How long no file is staged after storage has not accepted one.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -68,7 +66,7 @@ impl Staging {
     fn is_full(&self, inode: InodeId) -> bool {
         let bytes: usize = self.files.values().map(|file| file.bytes).sum();
         bytes >= STAGED_BYTES_MAX
-            || (self.files.len() >= FILES_MAX && !self.files.contains_key(&inode))
+            || (self.files.len() >= STAGED_FILES_MAX && !self.files.contains_key(&inode))
     }
 
     /// Returns whether a step cannot be sent yet.
@@ -140,7 +138,7 @@ impl Journal {
         if !is_possible {
             return Ok(Here::Elsewhere);
         }
-        if inner.staging.is_full(inode) || inner.steps.len() >= STEPS_MAX {
+        if inner.staging.is_full(inode) || inner.steps.is_full(Instant::now()) {
             self.urgent.notify_one();
             return Ok(Here::Wait);
         }
@@ -189,7 +187,7 @@ impl Journal {
         let mut inner = self.inner.lock();
         let Inner { staging, copy, steps, .. } = &mut *inner;
         let mut uploads = Vec::new();
-        if !steps.front().is_some_and(|(step, _)| staging.holds_back(step)) {
+        if !steps.iter().next().is_some_and(|step| staging.holds_back(step)) {
             return uploads;
         }
         staging.files.retain(|&inode, file| {
@@ -232,7 +230,7 @@ impl Journal {
                 None => {}
             }
         }
-        for (step, _) in &mut inner.steps {
+        for step in inner.steps.iter_mut() {
             if let Operation::WriteStaged { inode, offset, ref data } = step.operation
                 && complete.contains(&inode)
             {

@@ -393,3 +393,28 @@ async fn the_change_after_a_flush_waits_for_others() {
     assert_eq!(bench.journal.flush().now_or_never(), None);
     assert_eq!(bench.journal.due().now_or_never(), Some(()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_change_is_accepted_while_another_has_waited_for_100_ms() {
+    let mut bench = Bench::new();
+    let file = bench.create(bench.directory, "first", FileKind::Regular);
+    tokio::time::advance(Duration::from_millis(99)).await;
+    bench.create(bench.directory, "second", FileKind::Regular);
+    tokio::time::advance(Duration::from_millis(1)).await;
+    let (root, third) = (Caller::root(), create(bench.directory, "third", FileKind::Regular));
+    assert_eq!(bench.journal.change(&root, &third), Here::Wait);
+    assert_eq!(bench.journal.stage(&root, file, None, &vec![1; 9_000].into()), Here::Wait);
+    assert!(matches!(bench.journal.query(&root, &lookup(bench.directory, "first")), Here::Done(_)));
+    assert_eq!(bench.send(), 2);
+    bench.here(&third).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_has_waited_behind_a_request_does_not_wait_again() {
+    let bench = Bench::new();
+    bench.create(bench.directory, "file", FileKind::Regular);
+    tokio::time::advance(GATHER).await;
+    let began = Instant::now();
+    bench.journal.due().await;
+    assert_eq!(began.elapsed(), Duration::ZERO);
+}

@@ -165,3 +165,20 @@ async fn a_sync_counts_only_for_earlier_writes_while_the_client_has_the_file() {
     behind.synced(FILE, &second);
     assert_eq!(unsynced().chunks, None, "another call has changed the file during the sync");
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_write_is_kept_while_another_has_waited_for_100_ms() {
+    let (behind, handle) = (WriteBehind::new(true), handle());
+    let keep = || behind.keep(&handle, None, &[1], || Some(ALONE));
+    behind.begin(ALONE, || Some(attributes(0)));
+    assert_eq!(keep(), Keeping::Done);
+    tokio::time::advance(Duration::from_millis(99)).await;
+    let sending = due(&behind).pop().unwrap();
+    assert_eq!(keep(), Keeping::Done);
+    tokio::time::advance(Duration::from_millis(1)).await;
+    assert_eq!(keep(), Keeping::Full, "storage has not answered");
+    behind.sent(&sending, &Ok(sent(1)));
+    assert_eq!(keep(), Keeping::Done);
+    tokio::time::advance(Duration::from_millis(99)).await;
+    assert_eq!(keep(), Keeping::Full, "the second write has not been sent");
+}

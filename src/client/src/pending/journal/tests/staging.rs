@@ -171,6 +171,7 @@ async fn content_that_storage_does_not_accept_is_logged_and_moves_out_with_the_n
 
     let new = bench.create(bench.directory, "new", FileKind::Regular);
     assert_eq!(bench.stage(new, None, &[1; 5_000]), Here::Elsewhere, "storage is not tried again");
+    bench.send();
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert!(matches!(bench.stage(new, None, &[1; 5_000]), Here::Done(_)));
 }

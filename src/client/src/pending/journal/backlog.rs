@@ -1,0 +1,67 @@
+//! The changes of a journal that are not in the log yet, and the bounds on what a crash loses.
+
+use std::collections::VecDeque;
+
+use ministry_transport::trace::Origin;
+use ministry_types::limits::BACKLOG_AGE_MAX;
+use ministry_types::operations::JournalStep;
+use tokio::time::Instant;
+
+/// Maximum number of changes in one request.
+pub(super) const STEPS_AT_ONCE: usize = 256;
+/// One request under way, and the next. More would not raise the rate, but only the loss.
+const STEPS_MAX: usize = 2 * STEPS_AT_ONCE;
+
+/// Changes in their order.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    entries: VecDeque<Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    step: JournalStep,
+    /// The call that made it.
+    origin: Origin,
+    made: Instant,
+}
+
+impl Backlog {
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Returns whether a further change must wait.
+    pub fn is_full(&self, now: Instant) -> bool {
+        self.len() >= STEPS_MAX || self.oldest().is_some_and(|made| now >= made + BACKLOG_AGE_MAX)
+    }
+
+    /// Returns when the first change was made.
+    pub fn oldest(&self) -> Option<Instant> {
+        self.entries.front().map(|entry| entry.made)
+    }
+
+    pub fn push(&mut self, step: JournalStep, origin: Origin, now: Instant) {
+        self.entries.push_back(Entry { step, origin, made: now });
+    }
+
+    pub fn remove_first(&mut self, count: usize) {
+        self.entries.drain(..count);
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &JournalStep> {
+        self.entries.iter().map(|entry| &entry.step)
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut JournalStep> {
+        self.entries.iter_mut().map(|entry| &mut entry.step)
+    }
+
+    pub fn origins(&self) -> impl Iterator<Item = Origin> {
+        self.entries.iter().map(|entry| entry.origin)
+    }
+}
