@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ministry_tests::load::{Kind, Load};
 use ministry_tests::loop_disk::LoopDisk;
-use ministry_tests::sizes::size;
+use ministry_tests::sizes::{share, size};
 use ministry_tests::{Cluster, Plan, wait};
 
 use crate::readers::Files;
@@ -142,7 +142,8 @@ fn measure(fault: Fault, rounds: u64, loop_disks: bool, seed: &mut Seed) -> Vec<
 fn each_fault_costs_programs_only_a_pause() {
     let mut seed = Seed::of("each_fault_costs_programs_only_a_pause");
     let wanted = std::env::var("MINISTRY_FAULT").unwrap_or_default();
-    for (name, rounds, fault) in FAULTS.into_iter().filter(|(name, ..)| name.contains(&wanted)) {
+    let faults = FAULTS.into_iter().filter(|(name, ..)| name.contains(&wanted));
+    for (name, rounds, fault) in share(faults) {
         let (rounds, loop_disks) = (size("MINISTRY_ROUNDS", rounds, 100), name.contains("disk"));
         if rounds == 0 || (loop_disks && !LoopDisk::is_possible()) {
             println!("{name}: left out");

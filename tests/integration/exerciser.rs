@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use ministry_tests::sizes::{is_long, size};
+use ministry_tests::sizes::{is_long, share, size};
 use ministry_tests::{Cluster, Program, tree};
 
 use crate::{MINUTE, healthy, tool};
@@ -59,7 +59,7 @@ fn fsx_with_all_operations_finds_nothing_on_two_mounts() {
     let mut cluster = Cluster::with_two_mounts();
     let scratch = cluster.scratch();
     let operations = size("MINISTRY_FSX_STEPS", 3_000, 100_000);
-    let seeds = if is_long() { &SEEDS[..] } else { &SEEDS[..AT_ONCE] };
+    let seeds = share(SEEDS.into_iter().take(if is_long() { SEEDS.len() } else { AT_ONCE }));
     for seeds in seeds.chunks(AT_ONCE) {
         std::thread::scope(|scope| {
             for (number, seed) in seeds.iter().enumerate() {

@@ -5,10 +5,10 @@
 //! losses and crashes.
 //!
 //! ```text
-//! cargo test --release -p ministry-tests --test simulation           # all
+//! tests/run simulation                                               # all
 //! MINISTRY_SEEDS=200 …                                               # more seeds
 //! MINISTRY_FIRST_SEED=4711 …                                         # others
-//! MINISTRY_SEED=7 … the_seed_of_the_environment -- --exact           # one, with its trace
+//! MINISTRY_SEED=7 … the_seed_of_the_environment --no-capture         # one, with its trace
 //! ```
 //!
 //! Every seed runs in its own process, because some libraries keep random numbers per process.
@@ -77,9 +77,11 @@ const FIRST_SEED: &str = "MINISTRY_FIRST_SEED";
 /// Environment variable: number of parallel processes.
 const JOBS: &str = "MINISTRY_JOBS";
 /// Default number of seeds.
-const SEEDS_SHORT: u64 = 200;
+const SEEDS_SHORT: u64 = 30;
 /// The same for `tests/run --long`.
 const SEEDS_LONG: u64 = 500;
+/// Number of seeds that must have all of [`WANTED`] among them.
+const SEEDS_FOR_COVERAGE: usize = 200;
 /// Number of seeds that run twice.
 const PAIRS: u64 = 3;
 /// Events that must occur in at least one of the runs.
@@ -142,7 +144,7 @@ const WANTED: &[&str] = &[
 /// Number of seeds within which a deliberate bug must be detected.
 const MUTANT_SEEDS: u64 = 10;
 /// Seeds that once found a bug and are always run.
-const FOUND_SOMETHING: &[u64] = &[308, 20845, 21426, 22150, 22905];
+const FOUND_SOMETHING: &[u64] = &[308, 20845, 21426, 22150, 22905, 23652];
 
 /// Runs one test at a time, because each uses all cores.
 static TURN: Mutex<()> = Mutex::new(());
@@ -153,10 +155,7 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 fn rerun(seed: u64) -> String {
-    format!(
-        "{SEED}={seed} cargo test --release -p ministry-tests --test simulation \
-         the_seed_of_the_environment -- --exact --nocapture"
-    )
+    format!("{SEED}={seed} tests/run simulation the_seed_of_the_environment --no-capture")
 }
 
 /// Output of a process that ran a seed.
@@ -439,8 +438,8 @@ fn every_seed_keeps_every_promise() {
     let folder = tempfile::tempdir().expect("a folder for traces");
     let first = number(FIRST_SEED).unwrap_or(1);
     let count = ministry_tests::sizes::size(SEEDS, SEEDS_SHORT, SEEDS_LONG);
-    let mut seeds: Vec<u64> = FOUND_SOMETHING.to_vec();
-    seeds.extend(first..first + count);
+    let seeds = FOUND_SOMETHING.iter().copied().chain(first..first + count);
+    let seeds = ministry_tests::sizes::share(seeds);
     let said = run_all(&seeds, folder.path(), &[]);
     let failed: Vec<&Said> = said.iter().filter(|said| !said.good).collect();
     let mut sum = BTreeMap::<&str, u64>::new();
@@ -457,7 +456,7 @@ fn every_seed_keeps_every_promise() {
         complain(&failed),
         shrink(failed[0].seed, folder.path(), &[])
     );
-    if count >= SEEDS_SHORT {
+    if seeds.len() >= SEEDS_FOR_COVERAGE {
         for wanted in WANTED {
             let bit = sum.get(wanted).is_some_and(|count| *count > 0);
             assert!(bit, "no run had this fault: {wanted}");

@@ -84,3 +84,23 @@ pub use open::Hold;
 pub use open_files::{AccessRules, FileHandle, OpenFlags};
 pub use regions::Region;
 pub use session_lease::{BootClock, LeaseClock};
+
+// The types of other crates that a program needs to connect and to call the client.
+pub use ministry_transport::{BoxedStream, Connector, Identity, Role, Security, TcpConnector};
+pub use ministry_types::government::{
+    ClusterMap, Divergence, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
+};
+pub use ministry_types::locks::{HeldLock, LockKind, LockMode, LockOwner, LockRange};
+pub use ministry_types::operations::{
+    AccessTimes, Entry, Name, RenameMode, SetAttributes, SetTime, XattrMode,
+};
+pub use ministry_types::ownership::OwnershipMap;
+pub use ministry_types::placement::{Absence, PgMap, PlacementGroup};
+pub use ministry_types::pools::{PoolId, Pools};
+pub use ministry_types::regions::Regions;
+pub use ministry_types::{
+    Attributes, Caller, ClientId, ClusterId, Epoch, Era, Errno, FileKind, FsError, Incarnation,
+    InodeId, Layout, LogIndex, MapVersion, MinistryId, NodeId, PgId, SessionId, SpaceChange,
+    StoresId, Timestamp, TruncateMark,
+};
+pub use ministry_wire::minister::{FsUsage, LeaseKind, LeaseReport, LockReport, ObjectLeases};
