@@ -1,5 +1,6 @@
 //! The promised types of 0ce3b96 under their paths. The compiler checks them: struct literals and
 //! exhaustive matches break if a field or a variant is added, removed or retyped.
+//! The root of `ministry_client` must export the same types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::identity;
@@ -53,13 +54,14 @@ use rand::rngs::SmallRng;
 
 macro_rules! structs {
     ($($name:ident { $($field:ident: $type:ty),* })*) => {$(
-        const _: fn($name) -> $name = |old| $name { $($field: identity::<$type>(old.$field)),* };
+        const _: fn(ministry_client::$name) -> $name =
+            |old| $name { $($field: identity::<$type>(old.$field)),* };
     )*};
 }
 
 macro_rules! enums {
     ($($name:ident { $($variant:ident $({ $($field:tt: $type:ty),* })?),* })*) => {$(
-        const _: fn($name) = |value| {
+        const _: fn(ministry_client::$name) = |value| {
             match value {
                 $($name::$variant $({ $($field: _),* })? => {})*
             }
