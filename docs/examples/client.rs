@@ -3,9 +3,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ministry_client::{BootClock, Caching, Client, ClientConfig, OpenFlags};
-use ministry_transport::{Identity, Role, Security, TcpConnector};
-use ministry_types::{Caller, FsError, InodeId};
+use ministry_client::{
+    BootClock, Caching, Caller, Client, ClientConfig, FsError, Identity, InodeId, OpenFlags, Role,
+    Security, TcpConnector,
+};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
