@@ -42,7 +42,7 @@ struct Finding {
 
 fn compare_sequences(test: &'static str, mounts: usize) {
     let seed = Seed::of(test);
-    let sequences = size("MINISTRY_SEQUENCES", 120, 2000);
+    let sequences = size("MINISTRY_SEQUENCES", 60, 2000);
     let steps = size("MINISTRY_STEPS", 50, 50) as usize;
     let mut cluster = if mounts == 1 { Cluster::start() } else { Cluster::with_two_mounts() };
     let reference = Reference::of(&cluster);

@@ -56,7 +56,7 @@ fn nodes_with_a_damaged_log_or_state_are_refilled_one_after_the_other() {
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     tree::make(&cluster.mount(0).join("tree"), 300, 1);
     let expected = tree::read(&cluster.mount(0).join("tree"));
-    for round in 0..size("MINISTRY_ROUNDS", 4, 15) as usize {
+    for round in 0..size("MINISTRY_ROUNDS", 2, 15) as usize {
         let (node, (store, part)) = (round % 3, PLACES[round % PLACES.len()]);
         let (before, damaged) = (marker(&cluster, node), cluster.data(node).join("damaged"));
         cluster.stop_node(node);

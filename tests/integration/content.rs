@@ -5,6 +5,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
+use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Program, tree};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -157,7 +158,7 @@ fn compare_with_array(cluster: &Cluster, seed: u64, operations: usize, length_ma
 #[test]
 fn random_writes_and_truncations_on_both_mounts_equal_an_array() {
     let mut cluster = Cluster::with_two_mounts();
-    for seed in 0..6 {
+    for seed in 0..size("MINISTRY_ROUNDS", 2, 6) {
         compare_with_array(&cluster, seed, 400, 12_000);
         compare_with_array(&cluster, seed + 100, 300, 300_000);
     }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use ministry_telemetry::dashboards::{self, Dashboard};
 use ministry_tests::cluster::binaries;
 use ministry_tests::process::{Process, Spawner};
+use ministry_tests::sizes::is_long;
 use ministry_tests::{Cluster, Plan, Program, sandbox, tree, wait};
 use serde_json::Value;
 
@@ -162,6 +163,10 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
         });
     }
     prometheus.is_quiet();
+    // The real faults take minutes. `tests/run lint` tests each alert with made-up values.
+    if !is_long() {
+        return;
+    }
 
     falsify_a_state(&mut cluster, &mut prometheus);
     stop_a_mount(&mut cluster, &mut prometheus);

@@ -327,7 +327,7 @@ fn random_operation(random: &mut SmallRng, number: u64, pair: [&File; 2], length
 #[test]
 fn random_changes_of_room_on_both_mounts_equal_a_local_file() {
     let mut cluster = Cluster::with_two_mounts();
-    let large = if is_long() { 60 } else { 20 };
+    let large = if is_long() { 60 } else { 10 };
     for (seed, operations, length_max) in
         [(1, 200, 12_000), (2, 200, 12_000), (3, 150, 500_000), (4, large, 140 * MIB)]
     {

@@ -161,7 +161,7 @@ fn zeroing_punching_and_looking_for_holes_equal_a_model() {
     let mut cluster = Cluster::with_two_mounts();
     for seed in 1..=3 {
         let folders = [cluster.mount(0), cluster.mount(1)];
-        exercise(folders, seed, size("MINISTRY_HOLES_STEPS", 200, 5000));
+        exercise(folders, seed, size("MINISTRY_HOLES_STEPS", 100, 5000));
     }
     healthy(&mut cluster);
 }

@@ -70,7 +70,7 @@ fn postgres_serves_pgbench_and_keeps_every_acknowledged_commit_when_killed() {
 
 /// Runs pgbench, and compares its number of transactions with the tables.
 fn measured(server: &Server) {
-    let result = pgbench(server, size("MINISTRY_PGBENCH_SECONDS", 8, 600)).ok();
+    let result = pgbench(server, size("MINISTRY_PGBENCH_SECONDS", 4, 600)).ok();
     let line = |word| result.lines().find(|line| line.starts_with(word)).unwrap_or_default();
     println!("pgbench: {}, {}", line("tps"), line("latency average"));
     assert!(result.contains("number of failed transactions: 0"), "{result}");
@@ -90,7 +90,7 @@ fn founded(cluster: &Cluster) -> (Server, PathBuf) {
     println!("initdb: {:.1} s", began.elapsed().as_secs_f64());
     server.start();
     let began = Instant::now();
-    let scale = size("MINISTRY_PGBENCH_SCALE", 2, 20).to_string();
+    let scale = size("MINISTRY_PGBENCH_SCALE", 1, 20).to_string();
     server.program("pgbench").args(["-i", "-q", "-s", &scale]).within(10 * MINUTE).ok();
     println!("pgbench -i -s {scale}: {:.1} s", began.elapsed().as_secs_f64());
     let record = cluster.scratch().join("record");

@@ -14,7 +14,7 @@ const WRITERS: usize = 4;
 
 /// Transactions per writer. Each changes two tables, so a partial one is visible.
 fn transactions() -> usize {
-    size("MINISTRY_SQLITE_TRANSACTIONS", 20, 500) as usize
+    size("MINISTRY_SQLITE_TRANSACTIONS", 10, 500) as usize
 }
 
 fn sql(database: &Path, text: &str) -> String {

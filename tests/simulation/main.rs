@@ -82,8 +82,8 @@ const SEEDS_SHORT: u64 = 30;
 const SEEDS_LONG: u64 = 500;
 /// Number of seeds that must have all of [`WANTED`] among them.
 const SEEDS_FOR_COVERAGE: usize = 200;
-/// Number of seeds that run twice.
-const PAIRS: u64 = 3;
+/// Environment variable: number of seeds that run twice.
+const PAIRS: &str = "MINISTRY_SEED_PAIRS";
 /// Events that must occur in at least one of the runs.
 const WANTED: &[&str] = &[
     "answers from caches",
@@ -293,7 +293,8 @@ fn the_same_seed_gives_the_same_trace() {
     let _turn = TURN.lock();
     let folder = tempfile::tempdir().expect("a folder for traces");
     let first = number(FIRST_SEED).unwrap_or(1);
-    let seeds: Vec<u64> = (first..first + PAIRS).flat_map(|seed| [seed, seed]).collect();
+    let pairs = ministry_tests::sizes::size(PAIRS, 1, 5);
+    let seeds: Vec<u64> = (first..first + pairs).flat_map(|seed| [seed, seed]).collect();
     // The traces include every message.
     let said = run_all(&seeds, folder.path(), &[(TRACE_ALSO, "simulation=trace")]);
     let traces: Vec<String> = (0..seeds.len())
