@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_types::government::NodeProfile;
-use ministry_types::{ClientId, InodeId, NodeId};
+use ministry_types::{ClientId, InodeId, MinistryId, NodeId};
+use ministry_wire::minister::Refusal;
 use ministry_wire::node::{
     Appointment, DirectoryPage, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
 };
+use ministry_wire::transactions::{TransactionReply, TransactionRequest};
 use tarpc::context::Context;
 use tokio::time::Instant;
 
@@ -85,6 +87,17 @@ impl Node for NodeService {
     ) -> BTreeSet<NodeId> {
         let map = Arc::clone(&self.calls.map.borrow());
         disconnect::at(&self.calls.peers, &map, &nodes, &clients).await
+    }
+
+    async fn transact(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        request: TransactionRequest,
+    ) -> Result<TransactionReply, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        // Boxed, because the future of each ping would be as large.
+        Box::pin(async { replica.await_minister().await?.take_part(request).await }).await
     }
 
     async fn register(

@@ -10,15 +10,15 @@
 
 use std::ops::ControlFlow;
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::KvError;
 use ministry_types::locks::LockLease;
 use ministry_types::operations::{Operation, Outcome};
 use ministry_types::{
     Attributes, Caller, ChangeStamp, Epoch, FileKind, FsError, InodeId, Layout, MinistryId,
-    SessionId, Timestamp,
+    SessionId, Timestamp, mutant,
 };
 
-use crate::Namespace;
 use crate::acl_attributes::AclsKept;
 use crate::command::{Command, CommandReply, encode};
 use crate::create::New;
@@ -27,12 +27,13 @@ use crate::lock_table::{Holder, Wanted};
 use crate::overlay::Overlay;
 use crate::ranges::Span;
 use crate::records::{
-    DirectoryRecord, Fault, InodeRecord, RangeRecord, ReignRecord, Ruled, Work, read_number,
-    read_value,
+    DirectoryRecord, Fault, InodeRecord, RangeRecord, ReignRecord, Remote, Ruled, Work,
+    read_number, read_value,
 };
 use crate::rename::Target;
 use crate::sessions::Turn;
 use crate::unlogged::WriteOrigin;
+use crate::{Namespace, Scope};
 
 /// A change of the name space, with its session, slot and sequence.
 struct Change<'a> {
@@ -113,6 +114,14 @@ impl Namespace {
                 Err(Refused::Elsewhere(owner)) => CommandReply::Elsewhere { owner },
             });
         }
+        if let Command::Transaction { step, .. } = command {
+            return self.apply_transaction(state, current, step);
+        }
+        if let Command::GiveAway { inode, .. } = command
+            && self.transactions(state)?.is_locked(*inode)
+        {
+            return Ok(CommandReply::Retry);
+        }
         let root = Caller::root();
         let transfers = matches!(command, Command::GiveAway { .. } | Command::Adopt { .. });
         let stamp = ChangeStamp { time: Timestamp::default(), epoch: current };
@@ -134,7 +143,15 @@ impl Namespace {
         carry_out: impl FnOnce(&mut Work<'_>) -> Ruled<T>,
     ) -> Result<Result<T, Refused>, KvError> {
         let (keys, state_after) = (self.keys, Overlay::new(state));
-        let mut work = Work { keys, state: state_after, caller, time, epoch, number: None };
+        let mut work = Work {
+            keys,
+            state: state_after,
+            caller,
+            time,
+            epoch,
+            number: None,
+            remote: Remote::default(),
+        };
         let settled = settle(carry_out(&mut work))?;
         if settled.is_ok() {
             let changes = work.state.into_changes();
@@ -155,8 +172,17 @@ impl Namespace {
         }
         match records.turn(session, slot, sequence)? {
             Turn::New => {}
+            Turn::Again(_) if self.is_unfinished(state, (session, slot, sequence))? => {
+                return Ok(CommandReply::Retry);
+            }
             Turn::Again(reply) => return Ok(CommandReply::Change(reply)),
             Turn::Stale => return Ok(CommandReply::StaleSequence),
+        }
+        if self.scope(state, &self.transactions(state)?, change.operation)? != Scope::Local
+            && (records.level()? >= FeatureLevel::TRANSACTIONS
+                || mutant!("new-rules-before-the-level"))
+        {
+            return Ok(CommandReply::Retry);
         }
         let attempt = self.attempt(state, change.caller, change.stamp, |work| {
             if change.has_room {
@@ -186,6 +212,7 @@ impl Work<'_> {
             | Command::WithoutRoom { .. }
             | Command::Traced { .. }
             | Command::WriteAgain { .. }
+            | Command::Transaction { .. }
             | Command::Journal { .. } => {
                 unreachable!("`Namespace::apply` handles these")
             }
@@ -288,7 +315,7 @@ impl Work<'_> {
 
     /// Does the same as [`Work::carry_out`], but rejects changes that add to the state. Other
     /// errors take precedence.
-    fn carry_out_without_room(
+    pub(crate) fn carry_out_without_room(
         &mut self,
         session: SessionId,
         operation: &Operation,

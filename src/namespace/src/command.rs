@@ -10,6 +10,7 @@
 
 use ministry_types::format::{FeatureLevel, NAMESPACE_FORMAT};
 use ministry_types::operations::{ChangeResult, JournalStep, Operation};
+use ministry_types::transactions::Prepared;
 use ministry_types::{
     Caller, ChangeStamp, ClientId, Epoch, FsError, InodeId, MinistryId, NodeId, SessionId,
     Timestamp,
@@ -18,6 +19,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::unlogged::Unlogged;
+pub use transaction::{Commit, CommitRecord, RequestKey, TransactionStep};
+
+mod transaction;
 
 /// One entry of a ministry's log. Every variant except [`Command::Reign`] contains the epoch of the
 /// reign that proposed it, and has no effect in another reign.
@@ -217,12 +221,27 @@ pub enum Command {
         /// The level.
         level: FeatureLevel,
     },
+    /// A step of a change across ministries.
+    Transaction {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The step.
+        step: TransactionStep,
+    },
 }
 
 impl Command {
     /// Returns a command without an effect. When it is applied, no earlier one is pending.
     pub fn barrier(epoch: Epoch) -> Command {
         Command::Settle { epoch, unlogged: Vec::new(), then: None }
+    }
+
+    /// Returns whether it is a step of a transaction.
+    pub fn is_transaction(&self) -> bool {
+        match self {
+            Command::Traced { command, .. } => command.is_transaction(),
+            other => matches!(other, Command::Transaction { .. }),
+        }
     }
 
     /// Encodes the command for the log.
@@ -263,6 +282,7 @@ impl Command {
             | Command::BeginWithout { epoch, .. }
             | Command::CatchUp { epoch, .. }
             | Command::SetLevel { epoch, .. }
+            | Command::Transaction { epoch, .. }
             | Command::CompareStates { epoch }
             | Command::Journal { epoch, .. } => *epoch,
             Command::Traced { command, .. } => command.epoch(),
@@ -295,6 +315,12 @@ pub enum CommandReply {
     UnknownSession,
     /// The slot has the reply to a later change, or the slot does not exist. Nothing changed.
     StaleSequence,
+    /// A transaction is in the way, or the change needs one. Nothing changed, not even the slot.
+    Retry,
+    /// A transaction has got its lock.
+    Prepared(Prepared),
+    /// A transaction is decided, with this result of its change.
+    Committed(ChangeResult, CommitRecord),
 }
 
 impl CommandReply {

@@ -8,6 +8,7 @@
 //! A tag is never reused for another type. All records of one subject are adjacent, so that one
 //! range lists or removes them.
 
+use bytes::Bytes;
 use ministry_types::{ChunkNumber, Epoch, InodeId, SessionId};
 
 use crate::acl_attributes::AclKind;
@@ -24,6 +25,8 @@ const OBJECT_COUNT: u8 = 0x08;
 const RESERVED: u8 = 0x09;
 const STAGED: u8 = 0x0a;
 const LEVEL: u8 = 0x0b;
+const TRANSACTIONS: u8 = 0x0c;
+const COMMIT: u8 = 0x0d;
 const INODE: u8 = 0x10;
 const CONTENT: u8 = 0x11;
 const DENTRY: u8 = 0x12;
@@ -158,6 +161,30 @@ impl Keys {
 
     pub(crate) fn level(self) -> Vec<u8> {
         self.key(LEVEL, &[])
+    }
+
+    /// Returns a key without its keyspace, for another ministry.
+    pub(crate) fn portable(key: &[u8]) -> Bytes {
+        Bytes::copy_from_slice(&key[KEYSPACE_BYTES..])
+    }
+
+    /// Reverses [`Keys::portable`], with this keyspace.
+    pub(crate) fn local(self, portable: &[u8]) -> Vec<u8> {
+        [&self.keyspace.to_be_bytes(), portable].concat()
+    }
+
+    /// All transaction locks.
+    pub(crate) fn transactions(self) -> Vec<u8> {
+        self.key(TRANSACTIONS, &[])
+    }
+
+    /// The commit record of a request.
+    pub(crate) fn commit(self, (session, slot, sequence): (SessionId, u32, u64)) -> Vec<u8> {
+        self.key(COMMIT, &[&session.0, &slot.to_be_bytes(), &sequence.to_be_bytes()])
+    }
+
+    pub(crate) fn commits(self) -> (Vec<u8>, Vec<u8>) {
+        self.tag_range(COMMIT)
     }
 
     pub(crate) fn range(self, first: InodeId) -> Vec<u8> {

@@ -44,13 +44,16 @@ mod remove;
 mod rename;
 mod sessions;
 mod staging;
+mod transactions;
 mod transfer;
 mod xattrs;
 
 #[cfg(test)]
 mod tests;
 
-pub use command::{Command, CommandReply, DecodeError};
+pub use command::{
+    Command, CommandReply, Commit, CommitRecord, DecodeError, RequestKey, TransactionStep,
+};
 pub use journal::{Rehearsed, announcement};
 pub use leases::{Affected, Covered, Recorder};
 pub use lock_lease::LeasedLocks;
@@ -59,6 +62,7 @@ pub use overlay::Overlay;
 pub use pending_work::{PendingPurge, PendingTruncate, Ranges};
 pub use query::QueryRefusal;
 pub use staging::StagedContent;
+pub use transactions::{Scope, TransactionLock, TransactionTable};
 pub use unlogged::{
     Replay, ReplayNumber, Retold, Unlogged, UnloggedResult, UnloggedView, WriteCommand,
     access_is_due,

@@ -23,10 +23,7 @@ use crate::keys;
 use crate::lock_table::{Holder, Wanted};
 use crate::permissions::{self, EXECUTE, READ, WRITE};
 use crate::ranges::Span;
-use crate::records::{
-    AdoptedRecord, DentryRecord, DirectoryRecord, Fault, InodeRecord, Records, Ruled, read_number,
-    read_value,
-};
+use crate::records::{DentryRecord, Fault, InodeRecord, Records, Ruled, read_number, read_value};
 
 /// Why a query was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -239,24 +236,19 @@ impl Asker<'_> {
             return Err(FsError::NotFound.into());
         }
         let (parent, cookie) = match &record.directory {
-            Some(directory) if directory.ministry_root || directory.parent == inode => {
-                return self.parent_of_root(inode, directory);
+            Some(directory) if directory.parent == inode => {
+                return Ok(Answer::Parent { parent: inode, name: Vec::new() });
             }
             Some(directory) => (directory.parent, directory.cookie),
             None => self.first_backlink(&record)?,
         };
+        let Some(holder) = self.records.inode_here(parent)? else {
+            return Ok(Answer::RemoteParent { parent, cookie });
+        };
         // Only a caller that can search the directory may see the name.
-        let (holder, _) = self.records.directory(parent)?;
         self.records.check(self.caller, &holder, EXECUTE)?;
         let dentry = self.records.dentry(parent, cookie)?.ok_or_else(|| lost(inode))?;
         Ok(Answer::Parent { parent, name: dentry.name })
-    }
-
-    fn parent_of_root(&self, inode: InodeId, directory: &DirectoryRecord) -> Ruled<Answer> {
-        let adopted: Option<AdoptedRecord> =
-            self.records.read(&self.records.keys.adopted(inode))?;
-        let name = adopted.map(|adopted| adopted.name).unwrap_or_default();
-        Ok(Answer::Parent { parent: directory.parent, name })
     }
 
     /// Returns the directory and the cookie of one name of an inode.

@@ -8,6 +8,7 @@
 //! A record begins with its format number. A record that does not decode is damaged: the result is
 //! a [`KvError`], and the process ends.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use ministry_types::kv::{KvError, KvRead};
@@ -149,7 +150,7 @@ pub(crate) struct DirectoryRecord {
     pub(crate) numbers_next: InodeId,
     /// End of that block (excluded).
     pub(crate) numbers_end: InodeId,
-    /// Whether it is the root of a ministry. Its dentry then belongs to another ministry.
+    /// Whether a ministry was created for it.
     pub(crate) ministry_root: bool,
     /// Whether two of its names have ever had the same hash at the same time.
     pub(crate) collided: bool,
@@ -190,7 +191,7 @@ pub(crate) struct GivenRecord {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct AdoptedRecord {
     pub(crate) generation: u64,
-    /// Its name there. It cannot change, because the root of a ministry cannot be renamed.
+    /// Its name at that time. Nothing reads it.
     pub(crate) name: Name,
 }
 
@@ -284,6 +285,9 @@ impl Records<'_> {
         if inode == InodeId::ROOT {
             return Ok(true);
         }
+        if self.state.get(&self.keys.adopted(inode))?.is_some() {
+            return Ok(false);
+        }
         let mut ours = false;
         self.each(&self.keys.ranges(), |key, value| {
             let range: RangeRecord = read_value(key, value)?;
@@ -323,7 +327,7 @@ impl Records<'_> {
         Ok(record.and_then(|record| record.directory).is_none_or(|directory| directory.collided))
     }
 
-    fn same_hash(&self, parent: InodeId, first: u64) -> (Vec<u8>, Vec<u8>) {
+    pub(crate) fn same_hash(&self, parent: InodeId, first: u64) -> (Vec<u8>, Vec<u8>) {
         (self.keys.dentry(parent, first), self.keys.dentry(parent, first + keys::ORDINALS))
     }
 
@@ -368,6 +372,16 @@ pub(crate) struct Work<'a> {
     pub(crate) epoch: Epoch,
     /// Number of the next object, if a client has chosen it.
     pub(crate) number: Option<InodeId>,
+    pub(crate) remote: Remote,
+}
+
+/// What a transaction knows of other ministries. Empty for all other changes.
+#[derive(Default)]
+pub(crate) struct Remote {
+    /// Their inodes, whose records the change sees as if they were here.
+    pub(crate) inodes: BTreeSet<InodeId>,
+    /// Directories, each followed by all its ancestors.
+    pub(crate) ancestors: Vec<Vec<InodeId>>,
 }
 
 impl Work<'_> {

@@ -4,8 +4,8 @@
 //!
 //! # Invariants
 //!
-//! An inode that loses its last name becomes an orphan in the same change. A directory that another
-//! ministry owns keeps its name.
+//! An inode that loses its last name becomes an orphan in the same change. An inode of another
+//! ministry loses a name only in a transaction.
 //!
 //! [`Operation::Unlink`]: ministry_types::operations::Operation::Unlink
 //! [`Operation::RemoveDirectory`]: ministry_types::operations::Operation::RemoveDirectory
@@ -117,7 +117,8 @@ impl Work<'_> {
             record.attributes.links = if last { 0 } else { record.attributes.links - 1 };
             record.touch(time);
         })?;
-        if record.is_orphan() {
+        // Its owner knows the sessions that may have it open.
+        if record.is_orphan() && !self.remote.inodes.contains(&inode) {
             self.make_orphan(&record)?;
         }
         Ok(record.is_orphan())

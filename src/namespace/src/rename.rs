@@ -5,8 +5,8 @@
 //!
 //! # Invariants
 //!
-//! A directory is never moved into itself. Inode numbers do not change. A directory that another
-//! ministry owns keeps its name.
+//! A directory is never moved into itself. Inode numbers do not change. An inode of another
+//! ministry is renamed only in a transaction.
 //!
 //! [`Operation::Rename`]: ministry_types::operations::Operation::Rename
 
@@ -107,9 +107,12 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Returns whether `below` is `directory` or a descendant. The search ends at the root of the
-    /// ministry, because directories above it belong to other ministries and cannot be moved here.
+    /// Returns whether `below` is `directory` or a descendant. Outside of a transaction the search
+    /// ends with this ministry, because the paths of both parents have met by then.
     fn holds(&self, directory: InodeId, below: InodeId) -> Ruled<bool> {
+        if let Some(path) = self.remote.ancestors.iter().find(|path| path.first() == Some(&below)) {
+            return Ok(path.contains(&directory));
+        }
         let mut at = below;
         loop {
             if at == directory {
@@ -122,7 +125,7 @@ impl Work<'_> {
                 let damage = format!("inode {at} is a parent but not a directory");
                 return Err(Fault::Kv(KvError(damage)));
             };
-            if here.ministry_root || here.parent == at {
+            if here.parent == at {
                 return Ok(false);
             }
             at = here.parent;

@@ -5,8 +5,7 @@
 //!
 //! # Invariants
 //!
-//! At most one of the two ministries has the inode. Its name stays in the old ministry, and does
-//! not change as long as the new ministry owns the inode.
+//! At most one of the two ministries has the inode. Its name stays with its parent.
 //!
 //! [`Command::GiveAway`]: crate::Command::GiveAway
 //! [`Command::Adopt`]: crate::Command::Adopt
@@ -56,7 +55,11 @@ impl Work<'_> {
         }
         check_empty(&record)?;
         let dentry = self.records().dentry(directory.parent, directory.cookie)?;
-        let name = dentry.ok_or(FsError::Damaged)?.name;
+        let name = match dentry {
+            Some(dentry) => dentry.name,
+            None if self.records().inode_here(directory.parent)?.is_none() => Name::new(),
+            None => return Err(FsError::Damaged.into()),
+        };
         // The unused inode numbers stay here. The new ministry uses numbers of its own ranges,
         // because these determine the owner of an inode.
         record.directory = Some(DirectoryRecord {
@@ -81,7 +84,9 @@ impl Work<'_> {
         if !transfer.inode.is_directory() || check_empty(&transfer.inode).is_err() {
             return Err(FsError::Damaged.into());
         }
-        if self.records().inode_here(inode)?.is_some() {
+        // It may have been removed since.
+        let was_adopted = self.records().state.get(&self.keys.adopted(inode))?.is_some();
+        if was_adopted || self.records().inode_here(inode)?.is_some() {
             return Ok(());
         }
         self.keep_acl(&mut transfer.inode, AclKind::Access, transfer.access);

@@ -50,7 +50,7 @@ use crate::data::Report;
 use crate::keys::Subject;
 use crate::overlay::Overlay;
 use crate::permissions;
-use crate::records::{Fault, InodeRecord, Records, Ruled, Work, read_value};
+use crate::records::{Fault, InodeRecord, Records, Remote, Ruled, Work, read_value};
 use crate::sessions::Turn;
 
 /// The unlogged changes of one file.
@@ -504,7 +504,8 @@ impl Namespace {
             return Ok(UnloggedResult::MustBeLogged);
         }
         let (keys, state) = (self.keys, Overlay::new(view));
-        let mut work = Work { keys, state, caller, time, epoch, number: None };
+        let mut work =
+            Work { keys, state, caller, time, epoch, number: None, remote: Remote::default() };
         let origin = match write.number {
             Some(_) => WriteOrigin::Client,
             None => WriteOrigin::EarlierMinister,

@@ -188,6 +188,10 @@ metrics_table! {
         "Directories and files that a client has for itself.";
     "ministry_minister_own_grants_total" Counter Count Stable []
         "Existing directories, and names of files, that were given to a client for itself.";
+    "ministry_minister_transactions_total" Counter Count Stable ["result"]
+        "Attempts at a change across ministries: committed, or aborted and then repeated by the client.";
+    "ministry_minister_transaction_lock_age_seconds" Gauge Seconds Stable ["ministry"]
+        "How long the minister has seen its oldest transaction lock; 0 without one, and at clerks.";
     "ministry_minister_journal_steps_total" Counter Count Stable []
         "Changes that clients had made in their own directories.";
     "ministry_minister_recall_seconds" Histogram Seconds Stable []

@@ -51,7 +51,7 @@ errors! {
     FileTooLarge = EFBIG, "file too large";
     /// There is no disk space left.
     NoSpace = ENOSPC, "no space left";
-    /// The two names lie in different ministries.
+    /// The two names lie in different pools.
     CrossMinistry = EXDEV, "the two names lie in different ministries";
     /// The directory is the root of a ministry, or is in use for another reason.
     Busy = EBUSY, "the directory is the root of a ministry";

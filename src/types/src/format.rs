@@ -15,7 +15,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Version of the wire protocol. The handshake rejects all others.
-pub const WIRE_VERSION: u32 = 27;
+pub const WIRE_VERSION: u32 = 28;
 /// Format of a node's data folder, stored in its marker file.
 pub const DATA_FOLDER_FORMAT: u32 = 4;
 /// Oldest format of a data folder that this version opens.
@@ -43,6 +43,9 @@ pub struct FeatureLevel(pub u32);
 impl FeatureLevel {
     /// The highest level of this version.
     pub const SUPPORTED: FeatureLevel = FeatureLevel(FEATURE_LEVEL);
+
+    /// From this level on, a change of names can span ministries.
+    pub const TRANSACTIONS: FeatureLevel = FeatureLevel(2);
 
     /// Fails if this version does not have the rules of the level.
     pub fn check(self) -> Result<(), UnsupportedLevel> {

@@ -29,6 +29,7 @@ pub mod placement;
 pub mod pools;
 pub mod regions;
 pub mod settings;
+pub mod transactions;
 
 pub use caller::Caller;
 pub use errors::{Errno, FsError};

@@ -365,3 +365,7 @@ const _: () = {
     // An operation survives a change of minister with its reclaim.
     assert!(less(RECLAIM_GRACE, OPERATION_TIMEOUT) && less(ATTEMPT_TIMEOUT, OPERATION_TIMEOUT));
 };
+/// Transactions that one ministry coordinates at a time, and transaction locks that it holds.
+///
+/// When met: further changes across ministries wait; no error.
+pub const TRANSACTIONS_MAX: usize = 64;

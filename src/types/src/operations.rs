@@ -702,12 +702,46 @@ pub enum Answer {
     Lock(Option<HeldLock>),
     /// See [`Outcome::LocksLeased`].
     LocksLeased(LockLease),
+    /// Replaces [`Answer::Parent`] if another ministry owns the directory, and so has the name.
+    RemoteParent {
+        /// The parent directory.
+        parent: InodeId,
+        /// Cookie of the name in it.
+        cookie: u64,
+    },
 }
 
 /// The result of a query.
 pub type QueryResult = Result<Answer, FsError>;
 
 impl Operation {
+    /// Returns whether it can need inodes of several ministries.
+    pub fn may_span_ministries(&self) -> bool {
+        matches!(
+            self,
+            Operation::Link { .. }
+                | Operation::Unlink { .. }
+                | Operation::RemoveDirectory { .. }
+                | Operation::Rename { .. }
+        )
+    }
+
+    /// Returns the inode that it names beside [`Operation::routing_inode`].
+    pub fn second_inode(&self) -> Option<InodeId> {
+        match self {
+            Operation::Link { inode, .. } | Operation::Rename { new_parent: inode, .. } => {
+                Some(*inode)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns both parents of a rename, if they differ.
+    pub fn moves_between(&self) -> Option<[InodeId; 2]> {
+        let Operation::Rename { parent, new_parent, .. } = *self else { return None };
+        (parent != new_parent).then_some([parent, new_parent])
+    }
+
     /// Returns the inode whose owner executes the operation.
     pub fn routing_inode(&self) -> InodeId {
         match self {

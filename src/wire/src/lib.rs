@@ -19,3 +19,4 @@ pub mod minister;
 pub mod node;
 pub mod raft;
 pub mod trace;
+pub mod transactions;

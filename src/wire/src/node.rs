@@ -16,7 +16,8 @@ use ministry_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::minister::FsUsage;
+use crate::minister::{FsUsage, Refusal};
+use crate::transactions::{TransactionReply, TransactionRequest};
 
 /// Condition of a leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -353,4 +354,9 @@ pub trait Node {
     ) -> BTreeSet<NodeId>;
     /// To the president: registers a node with its profile.
     async fn register(node: NodeId, profile: NodeProfile) -> Result<(), NodeRefusal>;
+    /// Between ministers: a step of a transaction.
+    async fn transact(
+        ministry: MinistryId,
+        request: TransactionRequest,
+    ) -> Result<TransactionReply, Refusal>;
 }

@@ -1,5 +1,6 @@
 //! What every member of a ministry has: the replicated state, and the way into its log.
 
+mod coordinator;
 mod digests;
 mod lock_waits;
 mod state_machine;
@@ -25,6 +26,7 @@ use crate::clock::Clock;
 use crate::disk_space::DiskSpace;
 use crate::storekeeper::Threads;
 
+use coordinator::Coordinator;
 pub use state_machine::NamespaceMachine;
 
 /// What a replica needs from its node.
@@ -60,6 +62,7 @@ pub(super) struct Member {
     pub group: Group,
     pub machine: Arc<NamespaceMachine>,
     pub context: ReplicaContext,
+    pub coordinator: Coordinator,
 }
 
 impl Member {

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ministry_namespace::{Command, Namespace, Overlay};
+use ministry_namespace::{Command, Namespace, Overlay, TransactionTable};
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
 use ministry_types::format::NAMESPACE_FORMAT;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
@@ -30,6 +30,8 @@ pub struct NamespaceMachine {
     kv: Arc<dyn Kv>,
     applied: Mutex<Applied>,
     reign: watch::Sender<Option<(Epoch, NodeId)>>,
+    /// A copy of the record. It is updated before the reply to the entry that changes it.
+    pub(in crate::ministry) transactions: watch::Sender<Arc<TransactionTable>>,
     /// Calls that wait for a lock.
     pub(in crate::ministry) lock_waits: LockWaits,
     /// Digests of the state, for the comparison with the other members.
@@ -61,6 +63,7 @@ impl NamespaceMachine {
             kv,
             applied: Mutex::default(),
             reign: watch::Sender::new(None),
+            transactions: watch::Sender::default(),
             lock_waits: LockWaits::default(),
             digests: Digests::default(),
         };
@@ -76,6 +79,12 @@ impl NamespaceMachine {
         *self.applied.lock() = applied;
         self.reign.send_replace(reign);
         self.lock_waits.wake_all();
+        self.load_transactions()
+    }
+
+    fn load_transactions(&self) -> Result<(), StateError> {
+        let table = self.namespace.transactions(self.reader()).map_err(kv_failed)?;
+        self.transactions.send_replace(Arc::new(table));
         Ok(())
     }
 
@@ -188,7 +197,7 @@ impl NamespaceMachine {
         let mut overlay = Overlay::remembering(state);
         let count = batch.iter().map(|committed| committed.body.command_count()).sum();
         let mut replies = Vec::with_capacity(count);
-        let (mut reigned, mut traced) = (false, Vec::new());
+        let (mut reigned, mut transacted, mut traced) = (false, false, Vec::new());
         for committed in batch {
             match &committed.body {
                 Body::Blank => {}
@@ -201,6 +210,7 @@ impl NamespaceMachine {
                         let command = Command::decode(bytes)
                             .map_err(|error| StateError(error.to_string()))?;
                         reigned |= matches!(command, Command::Reign { .. });
+                        transacted |= command.is_transaction();
                         if let Command::Traced { id, .. } = command {
                             traced.push((TraceId(id), committed.position.index));
                         }
@@ -225,6 +235,9 @@ impl NamespaceMachine {
         self.lock_waits.settled(&settled);
         for (trace, index) in traced {
             tracing::info!(%trace, ministry = %self.namespace.ministry(), %index, "applied");
+        }
+        if transacted {
+            self.load_transactions()?;
         }
         if reigned {
             let reign = self.namespace.reign(self.reader()).map_err(kv_failed)?;

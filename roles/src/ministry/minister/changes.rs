@@ -1,11 +1,12 @@
 //! Changes at the minister: those of clients, their journals, and the handover of a directory.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Command, CommandReply};
-use ministry_types::operations::{JournalStep, Operation, Outcome};
-use ministry_types::{ClientId, FileKind, FsError, SessionId, Timestamp};
+use ministry_types::operations::{ChangeResult, JournalStep, Operation, Outcome};
+use ministry_types::{ClientId, FileKind, FsError, LogIndex, SessionId, Timestamp};
 use ministry_wire::minister::{
     ChangeReply, ChangeRequest, JournalReply, JournalRequest, OwnDirectory, Refusal, RequestId,
 };
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 use super::Minister;
 use super::state::append_turns::turn_of;
-use super::state::leases::{Asker, Author};
+use super::state::leases::{Asker, Author, busy};
 
 /// How far the time of a client's change may be ahead of this node's clock. Such a time comes from an
 /// earlier minister. A rejection loses acknowledged changes, so this allows even for a wrong time zone.
@@ -23,7 +24,7 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(26 * 3600);
 impl Minister {
     /// Applies a change.
     pub async fn change(
-        &self,
+        self: &Arc<Self>,
         request: ChangeRequest,
         client: ClientId,
     ) -> Result<ChangeReply, Refusal> {
@@ -31,6 +32,16 @@ impl Minister {
         self.member.check_ownership(request.operation.routing_inode())?;
         let started = Instant::now();
         let word = request.operation.word();
+        let reply = match self.needs_transaction(&request).await? {
+            true => Box::pin(self.coordinate(request)).await?,
+            false => self.change_locally(request).await?,
+        };
+        metrics::histogram!("ministry_minister_change_seconds", "operation" => word)
+            .record(started.elapsed().as_secs_f64());
+        Ok(reply)
+    }
+
+    async fn change_locally(&self, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
         let (session, cache) =
             (request.id.session, request.cache.as_ref().map(|cache| cache.number));
         let is_directory =
@@ -77,9 +88,6 @@ impl Minister {
                 reply.own = self.give_own(session, &reply.result)?;
             }
         }
-        drop(change);
-        metrics::histogram!("ministry_minister_change_seconds", "operation" => word)
-            .record(started.elapsed().as_secs_f64());
         Ok(reply)
     }
 
@@ -126,24 +134,27 @@ impl Minister {
                 if let Some(turn) = turn.filter(|_| done) {
                     self.state.append_turns.end(inode, session, turn, true);
                 }
-                let logged_until = self.state.unlogged.logged_until();
-                let reign = self.state.reign;
-                let (unlogged, leases, own) = (None, None, None);
-                Ok(ChangeReply {
-                    index,
-                    result,
-                    reign,
-                    unlogged,
-                    logged_until,
-                    leases,
-                    own,
-                    has_waited: false,
-                })
+                Ok(self.logged_reply(index, result))
             }
+            CommandReply::Retry => Err(busy()),
             other => {
                 tracing::error!(ministry = %self.member.ministry, ?other, "unexpected reply to a change");
                 Err(Refusal::Unknown)
             }
+        }
+    }
+
+    /// Returns the reply to a change that leaves nothing unlogged, without leases.
+    pub(super) fn logged_reply(&self, index: LogIndex, result: ChangeResult) -> ChangeReply {
+        ChangeReply {
+            index,
+            result,
+            reign: self.state.reign,
+            unlogged: None,
+            logged_until: self.state.unlogged.logged_until(),
+            leases: None,
+            own: None,
+            has_waited: false,
         }
     }
 
@@ -165,7 +176,9 @@ impl Minister {
             .machine
             .read(|state| namespace.new_directory(state, session, created.inode));
         let record = record.map_err(|error| self.member.unreadable(&error))?;
-        let record = record.filter(|_| self.state.leases.give(session, created.inode, since));
+        let record = record.filter(|_| {
+            !self.is_locked(created.inode) && self.state.leases.give(session, created.inode, since)
+        });
         let time = self.member.context.clock.now();
         Ok(record.map(|record| OwnDirectory { record: record.into(), time }))
     }
@@ -250,8 +263,8 @@ impl Minister {
                 Err(NodeRefusal::Failed(error.to_string()))
             }
             Ok((_, CommandReply::Done)) => Ok(Vec::new()),
+            Ok((_, CommandReply::Retry)) | Err(_) => Err(not_serving),
             Ok((_, other)) => Err(NodeRefusal::Failed(format!("unexpected reply {other:?}"))),
-            Err(_) => Err(not_serving),
         }
     }
 }

@@ -16,6 +16,7 @@ mod own_requests;
 mod queries;
 mod session_requests;
 mod state;
+mod transactions;
 mod truncations;
 mod write_rights;
 mod writes;

@@ -38,7 +38,9 @@ impl Minister {
         let ReignState { leases, unlogged, writers, .. } = &self.state;
         let (started, entries_max) = (Instant::now(), entries_max.min(OWN_ENTRIES_MAX));
         inodes.truncate(OWN_NAMES_AT_ONCE_MAX);
-        inodes.retain(|inode| !writers.has(*inode) && leases.may_give(session, *inode));
+        inodes.retain(|inode| {
+            !writers.has(*inode) && !self.is_locked(*inode) && leases.may_give(session, *inode)
+        });
         let wanted = self.ownable(session, &inodes, entries_max)?;
         let inodes: Vec<InodeId> = wanted.iter().map(|(inode, _)| *inode).collect();
 
@@ -48,8 +50,9 @@ impl Minister {
         self.take_back(&mut change, inodes.clone(), by, deadline).await?;
         let written = inodes.into_iter().filter(|inode| !unlogged.is_clean(*inode));
         self.settle_files(written).await?;
-        // Checked after it is given, because no write or right to write can be added then.
-        let is_at_rest = |inode| unlogged.is_clean(inode) && !writers.has(inode);
+        // Checked after it is given, because no write, right to write or lock can be added then.
+        let is_at_rest =
+            |inode| unlogged.is_clean(inode) && !writers.has(inode) && !self.is_locked(inode);
         let given = wanted.into_iter().filter_map(|(inode, kind)| {
             (leases.give_existing(session, inode, kind) && is_at_rest(inode)).then_some(inode)
         });

@@ -9,7 +9,7 @@ use ministry_namespace::{Covered, QueryRefusal, Recorder, Unlogged, UnloggedView
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::leases::LeasedRecords;
 use ministry_types::operations::{Answer, Query};
-use ministry_types::{ClientId, FileKind, InodeId, LogIndex, SessionId};
+use ministry_types::{ClientId, FileKind, InodeId, LogIndex, SessionId, mutant};
 use ministry_wire::minister::{Leases, QueryReply, QueryRequest, Refusal};
 use tokio::time::Instant;
 
@@ -145,6 +145,9 @@ impl Minister {
     ) -> Result<(u64, LogIndex, Result<RecordedAnswer, KvError>), Refusal> {
         let since = self.state.leases.now();
         let index = self.linearize().await?;
+        // Before the state is read, so that it has the result of each transaction that has ended.
+        self.await_locks(|table| !table.delays(&request.query) || mutant!("locked-name-is-shown"))
+            .await?;
         let namespace = self.member.machine.namespace();
         let (answer, shown) = self.look_at_all(request.session, |view| {
             let directories = self.directories_of_new_file(view, &request.query)?;
@@ -217,6 +220,7 @@ impl Minister {
             let covered = namespace.lease_of(key).filter(|_| value.is_some())?;
             matches!(covered, Covered::Inode(_)).then_some(covered.inode())
         });
+        let inodes = inodes.filter(|inode| !self.is_locked(*inode));
         let (granted, leased) = self.state.leases.grant(asker, since, inodes.collect(), change);
         if leased.is_empty() {
             return None;

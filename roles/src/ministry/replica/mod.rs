@@ -4,6 +4,7 @@ mod clerk_lag;
 mod election;
 mod stale_reads;
 mod tasks;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -54,7 +55,13 @@ impl Replica {
         context: ReplicaContext,
     ) -> Arc<Replica> {
         Arc::new(Replica {
-            member: Arc::new(Member { ministry, group, machine, context }),
+            member: Arc::new(Member {
+                ministry,
+                group,
+                machine,
+                context,
+                coordinator: Default::default(),
+            }),
             last_minister: ArcSwapOption::empty(),
             began: Notify::new(),
             newest: watch::Sender::new(Epoch(0)),

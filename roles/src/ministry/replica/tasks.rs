@@ -29,7 +29,13 @@ impl Replica {
             let error = self.member.machine.digests.run(self.member.context.threads).await;
             fatal.report(format!("the state of ministry {}: {error}", self.member.ministry));
         };
-        tokio::join!(self.keep_rounds(), self.keep_settled(), digests);
+        tokio::join!(
+            self.keep_rounds(),
+            self.keep_settled(),
+            self.member.coordinator.run(),
+            self.recover_transactions(),
+            digests
+        );
     }
 
     async fn keep_rounds(&self) {

@@ -81,12 +81,7 @@ impl Client {
         name: &[u8],
     ) -> Result<Attributes, FsError> {
         self.core.writer.settle(inode).await;
-        let operation = Operation::Link { inode, parent, name: name.to_vec() };
-        let change = timed("link", |_| self.core.metadata.change(caller, operation));
-        match change.await? {
-            Outcome::Attributes(attributes) => Ok(self.core.metadata.learned(attributes)),
-            other => Err(unexpected("link", &other)),
-        }
+        timed("link", |_| self.core.names.link(caller, inode, parent, name)).await
     }
 
     /// Removes a name of an object that is not a directory. Its open files stay usable.

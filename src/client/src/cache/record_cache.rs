@@ -264,13 +264,15 @@ struct View<'a> {
     inner: &'a Inner,
     /// Also reads records that this client is changing.
     is_lax: bool,
+    /// Selects the inodes of other ministries. They are absent, as at the minister.
+    is_remote: &'a dyn Fn(InodeId) -> bool,
     /// A record was needed that is not in the cache.
     is_incomplete: Cell<bool>,
 }
 
 impl<'a> View<'a> {
     fn new(rules: &'a Namespace, inner: &'a Inner) -> View<'a> {
-        View { rules, inner, is_lax: false, is_incomplete: Cell::new(false) }
+        View { rules, inner, is_lax: false, is_remote: &|_| false, is_incomplete: Cell::new(false) }
     }
 
     fn missing<T>(&self) -> Result<T, KvError> {
@@ -297,7 +299,10 @@ impl KvRead for View<'_> {
                 None if cached.known_until(key).is_some() => Ok(None),
                 None => self.missing(),
             },
-            _ => self.missing(),
+            _ => match self.rules.lease_of(key) {
+                Some(Covered::Inode(inode)) if (self.is_remote)(inode) => Ok(None),
+                _ => self.missing(),
+            },
         }
     }
 
@@ -415,8 +420,14 @@ impl RecordCache {
         self.inner.lock().number
     }
 
-    /// Answers a query, if all records are cached.
-    pub fn answer(&self, caller: &Caller, query: &Query) -> Option<Result<Answer, FsError>> {
+    /// Answers a query, if all records are cached. `is_remote` selects the inodes of other
+    /// ministries. If it errs, the answer only lacks attributes, which the caller then asks for.
+    pub fn answer(
+        &self,
+        caller: &Caller,
+        query: &Query,
+        is_remote: impl Fn(InodeId) -> bool,
+    ) -> Option<Result<Answer, FsError>> {
         if !self.is_on {
             return None;
         }
@@ -429,7 +440,8 @@ impl RecordCache {
             // The other clients may have ended, so that the data can be cached.
             return None;
         }
-        let view = View::new(&self.rules, &inner);
+        let is_remote = &|inode| inode != query.routing_inode() && is_remote(inode);
+        let view = View { is_remote, ..View::new(&self.rules, &inner) };
         let answer = self.rules.query(&view, caller, query);
         let is_due = matches!(&answer, Ok(Ok(answer)) if self.is_access_due(&view, query, answer));
         if view.is_incomplete.get() || is_due {

@@ -64,6 +64,13 @@ impl Metadata {
             {
                 return Err(FsError::Damaged);
             }
+            if let Some(other) = operation.second_inode()
+                && self.sessions.ministries.owner(other) != Some(session.ministry)
+            {
+                // No journal can make this change, so its directories are not requested.
+                asked.insert(other);
+                Box::pin(self.release_remote(other, &mut backoff)).await?;
+            }
             match self.change_here(&session, caller, &operation, &mut asked).await {
                 Here::Done(result) => return result.map(|outcome| (session.id, outcome)),
                 Here::Elsewhere => {}
@@ -94,6 +101,17 @@ impl Metadata {
                 }
             }
         }
+    }
+
+    /// Prepares a transaction on an inode of another ministry. Its minister must have the inode and
+    /// all earlier changes, and cannot recall a new file by itself.
+    async fn release_remote(&self, inode: InodeId, backoff: &mut Backoff) -> Result<(), FsError> {
+        let session = self.sessions.session_of(inode, backoff).await?;
+        if session.journal.has(inode) {
+            // If the session has ended, so have the changes, and the caller sees the loss.
+            let _given = session.give_back(&self.sessions.ministries, &[inode]).await.is_ok();
+        }
+        if session.journal.flush().await { Ok(()) } else { Err(FsError::Damaged) }
     }
 
     /// Carries out a change in this client's own directories. With any result except [`Here::Done`] and
@@ -205,6 +223,7 @@ impl Metadata {
         let ministry = session.ministry;
         let _place = match operation {
             Operation::Lock { .. } => Some(session.slots.request_lock().await),
+            _ if operation.may_span_ministries() => Some(session.slots.request_transaction().await),
             _ => None,
         };
         let slot = session.slots.take().await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use ministry_types::limits::PATH_STEPS_MAX;
-use ministry_types::operations::{Answer, Entry, Name, Operation, Outcome, Query};
+use ministry_types::operations::{AccessTimes, Answer, Entry, Name, Operation, Outcome, Query};
 use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId};
 use ministry_wire::minister::{LeasesRequest, ObjectLeases};
 
@@ -14,6 +14,9 @@ use crate::pending::write_behind::WriteBehind;
 
 /// Maximum number of concurrent attribute queries for one listing.
 const LISTING_QUESTIONS: usize = 16;
+
+/// The permission to search a directory, as in access(2).
+const SEARCH: u32 = 1;
 
 /// Parameters of a new object.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,7 +111,9 @@ impl Names {
             self.behind.settle(inode).await;
             match self.metadata.attributes(caller, inode).await {
                 // Removed between the two queries. The name may refer to another object now.
-                Err(FsError::NotFound | FsError::Stale) => self.metadata.wait(&mut backoff).await,
+                Ok(Attributes { links: 0, .. }) | Err(FsError::NotFound | FsError::Stale) => {
+                    self.metadata.wait(&mut backoff).await
+                }
                 result => return result,
             }
         }
@@ -129,6 +134,26 @@ impl Names {
             Outcome::Attributes(attributes) => Ok(self.metadata.learned(attributes)),
             other => Err(unexpected("create", &other)),
         }
+    }
+
+    pub async fn link(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Result<Attributes, FsError> {
+        let operation = Operation::Link { inode, parent, name: name.to_vec() };
+        let linked = match self.metadata.change(caller, operation).await? {
+            Outcome::Attributes(attributes) => attributes,
+            other => return Err(unexpected("link", &other)),
+        };
+        let ministries = &self.metadata.sessions.ministries;
+        if ministries.owner(inode) == ministries.owner(parent) {
+            return Ok(self.metadata.learned(linked));
+        }
+        // The reply lacks writes from during the transaction. It serves if the file is gone by now.
+        Ok(self.metadata.attributes(caller, inode).await.unwrap_or(linked))
     }
 
     /// Writes the kept data of a file. If the client dies, a new name must not show the file without it.
@@ -185,10 +210,36 @@ impl Names {
         caller: &Caller,
         inode: InodeId,
     ) -> Result<(InodeId, Name), FsError> {
-        match self.metadata.query(caller, Query::Parent { inode }).await? {
-            Answer::Parent { parent, name } => Ok((parent, name)),
-            other => Err(unexpected("parent", &other)),
+        let mut backoff = Backoff::new();
+        loop {
+            let (parent, cookie) =
+                match self.metadata.query(caller, Query::Parent { inode }).await? {
+                    Answer::Parent { parent, name } => return Ok((parent, name)),
+                    Answer::RemoteParent { parent, cookie } => (parent, cookie),
+                    other => return Err(unexpected("parent", &other)),
+                };
+            match self.entry_at(caller, parent, cookie).await {
+                Ok(Some(entry)) if entry.inode == inode => return Ok((parent, entry.name)),
+                // Renamed between the queries.
+                Ok(_) | Err(FsError::NotFound | FsError::Stale) => {
+                    self.metadata.wait(&mut backoff).await
+                }
+                Err(error) => return Err(error),
+            }
         }
+    }
+
+    /// Returns the first entry from a cookie on. As for a lookup, the caller need not be able to list.
+    async fn entry_at(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        cookie: u64,
+    ) -> Result<Option<Entry>, FsError> {
+        self.metadata.query(caller, Query::Access { inode, mask: SEARCH }).await?;
+        let (after, access) = (cookie.saturating_sub(1), AccessTimes::Never);
+        let query = Query::List { inode, after, entries_max: 1, attributes: false, access };
+        Ok(self.list(&Caller::root(), query).await?.entries.pop())
     }
 
     pub async fn path_of(&self, caller: &Caller, inode: InodeId) -> Result<Vec<u8>, FsError> {
@@ -232,7 +283,7 @@ impl Names {
         {
             return Ok(found);
         }
-        // The root directory of another ministry.
+        // An inode of another ministry.
         self.leases_of(found.inode, None).await
     }
 

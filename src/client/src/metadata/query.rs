@@ -103,14 +103,17 @@ impl Metadata {
             return None;
         }
         let number = session.cache.number();
-        let mut answer = session.cache.answer(caller, query);
+        let is_remote = |inode| {
+            self.sessions.ministries.owner(inode).is_some_and(|owner| owner != session.ministry)
+        };
+        let mut answer = session.cache.answer(caller, query, is_remote);
         if answer.is_none()
             && let Some(wider) = session.cache.wider(query)
         {
             let _place = session.slots.ask().await;
             // If it fails, the query itself is sent next.
             drop(self.ask(session, caller, wider, None).await);
-            answer = session.cache.answer(caller, query);
+            answer = session.cache.answer(caller, query, is_remote);
             if answer.is_none() {
                 session.cache.narrow(query);
             }

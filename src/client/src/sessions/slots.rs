@@ -18,6 +18,9 @@ use ministry_types::limits::{QUESTIONS_PER_SESSION, SLOTS_PER_SESSION};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
+/// Slots that changes which can wait for a transaction leave free.
+const SLOTS_FOR_RECALLS: usize = 8;
+
 /// The slots of one session.
 #[derive(Debug)]
 pub(crate) struct Slots {
@@ -25,6 +28,7 @@ pub(crate) struct Slots {
     permits: Arc<Semaphore>,
     questions: Semaphore,
     lock_requests: Semaphore,
+    transactions: Semaphore,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +55,7 @@ impl Slots {
             permits: Arc::new(Semaphore::new(SLOTS_PER_SESSION as usize)),
             questions: Semaphore::new(QUESTIONS_PER_SESSION),
             lock_requests: Semaphore::new(SLOTS_PER_SESSION as usize / 2),
+            transactions: Semaphore::new(SLOTS_PER_SESSION as usize - SLOTS_FOR_RECALLS),
         })
     }
 
@@ -63,6 +68,12 @@ impl Slots {
     /// may in turn wait until this one returns a lease. So they get only half of the slots. Cancel-safe.
     pub async fn request_lock(&self) -> SemaphorePermit<'_> {
         self.lock_requests.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Waits until another change that may span ministries may take a slot. Its transaction recalls
+    /// this client's kept data too, whose reports need slots. Cancel-safe.
+    pub async fn request_transaction(&self) -> SemaphorePermit<'_> {
+        self.transactions.acquire().await.expect("the semaphore is never closed")
     }
 
     /// Waits for a free slot and takes it for one change. Cancel-safe: a dropped call takes none.

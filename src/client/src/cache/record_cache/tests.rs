@@ -223,7 +223,7 @@ impl Model {
             Err(QueryRefusal::Fs(error)) => Err(error),
             Err(other) => panic!("{other:?}"),
         };
-        if let Some(answer) = self.cache.answer(&caller, &query) {
+        if let Some(answer) = self.cache.answer(&caller, &query, |_| false) {
             assert_eq!(answer, truth, "{caller:?} asked {query:?}");
             self.hits += 1;
             return;
@@ -231,7 +231,7 @@ impl Model {
         let (_, since) = self.cache.ask();
         let leases = self.leases(read);
         self.cache.add(REIGN, leases, since);
-        let again = self.cache.answer(&caller, &query);
+        let again = self.cache.answer(&caller, &query, |_| false);
         assert!(again.is_none_or(|again| again == truth), "{query:?}");
     }
 }
@@ -265,7 +265,8 @@ fn an_answer_that_a_recall_has_overtaken_is_not_cached() {
         drop(model.rules.query(&recorder, &Caller::root(), &query).unwrap());
         model.leases(recorder.into_records())
     };
-    let is_cached = |model: &Model| model.cache.answer(&Caller::root(), &query).is_some();
+    let is_cached =
+        |model: &Model| model.cache.answer(&Caller::root(), &query, |_| false).is_some();
     let (_, since) = model.cache.ask();
     let leases = read(&mut model);
     model.cache.recall(&[InodeId::ROOT]);
@@ -327,11 +328,14 @@ fn the_objects_of_a_listed_directory_are_fetched_together() {
     let Answer::Listing { entries, .. } = ask(&mut model, &list) else { panic!("no listing") };
     for entry in entries {
         let query = Query::Lookup { parent: InodeId::ROOT, name: entry.name };
-        if model.cache.answer(&root, &query).is_none() {
+        if model.cache.answer(&root, &query, |_| false).is_none() {
             let wider = model.cache.wider(&query).unwrap_or(query.clone());
             ask(&mut model, &wider);
         }
-        assert!(matches!(model.cache.answer(&root, &query), Some(Ok(Answer::Entry { .. }))));
+        assert!(matches!(
+            model.cache.answer(&root, &query, |_| false),
+            Some(Ok(Answer::Entry { .. }))
+        ));
     }
     assert!(questions <= 6, "{questions} questions for 200 files");
     assert!(model.cache.wider(&list).is_none(), "only lookups lead to more");
@@ -343,8 +347,9 @@ fn a_full_cache_keeps_what_is_used_and_releases_the_rest() {
     let (root, data) = (Caller::root(), model.cache.data());
     data.set_size(8_000);
     let mut files = Vec::new();
-    let is_cached =
-        |model: &Model, inode| model.cache.answer(&root, &Query::GetAttributes { inode }).is_some();
+    let is_cached = |model: &Model, inode| {
+        model.cache.answer(&root, &Query::GetAttributes { inode }, |_| false).is_some()
+    };
     for sequence in 1..100 {
         let (parent, name) = (InodeId::ROOT, format!("{sequence}").into_bytes());
         let operation =

@@ -1,0 +1,121 @@
+//! Changes of names across ministries, by two-phase commit with presumed abort. See
+//! `docs/design/transactions.md`.
+//!
+//! # Invariants
+//!
+//! No client has a lease on a locked inode, or has it in its journal.
+//!
+//! Locks are taken in one order: the rename mutex, then the ministries by their ids.
+//!
+//! # Failure modes
+//!
+//! While a participant does not reach the coordinator, its locks stay.
+
+mod coordinator;
+mod participant;
+mod recovery;
+
+use ministry_namespace::{Command, CommandReply, Scope, TransactionStep, TransactionTable};
+use ministry_transport::{Service, Target};
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::{InodeId, LogIndex, MinistryId};
+use ministry_wire::minister::{ChangeRequest, Refusal, RequestId};
+use ministry_wire::node::NodeClient;
+use ministry_wire::transactions::{TransactionReply, TransactionRequest};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::Minister;
+use super::state::leases::busy;
+
+impl Minister {
+    /// Returns whether a request needs a transaction. If not, waits until none holds it up.
+    /// `apply` checks both again.
+    pub(super) async fn needs_transaction(&self, request: &ChangeRequest) -> Result<bool, Refusal> {
+        let RequestId { session, slot, sequence } = request.id;
+        let (namespace, operation) = (self.member.machine.namespace(), &request.operation);
+        let mut tables = self.member.machine.transactions.subscribe();
+        let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+        loop {
+            let table = tables.borrow_and_update().clone();
+            let is_alone = || self.member.context.map.borrow().ministries.len() == 1;
+            if table.is_empty() && (!operation.may_span_ministries() || is_alone()) {
+                return Ok(false);
+            }
+            let scope =
+                self.read(|state| match namespace.replayed(state, session, slot, sequence)? {
+                    None => namespace.scope(state, &table, operation),
+                    Some(_) if namespace.is_unfinished(state, (session, slot, sequence))? => {
+                        Ok(Scope::Locked)
+                    }
+                    Some(_) => Ok(Scope::Local),
+                })?;
+            if scope != Scope::Locked {
+                return Ok(scope == Scope::Remote);
+            }
+            let _ = timeout_at(deadline, tables.changed()).await.map_err(|_| busy())?;
+        }
+    }
+
+    /// Returns whether a transaction has locked an inode.
+    pub(super) fn is_locked(&self, inode: InodeId) -> bool {
+        self.member.machine.transactions.borrow().is_locked(inode)
+    }
+
+    /// Waits until the locks meet a condition.
+    pub(super) async fn await_locks(
+        &self,
+        condition: impl Fn(&TransactionTable) -> bool,
+    ) -> Result<(), Refusal> {
+        let mut tables = self.member.machine.transactions.subscribe();
+        let met = timeout(ATTEMPT_TIMEOUT, tables.wait_for(|table| condition(table))).await;
+        met.map(drop).map_err(|_| busy())
+    }
+
+    /// Sends a request to a minister, which may be this one. Any failure is [`Refusal::Busy`]:
+    /// the refusal of another ministry would mislead a client of this one.
+    async fn ask(
+        &self,
+        ministry: MinistryId,
+        request: TransactionRequest,
+    ) -> Result<TransactionReply, Refusal> {
+        if ministry == self.member.ministry {
+            return Box::pin(self.take_part(request)).await.map_err(|_| busy());
+        }
+        let context = &self.member.context;
+        let map = context.map.borrow().clone();
+        let minister = map.ministries.get(&ministry).and_then(|entry| entry.minister);
+        let minister = minister.ok_or_else(busy)?;
+        let target = Target::node(minister, map.address(minister).ok_or_else(busy)?);
+        let send = |client: NodeClient, context| async move {
+            client.transact(context, ministry, request).await
+        };
+        let mut maps = context.map.clone();
+        let replaced = async {
+            let is_replaced = maps.wait_for(|map| {
+                map.ministries.get(&ministry).is_none_or(|entry| entry.minister != Some(minister))
+            });
+            drop(is_replaced.await);
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = context.peers.call(target, Service::Node, ATTEMPT_TIMEOUT, send) => reply,
+            () = replaced => return Err(busy()),
+        };
+        match reply {
+            Ok(Ok(reply)) => Ok(reply),
+            failure => {
+                tracing::debug!(%ministry, ?failure, "a step of a transaction has failed");
+                Err(busy())
+            }
+        }
+    }
+
+    async fn log_step(&self, step: TransactionStep) -> Result<(LogIndex, CommandReply), Refusal> {
+        self.member.command(&Command::Transaction { epoch: self.epoch, step }).await
+    }
+
+    fn read<T>(&self, ask: impl Fn(&dyn KvRead) -> Result<T, KvError>) -> Result<T, Refusal> {
+        self.member.machine.read(ask).map_err(|error| self.member.unreadable(&error))
+    }
+}

@@ -1,0 +1,100 @@
+//! Answers the requests of a transaction.
+
+use ministry_namespace::{CommandReply, TransactionStep};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::transactions::{Completion, LockSet, TransactionId};
+use ministry_types::{InodeId, LogIndex};
+use ministry_wire::minister::Refusal;
+use ministry_wire::transactions::{TransactionReply, TransactionRequest};
+use tokio::time::Instant;
+
+use crate::ministry::minister::Minister;
+use crate::ministry::minister::state::leases::{Author, Change, busy};
+
+impl Minister {
+    /// Answers a request of a transaction.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe. It has the effect of a lost reply.
+    pub async fn take_part(
+        &self,
+        request: TransactionRequest,
+    ) -> Result<TransactionReply, Refusal> {
+        self.linearize().await?;
+        match request {
+            TransactionRequest::Resolve(set) => {
+                drop(self.recall_set(&set).await?);
+                let namespace = self.member.machine.namespace();
+                self.read(|state| namespace.resolve(state, &set)).map(TransactionReply::Found)
+            }
+            TransactionRequest::Prepare(id, set) => self.prepare(id, set).await,
+            TransactionRequest::Ancestors(directory) => self.local_ancestors(directory),
+            TransactionRequest::Finish(completion) => self.finish(completion).await,
+            TransactionRequest::Abort(id) => {
+                let table = self.member.machine.transactions.borrow().clone();
+                if table.locks().iter().any(|lock| lock.id == id) {
+                    self.log_step(TransactionStep::Abort(id)).await?;
+                }
+                Ok(TransactionReply::Done)
+            }
+            TransactionRequest::Inquire(id) => self.inquire(id).await,
+        }
+    }
+
+    async fn prepare(&self, id: TransactionId, set: LockSet) -> Result<TransactionReply, Refusal> {
+        // A new name must not survive a crash without the earlier writes of its file.
+        let written = set.inodes.iter().filter(|inode| !self.state.unlogged.is_clean(**inode));
+        let written: Vec<InodeId> = written.copied().collect();
+        self.settle_files(written).await?;
+        self.await_locks(|table| table.is_free(&set)).await?;
+        match self.log_change(&set, TransactionStep::Prepare(id, set.clone())).await? {
+            (_, CommandReply::Prepared(prepared)) => {
+                let has_room = !self.member.context.disk.is_short();
+                Ok(TransactionReply::Prepared { prepared, has_room })
+            }
+            _ => Err(busy()),
+        }
+    }
+
+    fn local_ancestors(&self, directory: InodeId) -> Result<TransactionReply, Refusal> {
+        let namespace = self.member.machine.namespace();
+        let found = self.read(|state| match namespace.is_remote(state, directory)? {
+            true => Ok(None),
+            false => namespace.ancestors(state, directory).map(Some),
+        });
+        found?.map(TransactionReply::Ancestors).ok_or_else(busy)
+    }
+
+    async fn finish(&self, completion: Completion) -> Result<TransactionReply, Refusal> {
+        let table = self.member.machine.transactions.borrow().clone();
+        if let Some(lock) = table.find(completion.lock) {
+            self.log_change(&lock.set, TransactionStep::Finish(completion)).await?;
+        }
+        Ok(TransactionReply::Done)
+    }
+
+    /// Logs a step as a change of a set, so that no answer from before gets a lease after it.
+    pub(super) async fn log_change(
+        &self,
+        set: &LockSet,
+        step: TransactionStep,
+    ) -> Result<(LogIndex, CommandReply), Refusal> {
+        let mut change = self.recall_set(set).await?;
+        change.begin_logging();
+        let reply = self.log_step(step).await;
+        change.end_logging(&reply);
+        reply
+    }
+
+    /// Begins a change of a set. Returns when no client has a lease on it.
+    async fn recall_set(&self, set: &LockSet) -> Result<Change<'_>, Refusal> {
+        // Until all clients have reported, nobody knows what they have for themselves.
+        self.opened().await?;
+        let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+        let mut change = self.state.leases.begin(set.names.clone(), deadline).await?;
+        let inodes = set.inodes.iter().copied().collect();
+        self.take_back(&mut change, inodes, Author::Any, deadline).await?;
+        Ok(change)
+    }
+}

@@ -1,0 +1,151 @@
+//! The coordinator decides a transaction, and keeps the result until all participants have it.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use ministry_types::kv::{KvError, KvRead, Step};
+use ministry_types::operations::ChangeResult;
+use ministry_types::transactions::{Completion, Prepared};
+use ministry_types::{ChangeStamp, Epoch, FsError, InodeId};
+
+use crate::apply::Refused;
+use crate::command::{Commit, CommitRecord, RequestKey, encode};
+use crate::keys::Keys;
+use crate::records::{Remote, read_value};
+use crate::sessions::Turn;
+use crate::{CommandReply, Namespace, Overlay};
+
+impl Namespace {
+    pub(super) fn commit(
+        &self,
+        state: &mut Overlay<'_>,
+        epoch: Epoch,
+        commit: &Commit,
+    ) -> Result<CommandReply, KvError> {
+        let &Commit { id, request, rename_mutex, .. } = commit;
+        let ((session, slot, sequence), records) = (request, self.records(state));
+        // The repeated request takes the ordinary way, and gets its reply there.
+        if !records.has_session(session)?
+            || !matches!(records.turn(session, slot, sequence)?, Turn::New)
+        {
+            return Ok(CommandReply::Retry);
+        }
+        let Some((result, writes)) = self.run_rule(state, epoch, commit)? else {
+            return Ok(CommandReply::Retry);
+        };
+        let completions = self.distribute(state, &commit.others, writes);
+        let record = CommitRecord { id, request, completions, rename_mutex };
+        state.put(self.keys.commit(request), encode(&record));
+        self.edit_transactions(state, |table| {
+            table.unlock(|lock| lock.number == commit.lock);
+            table.commits += 1;
+        })?;
+        self.keep_reply(state, session, slot, sequence, &result);
+        Ok(CommandReply::Committed(result, record))
+    }
+
+    /// Returns the result of the change and its writes. `None`: it needs more than is locked,
+    /// because a name has changed since it was resolved.
+    fn run_rule(
+        &self,
+        state: &dyn KvRead,
+        epoch: Epoch,
+        commit: &Commit,
+    ) -> Result<Option<(ChangeResult, Vec<Step>)>, KvError> {
+        let Commit { request: (session, ..), operation, others, .. } = commit;
+        let table = self.transactions(state)?;
+        let Some(own) = table.find(commit.lock) else { return Ok(None) };
+        let mut joined = Overlay::new(state);
+        for (key, value) in others.iter().flat_map(|other| &other.records) {
+            if let Some(value) = value {
+                joined.put(self.keys.local(key), value.to_vec());
+            }
+        }
+        let inodes: BTreeSet<InodeId> =
+            others.iter().flat_map(|other| &other.set.inodes).copied().collect();
+        let is_locked = |inode| inodes.contains(&inode) || own.set.inodes.contains(&inode);
+        let needs_mutex = self.records(&joined).moves_directory(operation)?.is_some();
+        if !self.affected(&joined, operation)?.inodes().into_iter().all(is_locked)
+            || (needs_mutex && commit.rename_mutex.is_none())
+        {
+            return Ok(None);
+        }
+        let (mut changed, stamp) =
+            (Overlay::new(&joined), ChangeStamp { time: commit.time, epoch });
+        let ruled = self.attempt(&mut changed, &commit.caller, stamp, |work| {
+            work.remote = Remote { inodes, ancestors: commit.ancestors.clone() };
+            match commit.has_room {
+                true => work.carry_out(*session, operation),
+                false => work.carry_out_without_room(*session, operation),
+            }
+        })?;
+        let result = ruled.map_err(|refused| match refused {
+            // Its owner has no record of the inode either.
+            Refused::Fs(FsError::CrossMinistry) | Refused::Elsewhere(_) => FsError::NotFound,
+            Refused::Fs(error) => error,
+        });
+        Ok(Some((result, changed.into_batch().steps)))
+    }
+
+    /// Makes the writes to this ministry, and returns those to the others.
+    fn distribute(
+        &self,
+        state: &mut Overlay<'_>,
+        others: &[Prepared],
+        writes: Vec<Step>,
+    ) -> Vec<Completion> {
+        let empty =
+            |of: &Prepared| Completion { ministry: of.ministry, lock: of.lock, writes: Vec::new() };
+        let mut completions: Vec<Completion> = others.iter().map(empty).collect();
+        for write in writes {
+            let (key, value) = match write {
+                Step::Put(key, value) => (key, Some(value)),
+                Step::Delete(key) => (key, None),
+                // Only the removal of an orphan could do this, and its owner runs that.
+                Step::DeleteRange(from, to) => {
+                    state.delete_range(&from, &to);
+                    continue;
+                }
+            };
+            let owner = self.keys.covered(&key).and_then(|covered| {
+                others.iter().position(|other| other.set.inodes.contains(&covered.inode()))
+            });
+            match (owner, value) {
+                (Some(other), value) => {
+                    completions[other].writes.push((Keys::portable(&key), value.map(Into::into)));
+                }
+                (None, Some(value)) => state.put(key, value),
+                (None, None) => state.delete(key),
+            }
+        }
+        completions
+    }
+
+    /// Returns the transactions that this ministry has decided and not forgotten.
+    pub fn commit_records(&self, state: &dyn KvRead) -> Result<Vec<CommitRecord>, KvError> {
+        let mut records = Vec::new();
+        self.records(state).each(&self.keys.commits(), |key, value| {
+            records.push(read_value(key, value)?);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(records)
+    }
+
+    /// Returns whether a participant may still lack the result of a request.
+    pub fn is_unfinished(&self, state: &dyn KvRead, request: RequestKey) -> Result<bool, KvError> {
+        Ok(state.get(&self.keys.commit(request))?.is_some())
+    }
+
+    pub(super) fn forget_commits(
+        &self,
+        state: &mut Overlay<'_>,
+        requests: &[RequestKey],
+    ) -> Result<(), KvError> {
+        let mut count = 0;
+        for request in requests {
+            count += u64::from(self.is_unfinished(state, *request)?);
+            state.delete(self.keys.commit(*request));
+        }
+        self.edit_transactions(state, |table| table.commits -= count)
+    }
+}

@@ -1,0 +1,114 @@
+//! A participant locks its inodes, and later stores the result.
+
+use std::ops::ControlFlow;
+
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::transactions::{Completion, LockSet, PortableRecords, Prepared, TransactionId};
+use ministry_types::{Caller, ChangeStamp, Epoch, FileKind, InodeId, Timestamp, mutant};
+
+use crate::acl_attributes::AclKind;
+use crate::keys::{self, Keys};
+use crate::records::{InodeRecord, Ruled, Work, read_value};
+use crate::{CommandReply, Covered, Namespace, Overlay, Recorder};
+
+impl Namespace {
+    /// Returns the objects of those names of a set that exist.
+    pub fn resolve(
+        &self,
+        state: &dyn KvRead,
+        set: &LockSet,
+    ) -> Result<Vec<(InodeId, FileKind)>, KvError> {
+        let mut objects = Vec::new();
+        for (directory, name) in &set.names {
+            let found = self.records(state).find(*directory, name)?;
+            objects.extend(found.map(|found| (found.inode, found.kind)));
+        }
+        Ok(objects)
+    }
+
+    pub(super) fn prepare(
+        &self,
+        state: &mut Overlay<'_>,
+        id: TransactionId,
+        set: &LockSet,
+    ) -> Result<CommandReply, KvError> {
+        for inode in &set.inodes {
+            // The coordinator's map is outdated.
+            if self.is_remote(state, *inode)? {
+                return Ok(CommandReply::Retry);
+            }
+        }
+        let Some(lock) = self.edit_transactions(state, |table| table.lock(id, set))? else {
+            return Ok(CommandReply::Retry);
+        };
+        let (ministry, records) = (self.ministry, self.export(state, set)?);
+        Ok(CommandReply::Prepared(Prepared { ministry, lock, set: set.clone(), records }))
+    }
+
+    /// Returns all records that a rule can read about a set.
+    fn export(&self, state: &dyn KvRead, set: &LockSet) -> Result<PortableRecords, KvError> {
+        let recorder = Recorder::new(state);
+        let records = self.records(&recorder);
+        for inode in &set.inodes {
+            if records.inode_here(*inode)?.is_some_and(|of| of.acls.has(AclKind::Access)) {
+                recorder.get(&self.keys.acl(*inode, AclKind::Access))?;
+            }
+        }
+        for (directory, name) in &set.names {
+            let range = records.same_hash(*directory, keys::first_cookie(name));
+            records.each(&range, |_, _| Ok(ControlFlow::Continue(())))?;
+        }
+        let read = recorder.into_records().records.into_iter();
+        Ok(read.map(|(key, value)| (Keys::portable(&key), value)).collect())
+    }
+
+    /// Stores the result of a committed transaction and unlocks. No effect without the lock.
+    pub fn finish(&self, state: &mut Overlay<'_>, completion: &Completion) -> Result<(), KvError> {
+        let was_locked = self.edit_transactions(state, |table| {
+            table.unlock(|lock| {
+                lock.number == completion.lock || mutant!("finish-ignores-the-lock-number")
+            })
+        })?;
+        if !was_locked {
+            return Ok(());
+        }
+        // The times are in the records.
+        let stamp = ChangeStamp { time: Timestamp::default(), epoch: Epoch(0) };
+        self.attempt(state, &Caller::root(), stamp, |work| work.import(&completion.writes))?
+            .map_err(|_| KvError(format!("an inode of {:?} is missing", completion.lock)))
+    }
+}
+
+impl Work<'_> {
+    fn import(&mut self, writes: &PortableRecords) -> Ruled<()> {
+        for (key, value) in writes {
+            let key = self.keys.local(key);
+            match (self.keys.covered(&key), value) {
+                (Some(Covered::Inode(_)), Some(value)) => self.merge(read_value(&key, value)?)?,
+                (_, Some(value)) => self.state.put(key, value.to_vec()),
+                (_, None) => self.state.delete(key),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes over what a change of names changes in an inode.
+    fn merge(&mut self, changed: InodeRecord) -> Ruled<()> {
+        let record = self.edit_inode(changed.attributes.inode, |record| {
+            if mutant!("finish-overwrites-the-inode") {
+                *record = changed.clone();
+            }
+            record.attributes.links = changed.attributes.links;
+            record.touch(changed.attributes.ctime);
+            if changed.is_directory() {
+                record.attributes.mtime = changed.attributes.mtime;
+                record.newest_write = changed.newest_write;
+                record.directory = changed.directory;
+            }
+        })?;
+        if record.is_orphan() {
+            self.make_orphan(&record)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,107 @@
+//! Decides whether a ministry can make a change alone. This is outside of the rules, because
+//! clients run those too, on copies that lack most inodes.
+
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::operations::Operation;
+use ministry_types::{FileKind, InodeId, mutant};
+
+use super::table::TransactionTable;
+use crate::records::Records;
+use crate::{Affected, Namespace};
+
+/// What a change needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// Only this ministry.
+    Local,
+    /// The end of a transaction that has locked one of its inodes.
+    Locked,
+    /// A transaction.
+    Remote,
+}
+
+impl Namespace {
+    /// Returns what a change needs in a state with these locks.
+    pub fn scope(
+        &self,
+        state: &dyn KvRead,
+        table: &TransactionTable,
+        operation: &Operation,
+    ) -> Result<Scope, KvError> {
+        let (records, routing) = (self.records(state), operation.routing_inode());
+        let unless_locked = |inodes: &[InodeId]| {
+            let is_locked = inodes.iter().any(|inode| table.is_locked(*inode));
+            Ok(if is_locked { Scope::Locked } else { Scope::Local })
+        };
+        match operation {
+            Operation::Create { .. }
+            | Operation::Put { .. }
+            | Operation::SetAttributes { .. }
+            | Operation::SetXattr { .. }
+            | Operation::RemoveXattr { .. } => return unless_locked(&[routing]),
+            _ if operation.may_span_ministries() && self.exists(state, routing)? => {}
+            _ => return Ok(Scope::Local),
+        }
+        let mut inodes = self.affected(state, operation)?.inodes();
+        for inode in &inodes {
+            if records.is_remote(*inode)? {
+                return Ok(Scope::Remote);
+            }
+        }
+        if let Some([from, to]) = records.moves_directory(operation)? {
+            let (from, to) = (self.ancestors(state, from)?, self.ancestors(state, to)?);
+            let common = from.iter().rev().zip(to.iter().rev()).take_while(|(a, b)| a == b).count();
+            // A move into a removed directory fails anyway.
+            if common == 0 && !to.is_empty() {
+                return Ok(Scope::Remote);
+            }
+            // Nothing may enter or leave a subtree while a transaction checks its move for a loop.
+            inodes.extend(&from[..from.len() - common]);
+            if !mutant!("local-move-checks-one-path") {
+                inodes.extend(&to[..to.len() - common]);
+            }
+        }
+        unless_locked(&inodes)
+    }
+
+    /// Returns a directory and its ancestors, up to the root or the first one in another ministry.
+    /// Empty if it is no directory with a name.
+    pub fn ancestors(&self, state: &dyn KvRead, of: InodeId) -> Result<Vec<InodeId>, KvError> {
+        let parent_of = |inode| -> Result<Option<InodeId>, KvError> {
+            let record = self.records(state).inode_here(inode)?.filter(|of| !of.is_orphan());
+            Ok(record.and_then(|record| record.directory).map(|directory| directory.parent))
+        };
+        let Some(mut at) = parent_of(of)? else { return Ok(Vec::new()) };
+        let mut path = vec![of];
+        while path.last() != Some(&at) {
+            path.push(at);
+            at = parent_of(at)?.unwrap_or(at);
+        }
+        Ok(path)
+    }
+
+    /// Returns whether another ministry owns an inode.
+    pub fn is_remote(&self, state: &dyn KvRead, inode: InodeId) -> Result<bool, KvError> {
+        self.records(state).is_remote(inode)
+    }
+}
+
+impl Records<'_> {
+    fn is_remote(&self, inode: InodeId) -> Result<bool, KvError> {
+        Ok(self.state.get(&self.keys.inode(inode))?.is_none() && self.is_elsewhere(inode)?)
+    }
+
+    /// Returns both parents, if the operation is a rename that needs the check for loops.
+    pub(super) fn moves_directory(
+        &self,
+        operation: &Operation,
+    ) -> Result<Option<[InodeId; 2]>, KvError> {
+        let Some(parents) = operation.moves_between() else { return Ok(None) };
+        for (directory, name) in Affected::names(operation) {
+            if self.find(directory, &name)?.is_some_and(|of| of.kind == FileKind::Directory) {
+                return Ok(Some(parents));
+            }
+        }
+        Ok(None)
+    }
+}

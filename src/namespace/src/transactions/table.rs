@@ -1,0 +1,109 @@
+//! The transaction locks of a ministry. They are one record, so that a change needs one read to
+//! see that there are none.
+
+use ministry_types::InodeId;
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::limits::TRANSACTIONS_MAX;
+use ministry_types::operations::Query;
+use ministry_types::transactions::{LockNumber, LockSet, TransactionId};
+use serde::{Deserialize, Serialize};
+
+use crate::command::encode;
+use crate::{Namespace, Overlay};
+
+/// An exclusive lock of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionLock {
+    /// Its holder.
+    pub id: TransactionId,
+    /// Its number.
+    pub number: LockNumber,
+    /// What it locks.
+    pub set: LockSet,
+}
+
+/// The unfinished transactions of a ministry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionTable {
+    locks: Vec<TransactionLock>,
+    last: LockNumber,
+    /// Number of commit records.
+    pub(super) commits: u64,
+}
+
+impl TransactionTable {
+    /// Returns the locks, the oldest first.
+    pub fn locks(&self) -> &[TransactionLock] {
+        &self.locks
+    }
+
+    /// Returns a lock, if it is held.
+    pub fn find(&self, number: LockNumber) -> Option<&TransactionLock> {
+        self.locks.iter().find(|lock| lock.number == number)
+    }
+
+    /// Returns whether there is neither a lock nor a commit record.
+    pub fn is_empty(&self) -> bool {
+        self.locks.is_empty() && self.commits == 0
+    }
+
+    /// Returns whether a transaction has locked an inode.
+    pub fn is_locked(&self, inode: InodeId) -> bool {
+        self.locks.iter().any(|lock| lock.set.inodes.contains(&inode))
+    }
+
+    /// Returns whether a query must wait, because it would show a name that another ministry may
+    /// already show as changed.
+    pub fn delays(&self, query: &Query) -> bool {
+        let mut names = self.locks.iter().flat_map(|lock| &lock.set.names);
+        match query {
+            Query::Lookup { parent, name } | Query::Get { parent, name } => {
+                names.any(|(directory, locked)| directory == parent && locked == name)
+            }
+            Query::List { inode, .. } => names.any(|(directory, _)| directory == inode),
+            _ => false,
+        }
+    }
+
+    /// Returns whether a set can be locked now.
+    pub fn is_free(&self, set: &LockSet) -> bool {
+        let conflicts = |lock: &TransactionLock| {
+            (lock.set.rename_mutex && set.rename_mutex) || !lock.set.inodes.is_disjoint(&set.inodes)
+        };
+        self.locks.len() < TRANSACTIONS_MAX && !self.locks.iter().any(conflicts)
+    }
+
+    /// Locks a set, if it is free.
+    pub(super) fn lock(&mut self, id: TransactionId, set: &LockSet) -> Option<LockNumber> {
+        self.is_free(set).then(|| {
+            self.last.0 += 1;
+            self.locks.push(TransactionLock { id, number: self.last, set: set.clone() });
+            self.last
+        })
+    }
+
+    /// Releases locks. Returns whether there were any.
+    pub(super) fn unlock(&mut self, ends: impl Fn(&TransactionLock) -> bool) -> bool {
+        let before = self.locks.len();
+        self.locks.retain(|lock| !ends(lock));
+        self.locks.len() < before
+    }
+}
+
+impl Namespace {
+    /// Returns the unfinished transactions.
+    pub fn transactions(&self, state: &dyn KvRead) -> Result<TransactionTable, KvError> {
+        Ok(self.records(state).read(&self.keys.transactions())?.unwrap_or_default())
+    }
+
+    pub(super) fn edit_transactions<T>(
+        &self,
+        state: &mut Overlay<'_>,
+        edit: impl FnOnce(&mut TransactionTable) -> T,
+    ) -> Result<T, KvError> {
+        let mut table = self.transactions(state)?;
+        let result = edit(&mut table);
+        state.put(self.keys.transactions(), encode(&table));
+        Ok(result)
+    }
+}
