@@ -726,6 +726,18 @@ impl Operation {
         )
     }
 
+    /// Returns whether it waits while a transaction has locked one of its inodes.
+    pub fn waits_for_transactions(&self) -> bool {
+        match self {
+            Operation::Create { .. }
+            | Operation::Put { .. }
+            | Operation::SetAttributes { .. }
+            | Operation::SetXattr { .. }
+            | Operation::RemoveXattr { .. } => true,
+            _ => self.may_span_ministries(),
+        }
+    }
+
     /// Returns the inode that it names beside [`Operation::routing_inode`].
     pub fn second_inode(&self) -> Option<InodeId> {
         match self {

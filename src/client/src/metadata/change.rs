@@ -221,11 +221,7 @@ impl Metadata {
         backoff: &mut Backoff,
     ) -> ChangeAttempt {
         let ministry = session.ministry;
-        let _place = match operation {
-            Operation::Lock { .. } => Some(session.slots.request_lock().await),
-            _ if operation.may_span_ministries() => Some(session.slots.request_transaction().await),
-            _ => None,
-        };
+        let _place = session.slots.admit(operation).await;
         let slot = session.slots.take().await;
         let id = RequestId { session: session.id, slot: slot.number(), sequence: slot.sequence() };
         let mut doubtful = false;

@@ -15,6 +15,8 @@
 use std::sync::Arc;
 
 use ministry_types::limits::{QUESTIONS_PER_SESSION, SLOTS_PER_SESSION};
+use ministry_types::mutant;
+use ministry_types::operations::Operation;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
@@ -64,16 +66,19 @@ impl Slots {
         self.questions.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Waits until another lock request may take a slot. Such a request can wait for the lease of another client, which
-    /// may in turn wait until this one returns a lease. So they get only half of the slots. Cancel-safe.
-    pub async fn request_lock(&self) -> SemaphorePermit<'_> {
-        self.lock_requests.acquire().await.expect("the semaphore is never closed")
-    }
-
-    /// Waits until another change that may span ministries may take a slot. Its transaction recalls
-    /// this client's kept data too, whose reports need slots. Cancel-safe.
-    pub async fn request_transaction(&self) -> SemaphorePermit<'_> {
-        self.transactions.acquire().await.expect("the semaphore is never closed")
+    /// Waits until a change may take a slot. Cancel-safe.
+    ///
+    /// A lock request can wait for the lease of another client, which may in turn wait until this one
+    /// returns a lease. A transaction can wait for this client's journal and kept data. These need
+    /// slots, so the changes that wait do not get all.
+    pub async fn admit(&self, operation: &Operation) -> Option<SemaphorePermit<'_>> {
+        let share = match operation {
+            Operation::Lock { .. } => &self.lock_requests,
+            _ if mutant!("waiting-changes-take-all-slots") => return None,
+            _ if operation.waits_for_transactions() => &self.transactions,
+            _ => return None,
+        };
+        Some(share.acquire().await.expect("the semaphore is never closed"))
     }
 
     /// Waits for a free slot and takes it for one change. Cancel-safe: a dropped call takes none.
@@ -111,8 +116,23 @@ impl Drop for TakenSlot {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use ministry_types::InodeId;
 
     use super::*;
+
+    #[test]
+    fn changes_that_wait_for_a_transaction_leave_slots_for_writes() {
+        let (slots, inode) = (Slots::new(), InodeId(7));
+        let begin = |change: &Operation| {
+            slots.admit(change).now_or_never().zip(slots.take().now_or_never())
+        };
+        let (name, data) = (b"new".to_vec(), Default::default());
+        let put = Operation::Put { parent: inode, name, permissions: 0, umask: 0, data };
+        let write = Operation::Extend { inode, size: 1 };
+        let waiting: Vec<_> = std::iter::from_fn(|| begin(&put)).collect();
+        assert!(begin(&write).is_some());
+        assert_eq!(waiting.len(), SLOTS_PER_SESSION as usize - SLOTS_FOR_RECALLS);
+    }
 
     #[tokio::test]
     async fn a_slot_never_uses_a_sequence_twice_and_is_never_shared() {
