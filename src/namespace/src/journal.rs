@@ -22,6 +22,7 @@ use ministry_types::leases::{DIRSYNC_XATTR, OwnRecords};
 use ministry_types::operations::{JournalStep, Operation, Outcome};
 use ministry_types::{
     Caller, ChangeStamp, ClientId, Epoch, FileKind, FsError, InodeId, Layout, SessionId, Timestamp,
+    mutant,
 };
 
 use crate::acl_attributes::AclKind;
@@ -35,7 +36,7 @@ use crate::records::{
 };
 use crate::sessions::Turn;
 use crate::staging::stored_layout;
-use crate::{CommandReply, Namespace};
+use crate::{CommandReply, Namespace, Scope};
 
 /// Number of inode numbers that a session reserves at a time: enough for the blocks of 4,096 directories.
 const RESERVED_AT_ONCE: u64 = 1 << 20;
@@ -144,8 +145,13 @@ impl Namespace {
         }
         let (mut done, mut error) = (0, None);
         let is_late = records.is_late(session)?;
+        let table = self.transactions(state)?;
+        let has_locks = !table.locks().is_empty() && !mutant!("journal-ignores-transaction-locks");
         for step in steps {
-            if is_late {
+            // A link by number can lock a new file without a recall of its directory.
+            if is_late
+                || (has_locks && self.scope(state, &table, &step.operation)? == Scope::Locked)
+            {
                 error = Some(FsError::Stale);
                 break;
             }

@@ -10,9 +10,10 @@
 //!
 //! [`Operation::Rename`]: ministry_types::operations::Operation::Rename
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::KvError;
 use ministry_types::operations::{Outcome, RenameMode};
-use ministry_types::{FileKind, FsError, InodeId};
+use ministry_types::{FileKind, FsError, InodeId, mutant};
 
 use crate::create::New;
 use crate::permissions::{EXECUTE, WRITE};
@@ -92,6 +93,13 @@ impl Work<'_> {
     fn check_loops(&self, it: &Move, mode: RenameMode) -> Ruled<()> {
         let (from, to) = (it.from.attributes.inode, it.to.attributes.inode);
         if from == to {
+            return Ok(());
+        }
+        // A removed directory has no ancestors, whichever ministries had them. It takes no name.
+        if it.to.is_orphan()
+            && self.records().level()? >= FeatureLevel::TRANSACTIONS
+            && !mutant!("removed-directory-keeps-its-ancestors")
+        {
             return Ok(());
         }
         if it.source.is_directory() && self.holds(it.source.found.inode, to)? {

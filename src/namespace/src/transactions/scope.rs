@@ -33,14 +33,11 @@ impl Namespace {
             let is_locked = inodes.iter().any(|inode| table.is_locked(*inode));
             Ok(if is_locked { Scope::Locked } else { Scope::Local })
         };
-        match operation {
-            Operation::Create { .. }
-            | Operation::Put { .. }
-            | Operation::SetAttributes { .. }
-            | Operation::SetXattr { .. }
-            | Operation::RemoveXattr { .. } => return unless_locked(&[routing]),
-            _ if operation.may_span_ministries() && self.exists(state, routing)? => {}
-            _ => return Ok(Scope::Local),
+        if !operation.waits_for_transactions() {
+            return Ok(Scope::Local);
+        }
+        if !operation.may_span_ministries() || !self.exists(state, routing)? {
+            return unless_locked(&[routing]);
         }
         let mut inodes = self.affected(state, operation)?.inodes();
         for inode in &inodes {
@@ -51,8 +48,9 @@ impl Namespace {
         if let Some([from, to]) = records.moves_directory(operation)? {
             let (from, to) = (self.ancestors(state, from)?, self.ancestors(state, to)?);
             let common = from.iter().rev().zip(to.iter().rev()).take_while(|(a, b)| a == b).count();
-            // A move into a removed directory fails anyway.
-            if common == 0 && !to.is_empty() {
+            // With a file or a removed directory as a parent, it fails anyway.
+            let has_source = !from.is_empty() || mutant!("move-from-nowhere-is-a-transaction");
+            if common == 0 && has_source && !to.is_empty() {
                 return Ok(Scope::Remote);
             }
             // Nothing may enter or leave a subtree while a transaction checks its move for a loop.
