@@ -13,6 +13,7 @@ mod ownership;
 mod replay;
 mod sessions;
 mod times;
+mod transactions;
 mod transfer;
 mod unlogged;
 mod without_room;

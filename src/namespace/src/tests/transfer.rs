@@ -123,7 +123,8 @@ fn the_heir_goes_on_with_the_directory_as_it_was() {
     assert_eq!(heir.query(&Caller::root(), &query), Ok(Answer::Value("user.b".into())));
     assert_eq!(heir.root(set_xattr(directory, "user.a")), Err(Exists));
     let parent = heir.query(&Caller::root(), &Query::Parent { inode: directory });
-    assert_eq!(parent, Ok(Answer::Parent { parent: ROOT, name: b"d".to_vec() }));
+    let (cookie, _) = world.rules.find(&world.kv, ROOT, b"d").unwrap().unwrap();
+    assert_eq!(parent, Ok(Answer::RemoteParent { parent: ROOT, cookie }));
     let file = heir.file(directory, "f");
     assert_eq!(file, InodeId(7000), "children have numbers of the heir");
     let sub = heir.directory(directory, "sub");

@@ -374,3 +374,27 @@ fn a_full_cache_keeps_what_is_used_and_releases_the_rest() {
     assert!(released.len() > 50 && released == files[1..=released.len()]);
     assert!(released.iter().all(|inode| !is_cached(&model, *inode) && !data.allows(*inode)));
 }
+
+#[test]
+fn a_lookup_of_a_remote_inode_is_answered_from_the_cache() {
+    let (mut model, root, epoch) = (Model::new(1), Caller::root(), Epoch(1));
+    let (parent, name, kind) = (InodeId::ROOT, b"far".to_vec(), FileKind::Directory);
+    let lookup = Query::Lookup { parent, name: name.clone() };
+    let (permissions, umask, device, target) = (0o755, 0, 0, Vec::new());
+    let operation = Operation::Create { parent, name, kind, permissions, umask, device, target };
+    let (session, caller, time) = (SESSION, root.clone(), Timestamp(1));
+    model.apply(&Command::Change { epoch, session, slot: 0, sequence: 1, caller, time, operation });
+    let (_, inode) = model.rules.find(&model.state, parent, b"far").unwrap().unwrap();
+    model.apply(&Command::GiveAway { epoch, inode, to: MinistryId(2), generation: 2 });
+    let recorder = Recorder::new(&model.state);
+    let truth = model.rules.query(&recorder, &root, &lookup).unwrap().unwrap();
+    assert_eq!(truth, Answer::Entry { inode, kind, attributes: None });
+    let leases = model.leases(recorder.into_records());
+    let cache = &model.cache;
+    cache.add(REIGN, leases, cache.ask().1);
+
+    assert_eq!(cache.answer(&root, &lookup, |of| of == inode), Some(Ok(truth)));
+    assert_eq!(cache.answer(&root, &lookup, |_| false), None, "a local inode must be fetched");
+    cache.recall(&[parent]);
+    assert_eq!(cache.answer(&root, &lookup, |_| true), None, "the parent is unknown, not removed");
+}

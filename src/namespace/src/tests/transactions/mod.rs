@@ -1,0 +1,5 @@
+//! Changes of names across ministries.
+
+mod cluster;
+mod equivalence;
+mod steps;
