@@ -42,6 +42,8 @@ impl Minister {
         let truncate_sequences = self.truncate_sequences(&inodes)?;
         let namespace = *self.member.machine.namespace();
         let is_late = || self.member.machine.read(|state| namespace.is_late(state, session));
+        // The end of a transaction would have to wait for the kept data, with all its locks.
+        let alone = alone && !inodes.iter().any(|inode| self.is_locked(*inode));
         // The next minister would not believe a late session what it has for itself.
         let ownership = if !alone || is_late().map_err(|error| self.member.unreadable(&error))? {
             Ownership::Shared
