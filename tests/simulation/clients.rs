@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::appends;
+use crate::episodes;
 use crate::files;
 use crate::history::{Directory, History, Item, Listing, Name, REGISTER_WRITER, Shared};
 use crate::locks;
@@ -25,6 +26,7 @@ use crate::operator::Operator;
 use crate::oracle;
 use crate::shelf::{self, Shelf};
 use crate::trace;
+use crate::transactions;
 use crate::trees;
 use crate::workloads::Workload;
 use crate::world::node_count;
@@ -109,6 +111,7 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
         // Objects move between the other directories.
         if matches!(directory, Directory::Ring | Directory::Contest) && rng.random_bool(0.5) {
             operator.create_ministry(inode, directory.name()).await;
+            transactions::prepare(&shared, &client, inode).await;
         }
         let set =
             client.setxattr(&me(), inode, DIRSYNC_XATTR, Bytes::new(), XattrMode::Create).await;
@@ -133,7 +136,14 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
     let shelf = make(InodeId::ROOT, "shelf", NewObject::directory(0o755)).await;
     if rng.random_bool(0.5) {
         operator.create_ministry(shelf, "shelf").await;
+        transactions::prepare(&shared, &client, shelf).await;
     }
+    shared.with(|history| {
+        if history.transactions.homes.is_empty() {
+            history.workloads.retain(|workload| *workload != Workload::Transactions);
+        }
+    });
+    transactions::prepare(&shared, &client, InodeId::ROOT).await;
     shared.with(|history| history.shelf = Shelf::new(shelf));
     client.shutdown().await;
     trace::note("everything is prepared");
@@ -160,7 +170,7 @@ pub async fn work(
     let mut tasks = Vec::new();
     for workload in shared.with(|history| history.workloads.clone()) {
         let mut further = None;
-        if matches!(workload, Workload::Shelf | Workload::Trees) {
+        if matches!(workload, Workload::Shelf | Workload::Trees | Workload::Transactions) {
             let (link, security) = (link.clone(), security.clone());
             further =
                 Some(connect_by(link, security, &mut rng, clock.clone(), Caching::Full).await);
@@ -222,6 +232,11 @@ fn start(
         Workload::Trees => {
             tasks.push(spawn(trees::write(number, shared(), writer.clone(), rng())));
             tasks.push(spawn(trees::read(shared(), client(), rng())));
+        }
+        Workload::Transactions => {
+            let both = (client(), writer.clone());
+            tasks.push(spawn(transactions::write(number, shared(), both, rng())));
+            tasks.push(spawn(transactions::read(shared(), client(), rng())));
         }
         Workload::Locks => {
             let owners = 0..locks::OWNERS;
@@ -581,7 +596,8 @@ pub async fn inspect(shared: Shared, link: Link, security: Arc<Security>, mut rn
     shared.works(false);
 }
 
-async fn list_all(client: &Client, directory: InodeId) -> Result<Vec<Entry>, FsError> {
+/// Returns all entries of a directory, with their attributes.
+pub async fn list_all(client: &Client, directory: InodeId) -> Result<Vec<Entry>, FsError> {
     let (mut entries, mut after) = (Vec::new(), 0);
     loop {
         let page = client.list(&me(), directory, after, 100, true).await?;
@@ -637,6 +653,7 @@ async fn inspect_all(shared: &Shared, client: &Client) -> Result<(), FsError> {
     }
     shelf::check(shared, client).await?;
     trees::inspect(shared, client).await?;
+    episodes::inspect(shared, client).await?;
     appends::inspect(shared, client).await?;
     files::inspect(shared, client).await
 }

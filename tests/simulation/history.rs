@@ -18,10 +18,12 @@ use ministry_types::{Attributes, FileKind, FsError, InodeId, NodeId};
 use parking_lot::Mutex;
 
 use crate::appends::Logs;
+use crate::episodes::Episodes;
 use crate::pages::Files;
 use crate::run::CLIENTS;
 use crate::shelf::Shelf;
 use crate::trace;
+use crate::transactions::Transactions;
 use crate::trees::Tree;
 use crate::workloads::Workload;
 
@@ -122,6 +124,10 @@ pub struct History {
     pub shelf: Shelf,
     /// The directories that clients fill with new files.
     pub trees: Vec<Tree>,
+    /// The directories for changes across ministries.
+    pub transactions: Transactions,
+    /// The names that such changes have given to objects.
+    pub episodes: Episodes,
     /// The files with data on the storage nodes.
     pub files: Files,
     /// The files to which all clients append.

@@ -23,8 +23,10 @@ mod appends;
 mod clients;
 mod clock;
 mod counters;
+mod episodes;
 mod faults;
 mod files;
+mod fsck;
 mod handovers;
 mod history;
 mod lock_holder;
@@ -33,12 +35,14 @@ mod network;
 mod operator;
 mod oracle;
 mod pages;
+mod phases;
 mod replicas;
 mod run;
 mod scenarios;
 mod shelf;
 mod straggler;
 mod trace;
+mod transactions;
 mod trees;
 mod workloads;
 mod world;
@@ -93,6 +97,7 @@ const WANTED: &[&str] = &[
     "blocks repaired",
     "changes in journals",
     "clock jump",
+    "common directories moved",
     "crash of a master",
     "crash of the president",
     "cut-off of a client",
@@ -110,12 +115,14 @@ const WANTED: &[&str] = &[
     "file truncations",
     "files staged for storage",
     "files staged for the log",
+    "files written beside transactions",
     "full disk",
     "late messages of clients",
     "late writes a minute after the eviction",
     "late writes during faults",
     "leads handed over",
     "leases checked at a change",
+    "leases checked at a transaction",
     "leases compared",
     "leases evicted",
     "leases given up",
@@ -123,9 +130,11 @@ const WANTED: &[&str] = &[
     "leases taken back",
     "lock calls under leases",
     "locks held",
+    "loops refused",
     "lost quorum",
     "members of ministries replaced",
     "messages of clients a minute late",
+    "names read during their change",
     "one-way cut-off",
     "placement groups moved",
     "reads of regions",
@@ -137,6 +146,8 @@ const WANTED: &[&str] = &[
     "snapshots installed",
     "split",
     "storage nodes brought up to date",
+    "transactions aborted",
+    "transactions committed",
     "two successions",
     "wiped node",
     "writes with their sync",
@@ -428,6 +439,21 @@ fn a_minister_logs_its_writes_before_it_hands_over() {
 #[test]
 fn requests_that_wait_for_a_reclaim_leave_room_for_other_ministries() {
     play(Scenario::CrowdedReclaim);
+}
+
+#[test]
+fn a_transaction_survives_crashes_after_each_phase() {
+    play(Scenario::InterruptedTransactions);
+}
+
+#[test]
+fn a_transaction_with_a_late_phase_is_atomic() {
+    play(Scenario::SlowTransactions);
+}
+
+#[test]
+fn concurrent_moves_across_ministries_form_no_loop() {
+    play(Scenario::CrossedMoves);
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! # Invariants
 //!
 //! * When a change is first applied anywhere, no client can answer about its objects from a cache ([`check_change`]).
+//! * No client caches an inode or has it in its journal, from its lock by a transaction up to the commit or finish ([`check_locked`]).
 //! * No client caches bytes that another client may write.
 //! * No client has any lease on an object that another client changes in its journal.
 //! * If a client may write bytes later, no other client may write them or cache the attributes of the file.
@@ -41,6 +42,8 @@ struct Oracle {
 pub struct OracleCounts {
     /// Changed objects.
     pub changes: u64,
+    /// Inodes with a transaction lock.
+    pub locked: u64,
     /// Pairs of leases on one object, of which one allows changes.
     pub pairs: u64,
 }
@@ -78,6 +81,21 @@ pub fn check_change(old: &Attributes, new: &Attributes) {
         oracle.counts.changes += 1;
         for (host, _) in oracle.clients.iter().filter(|(_, held)| held.on(old.inode).has_records) {
             trace::breach(format_args!("{host} has a stale lease: {old:?} has become {new:?}"));
+        }
+    });
+}
+
+/// Checks an inode that has a transaction lock before or after an entry that no node has applied before.
+pub fn check_locked(inode: InodeId) {
+    ORACLE.with_borrow_mut(|oracle| {
+        oracle.counts.locked += 1;
+        for (host, held) in &oracle.clients {
+            let lease = held.on(inode);
+            if lease.has_records || lease.is_own {
+                trace::breach(format_args!(
+                    "{host} has a stale lease on the locked inode {inode}: {lease:?}"
+                ));
+            }
         }
     });
 }

@@ -17,6 +17,7 @@ use ministry_types::kv::{Batch, Kv, KvError, KvRead, MemoryKv, Step, Visit};
 use ministry_types::{Attributes, Epoch, LogPosition, MinistryId, NodeId};
 use parking_lot::Mutex;
 
+use crate::phases::Phases;
 use crate::{oracle, trace};
 
 /// Tag of [`stray_key`]. The comparison in this module leaves the record out.
@@ -31,6 +32,7 @@ struct Shown {
     compared: u64,
     /// By group: the index of the newest entry that any member has applied.
     newest: BTreeMap<u64, u64>,
+    phases: Phases,
 }
 
 /// State observed on all members. Clones share it.
@@ -50,6 +52,19 @@ impl Replicas {
         let shown = self.shown.lock();
         let reigns = shown.reigns.keys().filter(|(of, _)| *of == group);
         reigns.map(|(_, epoch)| *epoch).max().unwrap_or_default()
+    }
+
+    /// Looks at the phases of transactions so far.
+    pub fn phases<T>(&self, look: impl FnOnce(&Phases) -> T) -> T {
+        look(&self.shown.lock().phases)
+    }
+
+    /// Must come before [`Replicas::show`], after which the position is no longer new.
+    fn show_phases(&self, group: u64, position: LogPosition, state: &dyn KvRead) {
+        let mut shown = self.shown.lock();
+        if group != 0 && shown.newest.get(&group) < Some(&position.index.0) {
+            shown.phases.advance(MinistryId(group), state).expect("a map in memory can be read");
+        }
     }
 
     fn show(&self, group: u64, position: LogPosition, state: u64, host: &str) {
@@ -243,6 +258,7 @@ impl WatchedKv {
             ));
         }
         group.position = Some(position);
+        self.replicas.show_phases(id, position, &self.inner);
         self.replicas.show(id, position, group.state, &self.host);
         if id == 0 {
             return;

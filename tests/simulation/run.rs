@@ -19,11 +19,13 @@ use crate::clients;
 use crate::counters::Counters;
 use crate::faults::Faults;
 use crate::files::compare_replicas;
+use crate::fsck;
 use crate::handovers;
 use crate::history::{History, Shared};
 use crate::network::{HostId, Link};
 use crate::operator;
 use crate::oracle;
+use crate::phases::Phases;
 use crate::scenarios::Scenario;
 use crate::straggler::{DELAY_MAX, Straggler};
 use crate::trace;
@@ -307,7 +309,21 @@ impl Run {
             let inspected = self.shared.with(|history| history.inspected.clone());
             compare_replicas(&self.world, &inspected);
         }
-        agree
+        agree && self.check_tree()
+    }
+
+    /// Waits until all transactions and handovers have ended. The names must then form one tree.
+    pub fn check_tree(&mut self) -> bool {
+        let have_ended = |run: &Run| run.world.replicas.phases(Phases::have_ended);
+        let deadline = self.world.tick() + HEALS;
+        while self.until("no transaction lock or commit record is left", HEALS, have_ended) {
+            match fsck::check(&self.world, &self.map) {
+                Ok(()) => return true,
+                Err(defect) if self.world.tick() >= deadline => trace::breach(defect),
+                Err(_) => _ = self.steps(AT_REST),
+            }
+        }
+        false
     }
 
     /// Runs a client until it ends. It reports that with [`Shared::works`].
@@ -530,6 +546,7 @@ impl Run {
 
     fn coverage(&self) -> BTreeMap<String, u64> {
         const STAGED: &str = "ministry_client_staged_files_total";
+        const TRANSACTIONS: &str = "ministry_minister_transactions_total";
         let seen = self.world.network.seen();
         let (counts, pages) = self.shared.with(|history| (history.counts, history.files.counts));
         let mut coverage: BTreeMap<String, u64> = [
@@ -591,6 +608,19 @@ impl Run {
             (
                 "lock calls under leases",
                 self.counters.sum("ministry_client_leased_lock_calls_total", ""),
+            ),
+            ("transactions committed", self.counters.sum(TRANSACTIONS, "committed")),
+            ("transactions aborted", self.counters.sum(TRANSACTIONS, "aborted")),
+            ("leases checked at a transaction", oracle::counts().locked),
+            (
+                "names read during their change",
+                self.shared.with(|history| history.episodes.concurrent_reads),
+            ),
+            ("common directories moved", self.shared.with(|history| history.transactions.moves)),
+            ("loops refused", self.shared.with(|history| history.transactions.loops)),
+            (
+                "files written beside transactions",
+                self.shared.with(|history| history.transactions.files),
             ),
             ("milliseconds", self.world.tick()),
         ]

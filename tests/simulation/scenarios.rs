@@ -8,6 +8,7 @@ mod programs;
 mod recoveries;
 mod slow_read;
 mod stray_orders;
+mod transactions;
 
 use std::collections::BTreeSet;
 
@@ -62,10 +63,16 @@ pub enum Scenario {
     CrowdedReclaim,
     /// A read reaches storage after a truncation, and after the next write of another client.
     SlowRead,
+    /// The coordinator's minister, a participant's minister and all nodes are killed after each phase of a transaction.
+    InterruptedTransactions,
+    /// The result of a transaction reaches a participant late. The commit of another one reaches the log late.
+    SlowTransactions,
+    /// Two directories of different ministries are moved into each other at the same time.
+    CrossedMoves,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 15] = [
+    const ALL: [Scenario; 18] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -81,6 +88,9 @@ impl Scenario {
         Scenario::PlannedSuccession,
         Scenario::CrowdedReclaim,
         Scenario::SlowRead,
+        Scenario::InterruptedTransactions,
+        Scenario::SlowTransactions,
+        Scenario::CrossedMoves,
     ];
 
     /// Returns its name for the environment variable.
@@ -101,6 +111,9 @@ impl Scenario {
             Scenario::PlannedSuccession => "planned-succession",
             Scenario::CrowdedReclaim => "crowded-reclaim",
             Scenario::SlowRead => "slow-read",
+            Scenario::InterruptedTransactions => "interrupted-transactions",
+            Scenario::SlowTransactions => "slow-transactions",
+            Scenario::CrossedMoves => "crossed-moves",
         }
     }
 
@@ -127,6 +140,9 @@ impl Scenario {
             Scenario::PlannedSuccession => new_minister::planned_succession(run),
             Scenario::CrowdedReclaim => new_minister::crowded_reclaim(run),
             Scenario::SlowRead => slow_read::play(run),
+            Scenario::InterruptedTransactions => transactions::crashes(run),
+            Scenario::SlowTransactions => transactions::delays(run),
+            Scenario::CrossedMoves => transactions::loops(run),
         }
     }
 }
@@ -174,7 +190,7 @@ fn slow_orders(run: &mut Run) -> bool {
     if !run.come_up() {
         return false;
     }
-    create_ministries(run);
+    create_ministries(run, MINISTRIES);
     let formed = run.until("the ministries form", FORMS, |run| {
         run.shared.working() == 0 && governed(run) == MINISTRIES + 1
     });

@@ -24,13 +24,20 @@ pub enum Workload {
     Trees,
     /// See [`crate::locks`].
     Locks,
+    /// See [`crate::transactions`]. It needs several ministries.
+    Transactions,
 }
 
 impl Workload {
     /// Those that make many operations.
     const MAIN: [Workload; 3] = [Workload::Names, Workload::Files, Workload::CommonFile];
-    const OTHERS: [Workload; 4] =
-        [Workload::Appends, Workload::Shelf, Workload::Trees, Workload::Locks];
+    const OTHERS: [Workload; 5] = [
+        Workload::Appends,
+        Workload::Shelf,
+        Workload::Trees,
+        Workload::Locks,
+        Workload::Transactions,
+    ];
 
     /// Returns all workloads.
     pub fn all() -> Vec<Workload> {

@@ -13,7 +13,7 @@ use ministry_types::limits::{
 use ministry_types::{FsError, InodeId, MinistryId, NodeId};
 use tokio::time::sleep;
 
-use super::programs::{create_ministries, drain, start, stop, until_working};
+use super::programs::{MINISTRIES, create_ministries, drain, start, stop, until_working};
 use super::serving;
 use crate::clients::me;
 use crate::run::Run;
@@ -76,7 +76,7 @@ pub fn crowded_reclaim(run: &mut Run) -> bool {
     if !run.come_up() {
         return false;
     }
-    create_ministries(run);
+    create_ministries(run, MINISTRIES);
     if !until_working(run, 0) {
         return false;
     }

@@ -17,7 +17,7 @@ use crate::trace;
 
 /// Timeout of a program, in milliseconds.
 const ENDS: u64 = 10_000;
-/// Number of ministries that [`create_ministries`] adds. Most nodes are then minister of several.
+/// With so many further ministries, most nodes are minister of several.
 pub const MINISTRIES: usize = 12;
 /// Number of files, so that the master of one is no member of the ministry.
 const FILES: u8 = 16;
@@ -103,13 +103,13 @@ pub fn drain(run: &mut Run, node: usize, draining: bool) {
 }
 
 /// Starts an operator who creates ministries for directories of the root.
-pub fn create_ministries(run: &mut Run) {
+pub fn create_ministries(run: &mut Run, count: usize) {
     let shared = run.shared.clone();
     shared.works(true);
     run.world.start_guest("operator", Subject::Operator, |link, security, mut rng| async move {
         let operator = Operator::new(link.clone(), Arc::clone(&security));
         let client = connect(link, security, &mut rng).await;
-        for number in 0..MINISTRIES {
+        for number in 0..count {
             let (name, new) = (format!("ministry-{number}"), NewObject::directory(0o755));
             let made = client.create(&me(), InodeId::ROOT, name.as_bytes(), new).await;
             let Ok(attributes) = made else {
