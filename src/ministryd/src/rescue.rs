@@ -15,6 +15,8 @@
 
 mod files;
 mod metadata;
+#[cfg(test)]
+mod tests;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -14,6 +14,7 @@ use ministry_namespace::{Command, Namespace, Overlay, TransactionTable};
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
 use ministry_types::format::NAMESPACE_FORMAT;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
+use ministry_types::transactions::{Completion, TransactionId};
 use ministry_types::{Epoch, LogIndex, MinistryId, NodeId, mutant};
 use ministry_wire::trace::TraceId;
 use parking_lot::Mutex;
@@ -108,6 +109,23 @@ impl NamespaceMachine {
         }
         view.limit_to_memory(false);
         on_blocking_thread(|| ask(&*view))
+    }
+
+    /// Stores the result of a transaction, if this state is prepared for it. Only for a copy that no
+    /// node runs on, because this bypasses the log.
+    pub fn finish_offline(
+        &self,
+        id: TransactionId,
+        completion: &Completion,
+    ) -> Result<(), KvError> {
+        // A copy may include entries that were never committed, and so other locks with this number.
+        let table = self.namespace.transactions(self.reader())?;
+        if table.find(completion.lock).is_none_or(|lock| lock.id != id) {
+            return Ok(());
+        }
+        let mut overlay = Overlay::new(self.reader());
+        self.namespace.finish(&mut overlay, completion)?;
+        self.kv.write(overlay.into_batch())
     }
 
     /// Returns the last applied reign.

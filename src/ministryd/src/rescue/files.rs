@@ -102,7 +102,7 @@ struct Writer<'a> {
     metadata: &'a Metadata,
     target: &'a Path,
     report: Report,
-    /// The first path of each file with several names.
+    /// The first path of each directory, and of each file with several names.
     names: HashMap<InodeId, PathBuf>,
     /// Number of all files and directories.
     objects: u64,
@@ -124,15 +124,8 @@ impl Writer<'_> {
         self.progress.set(directories + files, self.objects, text);
     }
 
-    fn ministry(&self, inode: InodeId) -> anyhow::Result<&NamespaceMachine> {
-        let owner = self.metadata.map.ownership.owner(inode);
-        let owner = owner.ok_or_else(|| anyhow!("no ministry owns inode {inode}"))?;
-        let found = self.metadata.ministries.get(&owner);
-        found.ok_or_else(|| anyhow!("no data folder has the state of ministry {owner}"))
-    }
-
     fn ask(&self, inode: InodeId, query: &Query) -> anyhow::Result<Answer> {
-        let machine = self.ministry(inode)?;
+        let machine = self.metadata.ministry(inode)?;
         let answer = machine.namespace().query(machine.reader(), &Caller::root(), query)?;
         answer.map_err(|refusal| anyhow!("{refusal}"))
     }
@@ -151,10 +144,18 @@ impl Writer<'_> {
         path: &Path,
         pending: &mut Vec<(InodeId, PathBuf)>,
     ) -> anyhow::Result<Attributes> {
+        // States of different ages can show a moved directory twice, or below itself.
+        if let Some(first) = self.names.get(&inode) {
+            return Err(anyhow!(
+                "this directory was moved, and is rescued as /{}",
+                first.display()
+            ));
+        }
         let attributes = self.attributes(inode)?;
         if inode != InodeId::ROOT {
             fs::create_dir(self.target.join(path)).context("cannot create it")?;
         }
+        self.names.insert(inode, path.to_owned());
         self.report.directories += 1;
         let mut after = 0;
         loop {

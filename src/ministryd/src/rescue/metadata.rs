@@ -16,7 +16,7 @@ use ministry_roles::ministry::NamespaceMachine;
 use ministry_storage::RocksKv;
 use ministry_types::government::ClusterMap;
 use ministry_types::kv::Kv;
-use ministry_types::{GroupId, LogPosition, MinistryId};
+use ministry_types::{GroupId, InodeId, LogPosition, MinistryId};
 
 use super::Source;
 
@@ -84,7 +84,44 @@ impl Metadata {
                 ministries.insert(*id, machine);
             }
         }
-        Ok(Metadata { map, ministries, outdated })
+        Ok(Metadata::new(map, ministries, outdated))
+    }
+
+    /// Finishes the committed transactions. Else a moved file could have two names, or none.
+    pub fn new(
+        map: Arc<ClusterMap>,
+        ministries: BTreeMap<MinistryId, NamespaceMachine>,
+        mut outdated: Vec<String>,
+    ) -> Metadata {
+        let finish = |coordinator: &NamespaceMachine| -> anyhow::Result<()> {
+            for record in coordinator.namespace().commit_records(coordinator.reader())? {
+                for completion in &record.completions {
+                    if let Some(participant) = ministries.get(&completion.ministry) {
+                        participant.finish_offline(record.id, completion)?;
+                    }
+                }
+            }
+            Ok(())
+        };
+        for (id, coordinator) in &ministries {
+            if let Err(error) = finish(coordinator) {
+                outdated.push(format!("transactions of ministry {id} may be half done: {error}"));
+            }
+        }
+        Metadata { map, ministries, outdated }
+    }
+
+    /// Returns the state that has an inode. The map can be older than the ministries.
+    pub fn ministry(&self, inode: InodeId) -> anyhow::Result<&NamespaceMachine> {
+        let owner = self.map.ownership.owner(inode);
+        let mapped = owner.and_then(|owner| self.ministries.get(&owner));
+        let has_it =
+            |of: &&NamespaceMachine| of.namespace().exists(of.reader(), inode).unwrap_or(false);
+        let found = mapped.into_iter().chain(self.ministries.values()).find(has_it);
+        found.or(mapped).ok_or_else(|| match owner {
+            Some(owner) => anyhow!("no data folder has the state of ministry {owner}"),
+            None => anyhow!("no ministry owns inode {inode}"),
+        })
     }
 }
 
