@@ -4,7 +4,7 @@
 //!
 //! A [`CallError`] means that no answer arrived in time. All calls can be repeated.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use futures::future::join_all;
 use ministry_transport::{CallError, Peers, Service, Target};
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
-use ministry_types::{InodeId, NodeId};
+use ministry_types::{Attributes, InodeId, MinistryId, NodeId};
 use ministry_wire::node::{
     Appointment, DirectoryPage, Handover, MemberChange, NodeClient, NodeRefusal, NodeReport, Ping,
 };
@@ -87,8 +87,40 @@ impl NodeCalls {
         .await
     }
 
-    /// Lists a directory from this node's replica, or else at its minister.
+    /// Lists a directory. A remote inode has no attributes if its ministry does not answer.
     pub async fn list(&self, directory: InodeId, after: u64) -> Option<DirectoryPage> {
+        let mut page = self.entries(directory, after).await?;
+        let mut remote = BTreeMap::<MinistryId, Vec<InodeId>>::new();
+        for entry in page.entries.iter().filter(|entry| entry.attributes.is_none()) {
+            if let Some(owner) = self.map.borrow().ownership.owner(entry.inode) {
+                remote.entry(owner).or_default().push(entry.inode);
+            }
+        }
+        let asked = remote.into_iter().map(|(owner, inodes)| self.attributes(owner, inodes));
+        let found = join_all(asked).await.into_iter().flatten().flatten();
+        let found: BTreeMap<InodeId, Attributes> = found.map(|one| (one.inode, one)).collect();
+        for entry in page.entries.iter_mut().filter(|entry| entry.attributes.is_none()) {
+            entry.attributes = found.get(&entry.inode).cloned();
+        }
+        Some(page)
+    }
+
+    /// Reads attributes from this node's replica, or else at the minister.
+    async fn attributes(&self, owner: MinistryId, inodes: Vec<InodeId>) -> Option<Vec<Attributes>> {
+        if let Some(replica) = self.replicas.get(owner) {
+            return Some(replica.attributes(inodes).await);
+        }
+        let minister = self.map.borrow().ministries.get(&owner)?.minister;
+        let asked = self.call(
+            minister.filter(|to| *to != self.me)?,
+            ATTEMPT_TIMEOUT,
+            |client, context| async move { client.attributes(context, owner, inodes).await },
+        );
+        asked.await.ok()
+    }
+
+    /// Lists a directory from this node's replica, or else at its minister.
+    async fn entries(&self, directory: InodeId, after: u64) -> Option<DirectoryPage> {
         if let Some(page) = self.replicas.list(directory, after).await {
             return Some(page);
         }

@@ -9,6 +9,7 @@ use ministry_transport::token::JoinToken;
 use ministry_transport::{Authority, Role};
 use ministry_types::government::Event;
 use ministry_types::limits::{HISTORY_MAX, JOIN_TOKENS_MAX};
+use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, Timestamp};
 use ministry_wire::admin::{
@@ -234,11 +235,15 @@ impl Admin for AdminService {
         self.activities.sample().await
     }
 
-    async fn directories(self, _: Context, mut inodes: Vec<InodeId>) -> BTreeMap<InodeId, String> {
-        inodes.truncate(OBJECTS_PER_REQUEST_MAX);
+    async fn directories(
+        self,
+        _: Context,
+        mut cursors: Vec<PathCursor>,
+    ) -> BTreeMap<PathCursor, PathSuffix> {
+        cursors.truncate(OBJECTS_PER_REQUEST_MAX);
         let mut found = BTreeMap::new();
         for replica in self.replicas.all() {
-            found.extend(replica.directories(&inodes).await);
+            found.extend(replica.directories(&cursors).await);
         }
         found
     }

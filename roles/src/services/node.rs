@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_types::government::NodeProfile;
-use ministry_types::{ClientId, InodeId, MinistryId, NodeId};
+use ministry_types::{Attributes, ClientId, InodeId, MinistryId, NodeId};
 use ministry_wire::minister::Refusal;
 use ministry_wire::node::{
     Appointment, DirectoryPage, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
@@ -73,6 +73,16 @@ impl Node for NodeService {
 
     async fn list(self, _: Context, directory: InodeId, after: u64) -> Option<DirectoryPage> {
         self.replicas.list(directory, after).await
+    }
+
+    async fn attributes(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        inodes: Vec<InodeId>,
+    ) -> Vec<Attributes> {
+        let Some(replica) = self.replicas.get(ministry) else { return Vec::new() };
+        replica.attributes(inodes).await
     }
 
     async fn disconnect(self, _: Context, clients: BTreeSet<ClientId>) {

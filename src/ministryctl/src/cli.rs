@@ -88,7 +88,7 @@ pub enum Command {
     Profile(ProfileArgs),
     /// Show the orders in the cluster log with their reasons, oldest first.
     Events(EventsArgs),
-    /// Show the ministries (metadata shards): path, state, minister, clerks.
+    /// Show the ministries (metadata shards): path at creation, state, minister, clerks.
     Ministries(WatchArgs),
     /// Create a ministry.
     #[command(subcommand)]

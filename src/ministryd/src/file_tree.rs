@@ -53,7 +53,12 @@ pub async fn run(node: &Node, folder: &DataFolder, settings: &NodeSettings) -> I
     loop {
         sleep(every).await;
         let (mut directories, mut failure) = (vec![(InodeId::ROOT, top.clone())], None);
+        // States of different ages can show a moved directory twice, or below itself.
+        let mut visited = HashSet::new();
         while let Some((inode, path)) = directories.pop() {
+            if !visited.insert(inode) {
+                continue;
+            }
             match linker.update(node, inode, &path).await {
                 Ok(below) => directories.extend(below),
                 Err(error) => failure = Some((path, error)),
@@ -121,7 +126,8 @@ impl Linker {
             let stays = match &entry.attributes {
                 _ if entry.kind == FileKind::Directory => path.is_dir(),
                 Some(file) => self.link_file(pgs, file, &path)?,
-                None => false,
+                // The ministry of a remote inode has not answered.
+                None => entry.kind == FileKind::Regular,
             };
             names.extend(stays.then(|| name_of(entry).to_owned()));
         }
@@ -193,4 +199,24 @@ fn remove_others(folder: &Path, names: &HashSet<OsString>) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_whose_ministry_does_not_answer_keeps_its_link() {
+        let folder = tempfile::tempdir().unwrap();
+        let linker = Linker { me: NodeId::default(), chunks: folder.path().to_owned() };
+        let entries =
+            [("file", FileKind::Regular), ("fifo", FileKind::Fifo)].map(|(name, kind)| Entry {
+                cookie: 1,
+                name: name.into(),
+                inode: InodeId(7),
+                kind,
+                attributes: None,
+            });
+        assert_eq!(linker.link_all(&PgMap::default(), &entries, folder.path()).unwrap(), ["file"]);
+    }
 }

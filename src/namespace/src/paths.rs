@@ -2,6 +2,7 @@
 
 use ministry_types::InodeId;
 use ministry_types::kv::{KvError, KvRead};
+use ministry_types::paths::{PathCursor, PathSuffix};
 
 use crate::Namespace;
 
@@ -9,29 +10,30 @@ use crate::Namespace;
 const DEPTH_MAX: usize = 2048;
 
 impl Namespace {
-    /// Returns the path of a directory, or of a directory that has this file, below the root of the ministry.
-    /// `None`: the object has no name here.
+    /// Returns the part of a directory's path that this ministry has. `None`: the object has no name.
     pub fn directory_path(
         &self,
         state: &dyn KvRead,
-        inode: InodeId,
-    ) -> Result<Option<Vec<u8>>, KvError> {
-        let (records, mut at, mut names) = (self.records(state), inode, Vec::<Vec<u8>>::new());
+        mut at: PathCursor,
+    ) -> Result<Option<PathSuffix>, KvError> {
+        let (records, mut names) = (self.records(state), String::new());
         for _ in 0..DEPTH_MAX {
-            let Some(record) = records.inode_here(at)? else { break };
-            let Some(directory) = record.directory else {
-                let Some(parent) = self.parents(state, at)?.pop() else { break };
-                at = parent;
-                continue;
+            let Some(record) = records.inode_here(at.inode)? else {
+                let is_remote = self.is_remote(state, at.inode)?;
+                return Ok(is_remote.then_some(PathSuffix { names, above: Some(at) }));
             };
-            if directory.ministry_root || at == InodeId::ROOT {
-                names.reverse();
-                return Ok(Some(names.join(&b'/')));
+            if record.is_orphan() {
+                break;
             }
-            let dentry = records.dentry(directory.parent, directory.cookie)?;
-            let Some(dentry) = dentry.filter(|dentry| dentry.inode == at) else { break };
-            names.push(dentry.name);
-            at = directory.parent;
+            if let Some(cookie) = at.cookie {
+                let Some(dentry) = records.dentry(at.inode, cookie)? else { break };
+                names.insert_str(0, &format!("/{}", String::from_utf8_lossy(&dentry.name)));
+            }
+            if at.inode == InodeId::ROOT {
+                return Ok(Some(PathSuffix { names, above: None }));
+            }
+            let Some(parent) = self.parents(state, at.inode)?.pop() else { break };
+            at = PathCursor { inode: parent, cookie: record.directory.map(|of| of.cookie) };
         }
         Ok(None)
     }

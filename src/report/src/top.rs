@@ -35,7 +35,10 @@ pub fn top(
         Some((owner, &map.ministries.get(&owner)?.path))
     };
     let subtree = |inode| {
-        let path = directories.get(&inode).or_else(|| Some(ministry(inode)?.1))?;
+        let path = directories.get(&inode).or_else(|| {
+            let entry = map.ministries.get(&map.ownership.owner(inode)?)?;
+            Some(directories.get(&entry.root).unwrap_or(&entry.path))
+        })?;
         let names: Vec<&str> =
             path.split('/').filter(|name| !name.is_empty()).take(depth).collect();
         Some(format!("/{}", names.join("/")))

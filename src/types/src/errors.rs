@@ -52,7 +52,7 @@ errors! {
     /// There is no disk space left.
     NoSpace = ENOSPC, "no space left";
     /// The two names lie in different pools.
-    CrossMinistry = EXDEV, "the two names lie in different ministries";
+    CrossMinistry = EXDEV, "the two names lie in different pools";
     /// The directory is the root of a ministry, or is in use for another reason.
     Busy = EBUSY, "the directory is the root of a ministry";
     /// The extended attribute does not exist.

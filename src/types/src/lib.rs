@@ -25,6 +25,7 @@ pub mod locks;
 pub mod mutants;
 pub mod operations;
 pub mod ownership;
+pub mod paths;
 pub mod placement;
 pub mod pools;
 pub mod regions;

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ministry_types::government::{ClusterMap, Event};
+use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, ObjectId, Term, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -186,7 +187,7 @@ pub trait Admin {
     async fn clients() -> Vec<ClientActivity>;
     /// To each node: returns the paths of these directories, and of the directories of these files, as far as it is
     /// their minister. Takes no lease back, so the newest changes of clients are missing.
-    async fn directories(inodes: Vec<InodeId>) -> BTreeMap<InodeId, String>;
+    async fn directories(cursors: Vec<PathCursor>) -> BTreeMap<PathCursor, PathSuffix>;
     /// Revokes the certificate of a node or client.
     async fn revoke(identity: String) -> Result<(), AdminError>;
 }

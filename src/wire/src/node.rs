@@ -11,8 +11,8 @@ use ministry_types::government::NodeProfile;
 use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
 use ministry_types::operations::Entry;
 use ministry_types::{
-    ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId, NodeId,
-    PgId, Term, mutant,
+    Attributes, ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId,
+    NodeId, PgId, Term, mutant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -359,4 +359,6 @@ pub trait Node {
         ministry: MinistryId,
         request: TransactionRequest,
     ) -> Result<TransactionReply, Refusal>;
+    /// To a member of a ministry: returns the attributes of the remote inodes of one page of `list`, as far as it has them.
+    async fn attributes(ministry: MinistryId, inodes: Vec<InodeId>) -> Vec<Attributes>;
 }

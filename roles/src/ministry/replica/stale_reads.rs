@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use ministry_types::limits::LISTING_ENTRIES_MAX;
 use ministry_types::operations::{AccessTimes, Answer, Query};
-use ministry_types::{Caller, InodeId};
+use ministry_types::paths::{PathCursor, PathSuffix};
+use ministry_types::{Attributes, Caller, InodeId};
 use ministry_wire::node::DirectoryPage;
 
 use super::Replica;
@@ -12,22 +13,33 @@ use super::Replica;
 impl Replica {
     /// Returns the paths of these directories, and of the directories of these files, if this node is their
     /// minister. For statistics: the read is not linearizable, and leaves out what it cannot find.
-    pub async fn directories(&self, inodes: &[InodeId]) -> Vec<(InodeId, String)> {
+    pub async fn directories(&self, cursors: &[PathCursor]) -> Vec<(PathCursor, PathSuffix)> {
+        if self.serves().is_none() {
+            return Vec::new();
+        }
         let map = Arc::clone(&self.member.context.map.borrow());
-        let entry = map.ministries.get(&self.member.ministry).filter(|_| self.serves().is_some());
-        let Some(top) = entry.map(|entry| entry.path.clone()) else { return Vec::new() };
-        let is_ours = |inode: &InodeId| map.ownership.owner(*inode) == Some(self.member.ministry);
-        let inodes: Vec<InodeId> = inodes.iter().copied().filter(is_ours).collect();
+        let is_ours = |at: &PathCursor| map.ownership.owner(at.inode) == Some(self.member.ministry);
+        let cursors: Vec<PathCursor> = cursors.iter().copied().filter(is_ours).collect();
+        let machine = Arc::clone(&self.member.machine);
+        let find =
+            move |at| Some((at, machine.namespace().directory_path(machine.reader(), at).ok()??));
+        let found =
+            self.member.context.threads.call(|| cursors.into_iter().filter_map(find).collect());
+        found.await.unwrap_or_default()
+    }
+
+    /// Returns the attributes of those inodes that this member has.
+    pub async fn attributes(&self, inodes: Vec<InodeId>) -> Vec<Attributes> {
         let machine = Arc::clone(&self.member.machine);
         let find = move |inode| {
-            let below = machine.namespace().directory_path(machine.reader(), inode).ok()??;
-            Some((
-                inode,
-                format!("{}/{}", top.trim_end_matches('/'), String::from_utf8_lossy(&below)),
-            ))
+            let query = Query::GetAttributes { inode };
+            match machine.namespace().query(machine.reader(), &Caller::root(), &query) {
+                Ok(Ok(Answer::Attributes(attributes))) => Some(attributes),
+                _ => None,
+            }
         };
-        let found =
-            self.member.context.threads.call(|| inodes.into_iter().filter_map(find).collect());
+        let inodes = inodes.into_iter().take(LISTING_ENTRIES_MAX);
+        let found = self.member.context.threads.call(|| inodes.filter_map(find).collect());
         found.await.unwrap_or_default()
     }
 
