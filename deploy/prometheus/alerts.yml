@@ -156,3 +156,10 @@ groups:
         annotations:
           summary: 'The mount {{ $labels.instance }} could not store changes that it had accepted.'
           runbook_url: docs/operations/runbooks/mount-lost-data.md
+      - alert: MinistryTransactionStuck
+        expr: 'max by (ministry) (ministry_minister_transaction_lock_age_seconds) > 30'
+        labels:
+          severity: critical
+        annotations:
+          summary: 'A transaction has locked names or files of ministry {{ $labels.ministry }} for {{ $value | printf "%.0f" }} s.'
+          runbook_url: docs/operations/runbooks/transaction-stuck.md

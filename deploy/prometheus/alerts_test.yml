@@ -375,3 +375,26 @@ tests:
             exp_annotations:
               summary: 'The mount a could not store changes that it had accepted.'
               runbook_url: docs/operations/runbooks/mount-lost-data.md
+  - name: MinistryTransactionStuck
+    interval: 1m
+    input_series:
+      - series: 'ministry_minister_transaction_lock_age_seconds{ministry="2",node="a"}'
+        values: '0 6 66 0'
+      - series: 'ministry_minister_transaction_lock_age_seconds{ministry="2",node="b"}'
+        values: '0x3'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: MinistryTransactionStuck
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: MinistryTransactionStuck
+        exp_alerts:
+          - exp_labels:
+              ministry: '2'
+              severity: 'critical'
+            exp_annotations:
+              summary: 'A transaction has locked names or files of ministry 2 for 66 s.'
+              runbook_url: docs/operations/runbooks/transaction-stuck.md
+      - eval_time: 3m
+        alertname: MinistryTransactionStuck
+        exp_alerts: []
