@@ -74,6 +74,11 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     LISTINGS.into_iter().for_each(|listing| assert_listing(&cluster, &mount, listing));
     cluster.wait_until_healthy();
 
+    // The two ministries of the fixture have different pools. Each gets a neighbour in its pool.
+    let between_pools = fs::rename(mount.join("sparse"), mount.join("part/sparse"));
+    assert_eq!(between_pools.unwrap_err().raw_os_error(), Some(libc::EXDEV));
+    cluster.add_ministries(&["stopped-all/empty", "part/stopped-two/empty"]);
+
     // The rescued tree on the local disk shows what the changes must give.
     let changes = "
         flock locked true
@@ -84,8 +89,13 @@ fn check(release: &Release, name: &str, always_renew: bool) {
             mv punched reserved
             rm -r tree/deep
             sync chunked tree/small-9 tree/staged new tree .
-        ) done";
+            mv chunked tree empty
+        ) done
+        mv part renamed";
+    let inodes = run(&mount, "stat -c %i {stopped-all,part/stopped-two}/{chunked,tree} part");
     run(&mount, changes);
+    let moved = "stat -c %i {stopped-all,renamed/stopped-two}/empty/{chunked,tree} renamed";
+    assert_eq!(run(&mount, moved), inodes, "`mv` has copied");
     let expected = run(&cluster.scratch().join("before"), &format!("{changes}\n{CONTENTS}"));
     fs::write(cluster.top().join("contents.txt"), expected).unwrap();
     assert_listing(&cluster, &mount, LISTINGS[1]);

@@ -17,6 +17,7 @@ use crate::accepted;
 use crate::call::{Call, Step, Whence};
 use crate::confinement::Confinement;
 use crate::snapshot::{self, Attributes, Changed};
+use crate::spread;
 use crate::subject::{Outcome, Subject, Value};
 
 /// Reason for different answers of `lseek` on a directory.
@@ -32,6 +33,8 @@ pub struct World {
     mounts: Vec<PathBuf>,
     /// Number of folders created so far.
     made: AtomicU64,
+    /// Whether sequences begin with objects of several ministries.
+    pub is_spread: bool,
 }
 
 /// A difference between the two sides.
@@ -63,7 +66,7 @@ impl World {
         let confinement = Confinement::new(top);
         let reference = confinement.inner(reference);
         let mounts = mounts.iter().map(|mount| confinement.inner(mount)).collect();
-        World { confinement, reference, mounts, made: AtomicU64::new(0) }
+        World { confinement, reference, mounts, made: AtomicU64::new(0), is_spread: false }
     }
 
     /// Runs `work`, which runs sequences, in a thread that cannot leave the folder.
@@ -80,6 +83,9 @@ impl World {
             for folder in [top.join(format!("s{number}")), top.join(&name)] {
                 let mode = std::fs::Permissions::from_mode(0o777);
                 std::fs::set_permissions(folder, mode).expect("our folder");
+            }
+            if self.is_spread {
+                spread::fill(top, &name, number);
             }
         }
         let reference = Subject::new(vec![self.reference.join(&name)]);
@@ -98,6 +104,14 @@ pub fn run(world: &World, steps: &[Step]) -> (Ran, Option<Difference>) {
         if let Err((kind, text)) = found {
             let kind = format!("{}: {kind}", step.call.name());
             return (ran, Some(Difference { step: Some(number), kind, text }));
+        }
+        if world.is_spread && matches!(step.call, Call::Rename { .. }) {
+            // A kernel cannot rename a moved directory that is in use until it has seen the new name.
+            for mount in 0..world.mounts.len() {
+                for path in step.call.paths() {
+                    let _exists = fs::lstat(both.subject.path(mount, path)).is_ok();
+                }
+            }
         }
     }
     both.reference.close_all();

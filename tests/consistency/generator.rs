@@ -8,6 +8,7 @@ use rand::{Rng, SeedableRng};
 use rustix::fs::{FallocateFlags, OFlags, RenameFlags, XattrFlags};
 
 use crate::call::{Call, Fill, SLOTS, Step, TEAM, Time, User, Whence};
+use crate::spread;
 
 /// Only a few names, so that calls affect the same files.
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -33,11 +34,20 @@ pub struct Generator {
     random: SmallRng,
     mounts: usize,
     guess: Guess,
+    prefers_names: bool,
 }
 
 /// Returns `count` steps for `mounts` mounts.
 pub fn sequence(seed: u64, count: usize, mounts: usize) -> Vec<Step> {
     let mut generator = Generator::new(seed, mounts);
+    (0..count).map(|_| generator.step()).collect()
+}
+
+/// As [`sequence`], for a folder that [`spread::fill`] has filled. Most steps change names.
+pub fn spread_sequence(seed: u64, count: usize, mounts: usize) -> Vec<Step> {
+    let mut generator = Generator { prefers_names: true, ..Generator::new(seed, mounts) };
+    generator.guess.folders.extend(spread::FOLDERS.map(String::from));
+    generator.guess.files.extend(spread::FILES.map(String::from));
     (0..count).map(|_| generator.step()).collect()
 }
 
@@ -56,7 +66,7 @@ impl Generator {
             links: Vec::new(),
             open: vec![false; SLOTS],
         };
-        Generator { random: SmallRng::seed_from_u64(seed), mounts, guess }
+        Generator { random: SmallRng::seed_from_u64(seed), mounts, guess, prefers_names: false }
     }
 
     /// Returns the next step.
@@ -79,6 +89,9 @@ impl Generator {
     }
 
     fn call(&mut self) -> Call {
+        if self.prefers_names && self.chance(50) {
+            return self.names();
+        }
         let any_open = self.guess.open.contains(&true);
         match self.random.random_range(0..100) {
             0..12 => self.open(),

@@ -18,6 +18,7 @@ use crate::models::{
     AttributesAnswer, AttributesCall, AttributesModel, Locks, LocksAnswer, LocksCall, Names,
     NamesAnswer, NamesCall, Register, RegisterAnswer, RegisterCall,
 };
+use crate::spread;
 use crate::workers::{self, ATTRIBUTES_FIRST, Lie, Recorded, Signs, WORKERS};
 
 /// Minimum number of calls in a history of a few seconds; fewer prove nothing.
@@ -208,6 +209,19 @@ fn revived_name(part: &mut History<NamesCall, NamesAnswer>) -> bool {
     false
 }
 
+/// Makes a lookup find a file that is created only later.
+fn early_file(part: &mut History<NamesCall, NamesAnswer>) -> bool {
+    let last = part.iter().rev().find_map(|one| match one.answer {
+        Some(NamesAnswer::Made(inode)) => Some((one.called, inode)),
+        _ => None,
+    });
+    let Some((created, inode)) = last else { return false };
+    let mut lookups = part.iter_mut().filter(|one| matches!(one.call, NamesCall::Lookup(_)));
+    let Some(lookup) = lookups.rfind(|one| one.returned < created) else { return false };
+    lookup.answer = Some(NamesAnswer::Found(inode));
+    true
+}
+
 /// Makes a read return attributes older than a ctime that was already seen.
 fn old_attributes(part: &mut History<AttributesCall, AttributesAnswer>) -> bool {
     let ctime = |answer: &Option<AttributesAnswer>| match answer {
@@ -321,6 +335,22 @@ fn names_of_two_mounts_are_linearizable() {
         let recorded = for_seconds(2 * WORKERS, |signs| workers::names(mounts, seed, signs));
         calm(judge_names(&recorded));
     });
+}
+
+#[test]
+fn names_across_ministries_are_linearizable() {
+    let seed = Seed::of("names_across_ministries_are_linearizable");
+    let mut cluster = Cluster::with_two_mounts();
+    cluster.add_ministries(&spread::HOMES);
+    let mounts = [cluster.mount(0), cluster.mount(1)];
+    let recorded =
+        for_seconds(2 * WORKERS, |signs| workers::spread_names(&mounts, seed.number, signs));
+    calm(judge("names", &Names, &recorded));
+    must_be_found_out("names", &Names, &recorded.0, early_file);
+    let transactions = cluster.transactions();
+    println!("{transactions} transactions");
+    assert!(transactions >= CALLS_MIN as u64 / 10);
+    cluster.assert_all_run();
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod history;
 mod models;
 mod sequences;
 mod snapshot;
+mod spread;
 mod subject;
 mod workers;
 

@@ -14,7 +14,7 @@ use crate::Seed;
 use crate::call::Step;
 use crate::comparison::{self, Difference, Ran, World};
 use crate::confinement::Confinement;
-use crate::generator;
+use crate::{generator, spread};
 
 /// Number of parallel sequences, so that some compute while others wait for commits.
 const WORKERS: usize = 4;
@@ -40,20 +40,35 @@ struct Finding {
     difference: Difference,
 }
 
-fn compare_sequences(test: &'static str, mounts: usize) {
+/// Where the objects of a sequence are.
+#[derive(PartialEq)]
+enum Ministries {
+    One,
+    Several,
+}
+
+fn compare_sequences(test: &'static str, mounts: usize, ministries: &Ministries) {
+    let is_spread = *ministries == Ministries::Several;
+    let (short, long) = if is_spread { (20, 300) } else { (60, 2000) };
     let seed = Seed::of(test);
-    let sequences = size("MINISTRY_SEQUENCES", 60, 2000);
+    let sequences = size("MINISTRY_SEQUENCES", short, long);
     let steps = size("MINISTRY_STEPS", 50, 50) as usize;
     let mut cluster = if mounts == 1 { Cluster::start() } else { Cluster::with_two_mounts() };
     let reference = Reference::of(&cluster);
     let tops: Vec<&Path> = (0..mounts).map(|mount| cluster.mount(mount)).collect();
-    let world = World::new(cluster.top(), reference.path(), &tops);
+    let mut world = World::new(cluster.top(), reference.path(), &tops);
+    if is_spread {
+        cluster.add_ministries(&spread::HOMES);
+        world.is_spread = true;
+    }
     let began = Instant::now();
     let plan = Plan { seed: seed.number, sequences, steps, mounts };
     let report = Mutex::new(Report::default());
     let next = AtomicU64::new(0);
+    // During a rename, the kernel answers `ESTALE` for directories that the other mount has moved.
+    let workers = if is_spread { 1 } else { WORKERS };
     std::thread::scope(|scope| {
-        for _ in 0..WORKERS {
+        for _ in 0..workers {
             scope.spawn(|| world.confined(|| compare_many(&world, &report, &next, &plan)));
         }
     });
@@ -75,6 +90,12 @@ fn compare_sequences(test: &'static str, mounts: usize) {
     let told = world.confined(|| report.tell(test, &world, steps));
     assert!(told.is_empty(), "{} kinds of differences\n{told}", report.findings.len());
     assert!(made < FULL_RUN_STEPS || never.is_empty(), "never succeeded: {never:?}");
+    if is_spread {
+        let filling = sequences * (spread::FOLDERS.len() + spread::FILES.len()) as u64;
+        let transactions = cluster.transactions().saturating_sub(filling);
+        println!("{transactions} of the calls were transactions");
+        assert!(transactions >= made / 100);
+    }
     cluster.assert_all_run();
 }
 
@@ -94,7 +115,8 @@ fn compare_many(world: &World, report: &Mutex<Report>, next: &AtomicU64, plan: &
             return;
         }
         let seed = plan.seed + number;
-        let steps = generator::sequence(seed, plan.steps, plan.mounts);
+        let draw = if world.is_spread { generator::spread_sequence } else { generator::sequence };
+        let steps = draw(seed, plan.steps, plan.mounts);
         let (ran, difference) = comparison::run(world, &steps);
         report.lock().add(seed, steps, ran, difference);
     }
@@ -226,12 +248,17 @@ fn simplify(steps: &[Step], fails: impl Fn(&[Step]) -> bool) -> Vec<Step> {
 
 #[test]
 fn one_mount_does_what_a_local_file_system_does() {
-    compare_sequences("one_mount_does_what_a_local_file_system_does", 1);
+    compare_sequences("one_mount_does_what_a_local_file_system_does", 1, &Ministries::One);
 }
 
 #[test]
 fn two_mounts_in_turns_do_what_a_local_file_system_does() {
-    compare_sequences("two_mounts_in_turns_do_what_a_local_file_system_does", 2);
+    compare_sequences("two_mounts_in_turns_do_what_a_local_file_system_does", 2, &Ministries::One);
+}
+
+#[test]
+fn four_ministries_do_what_a_local_file_system_does() {
+    compare_sequences("four_ministries_do_what_a_local_file_system_does", 2, &Ministries::Several);
 }
 
 #[test]

@@ -21,6 +21,7 @@ use crate::models::{
     AttributesAnswer, AttributesCall, LOCK_BYTES, LocksAnswer, LocksCall, Name, NamesAnswer,
     NamesCall, RegisterAnswer, RegisterCall,
 };
+use crate::spread::HOMES;
 
 /// Workers per mount.
 pub const WORKERS: usize = 3;
@@ -156,24 +157,60 @@ pub fn names(mounts: &[&Path], seed: u64, signs: &Signs) -> Recorded<NamesCall, 
     }
     work(mounts, "names", seed, signs, |worker: &mut Worker<NamesCall, NamesAnswer>| {
         let object = worker.random.random_range(0..OBJECTS);
-        let one: Name = worker.random.random_range(0..NAMES);
-        let other = (one + worker.random.random_range(1..NAMES)) % NAMES;
-        let call = match worker.random.random_range(0..100) {
-            0..25 => NamesCall::Create(one),
-            25..37 => NamesCall::Unlink(one),
-            37..52 => NamesCall::Rename(one, other),
-            52..58 => NamesCall::RenameNoReplace(one, other),
-            58..66 => NamesCall::Exchange(one, other),
-            66..86 => NamesCall::Lookup(one),
-            _ => NamesCall::List,
-        };
+        let call = draw_names_call(&mut worker.random);
         let folder = worker.top.join(object.to_string());
-        worker.recorder.call((object, call.clone()), || call_names(&folder, &call));
+        worker.recorder.call((object, call.clone()), || call_names(|_| folder.clone(), &call));
     })
 }
 
-fn call_names(folder: &Path, call: &NamesCall) -> Result<NamesAnswer, Errno> {
-    let at = |name: &Name| folder.join(format!("n{name}"));
+/// As [`names`], but the names of one object are in directories of three ministries.
+pub fn spread_names(
+    mounts: &[&Path],
+    seed: u64,
+    signs: &Signs,
+) -> Recorded<NamesCall, NamesAnswer> {
+    let place =
+        |object: usize, name: Name| format!("{}/{object}", HOMES[name as usize % HOMES.len()]);
+    for object in 0..OBJECTS {
+        for name in 0..NAMES {
+            std::fs::create_dir_all(mounts[0].join(place(object, name))).expect("a folder");
+        }
+    }
+    work(mounts, "", seed, signs, |worker: &mut Worker<NamesCall, NamesAnswer>| {
+        let object = worker.random.random_range(0..OBJECTS);
+        let folder = |name| worker.top.join(place(object, name));
+        let call = draw_names_call(&mut worker.random);
+        if matches!(call, NamesCall::List) {
+            // No listing has all names, so it counts as a lookup of one.
+            let name = worker.random.random_range(0..NAMES);
+            worker.recorder.call((object, NamesCall::Lookup(name)), || {
+                Ok(list(&folder(name))?
+                    .remove(&name)
+                    .map_or(NamesAnswer::Missing, NamesAnswer::Found))
+            });
+        } else {
+            worker.recorder.call((object, call.clone()), || call_names(folder, &call));
+        }
+    })
+}
+
+fn draw_names_call(random: &mut SmallRng) -> NamesCall {
+    let one: Name = random.random_range(0..NAMES);
+    let other = (one + random.random_range(1..NAMES)) % NAMES;
+    match random.random_range(0..100) {
+        0..25 => NamesCall::Create(one),
+        25..37 => NamesCall::Unlink(one),
+        37..52 => NamesCall::Rename(one, other),
+        52..58 => NamesCall::RenameNoReplace(one, other),
+        58..66 => NamesCall::Exchange(one, other),
+        66..86 => NamesCall::Lookup(one),
+        _ => NamesCall::List,
+    }
+}
+
+/// `folder` returns the directory of a name.
+fn call_names(folder: impl Fn(Name) -> PathBuf, call: &NamesCall) -> Result<NamesAnswer, Errno> {
+    let at = |name: &Name| folder(*name).join(format!("n{name}"));
     let rename = |from: &Name, to: &Name, flags| {
         fs::renameat_with(CWD, at(from), CWD, at(to), flags).map(|()| NamesAnswer::Done)
     };
@@ -189,7 +226,7 @@ fn call_names(folder: &Path, call: &NamesCall) -> Result<NamesAnswer, Errno> {
         NamesCall::RenameNoReplace(from, to) => rename(from, to, RenameFlags::NOREPLACE),
         NamesCall::Exchange(one, other) => rename(one, other, RenameFlags::EXCHANGE),
         NamesCall::Lookup(name) => fs::lstat(at(name)).map(|stat| NamesAnswer::Found(stat.st_ino)),
-        NamesCall::List => list(folder).map(NamesAnswer::Listed),
+        NamesCall::List => list(&folder(0)).map(NamesAnswer::Listed),
     };
     match result {
         Err(Errno::NOENT) => Ok(NamesAnswer::Missing),

@@ -22,6 +22,8 @@ const OTHER_COMMITS_PER_SECOND: f64 = 11.0;
 const OTHER_COMMITS: f64 = 2.0;
 /// A mount sends its changes in own directories every 20 ms, in one commit.
 const BATCHES_PER_SECOND: f64 = 50.0;
+/// A coordinator removes its commit records in batches.
+const FORGETS_PER_SECOND: f64 = 10.0;
 /// Messages that belong to no call: keep-alives.
 const OTHER_MESSAGES_PER_SECOND: f64 = 2.0;
 const OTHER_MESSAGES: f64 = 6.0;
@@ -252,6 +254,28 @@ fn calls_cost_what_the_page_says() {
     measure(&cluster, "flock without waiting, while another mount holds it", |_| {
         assert!(matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock)));
     });
+}
+
+#[test]
+fn calls_across_ministries_cost_what_the_page_says() {
+    if std::env::var_os("MINISTRY_MOUNT_OPTIONS").is_some() {
+        println!("skipped: the page is about mounts with default options");
+        return;
+    }
+    let cluster = Cluster::start();
+    cluster.add_ministries(&["one", "two"]);
+    let name = |folder: &str, number: usize| cluster.mount(0).join(format!("{folder}/f{number}"));
+    (0..CALLS).for_each(|number| drop(File::create_new(name("one", number)).unwrap()));
+    let others = OTHER_COMMITS_PER_SECOND + FORGETS_PER_SECOND;
+    measure_beside(&cluster, "rename into another ministry", others, |number| {
+        std::fs::rename(name("one", number), name("two", number)).unwrap();
+    });
+    assert_eq!(cluster.transactions(), CALLS as u64);
+    let stat = || assert!(name("two", 0).exists());
+    // What has just been recalled is not leased again at once.
+    std::thread::sleep(Duration::from_millis(1500));
+    stat();
+    measure(&cluster, "stat of a path through three ministries", |_| stat());
 }
 
 #[test]

@@ -1,20 +1,18 @@
 //! Several ministries: subtrees with their own ministry, and operations between them.
 
-use std::fs::File;
-use std::os::unix::fs::MetadataExt;
+use std::fs::{self, File, TryLockError};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
+use std::sync::mpsc::sync_channel;
 
-use ministry_tests::{Cluster, Program, tree};
+use ministry_tests::{Cluster, Program, tree, wait};
 
 use crate::{MINUTE, errno, healthy, text};
 
 fn with_two_subtrees() -> Cluster {
     let cluster = Cluster::with_two_mounts();
-    for name in ["one", "two"] {
-        std::fs::create_dir(cluster.mount(0).join(name)).unwrap();
-        let made = cluster.create_ministry(&format!("/{name}"));
-        assert!(made.status.success(), "{made}");
-    }
+    cluster.add_ministries(&["one", "two"]);
     cluster
 }
 
@@ -67,50 +65,162 @@ fn a_subtree_is_governed_by_its_own_ministry_and_used_like_any_other() {
 }
 
 #[test]
-fn renames_and_links_between_ministries_answer_exdev_and_mv_copies() {
+fn a_moved_file_keeps_its_number_its_handles_its_lock_and_unsynced_data() {
     let mut cluster = with_two_subtrees();
-    let top = cluster.mount(0);
-    std::fs::write(top.join("plain"), "plain").unwrap();
-    std::fs::write(top.join("one/file"), tree::bytes(1, 100_000)).unwrap();
-    std::fs::create_dir(top.join("one/folder")).unwrap();
-    let rename = |from: &str, to: &str| errno(std::fs::rename(top.join(from), top.join(to)));
-    let link = |from: &str, to: &str| errno(std::fs::hard_link(top.join(from), top.join(to)));
-    for (from, to) in [("one/file", "two/file"), ("one/file", "file"), ("plain", "one/plain")] {
-        assert_eq!(rename(from, to), libc::EXDEV, "{from} to {to}");
-        assert_eq!(link(from, to), libc::EXDEV, "{from} to {to}");
+    let (top, there) = (cluster.mount(0), cluster.mount(1));
+    // Inline, staged, and in chunks. In a new directory, the minister may not know the file yet.
+    for size in [100, 20_000, 600_000] {
+        let (new, content) = (top.join(format!("one/{size}")), tree::bytes(1, 3 * size));
+        fs::create_dir(&new).unwrap();
+        let mut file = File::create_new(new.join("file")).unwrap();
+        let inode = file.metadata().unwrap().ino();
+        file.write_all(&content[..size]).unwrap();
+        fs::rename(new.join("file"), top.join("file")).unwrap();
+        file.lock().unwrap();
+        file.write_all(&content[size..2 * size]).unwrap();
+        fs::rename(there.join("file"), there.join("two/file")).unwrap();
+        file.write_all(&content[2 * size..]).unwrap();
+        fs::hard_link(top.join("two/file"), top.join("link")).unwrap();
+
+        assert!(!new.join("file").exists() && !top.join("file").exists());
+        let other = File::open(there.join("two/file")).unwrap();
+        let found = other.metadata().unwrap();
+        assert_eq!((found.ino(), found.nlink()), (inode, 2));
+        assert!(matches!(other.try_lock(), Err(TryLockError::WouldBlock)));
+        assert!(fs::read(there.join("link")).unwrap() == content, "{size}");
+        file.sync_all().unwrap();
+
+        // Neither name is in the ministry of the file.
+        for name in ["two/file", "link"] {
+            fs::remove_file(top.join(name)).unwrap();
+        }
+        drop(file);
+        let mut read = vec![0; content.len()];
+        other.read_exact_at(&mut read, 0).unwrap();
+        assert!(read == content && other.metadata().unwrap().nlink() == 0);
+        if size == 600_000 {
+            assert_eq!(cluster.objects_of(inode).len(), 3);
+            drop(other);
+            cluster.wait_until_purged(inode, MINUTE);
+        }
     }
-    assert_eq!(rename("one/folder", "two/folder"), libc::EXDEV);
-    assert_eq!(rename("one/folder", "folder"), libc::EXDEV);
-    let content = std::fs::read(top.join("one/file")).unwrap();
-    // `mv` falls back to copying, as between any two file systems.
-    Program::new("mv").args(["one/file", "one/folder", "two/"]).dir(top).ok();
-    let there = cluster.mount(1);
-    assert!(std::fs::read(there.join("two/file")).unwrap() == content);
-    assert!(there.join("two/folder").is_dir());
-    assert!(!there.join("one/file").exists() && !there.join("one/folder").exists());
-    Program::new("mv").args(["plain", "two/plain"]).dir(there).ok();
-    assert_eq!(std::fs::read(top.join("two/plain")).unwrap(), b"plain");
     healthy(&mut cluster);
 }
 
 #[test]
-fn the_root_of_a_ministry_stays_where_it_is() {
-    let mut cluster = with_two_subtrees();
-    let top = cluster.mount(0);
-    std::fs::create_dir(top.join("empty")).unwrap();
-    assert_eq!(errno(std::fs::remove_dir(top.join("one"))), libc::EBUSY);
-    for (from, to) in [("one", "other"), ("one", "empty"), ("empty", "one")] {
-        let renamed = std::fs::rename(top.join(from), top.join(to));
-        assert_eq!(errno(renamed), libc::EBUSY, "{from} to {to}");
+fn renames_and_links_between_pools_answer_exdev_and_mv_copies() {
+    let cluster = Cluster::start();
+    let (top, content) = (cluster.mount(0), tree::bytes(1, 100_000));
+    fs::create_dir(top.join("vault")).unwrap();
+    cluster.ctl(&["ministry", "create", "--subtree", "/vault", "--replicas", "4", "--wait"]).ok();
+    fs::write(top.join("file"), &content).unwrap();
+    Program::script("touch vault/inner; mkdir folder").dir(top).ok();
+    for (from, to) in [("file", "vault/file"), ("vault/inner", "inner")] {
+        assert_eq!(errno(fs::rename(top.join(from), top.join(to))), libc::EXDEV, "{from}");
+        assert_eq!(errno(fs::hard_link(top.join(from), top.join(to))), libc::EXDEV, "{from}");
     }
-    let into = std::fs::rename(top.join("one"), top.join("two/one"));
-    assert!([libc::EXDEV, libc::EBUSY].contains(&errno(into)));
-    assert_eq!(errno(std::fs::rename(top.join("one"), top.join("one/in"))), libc::EINVAL);
-    assert_eq!(errno(std::fs::remove_file(top.join("one"))), libc::EISDIR);
-    // `rm` removes the content of the subtree, but not its root.
-    File::create(top.join("one/f")).unwrap();
-    Program::new("rm").args(["-rf", "one"]).dir(top).fails();
-    assert_eq!(std::fs::read_dir(cluster.mount(1).join("one")).unwrap().count(), 0);
+    assert_eq!(errno(fs::rename(top.join("folder"), top.join("vault/folder"))), libc::EXDEV);
+    // The top directory of a pool moves within the outer pool.
+    fs::rename(top.join("vault"), top.join("folder/vault")).unwrap();
+    Program::script("mv file folder/vault; sync folder/vault/file").dir(top).ok();
+    let moved = top.join("folder/vault/file");
+    assert!(fs::read(&moved).unwrap() == content && !top.join("file").exists());
+    assert_eq!(cluster.objects_of(moved.metadata().unwrap().ino()).len(), 4);
+}
+
+#[test]
+fn renames_take_effect_once_although_ministers_are_killed() {
+    let mut cluster = with_two_subtrees();
+    let top = cluster.mount(0).to_owned();
+    Program::script("touch one/file-0; mkdir one/folder-0").dir(&top).ok();
+    let name = |kind: &str, step: usize| format!("{}/{kind}-{step}", ["one", "two"][step % 2]);
+    // A rename that ran twice, or the one after a lost rename, would answer `ENOENT`.
+    let movers = ["file", "folder"].map(|kind| {
+        let (top, (progress, steps)) = (top.clone(), sync_channel(100_000));
+        let mover = std::thread::spawn(move || {
+            let (inode, mut step) = (top.join(name(kind, 0)).metadata().unwrap().ino(), 0);
+            while progress.send(()).is_ok() {
+                fs::rename(top.join(name(kind, step)), top.join(name(kind, step + 1))).unwrap();
+                step += 1;
+            }
+            format!("{} {inode}", name(kind, step))
+        });
+        (steps, mover)
+    });
+    let go_on = || {
+        for (steps, _) in &movers {
+            steps.try_iter().for_each(drop);
+            (0..3).for_each(|_| steps.recv_timeout(MINUTE).expect("the renames go on"));
+        }
+    };
+    // The first has the rename mutex. The others take turns as coordinator.
+    for ministry in 1..=3 {
+        cluster.wait_until_healthy();
+        let minister = cluster.minister(ministry);
+        go_on();
+        cluster.kill_node(minister);
+        go_on();
+        cluster.start_node(minister);
+    }
+    let mut expected = movers.map(|(steps, mover)| {
+        drop(steps);
+        mover.join().unwrap()
+    });
+    expected.sort();
+    let list = Program::script(r"find one two -mindepth 1 -printf '%p %i\n' | sort");
+    assert_eq!(Vec::from_iter(list.dir(cluster.mount(1)).ok().lines()), expected);
+}
+
+#[test]
+fn the_operator_finds_moved_files_under_their_present_paths() {
+    let cluster = with_two_subtrees();
+    let top = cluster.mount(0);
+    let moves = "touch file; mkdir -p one/a/b one/empty; mv file one/a/b; mv one/* two; mv two new; rmdir one";
+    Program::script(moves).dir(top).ok();
+    let path = top.join("new/a/b/file");
+    for (path, owner) in path.ancestors().zip([1, 2, 2, 3]) {
+        assert_eq!(cluster.json(&["where", text(path)])["ministry"]["ministry"], owner, "{path:?}");
+    }
+    let file = File::create(&path).unwrap();
+    file.lock().unwrap();
+    assert_eq!(cluster.json(&["leases", text(&path)])["locks"][0]["pid"], std::process::id());
+    let busiest = wait::until(MINUTE, "top sees the writes", || {
+        std::thread::scope(|scope| {
+            let asking =
+                scope.spawn(|| cluster.json(&["top", "--depth", "9"])["subtrees"][0].clone());
+            while !asking.is_finished() {
+                file.write_all_at(&[7; 100_000], 0).and_then(|()| file.sync_all()).unwrap();
+            }
+            asking.join().ok().filter(|row| row["written_bytes"].as_f64() > Some(0.0))
+        })
+    });
+    assert_eq!(busiest["path"], "/new/a/b");
+
+    // A ministry belongs to an inode, and its path is only a label.
+    let again = cluster.create_ministry("/new");
+    assert!(!again.status.success() && again.err.contains("already"), "{again}");
+    cluster.add_ministries(&["one", "new/empty"]);
+    let status = cluster.wait_until_healthy();
+    let labels = status["ministries"].as_array().unwrap().iter().map(|one| &one["path"]);
+    assert_eq!(Vec::from_iter(labels), ["/", "/one", "/two", "/one", "/new/empty"]);
+}
+
+#[test]
+fn the_root_of_a_ministry_is_a_directory_like_any_other() {
+    let mut cluster = with_two_subtrees();
+    let (top, there) = (cluster.mount(0), cluster.mount(1));
+    let rename = |from: &str, to: &str| fs::rename(top.join(from), top.join(to));
+    Program::script("mkdir empty; touch one/f").dir(top).ok();
+    let inode = there.join("one").metadata().unwrap().ino();
+    assert_eq!(errno(fs::remove_dir(top.join("one"))), libc::ENOTEMPTY);
+    assert_eq!(errno(rename("empty", "one")), libc::ENOTEMPTY);
+    assert_eq!(errno(rename("one", "one/in")), libc::EINVAL);
+    assert_eq!(errno(fs::remove_file(top.join("one"))), libc::EISDIR);
+    for step in ["one", "other", "empty", "two/in", "two2", "two", "one"].windows(2) {
+        rename(step[0], step[1]).unwrap();
+        assert!(!there.join(step[0]).exists(), "{step:?}");
+        assert_eq!(there.join(step[1]).metadata().unwrap().ino(), inode, "{step:?}");
+    }
     // The attributes of the root can be changed like those of any directory.
     Program::script("chmod 700 one; chown 1000:1000 one; touch -d 2001-02-03 one").dir(top).ok();
     let is = std::fs::metadata(cluster.mount(1).join("one")).unwrap();
@@ -118,6 +228,8 @@ fn the_root_of_a_ministry_stays_where_it_is() {
     let denied = Program::new("ls").arg("one").dir(top).user(1001, 1001, &[]).fails();
     assert!(denied.err.contains("Permission denied"), "{denied}");
     Program::script("touch one/mine; ls one").dir(top).user(1000, 1000, &[]).ok();
+    Program::new("rm").args(["-r", "one"]).dir(top).ok();
+    assert_eq!((fs::read_dir(there).unwrap().count(), there.metadata().unwrap().nlink()), (0, 2));
     healthy(&mut cluster);
 }
 

@@ -1,6 +1,6 @@
 //! The dashboards and alerts, with a real Prometheus and real faults.
 //!
-//! Prometheus runs with the files of `deploy/prometheus`. Only their times are shorter, and three thresholds lower.
+//! Prometheus runs with the files of `deploy/prometheus`. Only their times are shorter, and four thresholds lower.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -25,8 +25,8 @@ const RECORDS: &str = include_str!("../../deploy/prometheus/records.yml");
 const DISK_BYTES: u64 = 512 << 20;
 
 /// Thresholds that would take minutes or weeks to reach. `alerts_test.yml` checks the real ones.
-const THRESHOLDS: [(&str, &str); 3] =
-    [("> 10000'", "> 50'"), ("> 10'", "> 1.5'"), ("> 30 * 86400'", "> 20'")];
+const THRESHOLDS: [(&str, &str); 4] =
+    [("> 10000'", "> 50'"), ("> 10'", "> 1.5'"), ("> 30 * 86400'", "> 20'"), ("> 30'", "> 0'")];
 
 struct Prometheus {
     address: String,
@@ -187,6 +187,7 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     prometheus.is_quiet();
     prometheus.ends("SlowLog");
     kill_nodes(&mut cluster, &mut prometheus);
+    slow_a_transaction(&mut cluster, &mut prometheus);
     run_another_version(&mut cluster, &mut prometheus);
 
     cluster.start_node_with(
@@ -302,6 +303,18 @@ fn slow_a_disk(cluster: &mut Cluster, prometheus: &mut Prometheus) {
         prometheus.fires(&["WritesWait"], || {});
         is_over.store(true, Ordering::Relaxed);
         drop(hangs);
+    });
+}
+
+fn slow_a_transaction(cluster: &mut Cluster, prometheus: &mut Prometheus) {
+    cluster.wait_until_healthy();
+    cluster.add_ministries(&["part"]);
+    let mut names = ["part", "renamed"].map(|name| cluster.mount(0).join(name));
+    let _slow =
+        [0, 1].map(|node| cluster.delay_calls(node, "fdatasync", Duration::from_millis(200)));
+    prometheus.fires(&["TransactionStuck"], || {
+        fs::rename(&names[0], &names[1]).unwrap();
+        names.reverse();
     });
 }
 

@@ -32,6 +32,10 @@ fn two_of_three_nodes_give_back_every_file() {
     let created = cluster.create_ministry("/part");
     assert!(created.status.success(), "{created}");
     fs::write(top.join("part/file"), "in another ministry").unwrap();
+    fs::hard_link(top.join("part/file"), top.join("remote")).unwrap();
+    for (from, to) in [("dense", "part/dense"), ("tree/d0", "part/d0"), ("part", "tree/part")] {
+        fs::rename(top.join(from), top.join(to)).unwrap();
+    }
     // Then everything is in the logs of all nodes.
     cluster.wait_until_healthy();
     std::thread::sleep(Duration::from_millis(500));
@@ -104,6 +108,11 @@ fn the_folder_files_follows_the_names_and_keeps_no_removed_data() {
     fs::rename(top.join("part/new/2"), top.join("part/old")).unwrap();
     appears("part/old", 2);
     appears("part/new/3", 3);
+    // One node is no member of the ministry that keeps these inodes.
+    for seed in 4..8 {
+        fs::rename(top.join(format!("part/new/{seed}")), top.join(seed.to_string())).unwrap();
+    }
+    (4..8).for_each(|seed| appears(&seed.to_string(), seed));
 
     File::options().write(true).open(top.join("part/old")).unwrap().set_len(10 * LARGE).unwrap();
     wait::until_true(MINUTE, "a large file is a folder of parts", || {

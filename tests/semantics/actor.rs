@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use crate::did::Did;
 use crate::raw::{self, Call, Entry, Handle, Mapping, Stat};
+use crate::spread::Spread;
 
 /// Timeout of a call. The mount itself gives up after 60 s.
 const PATIENCE: Duration = Duration::from_secs(75);
@@ -54,6 +55,7 @@ type Job = Option<Box<dyn FnOnce() + Send>>;
 #[derive(Debug, Clone)]
 pub struct Actor {
     inner: Arc<Inner>,
+    spread: Option<Arc<Spread>>,
 }
 
 #[derive(Debug)]
@@ -94,6 +96,7 @@ impl Actor {
         });
         let thread = is_ready.recv().expect("the thread of an actor starts");
         Actor {
+            spread: None,
             inner: Arc::new(Inner {
                 user,
                 sender,
@@ -102,6 +105,11 @@ impl Actor {
                 stuck: AtomicBool::new(false),
             }),
         }
+    }
+
+    /// Makes `mkdir`, `touch` and `put` create their objects in other ministries.
+    pub fn spreading(self, spread: Option<&Arc<Spread>>) -> Actor {
+        Actor { spread: spread.cloned(), ..self }
     }
 
     /// Returns the user.
@@ -288,8 +296,23 @@ macro_rules! by_file {
 
 /// The system calls.
 impl Actor {
+    pub fn mkdir(&self, path: impl AsRef<[u8]>, mode: u32) -> Did<()> {
+        let mkdir = |path: CString| {
+            self.call(shown("mkdir", &[&path], &[mode.into()]), move || raw::mkdir(&path, mode))
+        };
+        mkdir(c(&path)).map(|()| self.relocate(&path, |other| mkdir(c(other)).ok()))
+    }
+
+    /// Replaces a new object by one that `create` makes in another ministry, if objects are spread.
+    fn relocate(&self, path: impl AsRef<[u8]>, create: impl FnOnce(&str)) {
+        if let Some(spread) = &self.spread {
+            let other = spread.next_path();
+            create(&other);
+            self.rename(other, path).ok();
+        }
+    }
+
     by_path! {
-        mkdir(mode: u32);
         rmdir();
         unlink();
         mknod(mode: u32, device: u64);
@@ -485,7 +508,8 @@ impl Actor {
     /// Creates an empty file; it must not exist.
     #[track_caller]
     pub fn touch(&self, path: impl AsRef<[u8]>) {
-        self.create(path, 0o644).ok();
+        self.create(&path, 0o644).ok();
+        self.relocate(path, |other| drop(self.create(other, 0o644).ok()));
     }
 
     /// Creates an empty file with this mode; it must not exist.
@@ -496,6 +520,9 @@ impl Actor {
     /// Writes a file with this content; creates it if it does not exist.
     #[track_caller]
     pub fn put(&self, path: impl AsRef<[u8]>, content: impl AsRef<[u8]>) {
+        if self.spread.is_some() && self.lstat(&path).result().is_err() {
+            self.touch(&path);
+        }
         let file = self.open(path, libc::O_CREAT | libc::O_TRUNC | libc::O_WRONLY, 0o644).ok();
         let content = content.as_ref();
         let mut written = 0;

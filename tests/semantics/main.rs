@@ -13,6 +13,9 @@ mod place;
 mod raw;
 mod run;
 mod scene;
+mod spread;
+
+use std::sync::Arc;
 
 use ministry_tests::Cluster;
 
@@ -20,13 +23,25 @@ use ministry_tests::Cluster;
 fn every_sentence_holds_on_a_local_disk_but_for_the_listed_differences() {
     raw::signals_interrupt();
     let local = place::Local::new();
-    run::run_all(run::Place::Local, local.path(), local.path());
+    run::run_all(run::Place::Local, local.path(), local.path(), None);
 }
 
 #[test]
 fn every_sentence_holds_on_the_mounts() {
     raw::signals_interrupt();
     let mut cluster = Cluster::with_two_mounts();
-    run::run_all(run::Place::Mount, cluster.mount(0), cluster.mount(1));
+    run::run_all(run::Place::Mount, cluster.mount(0), cluster.mount(1), None);
+    cluster.assert_all_run();
+}
+
+#[test]
+fn the_sentences_about_names_hold_across_ministries() {
+    let mut cluster = Cluster::with_two_mounts();
+    let spread = Arc::new(spread::Spread::over(&cluster));
+    run::run_all(run::Place::Mount, cluster.mount(0), cluster.mount(1), Some(&spread));
+    // Placing an object and removing it at the end take at most one transaction each.
+    let (transactions, objects) = (cluster.transactions(), spread.made());
+    println!("{transactions} transactions with {objects} objects");
+    assert!(transactions > 2 * objects || std::env::var_os("MINISTRY_CASES").is_some());
     cluster.assert_all_run();
 }

@@ -3,12 +3,13 @@
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use crate::cases;
 use crate::differences::{DIFFERENCES, Difference};
 use crate::scene::Scene;
+use crate::spread::{self, Spread};
 
 /// Cases that take longer are reported as slow.
 const SLOW: Duration = Duration::from_secs(5);
@@ -79,14 +80,15 @@ fn keep_words_of_cases() {
 }
 
 /// Runs every case; `near` and `far` are two paths to the same empty folder. Panics with a list of
-/// the failures.
-pub fn run_all(place: Place, near: &Path, far: &Path) {
+/// the failures. With `spread`, runs only the cases about names.
+pub fn run_all(place: Place, near: &Path, far: &Path, spread: Option<&Arc<Spread>>) {
     keep_words_of_cases();
     let wanted = std::env::var("MINISTRY_CASES").unwrap_or_default();
     let mut failures = Vec::new();
     let (mut ran, mut differ) = (0, 0);
-    let mut scene = Scene::new();
-    for case in cases::all().filter(|case| case.id.starts_with(&wanted)) {
+    let mut scene = Scene::new(spread);
+    let fits = |id: &str| spread.is_none() || spread::has_case(id);
+    for case in cases::all().filter(|case| case.id.starts_with(&wanted) && fits(case.id)) {
         let listed = DIFFERENCES.iter().find(|difference| difference.sentence == case.id);
         let began = Instant::now();
         let found = run_one(case, &mut scene, near, far);
@@ -98,7 +100,7 @@ pub fn run_all(place: Place, near: &Path, far: &Path) {
         let what = judged(place, listed, found);
         if let Err(what) = what {
             // The actors may still be blocked in the case.
-            scene = Scene::new();
+            scene = Scene::new(spread);
             eprintln!("{} ({place:?}): {what}", case.id);
             failures.push(Failure { id: case.id, says: case.says, what });
         }

@@ -1,7 +1,10 @@
 //! The environment of a case: an empty folder and the actors.
 
+use std::sync::Arc;
+
 use crate::actor::{ANN, Actor, BEN, CAT, ROOT, User};
 use crate::raw::{self, Stat};
+use crate::spread::Spread;
 
 /// Longer than a tick of the kernel's clock, so that later changes get different times.
 const TICK_MS: u64 = 11;
@@ -22,12 +25,12 @@ pub struct Scene {
 
 impl Scene {
     /// Creates the actors, without a folder.
-    pub fn new() -> Scene {
+    pub fn new(spread: Option<&Arc<Spread>>) -> Scene {
         Scene {
-            root: Actor::new(ROOT),
-            ann: Actor::new(ANN),
-            ben: Actor::new(BEN),
-            cat: Actor::new(CAT),
+            root: Actor::new(ROOT).spreading(spread),
+            ann: Actor::new(ANN).spreading(spread),
+            ben: Actor::new(BEN).spreading(spread),
+            cat: Actor::new(CAT).spreading(spread),
             far: Actor::new(ROOT),
             far_ann: Actor::new(ANN),
             near: String::new(),

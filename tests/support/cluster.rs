@@ -508,6 +508,21 @@ impl Cluster {
         self.ctl(&["--timeout", "60s", "ministry", "create", "--subtree", subtree, "--wait"]).run()
     }
 
+    /// Creates these directories through the first mount, each with a ministry of its own.
+    pub fn add_ministries(&self, directories: &[&str]) {
+        for directory in directories {
+            std::fs::create_dir_all(self.mount(0).join(directory)).expect("a directory");
+            let made = self.create_ministry(&format!("/{directory}"));
+            assert!(made.status.success(), "{made}");
+        }
+    }
+
+    /// Returns the number of transactions that the nodes have committed since their last start.
+    pub fn transactions(&self) -> u64 {
+        let name = r#"ministry_minister_transactions_total{result="committed"}"#;
+        (0..self.nodes()).map(|node| self.metric(node, name) as u64).sum()
+    }
+
     /// Returns the resident memory of all nodes and mounts, in bytes.
     pub fn memory(&self) -> u64 {
         let nodes = self.nodes.iter().filter_map(|node| node.process.as_ref()).map(Process::memory);
