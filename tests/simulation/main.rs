@@ -355,12 +355,16 @@ fn a_mistake_on_purpose_is_noticed() {
 }
 
 fn play(scenario: Scenario) {
+    play_seeds(scenario, 1);
+}
+
+fn play_seeds(scenario: Scenario, count: u64) {
     if number(SEED).is_some() {
         return;
     }
     let _turn = TURN.lock();
     let folder = tempfile::tempdir().expect("a folder for traces");
-    let seeds: Vec<u64> = (1..=number(SCENARIO_SEEDS).unwrap_or(1)).collect();
+    let seeds: Vec<u64> = (1..=number(SCENARIO_SEEDS).unwrap_or(count)).collect();
     let said = run_all(&seeds, folder.path(), &[(SCENARIO, scenario.name())]);
     let failed: Vec<&Said> = said.iter().filter(|said| !said.good).collect();
     assert!(failed.is_empty(), "{SCENARIO}={} {}", scenario.name(), complain(&failed));
@@ -433,7 +437,8 @@ fn a_write_after_a_truncation_does_not_vanish() {
 
 #[test]
 fn a_minister_logs_its_writes_before_it_hands_over() {
-    play(Scenario::PlannedSuccession);
+    // Whether a write is unlogged at the handover depends on the seed.
+    play_seeds(Scenario::PlannedSuccession, 8);
 }
 
 #[test]
