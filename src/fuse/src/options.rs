@@ -41,7 +41,7 @@ pub struct MountOptions {
     pub no_directory_atime: bool,
     /// Whether every write is synced before it returns.
     pub sync: bool,
-    /// Whether every directory change is synced. It always is: a flag for programs that check it.
+    /// Whether every directory change is synced before it returns.
     pub sync_directories: bool,
     /// Shows every object with this owner.
     pub uid: Option<u32>,
