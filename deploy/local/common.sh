@@ -1,4 +1,4 @@
-# Functions that deploy/local/up and deploy/local/down share.
+# Functions that deploy/local/up, down and load share.
 # shellcheck shell=bash
 
 STATE_DEFAULT="${XDG_STATE_HOME:-${HOME:-/nonexistent}/.local/state}/ministry-local"

@@ -163,3 +163,26 @@ groups:
         annotations:
           summary: 'A transaction has locked names or files of ministry {{ $labels.ministry }} for {{ $value | printf "%.0f" }} s.'
           runbook_url: docs/operations/runbooks/transaction-stuck.md
+      - alert: MinistryMigrationStuck
+        expr: 'max by (ministry) (ministry_minister_frozen_batch_age_seconds) > 30'
+        labels:
+          severity: critical
+        annotations:
+          summary: 'A migration has frozen files of ministry {{ $labels.ministry }} for {{ $value | printf "%.0f" }} s.'
+          runbook_url: docs/operations/runbooks/migration-stuck.md
+      - alert: MinistryMapNearlyFull
+        expr: 'max(ministry_president_ownership_intervals) >= 98304'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The ownership map has {{ $value }} of 131072 intervals.'
+          runbook_url: docs/operations/runbooks/map-nearly-full.md
+      - alert: MinistryOverloaded
+        expr: 'max(ministry_president_unrelieved_nodes) > 0'
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Balancing finds no relief for {{ $value }} of the nodes.'
+          runbook_url: docs/operations/runbooks/overloaded.md

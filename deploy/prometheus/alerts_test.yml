@@ -67,6 +67,8 @@ tests:
     input_series:
       - series: 'ministry_raft_is_leader{group="1",instance="a"}'
         values: '1x4 0x20'
+      - series: 'ministry_raft_is_leader{group="1",instance="former"}'
+        values: '0 NaN'
       - series: 'ministry_raft_is_leader{group="1",instance="b"}'
         values: '0x24'
     alert_rule_test:
@@ -397,4 +399,93 @@ tests:
               runbook_url: docs/operations/runbooks/transaction-stuck.md
       - eval_time: 3m
         alertname: MinistryTransactionStuck
+        exp_alerts: []
+  - name: MinistryMigrationStuck
+    interval: 1m
+    input_series:
+      - series: 'ministry_minister_frozen_batch_age_seconds{ministry="2",node="a"}'
+        values: '0 6 66 0'
+      - series: 'ministry_minister_frozen_batch_age_seconds{ministry="2",node="b"}'
+        values: 'NaN NaN NaN NaN'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: MinistryMigrationStuck
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: MinistryMigrationStuck
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: MinistryMigrationStuck
+        exp_alerts:
+          - exp_labels:
+              ministry: '2'
+              severity: 'critical'
+            exp_annotations:
+              summary: 'A migration has frozen files of ministry 2 for 66 s.'
+              runbook_url: docs/operations/runbooks/migration-stuck.md
+  - name: MinistryMapNearlyFull
+    interval: 1m
+    input_series:
+      - series: 'ministry_president_ownership_intervals{node="a"}'
+        values: '65536x20 100000x20'
+      - series: 'ministry_president_ownership_intervals{node="b"}'
+        values: '0x41'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: MinistryMapNearlyFull
+        exp_alerts: []
+      - eval_time: 25m
+        alertname: MinistryMapNearlyFull
+        exp_alerts: []
+      - eval_time: 35m
+        alertname: MinistryMapNearlyFull
+        exp_alerts:
+          - exp_labels:
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The ownership map has 100000 of 131072 intervals.'
+              runbook_url: docs/operations/runbooks/map-nearly-full.md
+  - name: MinistryOverloaded
+    interval: 1m
+    input_series:
+      - series: 'ministry_president_unrelieved_nodes{node="a"}'
+        values: '2x20 0x30'
+      - series: 'ministry_president_unrelieved_nodes{node="b"}'
+        values: '0x20 2x20 0x9'
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: MinistryOverloaded
+        exp_alerts: []
+      - eval_time: 45m
+        alertname: MinistryOverloaded
+        exp_alerts: []
+      - eval_time: 35m
+        alertname: MinistryOverloaded
+        exp_alerts:
+          - exp_labels:
+              severity: 'warning'
+            exp_annotations:
+              summary: 'Balancing finds no relief for 2 of the nodes.'
+              runbook_url: docs/operations/runbooks/overloaded.md
+  - name: a removed ministry lacks no minister
+    interval: 1m
+    input_series:
+      - series: 'ministry_raft_is_leader{group="2",instance="a"}'
+        values: '1 NaN NaN NaN'
+      - series: 'ministry_raft_is_leader{group="2",instance="b"}'
+        values: '0 NaN NaN NaN'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: MinistryWithoutMinister
+        exp_alerts: []
+  - name: planned appointments are no failovers
+    interval: 1m
+    input_series:
+      - series: 'ministry_president_orders_total{order="lead"}'
+        values: '0+2x20'
+      - series: 'ministry_president_orders_total{order="first-minister"}'
+        values: '0+2x20'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: MinistryManyAppointments
         exp_alerts: []

@@ -223,9 +223,38 @@ impl Groups {
             if let Err(error) = running.log.clone().drain().await {
                 self.inner.fatal.report(format!("the log of group {group}: {error}"));
             }
+            monitor::clear_gauges(group);
             self.inner.running.lock().remove(&group);
         }
         .boxed()
+    }
+
+    /// Returns the groups that have a log on this node, also those that do not run.
+    pub async fn stored(&self) -> Result<BTreeSet<GroupId>, RaftError> {
+        let log = self.inner.log.clone();
+        let groups = run_blocking(self.inner.settings.blocking_threads, move || match log {
+            NodeLog::Rocks(log) => log.groups(),
+            NodeLog::Memory(log) => Ok(log.groups()),
+        });
+        groups.await.flatten().map_err(|error| RaftError::Fatal(error.to_string()))
+    }
+
+    /// Durably deletes the snapshot, and then the log and the vote of a group. Can be repeated.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the group is running, or if the disk fails.
+    pub async fn delete(&self, group: GroupId) -> Result<(), RaftError> {
+        let _reserved = self.reserve(group)?;
+        let failed = |error: std::io::Error| RaftError::Fatal(error.to_string());
+        let spool = Arc::clone(&self.inner.spool);
+        let cleared =
+            run_blocking(self.inner.settings.blocking_threads, move || spool.clear(group));
+        cleared.await.flatten().map_err(failed)?;
+        match &self.inner.log {
+            NodeLog::Rocks(log) => log.delete(group).await.map_err(failed),
+            NodeLog::Memory(log) => log.delete(group).await.map_err(failed),
+        }
     }
 
     /// Stops the group, and sets its first members if its log is still empty. The vote is kept.

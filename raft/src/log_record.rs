@@ -41,6 +41,11 @@ pub(crate) fn entry_key(group: GroupId, index: u64) -> [u8; 17] {
     bytes
 }
 
+/// Returns the group in any key.
+pub(crate) fn group_of(key: &[u8]) -> Option<GroupId> {
+    Some(GroupId(u64::from_be_bytes(*key.first_chunk()?)))
+}
+
 /// Returns the index in the key of an entry.
 pub(crate) fn entry_index(key: &[u8]) -> Option<u64> {
     let index = key.get(9..)?;

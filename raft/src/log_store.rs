@@ -12,6 +12,7 @@
 //!
 //! A failed read or write is reported to [`Fatal`], and openraft stops the group.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{ControlFlow, RangeBounds};
@@ -166,6 +167,24 @@ impl RocksLog {
         let tail = self.load(group)?;
         let tail = Arc::new(Mutex::new(tail));
         Ok(RocksGroupLog { group, shared: Arc::clone(&self.shared), tail })
+    }
+
+    /// Returns the groups that have any record. Blocks.
+    pub fn groups(&self) -> io::Result<BTreeSet<GroupId>> {
+        let (mut groups, mut records) = (BTreeSet::new(), self.shared.db.raw_iterator());
+        records.seek_to_first();
+        while let Some(group) = records.key().and_then(log_record::group_of) {
+            groups.insert(group);
+            records.seek(log_record::entry_key(group, u64::MAX));
+        }
+        records.status().map_err(io::Error::other)?;
+        Ok(groups)
+    }
+
+    /// Durably removes the entries and the vote of a group that does not run.
+    pub(crate) async fn delete(&self, group: GroupId) -> io::Result<()> {
+        let log = RocksGroupLog { group, shared: Arc::clone(&self.shared), tail: Arc::default() };
+        log.send_and_wait(|done| Step::Delete { done }).await
     }
 
     /// Passes the entries of a group after an index to `apply`, in order and in batches. For a tool that
@@ -449,5 +468,27 @@ mod tests {
         assert_eq!(syncs(&log), 2);
         group.truncate_after(None).await.unwrap();
         assert_eq!(syncs(&log), 3);
+    }
+
+    #[tokio::test]
+    async fn a_deleted_group_leaves_no_record_and_its_neighbours_keep_theirs() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = RocksLog::open(folder.path(), Fatal::new()).unwrap();
+        let id = |index| LogId { leader_id: LeaderId { term: 1, node_id: 1.into() }, index };
+        for group in [1, 2, 3].map(GroupId) {
+            let mut group = log.group(group).unwrap();
+            group.save_vote(&Vote::new(1, 1.into())).await.unwrap();
+            let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };
+            group.blocking_append([0, 1].map(entry)).await.unwrap();
+            group.purge(id(0)).await.unwrap();
+        }
+        log.delete(GroupId(2)).await.unwrap();
+        drop(log);
+        let log = RocksLog::open(folder.path(), Fatal::new()).unwrap();
+        assert_eq!(log.groups().unwrap(), [1, 3].map(GroupId).into());
+        for group in [1, 3].map(|group| log.group(GroupId(group)).unwrap()) {
+            assert!(group.has_voted());
+            assert_eq!(group.last().unwrap().index, LogIndex(1));
+        }
     }
 }

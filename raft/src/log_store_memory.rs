@@ -8,7 +8,7 @@
 //!
 //! The same as for the log on disk. The same tests check both.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
@@ -58,6 +58,7 @@ enum Step {
     Vote(Vote),
     Truncate(u64),
     Purge(LogId),
+    Delete,
 }
 
 enum Done {
@@ -85,6 +86,7 @@ impl Contents {
                 }
                 self.committed = self.committed.max(*committed);
             }
+            Step::Delete => *self = Contents::default(),
             Step::Vote(vote) => self.vote = Some(*vote),
             Step::Truncate(from) => drop(self.entries.split_off(from)),
             Step::Purge(upto) => {
@@ -132,6 +134,18 @@ impl MemoryLog {
     /// Returns the log of one group.
     pub fn group(&self, group: GroupId) -> MemoryGroupLog {
         MemoryGroupLog { group, log: self.clone() }
+    }
+
+    /// Returns the groups that have any record.
+    pub fn groups(&self) -> BTreeSet<GroupId> {
+        let is_used = |contents: &Contents| contents.vote.is_some() || contents.last().is_some();
+        let disk = self.disk.lock();
+        disk.groups.iter().filter(|(_, of)| is_used(&of.current)).map(|(id, _)| *id).collect()
+    }
+
+    /// Durably removes the entries and the vote of a group that does not run.
+    pub(crate) async fn delete(&self, group: GroupId) -> io::Result<()> {
+        self.group(group).submit_and_wait(Step::Delete).await
     }
 
     fn submit(&self, operation: Operation) -> io::Result<()> {

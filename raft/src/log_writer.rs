@@ -52,6 +52,8 @@ pub(crate) enum Step {
     Truncate { from: u64, done: Done },
     /// Removal of the first entries. Not synced: if it is lost, the entries only reappear.
     Purge { upto: u64, record: Vec<u8> },
+    /// Removal of all records of the group.
+    Delete { done: Done },
 }
 
 /// A step of one group.
@@ -64,14 +66,20 @@ impl Operation {
     fn bytes(&self) -> usize {
         match &self.step {
             Step::Append { records, .. } => records.iter().map(|(_, record)| record.len()).sum(),
-            Step::Vote { .. } | Step::Truncate { .. } | Step::Purge { .. } => 0,
+            Step::Vote { .. }
+            | Step::Truncate { .. }
+            | Step::Purge { .. }
+            | Step::Delete { .. } => 0,
         }
     }
 
     fn entries(&self) -> usize {
         match &self.step {
             Step::Append { records, .. } => records.len(),
-            Step::Vote { .. } | Step::Truncate { .. } | Step::Purge { .. } => 0,
+            Step::Vote { .. }
+            | Step::Truncate { .. }
+            | Step::Purge { .. }
+            | Step::Delete { .. } => 0,
         }
     }
 
@@ -94,6 +102,9 @@ impl Operation {
                 batch.put(key(group, Kind::Purged), record);
                 batch.delete_range(entry_key(group, 0), entry_key(group, upto + 1));
             }
+            Step::Delete { .. } => {
+                batch.delete_range(&key(group, Kind::Vote)[..], &entry_key(group, u64::MAX)[..]);
+            }
         }
     }
 
@@ -106,7 +117,7 @@ impl Operation {
                 }
                 done.io_completed(result);
             }
-            Step::Vote { done, .. } | Step::Truncate { done, .. } => {
+            Step::Vote { done, .. } | Step::Truncate { done, .. } | Step::Delete { done } => {
                 let _ = done.send(result);
             }
             Step::Purge { .. } => {}

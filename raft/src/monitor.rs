@@ -65,6 +65,13 @@ pub(crate) async fn run(
     }
 }
 
+/// Marks the gauges of a stopped group as unknown. A series cannot be removed, and 0 would mean that
+/// the group has no leader.
+pub(crate) fn clear_gauges(group: GroupId) {
+    metrics::gauge!("ministry_raft_apply_lag", "group" => group.to_string()).set(f64::NAN);
+    metrics::gauge!("ministry_raft_is_leader", "group" => group.to_string()).set(f64::NAN);
+}
+
 /// Triggers a flush whenever `compaction.commands` commands were applied since the last one.
 /// openraft itself counts only entries, and an entry may have many commands.
 pub(crate) async fn flush_in_time(raft: Raft, unflushed: Arc<AtomicU64>, compaction: Compaction) {

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_raft::{Group, ProposeError};
 use ministry_transport::{Revocations, RevokedIds};
-use ministry_types::NodeId;
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::routing::Routing;
+use ministry_types::{MapVersion, NodeId};
 use ministry_wire::node::NodeRefusal;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -53,6 +54,16 @@ impl ClusterLog {
     /// Subscribes to the cluster map.
     pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
         self.machine.map()
+    }
+
+    /// Subscribes to the cluster map with what only nodes need.
+    pub fn routing(&self) -> watch::Receiver<Arc<Routing>> {
+        self.machine.routing()
+    }
+
+    /// See [`Government::map_since`].
+    pub fn map_since(&self, known: MapVersion) -> Option<ClusterMap> {
+        self.machine.map_since(known)
     }
 
     /// Returns whether this node leads the cluster log.
@@ -98,6 +109,7 @@ impl ClusterLog {
         order: Order,
         reason: String,
     ) -> impl Future<Output = Result<OrderReply, OrderError>> + Send + 'static {
+        let label = (!order.is_about_batch()).then(|| order.metric_label());
         let proposal = Proposal { president: self.me, time: self.clock.now(), reason, order };
         let proposed = self.group.propose(Bytes::from(proposal.encode()));
         async move {
@@ -109,7 +121,11 @@ impl ClusterLog {
                 }
                 ProposeError::Unknown | ProposeError::Fatal(_) => OrderError::Unknown,
             })?;
-            OrderReply::decode(&proposed.reply).map_err(|_| OrderError::Unknown)
+            let reply = OrderReply::decode(&proposed.reply).map_err(|_| OrderError::Unknown)?;
+            if let Some(label) = label.filter(|_| !matches!(reply, OrderReply::Refused(_))) {
+                metrics::counter!("ministry_president_orders_total", "order" => label).increment(1);
+            }
+            Ok(reply)
         }
     }
 

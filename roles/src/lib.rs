@@ -22,6 +22,7 @@ mod cluster_log;
 mod disconnect;
 mod disk_space;
 pub mod government;
+pub mod load;
 pub mod ministry;
 mod network;
 pub mod node;

@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //!
-//! The wall clock, random numbers, disks and network are used only through [`Parts`].
+//! The wall clock, CPU times, random numbers, disks and network are used only through [`Parts`].
 //!
 //! # Failure modes
 //!
@@ -21,13 +21,15 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_raft::{Fatal, GroupKind, Groups, NodeLog, Settings, SnapshotSpool};
-use ministry_storage::ChunkStore;
+use ministry_storage::{ChunkStore, Disk};
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::{
     Connector, Dialer, Listener, Peers, Revocations, Security, Server, TimeSlices,
 };
 use ministry_types::government::NodeProfile;
 use ministry_types::kv::Kv;
+use ministry_types::load::NodeLoad;
+use ministry_types::routing::Routing;
 use ministry_types::settings::RecoverySettings;
 use ministry_types::{GroupId, InodeId, MinistryId, NodeId};
 use ministry_wire::node::DirectoryPage;
@@ -38,6 +40,7 @@ use crate::clock::Clock;
 use crate::cluster_log::ClusterLog;
 use crate::disk_space::DiskSpace;
 use crate::government::GovernmentMachine;
+use crate::load::{CpuSource, NodeMeter};
 use crate::ministry::ReplicaContext;
 use crate::network::PeerNetwork;
 use crate::node_calls::NodeCalls;
@@ -65,6 +68,8 @@ pub struct Parts {
     pub listener: Box<dyn Listener>,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
+    /// The CPU times, for load reports.
+    pub cpu: CpuSource,
     /// State of the cluster log and of the ministries.
     pub kv: Arc<dyn Kv>,
     /// The Raft log of all groups.
@@ -73,6 +78,8 @@ pub struct Parts {
     pub spool: Arc<dyn SnapshotSpool>,
     /// Storage for file data.
     pub chunks: Arc<ChunkStore>,
+    /// Storage for the history of the balancer.
+    pub history: Arc<dyn Disk>,
     /// Threads for access to chunks.
     pub threads: Threads,
     /// Settings of the Raft groups.
@@ -81,6 +88,8 @@ pub struct Parts {
     pub recovery: RecoverySettings,
     /// Number of inodes of one ministry that clients may cache.
     pub leased_inodes_max: usize,
+    /// Whether a busy minister on this node sends clients to its clerks.
+    pub clerk_reads: bool,
     /// Set if this node founds a cluster.
     pub founding: Option<Founding>,
     /// Addresses known from the last run, used until the cluster map is available.
@@ -160,16 +169,19 @@ impl Node {
         ));
         let disk = Arc::new(DiskSpace::default());
         let client_slices = Arc::new(TimeSlices::of_current_runtime());
+        let load = Arc::new(NodeMeter::new(parts.cpu));
         let context = ReplicaContext {
             me,
             incarnation: incarnation.0,
             clock,
-            map: log.map(),
+            map: log.routing(),
+            load: Arc::clone(&load),
             data,
             peers: peers.clone(),
             threads,
             compare_every: parts.recovery.compare_states_every.get(),
             leased_inodes_max: parts.leased_inodes_max,
+            clerk_reads: parts.clerk_reads,
             client_slices: Arc::clone(&client_slices),
             disk: Arc::clone(&disk),
         };
@@ -183,6 +195,7 @@ impl Node {
             storekeeper: Arc::clone(&storekeeper),
             usage: usage.clone(),
             client_reports: Arc::default(),
+            meter: load,
         });
         let calls = Arc::new(NodeCalls {
             me,
@@ -196,11 +209,14 @@ impl Node {
             log: log.clone(),
             failure_detector: Arc::default(),
             usage,
+            calls: Arc::clone(&calls),
+            balancer: Arc::new(president::Balancer::new(parts.history, threads)),
         });
         let president = PresidentContext {
             log: log.clone(),
             calls: Arc::clone(&calls),
             failure_detector: Arc::clone(&status.failure_detector),
+            balancer: Arc::clone(&status.balancer),
             founding: parts.founding,
             recovery: parts.recovery,
         };
@@ -222,6 +238,7 @@ impl Node {
         tasks.spawn(log.clone().follow_revocations(revocations));
         tasks.spawn(president::run_when_elected(Arc::new(president)));
         tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads));
+        tasks.spawn(Arc::clone(&calls.reporter).measure_load(threads));
         tasks.spawn(support_masters(log.clone(), Arc::clone(&storekeeper)));
         Ok(Node {
             log,
@@ -270,6 +287,16 @@ impl Node {
     /// Subscribes to the cluster map.
     pub fn map(&self) -> watch::Receiver<Arc<ministry_types::government::ClusterMap>> {
         self.log.map()
+    }
+
+    /// Subscribes to the cluster map with its migrations and added clerks.
+    pub fn routing(&self) -> watch::Receiver<Arc<Routing>> {
+        self.log.routing()
+    }
+
+    /// Returns the node's load. `None`: it has just started.
+    pub fn load(&self) -> Option<NodeLoad> {
+        self.calls.reporter.load()
     }
 
     /// Waits for a disk failure and returns the reason. The program must then end.

@@ -13,13 +13,18 @@ use futures::future::join_all;
 use ministry_transport::{CallError, Peers, Service, Target};
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
+use ministry_types::migration::Survey;
 use ministry_types::{Attributes, InodeId, MinistryId, NodeId};
+use ministry_wire::migration::{
+    BATCH_WAIT, BatchRequest, BatchStatus, SURVEY_TIME_MAX, SurveyRequest,
+};
 use ministry_wire::node::{
     Appointment, DirectoryPage, Handover, MemberChange, NodeClient, NodeRefusal, NodeReport, Ping,
 };
 use tarpc::client::RpcError;
 use tarpc::context::Context;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::replicas::{MEMBERS_TIMEOUT, Replicas};
 use crate::reporter::Reporter;
@@ -48,7 +53,7 @@ impl NodeCalls {
     ) -> Result<NodeReport, CallError> {
         if to == self.me {
             self.reporter.note(&ping);
-            return Ok(self.reporter.report());
+            return Ok(self.reporter.report(&ping));
         }
         self.call(to, limit, |client, context| async move { client.ping(context, ping).await })
             .await
@@ -87,22 +92,63 @@ impl NodeCalls {
         .await
     }
 
+    /// Asks the minister of a migration's source for the open batch.
+    pub async fn migrate(
+        &self,
+        minister: NodeId,
+        request: BatchRequest,
+    ) -> Result<BatchStatus, NodeRefusal> {
+        let limit = 2 * BATCH_WAIT;
+        if minister == self.me {
+            let replica =
+                self.replicas.get(request.source).ok_or(NodeRefusal::NotServing(request.source))?;
+            return timeout(limit, replica.migrate(request)).await.map_err(unanswered)?;
+        }
+        let asked = self.call(minister, limit, |client, context| async move {
+            client.migrate(context, request).await
+        });
+        asked.await.map_err(unanswered)?
+    }
+
+    /// Makes a minister count what a migration would move.
+    pub async fn survey(
+        &self,
+        minister: NodeId,
+        request: SurveyRequest,
+    ) -> Result<Survey, NodeRefusal> {
+        if minister == self.me {
+            let replica =
+                self.replicas.get(request.source).ok_or(NodeRefusal::NotServing(request.source))?;
+            return replica.survey(request).await;
+        }
+        let asked =
+            self.call(minister, SURVEY_TIME_MAX + ATTEMPT_TIMEOUT, |client, context| async move {
+                client.survey(context, request).await
+            });
+        asked.await.map_err(unanswered)?
+    }
+
     /// Lists a directory. A remote inode has no attributes if its ministry does not answer.
     pub async fn list(&self, directory: InodeId, after: u64) -> Option<DirectoryPage> {
         let mut page = self.entries(directory, after).await?;
-        let mut remote = BTreeMap::<MinistryId, Vec<InodeId>>::new();
-        for entry in page.entries.iter().filter(|entry| entry.attributes.is_none()) {
-            if let Some(owner) = self.map.borrow().ownership.owner(entry.inode) {
-                remote.entry(owner).or_default().push(entry.inode);
-            }
-        }
-        let asked = remote.into_iter().map(|(owner, inodes)| self.attributes(owner, inodes));
-        let found = join_all(asked).await.into_iter().flatten().flatten();
-        let found: BTreeMap<InodeId, Attributes> = found.map(|one| (one.inode, one)).collect();
+        let remote = page.entries.iter().filter(|entry| entry.attributes.is_none());
+        let found = self.attributes_of(remote.map(|entry| entry.inode).collect()).await;
         for entry in page.entries.iter_mut().filter(|entry| entry.attributes.is_none()) {
             entry.attributes = found.get(&entry.inode).cloned();
         }
         Some(page)
+    }
+
+    /// Returns the attributes of those inodes whose ministries answer and have them. The read is not linearizable.
+    pub async fn attributes_of(&self, inodes: Vec<InodeId>) -> BTreeMap<InodeId, Attributes> {
+        let mut owned = BTreeMap::<MinistryId, Vec<InodeId>>::new();
+        for inode in inodes {
+            if let Some(owner) = self.map.borrow().ownership.owner(inode) {
+                owned.entry(owner).or_default().push(inode);
+            }
+        }
+        let asked = owned.into_iter().map(|(owner, inodes)| self.attributes(owner, inodes));
+        join_all(asked).await.into_iter().flatten().flatten().map(|one| (one.inode, one)).collect()
     }
 
     /// Reads attributes from this node's replica, or else at the minister.
@@ -137,7 +183,10 @@ impl NodeCalls {
     /// Returns those of the nodes that answer this one, itself included.
     pub async fn reached(&self, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let asked = nodes.into_iter().map(|to| async move {
-            self.ping(to, Ping { usage: None }, SUSPECT_AFTER).await.ok().map(|_| to)
+            self.ping(to, Ping { usage: None, wants_load: false }, SUSPECT_AFTER)
+                .await
+                .ok()
+                .map(|_| to)
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -163,4 +212,8 @@ impl NodeCalls {
         };
         self.peers.call(Target::node(to, address), Service::Node, limit, request).await
     }
+}
+
+fn unanswered(error: impl ToString) -> NodeRefusal {
+    NodeRefusal::Failed(error.to_string())
 }

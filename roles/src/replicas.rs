@@ -3,22 +3,27 @@
 //! The cluster map lists the members of each ministry. An appointment may arrive before the order
 //! that creates the ministry; it opens the replica too.
 
+mod deletion;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ministry_raft::{GroupKind, Groups, RaftError, StateError};
-use ministry_types::government::{ClusterMap, MinistryEntry, NodeCondition};
+use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::kv::Kv;
+use ministry_types::routing::Routing;
 use ministry_types::{InodeId, LogIndex, MinistryId, NodeId, Term};
 use ministry_wire::node::{
     Appointment, DirectoryPage, GroupReport, Handover, MemberChange, NodeRefusal,
 };
 use parking_lot::Mutex;
+use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster_log::ClusterLog;
+use crate::load::MeteredMachine;
 use crate::ministry::{NamespaceMachine, Replica, ReplicaContext};
 
 /// Time limit for each of the two steps of a change of members. The president repeats the call.
@@ -37,13 +42,16 @@ pub enum StartError {
     /// A Raft group could not be started.
     #[error("a Raft group could not be started: {0}")]
     Raft(#[from] RaftError),
+    /// The ministry does not exist any more.
+    #[error("ministry {0} was removed")]
+    Removed(MinistryId),
 }
 
 /// A replica with the tasks that belong to it.
 struct OpenReplica {
     replica: Arc<Replica>,
     standing: Option<(Appointment, AbortOnDropHandle<()>)>,
-    _maintenance: AbortOnDropHandle<()>,
+    tasks: JoinSet<()>,
 }
 
 impl OpenReplica {
@@ -59,7 +67,9 @@ pub struct Replicas {
     groups: Groups,
     kv: Arc<dyn Kv>,
     replicas: Mutex<BTreeMap<MinistryId, OpenReplica>>,
-    /// Held while a replica is opened or closed. Asynchronous, because both wait for the log.
+    /// The replicas that may have data here, each with the number of its starts.
+    stored: Mutex<BTreeMap<MinistryId, u64>>,
+    /// Held while a replica is opened, closed or deleted. Asynchronous, because all wait for the log.
     opening: tokio::sync::Mutex<()>,
     /// The node shuts down.
     is_closed: AtomicBool,
@@ -73,6 +83,7 @@ impl Replicas {
             groups,
             kv,
             replicas: Mutex::default(),
+            stored: Mutex::default(),
             opening: Default::default(),
             is_closed: AtomicBool::new(false),
         }
@@ -132,17 +143,21 @@ impl Replicas {
             // An error would be reported as fatal.
             return std::future::pending().await;
         }
+        *self.stored.lock().entry(id).or_default() += 1;
+        if self.context.map.borrow().is_removed(id) {
+            return Err(StartError::Removed(id));
+        }
+        self.finish_deletion(id).await?;
         let machine = Arc::new(NamespaceMachine::open(id, Arc::clone(&self.kv))?);
-        let state = Arc::clone(&machine);
+        let meter = self.context.load.ministry(id);
+        let state = Arc::new(MeteredMachine::new(Arc::clone(&machine), meter));
         let group = self.groups.start(id.group(), GroupKind::Appointed, state).await?;
         let replica = Replica::new(id, group, machine, self.context.clone());
-        let maintenance =
-            tokio::spawn(Arc::clone(&replica).run_maintenance(self.groups.fatal().clone()));
-        let open = OpenReplica {
-            replica: Arc::clone(&replica),
-            standing: None,
-            _maintenance: AbortOnDropHandle::new(maintenance),
-        };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(Arc::clone(&replica).run_clerk());
+        tasks.spawn(Arc::clone(&replica).follow_learners());
+        tasks.spawn(Arc::clone(&replica).run_maintenance(self.groups.fatal().clone()));
+        let open = OpenReplica { replica: Arc::clone(&replica), standing: None, tasks };
         self.replicas.lock().insert(id, open);
         tracing::info!(ministry = %id, "this node is a member of the ministry");
         Ok(replica)
@@ -175,6 +190,11 @@ impl Replicas {
     /// election. Does not wait for the election.
     pub async fn appoint(self: &Arc<Self>, appointment: Appointment) -> Result<(), NodeRefusal> {
         let (id, epoch) = (appointment.ministry, appointment.epoch);
+        // A replica that was deleted since has no epoch of its own to refuse it with.
+        let listed = self.context.map.borrow().ministries.get(&id).map(|entry| entry.epoch);
+        if let Some(newer) = listed.filter(|listed| *listed > epoch) {
+            return Err(NodeRefusal::OutOfDate(newer));
+        }
         // In a task of its own, because this call is dropped when the president gives up.
         let (replicas, told) = (Arc::clone(self), appointment.clone());
         let opened = tokio::spawn(async move { replicas.open_for(told).await }).await;
@@ -279,51 +299,40 @@ impl Replicas {
             let replaced = self.groups.stop_and_replace_state(fetched).await;
             replaced.map(|()| old.applied())
         };
-        if let Err(error) = self.open(id).await {
-            self.groups.fatal().report(format!("ministry {id} could not be started: {error}"));
-        }
+        self.open_or_report(id).await;
         replaced
     }
 
-    /// Opens the replicas assigned to this node, and closes those of which it is no longer a member.
+    /// Opens the replicas assigned to this node. Closes and deletes those of which it is no longer a member.
     pub async fn follow_map(self: Arc<Self>, log: ClusterLog) {
-        let mut map = log.map();
+        let deleting = async {
+            if let Err(error) = self.delete_unused().await {
+                self.groups.fatal().report(format!("a replica could not be deleted: {error}"));
+            }
+        };
+        tokio::join!(self.open_and_close(log), deleting);
+    }
+
+    async fn open_and_close(&self, log: ClusterLog) {
+        let (me, mut map) = (self.context.me, log.routing());
         loop {
             let current = map.borrow_and_update().clone();
             for (id, entry) in &current.ministries {
-                if !is_member(entry, self.context.me) {
+                if !is_member(&current, *id, me) {
                     continue;
                 }
-                match self.open(*id).await {
-                    Ok(replica) => {
-                        replica.observe_epoch(entry.epoch);
-                    }
-                    Err(error) => {
-                        let reason = format!("ministry {id} could not be started: {error}");
-                        return self.groups.fatal().report(reason);
-                    }
+                if let Some(replica) = self.open_or_report(*id).await {
+                    replica.observe_epoch(entry.epoch);
                 }
             }
-            let gone: Vec<MinistryId> = {
-                let replicas = self.replicas.lock();
-                let is_needed = |id: &MinistryId| {
-                    let entry = current.ministries.get(id);
-                    entry.is_some_and(|entry| is_member(entry, self.context.me))
-                };
-                let gone = replicas.keys().filter(|id| !is_needed(id));
-                gone.copied()
-                    .filter(|id| current.version > Default::default() && id.0 > 0)
-                    .collect()
-            };
-            for id in gone {
+            let stored: Vec<MinistryId> = self.stored.lock().keys().copied().collect();
+            // Not only the open ones, because an appointment may be opening one.
+            for id in stored {
+                let serves = self.get(id).is_some_and(|replica| replica.serves().is_some());
                 // An appointment may have arrived before the order that created the ministry.
-                if self.get(id).is_some_and(|replica| replica.serves().is_none())
-                    && log.government().next_ministry() > id
-                {
-                    let _only_one = self.opening.lock().await;
-                    self.replicas.lock().remove(&id);
-                    self.groups.stop(id.group()).await;
-                    tracing::info!(ministry = %id, "this node is no longer a member; replica closed");
+                let has_left = id <= current.last_ministry && !is_member(&current, id, me);
+                if current.is_removed(id) || (has_left && !serves) {
+                    self.close_replica(id).await;
                 }
             }
             if map.changed().await.is_err() {
@@ -331,6 +340,41 @@ impl Replicas {
             }
         }
     }
+
+    /// Opens a replica, unless its ministry is removed. Any other failure ends the node.
+    async fn open_or_report(&self, id: MinistryId) -> Option<Arc<Replica>> {
+        match self.open(id).await {
+            Ok(replica) => return Some(replica),
+            Err(StartError::Removed(_)) => {}
+            Err(error) => {
+                self.groups.fatal().report(format!("ministry {id} could not be started: {error}"));
+            }
+        }
+        None
+    }
+
+    async fn close_replica(&self, id: MinistryId) {
+        let _only_one = self.opening.lock().await;
+        let Some(open) = self.replicas.lock().remove(&id) else { return };
+        let OpenReplica { replica, standing, mut tasks } = open;
+        drop(standing);
+        replica.resign();
+        tasks.shutdown().await;
+        self.groups.stop(id.group()).await;
+        clear_gauges(id);
+        tracing::info!(ministry = %id, "this node is no longer a member; replica closed");
+    }
+}
+
+/// Marks the gauges of a closed replica as unknown, so that their last values raise no alerts.
+fn clear_gauges(id: MinistryId) {
+    let gauges = [
+        metrics::gauge!("ministry_minister_clerk_lag", "ministry" => id.to_string()),
+        metrics::gauge!("ministry_minister_sessions", "ministry" => id.to_string()),
+        metrics::gauge!("ministry_minister_transaction_lock_age_seconds", "ministry" => id.to_string()),
+        metrics::gauge!("ministry_minister_frozen_batch_age_seconds", "ministry" => id.to_string()),
+    ];
+    gauges.iter().for_each(|gauge| gauge.set(f64::NAN));
 }
 
 /// Returns the minister, if the ministry keeps its majority while this member replaces its state.
@@ -342,7 +386,11 @@ fn refill_source(map: &ClusterMap, id: MinistryId, me: NodeId) -> Option<NodeId>
     entry.minister.filter(|minister| *minister != me && 2 * alive > entry.members.len())
 }
 
-/// Returns whether the node is a member of the ministry, or becomes one.
-fn is_member(entry: &MinistryEntry, node: NodeId) -> bool {
-    entry.members.contains(&node) || entry.joining == Some(node)
+/// Returns whether the node is a voter or an added clerk of the ministry, or becomes a voter.
+fn is_member(routing: &Routing, id: MinistryId, node: NodeId) -> bool {
+    routing.ministries.get(&id).is_some_and(|entry| {
+        entry.members.contains(&node)
+            || entry.joining == Some(node)
+            || routing.learners.get(&id).is_some_and(|learners| learners.contains(&node))
+    })
 }

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use ministry_types::Incarnation;
+use ministry_types::load::{LOAD_INTERVAL, NodeLoad};
 use ministry_wire::minister::FsUsage;
 use ministry_wire::node::{NodeReport, Ping};
 use parking_lot::Mutex;
@@ -14,8 +15,9 @@ use parking_lot::Mutex;
 use crate::client_reports::ClientReports;
 use crate::cluster_log::ClusterLog;
 use crate::disk_space::DiskSpace;
+use crate::load::NodeMeter;
 use crate::replicas::Replicas;
-use crate::storekeeper::Storekeeper;
+use crate::storekeeper::{Storekeeper, Threads};
 
 /// The space in the file system, as last reported by the president. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -37,6 +39,7 @@ pub struct Reporter {
     pub storekeeper: Arc<Storekeeper>,
     pub usage: KnownUsage,
     pub client_reports: Arc<ClientReports>,
+    pub meter: Arc<NodeMeter>,
 }
 
 impl Reporter {
@@ -48,7 +51,7 @@ impl Reporter {
     }
 
     /// Returns the node's report.
-    pub fn report(&self) -> NodeReport {
+    pub fn report(&self, ping: &Ping) -> NodeReport {
         NodeReport {
             node: self.log.me,
             incarnation: self.incarnation,
@@ -57,6 +60,26 @@ impl Reporter {
             disk: self.disk.report(),
             storage: self.storekeeper.report(),
             unreached: self.client_reports.count(),
+            load: ping.wants_load.then(|| self.load()).flatten(),
+        }
+    }
+
+    /// Returns the load of the last complete interval.
+    pub fn load(&self) -> Option<NodeLoad> {
+        let mut load = self.meter.last()?;
+        for (id, ministry) in &mut load.ministries {
+            ministry.minister = self.replicas.get(*id).and_then(|replica| replica.minister_load());
+        }
+        Some(load)
+    }
+
+    /// Measures the load at regular intervals. Cancel safe.
+    pub async fn measure_load(self: Arc<Self>, threads: Threads) {
+        loop {
+            let epochs = self.replicas.all().iter().map(|of| (of.id(), of.reigned())).collect();
+            let meter = Arc::clone(&self.meter);
+            threads.call(move || meter.measure(epochs)).await;
+            tokio::time::sleep(LOAD_INTERVAL).await;
         }
     }
 }

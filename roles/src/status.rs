@@ -3,22 +3,26 @@
 use std::sync::{Arc, Weak};
 
 use ministry_raft::StateError;
+use ministry_transport::{Service, Target};
 use ministry_types::LogIndex;
 use ministry_types::government::Event;
-use ministry_types::limits::HISTORY_MAX;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX};
 use ministry_types::settings::RecoverySettings;
-use ministry_wire::admin::{ReceivedReport, Status};
+use ministry_wire::admin::{AdminClient, ReceivedReport, Status};
 use tokio::time::Instant;
 
 use crate::cluster_log::ClusterLog;
+use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
-use crate::president::{View, group_members};
+use crate::president::{Balancer, View, group_members};
 use crate::reporter::KnownUsage;
 
 /// The sources of the cluster's status.
 pub struct StatusSource {
     pub log: ClusterLog,
     pub failure_detector: Arc<FailureDetector>,
+    pub balancer: Arc<Balancer>,
+    pub calls: Arc<NodeCalls>,
     pub usage: KnownUsage,
     pub recovery: RecoverySettings,
 }
@@ -35,15 +39,22 @@ impl StatusSource {
         };
         let (reports, queued_groups) =
             if raft.is_leader { self.with_view(of_president) } else { Default::default() };
+        let government = self.log.government();
+        let routing = government.routing();
         Status {
             node: self.log.me,
-            map: self.log.government().map(),
+            map: routing.map,
             president: raft.leader,
             term: raft.term,
             applied: self.log.machine.applied_index(),
             reports,
             queued_groups,
             usage: self.usage.get(),
+            migrations: routing.migrations.into_values().collect(),
+            learners: routing.learners,
+            ended_migrations: government.ended_migrations().cloned().collect(),
+            other_subtrees: government.other_subtrees().clone(),
+            balance: self.balancer.status(government.balance()),
         }
     }
 
@@ -82,6 +93,20 @@ impl NodeView {
     /// Returns the state of the cluster. `None`: the node has ended.
     pub fn cluster_status(&self) -> Option<Status> {
         Some(self.source.upgrade()?.status())
+    }
+
+    /// Returns the state of the cluster as the president knows it. `None`: there is none, or it does not answer.
+    pub async fn president_status(&self) -> Option<Status> {
+        let source = self.source.upgrade()?;
+        let president = source.log.president()?;
+        if president == source.log.me {
+            return Some(source.status());
+        }
+        let target = Target::node(president, source.log.president_address()?);
+        let peers = source.calls.peers.clone();
+        drop(source);
+        let request = |client: AdminClient, context| async move { client.status(context).await };
+        peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request).await.ok()
     }
 
     /// Returns the newest orders, oldest first. Reads the node's disk.

@@ -54,6 +54,7 @@ fn arrows() -> BTreeMap<String, BTreeSet<String>> {
 fn dependencies_point_in_one_direction() {
     let allowed: BTreeMap<&str, &[&str]> = BTreeMap::from([
         ("types", &[][..]),
+        ("balance", &["types"]),
         ("wire", &["types"]),
         ("transport", &["types", "wire"]),
         ("namespace", &["types"]),
@@ -61,7 +62,10 @@ fn dependencies_point_in_one_direction() {
         ("telemetry", &[]),
         ("report", &["types", "wire"]),
         ("raft", &["types", "wire", "transport", "namespace", "storage", "telemetry"]),
-        ("roles", &["types", "wire", "transport", "namespace", "storage", "raft", "telemetry"]),
+        (
+            "roles",
+            &["types", "wire", "transport", "namespace", "storage", "raft", "telemetry", "balance"],
+        ),
         ("client", &["types", "wire", "transport", "namespace", "telemetry"]),
         ("fuse", &["types", "wire", "client", "telemetry"]),
         (
@@ -70,7 +74,17 @@ fn dependencies_point_in_one_direction() {
         ),
         (
             "ministryctl",
-            &["types", "wire", "transport", "client", "fuse", "telemetry", "storage", "report"],
+            &[
+                "types",
+                "wire",
+                "transport",
+                "client",
+                "fuse",
+                "telemetry",
+                "storage",
+                "report",
+                "balance",
+            ],
         ),
     ]);
     for (name, uses) in arrows() {
@@ -117,7 +131,7 @@ fn the_raft_crate_alone_uses_openraft() {
 fn clock_and_network_are_passed_into_the_state_machines_and_the_offices() {
     let forbidden = ["SystemTime::now", "std::time::Instant::now", "tokio::net::", "thread_rng"];
     for (path, text) in all_sources() {
-        let pure = ["src/namespace", "src/types", "roles", "raft"];
+        let pure = ["src/namespace", "src/types", "src/balance", "roles", "raft"];
         if !pure.iter().any(|folder| path.starts_with(root().join(folder))) {
             continue;
         }
@@ -146,7 +160,7 @@ fn every_metric_in_the_code_is_declared() {
 fn metrics_page() -> String {
     let mut page = String::from(
         "# Metrics\n\nEvery node and, with `--metrics`, every mount shows them at `/metrics` for Prometheus; `/health` \
-         says in JSON\nwhether the process serves. Later releases keep these names.\n\n\
+         says in JSON\nwhether the process serves. Later releases keep these names. When a ministry leaves a node, its gauges there become NaN.\n\n\
          This page is made from `src/telemetry/src/names.rs`; \
          `MINISTRY_UPDATE_DOCS=1 tests/run unit` writes it anew.\n\n\
          | name | kind | unit | labels | stability | meaning |\n|---|---|---|---|---|---|\n",

@@ -23,21 +23,25 @@ pub struct Library {
     client: Client,
 }
 
+/// Returns the settings of a client that waits for the commit of each change.
+pub fn config(identity: &Path) -> Result<ClientConfig> {
+    let addresses = std::fs::read_to_string(identity.join("addresses"))?;
+    let addresses = addresses.lines().filter_map(|line| line.parse::<SocketAddr>().ok());
+    Ok(ClientConfig {
+        security: Arc::new(Security::tls(Identity::load(identity, Role::Client)?)?),
+        connector: Arc::new(TcpConnector),
+        addresses: addresses.collect(),
+        rng: SmallRng::from_os_rng(),
+        clock: Arc::new(BootClock),
+        cache: Caching::Read,
+    })
+}
+
 impl Library {
     /// Connects with the credentials in a folder.
     pub fn connect(identity: &Path) -> Result<Library> {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        let addresses = std::fs::read_to_string(identity.join("addresses"))?;
-        let addresses = addresses.lines().filter_map(|line| line.parse::<SocketAddr>().ok());
-        let config = ClientConfig {
-            security: Arc::new(Security::tls(Identity::load(identity, Role::Client)?)?),
-            connector: Arc::new(TcpConnector),
-            addresses: addresses.collect(),
-            rng: SmallRng::from_os_rng(),
-            clock: Arc::new(BootClock),
-            cache: Caching::Read,
-        };
-        let client = runtime.block_on(Client::connect(config))?;
+        let client = runtime.block_on(Client::connect(config(identity)?))?;
         Ok(Library { runtime, client })
     }
 

@@ -21,10 +21,12 @@ mod overwrites;
 mod places;
 mod profile;
 mod recalls;
+mod scale;
 mod targets;
 mod trees;
 mod upkeep;
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
@@ -46,6 +48,11 @@ Options:
   --profile DIR   CPU profiles of the machine for each line, by perf
   --idle          instead: CPU time of an idle cluster
   --healing       instead: speed of healing, and what a client sees of it
+  --scale         instead: the gain of ministries and clerks under CPU quotas, and the cost of
+                  migrations; its measures are writes, reads, validation, automatic, split,
+                  remove, rename
+  --files N       with --scale: files in the tree of split and remove [default: 1000000]
+  --plot FILE     with --scale: draw the course of automatic as SVG
   -h, --help      this text
 
 Folders are made where TMPDIR says [default: /tmp].";
@@ -56,6 +63,9 @@ struct Options {
     json: bool,
     idle: bool,
     healing: bool,
+    scale: bool,
+    files: Option<NonZeroUsize>,
+    plot: Option<PathBuf>,
     only: Option<String>,
     profile: Option<PathBuf>,
 }
@@ -69,6 +79,12 @@ fn options() -> Result<Option<Options>> {
             "--json" => options.json = true,
             "--idle" => options.idle = true,
             "--healing" => options.healing = true,
+            "--scale" => options.scale = true,
+            "--files" => {
+                let files = words.next().and_then(|word| word.parse().ok());
+                options.files = Some(files.context("--files needs a positive number")?);
+            }
+            "--plot" => options.plot = Some(words.next().context("--plot needs a file")?.into()),
             "--only" => options.only = Some(words.next().context("--only needs a word")?),
             "--profile" => {
                 options.profile = Some(words.next().context("--profile needs a folder")?.into());
@@ -76,6 +92,9 @@ fn options() -> Result<Option<Options>> {
             "-h" | "--help" => return Ok(None),
             other => bail!("'{other}' is not an option; see --help"),
         }
+    }
+    if !options.scale && (options.files.is_some() || options.plot.is_some()) {
+        bail!("--files and --plot need --scale");
     }
     Ok(Some(options))
 }
@@ -87,6 +106,11 @@ fn main() -> Result<()> {
     };
     if std::env::var_os("MINISTRY_BIN").is_none() {
         bail!("use tests/bench/run, which builds the programs and says where they are");
+    }
+    if options.scale {
+        let files = options.files.map_or(if options.quick { 4000 } else { 1_000_000 }, usize::from);
+        let scale = scale::Scale { quick: options.quick, files, plot: options.plot };
+        return scale::run(&scale, &options.only.unwrap_or_default(), options.json);
     }
     let sizes = if options.quick { Sizes::QUICK } else { Sizes::FULL };
     if options.idle {

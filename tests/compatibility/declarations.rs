@@ -52,6 +52,14 @@ fn is_skipped_field(member: &str) -> bool {
     member.strip_prefix("#[serde(skip)]").is_some_and(|rest| rest.starts_with(char::is_lowercase))
 }
 
+/// A field in an `Arc` is encoded as it is without one.
+fn without_arc(member: &str) -> String {
+    match member.strip_suffix('>').and_then(|rest| rest.split_once(":Arc<")) {
+        Some((name, inner)) => format!("{name}:{inner}"),
+        None => member.to_owned(),
+    }
+}
+
 /// Splits at the outermost commas. Drops layout, module paths and attributes other than serde's.
 fn members(body: &str) -> Vec<String> {
     let lines = body.lines().map(|line| line.split("//").next().unwrap().trim());
@@ -67,7 +75,7 @@ fn members(body: &str) -> Vec<String> {
         c == ',' && depth == 0
     };
     let is_stored = |one: &&str| !one.is_empty() && !is_skipped_field(one);
-    parts.concat().split(is_separator).filter(is_stored).map(str::to_owned).collect()
+    parts.concat().split(is_separator).filter(is_stored).map(without_arc).collect()
 }
 
 /// Finds the type aliases and the types that are serialized or have explicit discriminants.
@@ -170,6 +178,8 @@ fn edits_are_noticed_if_they_change_an_encoding() {
         ("y: u8", "y: u8, z: u8", false),
         ("b: E,", "b: E,\n c: bool,", false),
         ("u32", "u64", false),
+        ("u32", "Arc<u32>", true),
+        ("u32", "Arc<u64>", false),
         (" a:", " #[serde(skip)]\n a:", false),
         ("enum", "#[serde(untagged)]\nenum", false),
     ] {

@@ -74,6 +74,19 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     LISTINGS.into_iter().for_each(|listing| assert_listing(&cluster, &mount, listing));
     cluster.wait_until_healthy();
 
+    // The stored trees go to new ministries and back, in both pools.
+    for path in ["/stopped-all", "/part/stopped-two"] {
+        let inodes =
+            run(&mount, &format!(r"find .{path} -printf '%i\n' | sort -u")).lines().count();
+        assert_eq!(cluster.migrate(&["split", "--fs-path", path]), inodes as u64, "{path}");
+    }
+    LISTINGS.into_iter().for_each(|listing| assert_listing(&cluster, &mount, listing));
+    for path in ["/stopped-all", "/part/stopped-two"] {
+        cluster.migrate(&["merge", "--fs-path", path]);
+    }
+    assert_eq!(cluster.ministries(), [1, 2]);
+    assert_listing(&cluster, &mount, LISTINGS[0]);
+
     // The two ministries of the fixture have different pools. Each gets a neighbour in its pool.
     let between_pools = fs::rename(mount.join("sparse"), mount.join("part/sparse"));
     assert_eq!(between_pools.unwrap_err().raw_os_error(), Some(libc::EXDEV));

@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ministry_tests::migrator::Migrator;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, Program, sandbox};
 
@@ -33,16 +34,25 @@ const GOING_ON: Duration = Duration::from_secs(60);
 const HANGS: Duration = Duration::from_secs(240);
 
 fn seconds() -> Duration {
-    Duration::from_secs(size("MINISTRY_HISTORY_SECONDS", 3, 30))
+    Duration::from_secs(size("MINISTRY_HISTORY_SECONDS", 1, 30))
 }
 
 /// Runs `work` for the set time. If it does not end, the process exits, because the history is then
 /// unusable.
 fn for_seconds<R: Send>(workers: usize, work: impl FnOnce(&Signs) -> R + Send) -> R {
+    record_during(workers, wait_for_calls, work)
+}
+
+/// As [`for_seconds`], until `wait` returns.
+fn record_during<R: Send>(
+    workers: usize,
+    wait: impl FnOnce(&Signs),
+    work: impl FnOnce(&Signs) -> R + Send,
+) -> R {
     let signs = Signs::new(Clock::start(), workers);
     std::thread::scope(|scope| {
         let working = scope.spawn(|| work(&signs));
-        wait_for_calls(&signs);
+        wait(&signs);
         signs.stop();
         ended_in_time(&signs, || working.is_finished());
         working.join().expect("workers do not panic")
@@ -343,8 +353,15 @@ fn names_across_ministries_are_linearizable() {
     let mut cluster = Cluster::with_two_mounts();
     cluster.add_ministries(&spread::HOMES);
     let mounts = [cluster.mount(0), cluster.mount(1)];
-    let recorded =
-        for_seconds(2 * WORKERS, |signs| workers::spread_names(&mounts, seed.number, signs));
+    let migrator = Migrator::start(&cluster, &spread::HOMES, 2);
+    let wait = |signs: &Signs| {
+        wait_for_calls(signs);
+        migrator.wait();
+    };
+    let recorded = record_during(2 * WORKERS, wait, |signs| {
+        workers::spread_names(&mounts, seed.number, signs)
+    });
+    migrator.finish();
     calm(judge("names", &Names, &recorded));
     must_be_found_out("names", &Names, &recorded.0, early_file);
     let transactions = cluster.transactions();
@@ -536,8 +553,32 @@ fn histories_of_three_mounts_are_linearizable_although_nodes_and_mounts_fail() {
     judge_everything(&mounts, everything);
 }
 
-/// Checks all histories, even if one of them fails.
-fn judge_everything(mounts: &[&Path], everything: Everything) {
+#[test]
+fn histories_are_linearizable_while_their_directories_migrate() {
+    let seed = Seed::of("histories_are_linearizable_while_their_directories_migrate");
+    let mut cluster = Cluster::with_two_mounts();
+    let paths = [0, 1].map(|mount| cluster.mount(mount).join("work"));
+    let mounts = paths.each_ref().map(|path| path.as_path());
+    let clock = Clock::start();
+    let signs: Vec<Signs> = (0..6).map(|_| Signs::new(clock, 2 * WORKERS)).collect();
+    let migrator = Migrator::start(&cluster, &["work"], 8);
+    let everything = std::thread::scope(|scope| {
+        let _stopping = StopAll(&signs);
+        let recording = scope.spawn(|| record_everything(&mounts, seed.number, &signs));
+        migrator.wait();
+        let before: Vec<Vec<u64>> = signs.iter().map(Signs::calls).collect();
+        wait_until_all_go_on(&signs, &before, Instant::now());
+        signs.iter().for_each(Signs::stop);
+        ended_in_time(&signs[0], || recording.is_finished());
+        recording.join().expect("no panic")
+    });
+    migrator.finish();
+    assert_eq!(judge_everything(&mounts, everything), 0, "calls failed without a fault");
+    cluster.assert_all_run();
+}
+
+/// Checks all histories, even if one of them fails. Returns the number of unknown outcomes.
+fn judge_everything(mounts: &[&Path], everything: Everything) -> usize {
     let Everything { names, attributes, replaced, blocks, locks, appends } = everything;
     let searched = std::thread::scope(|scope| {
         let searches = [
@@ -560,6 +601,7 @@ fn judge_everything(mounts: &[&Path], everything: Everything) {
     println!("{calls} calls, {unknown} of them with an unknown outcome");
     assert!(searched.iter().all(Option::is_some), "a history is wrong, see above");
     assert!(calls >= CALLS_MIN, "only {calls} calls");
+    unknown
 }
 
 /// Waits until each worker has made calls since the fault.

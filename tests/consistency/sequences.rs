@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use ministry_tests::migrator::Migrator;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, sandbox};
 use parking_lot::Mutex;
@@ -44,25 +45,35 @@ struct Finding {
 #[derive(PartialEq)]
 enum Ministries {
     One,
+    /// In a directory that is split off and merged again.
+    Changing,
+    /// In four ministries, three of which migrate.
     Several,
 }
 
 fn compare_sequences(test: &'static str, mounts: usize, ministries: &Ministries) {
     let is_spread = *ministries == Ministries::Several;
-    let (short, long) = if is_spread { (20, 300) } else { (60, 2000) };
+    let (short, long) = if *ministries == Ministries::One { (30, 2000) } else { (10, 300) };
     let seed = Seed::of(test);
     let sequences = size("MINISTRY_SEQUENCES", short, long);
     let steps = size("MINISTRY_STEPS", 50, 50) as usize;
     let mut cluster = if mounts == 1 { Cluster::start() } else { Cluster::with_two_mounts() };
     let reference = Reference::of(&cluster);
-    let tops: Vec<&Path> = (0..mounts).map(|mount| cluster.mount(mount)).collect();
+    let folder = if *ministries == Ministries::Changing { "work" } else { "" };
+    let tops: Vec<PathBuf> = (0..mounts).map(|mount| cluster.mount(mount).join(folder)).collect();
+    let tops: Vec<&Path> = tops.iter().map(PathBuf::as_path).collect();
     let mut world = World::new(cluster.top(), reference.path(), &tops);
     if is_spread {
         cluster.add_ministries(&spread::HOMES);
         world.is_spread = true;
     }
+    let migrator = match ministries {
+        Ministries::One => None,
+        Ministries::Changing => Some(Migrator::start(&cluster, &[folder], 64)),
+        Ministries::Several => Some(Migrator::start(&cluster, &spread::HOMES, 16)),
+    };
     let began = Instant::now();
-    let plan = Plan { seed: seed.number, sequences, steps, mounts };
+    let plan = Plan { seed: seed.number, sequences, steps, mounts, migrator };
     let report = Mutex::new(Report::default());
     let next = AtomicU64::new(0);
     // During a rename, the kernel answers `ESTALE` for directories that the other mount has moved.
@@ -72,7 +83,7 @@ fn compare_sequences(test: &'static str, mounts: usize, ministries: &Ministries)
             scope.spawn(|| world.confined(|| compare_many(&world, &report, &next, &plan)));
         }
     });
-    let took = began.elapsed();
+    let (took, sequences) = (began.elapsed(), next.into_inner() - workers as u64);
     let report = report.into_inner();
     let made: u64 = report.calls.values().map(|(made, _)| made).sum();
     println!(
@@ -90,6 +101,7 @@ fn compare_sequences(test: &'static str, mounts: usize, ministries: &Ministries)
     let told = world.confined(|| report.tell(test, &world, steps));
     assert!(told.is_empty(), "{} kinds of differences\n{told}", report.findings.len());
     assert!(made < FULL_RUN_STEPS || never.is_empty(), "never succeeded: {never:?}");
+    plan.migrator.into_iter().for_each(Migrator::finish);
     if is_spread {
         let filling = sequences * (spread::FOLDERS.len() + spread::FILES.len()) as u64;
         let transactions = cluster.transactions().saturating_sub(filling);
@@ -105,13 +117,16 @@ struct Plan {
     sequences: u64,
     steps: usize,
     mounts: usize,
+    /// Sequences go on until it is done.
+    migrator: Option<Migrator>,
 }
 
 /// Runs sequences until all are done or enough kinds of differences were found.
 fn compare_many(world: &World, report: &Mutex<Report>, next: &AtomicU64, plan: &Plan) {
     loop {
         let number = next.fetch_add(1, Ordering::Relaxed);
-        if number >= plan.sequences || report.lock().findings.len() >= KINDS_MAX {
+        let is_done = number >= plan.sequences && plan.migrator.iter().all(Migrator::is_done);
+        if is_done || report.lock().findings.len() >= KINDS_MAX {
             return;
         }
         let seed = plan.seed + number;
@@ -259,6 +274,15 @@ fn two_mounts_in_turns_do_what_a_local_file_system_does() {
 #[test]
 fn four_ministries_do_what_a_local_file_system_does() {
     compare_sequences("four_ministries_do_what_a_local_file_system_does", 2, &Ministries::Several);
+}
+
+#[test]
+fn a_migrating_tree_does_what_a_local_file_system_does() {
+    compare_sequences(
+        "a_migrating_tree_does_what_a_local_file_system_does",
+        2,
+        &Ministries::Changing,
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use ministry_tests::load::{Kind, Load};
 use ministry_tests::stalls::Stalls;
 use ministry_tests::{Cluster, Plan, wait};
 
-use crate::{GOING_ON, Seed};
+use crate::{GOING_ON, REST, Seed};
 
 /// How long a link is cut.
 const CUT: Duration = Duration::from_secs(8);
@@ -77,6 +77,7 @@ fn programs_go_on_while_links_are_cut() {
         let (running, stalls) = (load.start(cluster.mount(0)), Stalls::watch());
         std::thread::sleep(Duration::from_millis(800));
         let node = cut(&cluster, &mut seed);
+        running.slow_down(REST);
         std::thread::sleep(CUT);
         network.heal();
         running.wait_until_all_go_on(GOING_ON);

@@ -24,6 +24,8 @@ use serde_json::Value;
 const MINISTRIES_MAX: u64 = 8;
 /// Timeout for the programs of a load to continue after a fault: the deadline of an operation.
 const GOING_ON: Duration = Duration::from_secs(60);
+/// Rest of a program between two operations while a test only waits.
+const REST: Duration = Duration::from_millis(100);
 
 /// The source of a test's random choices.
 struct Seed {

@@ -10,7 +10,7 @@ use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan};
 use rand::seq::SliceRandom;
 
-use crate::{GOING_ON, Seed, make_ministries};
+use crate::{GOING_ON, REST, Seed, make_ministries};
 
 /// The deadline of an operation, and additional time for a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -114,6 +114,7 @@ fn what_keeps_a_majority_is_served_and_the_rest_ends_in_an_error_at_its_deadline
     for node in &split.killed {
         cluster.kill_node(*node);
     }
+    running.slow_down(REST);
     // Until then, an isolated minister may correctly answer reads.
     std::thread::sleep(LEASE_OVER);
     let before = running.done();

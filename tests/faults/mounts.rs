@@ -11,7 +11,7 @@ use ministry_tests::load::{Kind, Load};
 use ministry_tests::{Cluster, tree};
 use rustix::fs::{FlockOperation, flock};
 
-use crate::{GOING_ON, Seed, appointments};
+use crate::{GOING_ON, REST, Seed, appointments};
 
 /// Longer than a session exists without its client.
 const BEYOND_SESSION: Duration = Duration::from_secs(7);
@@ -33,6 +33,7 @@ fn files_that_a_dead_mount_held_open_are_freed_and_the_other_mount_goes_on() {
     let inode = held.metadata().unwrap().ino();
 
     let running = load.start(cluster.mount(0));
+    running.slow_down(REST);
     std::fs::remove_file(cluster.mount(0).join("held")).unwrap();
     // The session of the holder is still active, so the file must continue to exist.
     std::thread::sleep(BEYOND_SESSION);

@@ -3,13 +3,13 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use ministry_tests::load::{Kind, Load, Operation};
+use ministry_tests::load::{Kind, Load, Operation, Running};
 use ministry_tests::stalls::Stalls;
 use ministry_tests::{Cluster, Plan, wait};
 use rand::seq::SliceRandom;
 use serde_json::Value;
 
-use crate::{GOING_ON, Seed, appointments, make_ministries, outside};
+use crate::{GOING_ON, REST, Seed, appointments, make_ministries, outside};
 
 /// How long the first killed node stays down, and each of the others.
 const AWAY_LONG: Duration = Duration::from_secs(10);
@@ -39,12 +39,12 @@ const COMMON: [(Kind, &str); 6] = [
 fn under_load(
     cluster: &mut Cluster,
     load: Load,
-    fault: impl FnOnce(&mut Cluster),
+    fault: impl FnOnce(&mut Cluster, &Running),
 ) -> (Load, Instant, Instant) {
     let running = load.start(cluster.mount(0));
     std::thread::sleep(BEFORE);
     let began = Instant::now();
-    fault(cluster);
+    fault(cluster, &running);
     let ended = Instant::now();
     running.wait_until_all_go_on(GOING_ON);
     let mut load = running.stop();
@@ -116,9 +116,11 @@ fn a_node_that_is_killed_and_comes_back_costs_time_but_no_error() {
         let away = if round == 0 { AWAY_LONG } else { AWAY };
         println!("node {node} is killed for {away:?}: {is}");
         let stalls = Stalls::watch();
-        let (after, began, ended) = under_load(&mut cluster, load, |cluster| {
+        let (after, began, ended) = under_load(&mut cluster, load, |cluster, running| {
             cluster.kill_node(node);
+            running.slow_down(REST / 2);
             std::thread::sleep(away);
+            running.slow_down(Duration::ZERO);
             cluster.start_node(node);
         });
         load = after;
@@ -211,7 +213,7 @@ fn ministers_and_presidents_are_restarted_under_load_without_an_error() {
             _ => ("president", cluster.president()),
         };
         println!("{role}, node {node}, is restarted");
-        let restarted = under_load(&mut cluster, load, |cluster| {
+        let restarted = under_load(&mut cluster, load, |cluster, _| {
             cluster.stop_node(node);
             cluster.start_node(node);
         });
@@ -230,7 +232,7 @@ fn a_minister_that_stands_still_is_replaced_and_nothing_is_lost() {
         let node = cluster.minister(1);
         let before = appointments(&cluster).len();
         println!("minister, node {node}, stands still: {}", roles(&cluster, &[(1, vec![])], node));
-        let paused = under_load(&mut cluster, load, |cluster| {
+        let paused = under_load(&mut cluster, load, |cluster, _| {
             cluster.pause_node(node);
             std::thread::sleep(PAUSE);
             cluster.resume_node(node);
@@ -254,7 +256,7 @@ fn a_president_that_stands_still_is_replaced_and_nothing_is_lost() {
     load.prepare(cluster.mount(0));
     let node = cluster.president();
     println!("president, node {node}, stands still");
-    under_load(&mut cluster, load, |cluster| {
+    under_load(&mut cluster, load, |cluster, _| {
         cluster.pause_node(node);
         std::thread::sleep(PAUSE);
         wait::until_true(PAUSE, "another president", || cluster.president() != node);

@@ -7,19 +7,23 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, tree};
 
 use crate::operator::get;
 use crate::{healthy, text};
 
 /// Rounds in each direction.
-const ROUNDS: usize = 50;
+fn rounds() -> usize {
+    size("MINISTRY_ROUNDS", 15, 50) as usize
+}
+
 /// Sizes below, at and above the inline limit, and over several pages.
 const SIZES: [usize; 5] = [100, 4_096, 4_097, 20_000, 70_001];
 
 /// Runs rounds with both mounts in turn as the actor. `round` gets actor, observer and number.
 fn both_ways(cluster: &Cluster, mut round: impl FnMut(&Path, &Path, usize)) {
-    for number in 0..2 * ROUNDS {
+    for number in 0..2 * rounds() {
         let (actor, other) = (cluster.mount(number % 2), cluster.mount((number + 1) % 2));
         round(actor, other, number);
     }
@@ -160,7 +164,7 @@ fn files_that_stay_open_on_both_mounts_show_each_others_writes() {
     files[0].set_len(LENGTH as u64).unwrap();
     let mut content = vec![0; LENGTH];
     let mut found = vec![0; LENGTH];
-    for round in 0..2 * ROUNDS {
+    for round in 0..2 * rounds() {
         let (mine, yours) = (&files[round % 2], &files[(round + 1) % 2]);
         let part = tree::bytes(round as u64, 1 + round * 37 % 9_000);
         let at = round * 7_919 % (LENGTH - part.len());
@@ -234,7 +238,7 @@ fn what_is_written_through_a_shared_mapping_is_read_on_the_other_mount_after_msy
     files[0].set_len(LENGTH as u64).unwrap();
     let mut content = vec![0; LENGTH];
     let mut found = vec![0; LENGTH];
-    for round in 0..2 * ROUNDS {
+    for round in 0..2 * rounds() {
         let (mine, yours) = (&files[round % 2], &files[(round + 1) % 2]);
         // Programs usually read the length of a file before they map it. This also updates the
         // mapping. A plain read does not make the kernel revalidate its pages.
@@ -300,7 +304,7 @@ fn records_appended_on_both_mounts_at_once_to_a_file_in_chunks_are_all_there() {
 #[test]
 fn of_two_mounts_that_want_the_same_name_one_gets_it() {
     let mut cluster = Cluster::with_two_mounts();
-    for round in 0..ROUNDS {
+    for round in 0..rounds() {
         let create = |mount: usize| {
             File::create_new(cluster.mount(mount).join(format!("lock-{round}"))).is_ok()
         };

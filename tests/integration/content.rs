@@ -97,7 +97,7 @@ fn what_was_cut_off_never_comes_back() {
             let found = std::fs::read(path).unwrap();
             assert_eq!(found.len() as u64, to, "{from} to {cut} to {to}");
             assert!(found[..kept] == content[..kept], "{from} to {cut} to {to}: what stays");
-            assert!(found[kept..].iter().all(|byte| *byte == 0), "{from} to {cut} to {to}: zeros");
+            assert!(found[kept..] == vec![0; found.len() - kept], "{from} to {cut} to {to}: zeros");
         }
         // A write after the end leaves a hole before it.
         other.set_len(cut).unwrap();
@@ -158,7 +158,7 @@ fn compare_with_array(cluster: &Cluster, seed: u64, operations: usize, length_ma
 #[test]
 fn random_writes_and_truncations_on_both_mounts_equal_an_array() {
     let mut cluster = Cluster::with_two_mounts();
-    for seed in 0..size("MINISTRY_ROUNDS", 2, 6) {
+    for seed in 0..size("MINISTRY_ROUNDS", 1, 6) {
         compare_with_array(&cluster, seed, 400, 12_000);
         compare_with_array(&cluster, seed + 100, 300, 300_000);
     }

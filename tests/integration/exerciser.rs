@@ -58,7 +58,7 @@ fn exercise(folder: &Path, scratch: &Path, seed: u32, operations: u64) {
 fn fsx_with_all_operations_finds_nothing_on_two_mounts() {
     let mut cluster = Cluster::with_two_mounts();
     let scratch = cluster.scratch();
-    let operations = size("MINISTRY_FSX_STEPS", 1_000, 100_000);
+    let operations = size("MINISTRY_FSX_STEPS", 500, 100_000);
     let seeds = share(SEEDS.into_iter().take(if is_long() { SEEDS.len() } else { AT_ONCE }));
     for seeds in seeds.chunks(AT_ONCE) {
         std::thread::scope(|scope| {

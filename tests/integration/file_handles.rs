@@ -13,13 +13,13 @@ use crate::{errno, healthy};
 
 /// `struct file_handle` with space for the handle of any file system.
 #[repr(C)]
-struct Handle {
+pub struct Handle {
     bytes: u32,
     kind: i32,
     data: [u8; 128],
 }
 
-fn handle(path: &Path) -> io::Result<Handle> {
+pub fn handle(path: &Path) -> io::Result<Handle> {
     let path = CString::new(path.as_os_str().as_encoded_bytes()).unwrap();
     let mut handle = Handle { bytes: 128, kind: 0, data: [0; 128] };
     let mut mount = 0_i32;
@@ -37,7 +37,7 @@ fn handle(path: &Path) -> io::Result<Handle> {
     if done == 0 { Ok(handle) } else { Err(io::Error::last_os_error()) }
 }
 
-fn open(mount: &File, handle: &Handle, flags: i32) -> io::Result<File> {
+pub fn open(mount: &File, handle: &Handle, flags: i32) -> io::Result<File> {
     // SAFETY: the handle came from the kernel.
     let number = unsafe {
         libc::syscall(libc::SYS_open_by_handle_at, mount.as_raw_fd(), &raw const *handle, flags)

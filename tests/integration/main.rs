@@ -19,6 +19,7 @@ mod file_handles;
 mod full_disk;
 mod listing;
 mod locks;
+mod migrations;
 mod ministries;
 mod mounting;
 mod names;

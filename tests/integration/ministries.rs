@@ -234,7 +234,7 @@ fn the_root_of_a_ministry_is_a_directory_like_any_other() {
 }
 
 #[test]
-fn only_an_empty_folder_gets_a_ministry_and_each_only_once() {
+fn only_a_folder_gets_a_ministry_and_each_only_once() {
     let cluster = with_two_subtrees();
     let top = cluster.mount(0);
     std::fs::write(top.join("file"), "").unwrap();
@@ -256,17 +256,20 @@ fn only_an_empty_folder_gets_a_ministry_and_each_only_once() {
     assert_eq!(std::fs::read(cluster.mount(1).join("one/inner/f")).unwrap(), b"inner");
     let told = cluster.json(&["where", "--fs-path", "/one/inner/f"]);
     assert_eq!(told["ministry"]["path"], "/one/inner");
-    // A directory that is not empty is refused. Nothing changes, and the events show the reason.
+    // A directory that is not empty gets no pool. Nothing changes, and the events show the reason.
     std::fs::create_dir(top.join("full")).unwrap();
     std::fs::write(top.join("full/f"), "").unwrap();
     let made = cluster
         .ctl(&["--timeout", "20s", "ministry", "create", "--subtree", "/full", "--wait"])
+        .args(["--replicas", "4"])
         .run();
     assert!(!made.status.success(), "{made}");
     assert!(Path::new(&top.join("full/f")).exists());
     let events = cluster.ctl(&["--json", "events"]).ok();
     assert!(events.contains("directory not empty"), "the reason is among the events");
-    assert_eq!(cluster.json(&["ministries"])["ministries"].as_array().unwrap().len(), 4);
+    assert_eq!(cluster.ministries().len(), 4);
+    cluster.add_ministries(&["full"]);
+    assert_eq!(cluster.json(&["where", "--fs-path", "/full/f"])["ministry"]["path"], "/full");
 }
 
 #[test]

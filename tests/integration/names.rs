@@ -8,12 +8,15 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Program};
 
 use crate::{MINUTE, errno, healthy};
 
 /// Number of permanent names in the large directory.
-const STAYING: usize = 5_000;
+fn staying() -> usize {
+    size("MINISTRY_FILES", 1_200, 5_000) as usize
+}
 
 fn listed(folder: &Path) -> Vec<OsString> {
     std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name()).collect()
@@ -106,7 +109,7 @@ fn a_large_folder_lists_each_name_once_while_it_changes() {
             scope.spawn(move || {
                 loop {
                     let number = next.fetch_add(1, Ordering::Relaxed);
-                    if number >= STAYING {
+                    if number >= staying() {
                         return;
                     }
                     File::create_new(folder.join(format!("stays-{number:05}"))).unwrap();
@@ -114,7 +117,7 @@ fn a_large_folder_lists_each_name_once_while_it_changes() {
             });
         }
     });
-    println!("{STAYING} files created in {:.1} s", began.elapsed().as_secs_f64());
+    println!("{} files created in {:.1} s", staying(), began.elapsed().as_secs_f64());
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for (who, folder) in folders.iter().enumerate() {
@@ -131,7 +134,7 @@ fn a_large_folder_lists_each_name_once_while_it_changes() {
             std::panic::resume_unwind(panic);
         }
     });
-    assert_eq!(listed(&folders[1]).len(), STAYING);
+    assert_eq!(listed(&folders[1]).len(), staying());
     let began = std::time::Instant::now();
     Program::new("rm").arg("-r").arg(&folders[0]).within(10 * MINUTE).ok();
     println!("removed in {:.1} s", began.elapsed().as_secs_f64());
@@ -146,7 +149,7 @@ fn list_once(folder: &Path) {
     }
     let twice: Vec<_> = seen.iter().filter(|(_, count)| **count > 1).take(5).collect();
     assert!(twice.is_empty(), "listed more than once: {twice:?}");
-    let missing: Vec<_> = (0..STAYING)
+    let missing: Vec<_> = (0..staying())
         .map(|number| format!("stays-{number:05}"))
         .filter(|name| !seen.contains_key(OsStr::new(name)))
         .take(5)

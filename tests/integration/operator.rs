@@ -53,6 +53,9 @@ fn every_table_fits_a_hundred_columns_and_every_json_parses() {
         vec!["leases", "--fs-path", "/small"],
         vec!["doctor"],
         vec!["top"],
+        vec!["balance"],
+        vec!["why", "--ministry", "2"],
+        vec!["ministry", "merge", "2", "--dry-run"],
     ];
     let paths = ["large", "small", "link", "."].map(|name| top.join(name));
     questions.extend(paths.iter().map(|path| vec!["where", text(path)]));
@@ -145,6 +148,10 @@ fn each_node_serves_metrics_and_health() {
         for part in [title, "/a-folder-with-quite-a-long-name", "is minister", "/graphs/0"] {
             assert!(page.contains(part), "node {node}: {part} is missing in {page}");
         }
+        wait::until_true(Duration::from_secs(40), "the page shows the load, with graphs", || {
+            let (_, page) = get(&address, "/");
+            page.contains("<meter") && page.contains(r#"class="line" d="M"#)
+        });
         let (_, image) = get(&address, "/graphs/0");
         assert!(image.contains("name operations"), "{image}");
         let (status, _) = get(&address, "/nothing");
@@ -324,4 +331,109 @@ fn errors_end_with_the_code_of_their_kind() {
     let mount = cluster.ctl(&["mount", "--identity"]).arg(&identity);
     assert_eq!(code(mount.clone().arg(&full)), Some(2), "not empty");
     assert_eq!(code(mount.arg(cluster.scratch().join("missing"))), Some(2));
+}
+
+#[track_caller]
+fn refused(program: Program, code: i32, cause: &str) {
+    let ended = program.run();
+    assert!(ended.status.code() == Some(code) && ended.err.contains(cause), "{cause}: {ended}");
+}
+
+#[test]
+fn migrations_refuse_bad_input_and_name_what_stays() {
+    let mut cluster = Cluster::start();
+    let top = cluster.mount(0).to_owned();
+    Program::script("mkdir -p tree/deep other; touch tree/db tree/deep/{1..40}").dir(&top).ok();
+    let ministry =
+        |cluster: &Cluster, line: &str| cluster.ctl(&["ministry"]).args(line.split(' ')).dir(&top);
+    let [one, two] = [0, 1].map(|node| cluster.id(node).to_owned());
+    for (line, code, cause) in [
+        ("split missing", 1, "no such file"),
+        ("split tree/db", 1, "only a directory"),
+        ("split /", 1, "root"),
+        ("split /tree/../other", 2, "'..'"),
+        ("split tree --nodes x,y,z", 1, "no node 'x'"),
+        (&format!("split tree --nodes {one},{two},{one}"), 1, "different"),
+        ("move tree --to 9", 1, "no ministry 9"),
+        ("merge 1", 1, "ministry 1"),
+        ("merge tree", 1, "no ministry begins at /tree"),
+        ("cancel 1", 1, "migrat"),
+        ("clerks 1 3", 1, "nodes"),
+    ] {
+        refused(ministry(&cluster, line), code, cause);
+    }
+    let json =
+        |program: Program| serde_json::from_str::<Value>(&program.arg("--json").ok()).unwrap();
+    assert_eq!(json(ministry(&cluster, "split tree --dry-run"))["inodes"], 43);
+    assert_eq!(cluster.json(&["ministries"])["ministries"].as_array().unwrap().len(), 1);
+
+    // The stopped mount holds the split up until the president is dead.
+    cluster.wait_until_healthy();
+    let split = cluster.ctl(&["ministry", "split", "/tree", "--wait", "--batch-inodes", "4"]);
+    cluster.mount_process(0).process().signal(libc::SIGSTOP);
+    let waiting = std::thread::spawn(move || json(split));
+    wait::until_true(Duration::from_secs(20), "status shows the split", || {
+        cluster.json(&["status"])["migrations"][0]["path"] == "/tree"
+    });
+    let second = cluster.ctl(&["ministry", "merge", "2", "--into", "1"]).run();
+    cluster.kill_node(cluster.president());
+    cluster.mount_process(0).process().signal(libc::SIGCONT);
+    assert!(second.status.code() == Some(1) && second.err.contains("is migrating"), "{second}");
+    let done = waiting.join().unwrap();
+    assert!(done["state"] == "done" && done["moved_inodes"] == 43, "{done}");
+    cluster.start_all();
+    cluster.wait_until_healthy();
+    refused(ministry(&cluster, "merge tree/deep"), 1, "no ministry begins");
+
+    let database = std::fs::File::open(top.join("tree/db")).unwrap();
+    database.lock().unwrap();
+    let merge = ministry(&cluster, "merge tree --wait").run();
+    assert!(merge.status.code() == Some(1) && merge.out.contains("  /tree/db\n"), "{merge}");
+    assert!(merge.err.contains("ministry 2 could not be removed"), "{merge}");
+    drop(database);
+    assert_eq!(json(ministry(&cluster, "merge tree --wait"))["state"], "done");
+    let history = cluster.ctl(&["why", "--ministry", "2", "--last", "99"]).ok();
+    assert!(history.contains(" split ") && history.contains(" remove-ministry "), "{history}");
+}
+
+#[test]
+fn rm_removes_only_a_tree_that_is_named_beyond_doubt() {
+    let cluster = Cluster::start();
+    let (top, local) = (cluster.mount(0), cluster.scratch());
+    let make = format!(
+        "mkdir -p a/b/c b twice .{0}/twice .{1}/local {1}/local {1}/bound; touch file; ln -s a/b link",
+        text(top),
+        text(&local)
+    );
+    Program::script(&make).dir(top).ok();
+    rustix::mount::mount_bind(top.join("a"), local.join("bound")).unwrap();
+    let rm = |path: &str| cluster.ctl(&["rm", path]).dir(top);
+    let list = || Program::script("find | sort").dir(top).ok();
+    let before = list();
+    for (path, code, cause) in [
+        ("/", 2, "the root"),
+        (text(top), 2, "mount point"),
+        ("a/.", 2, "'.'"),
+        ("a/b/..", 2, "'..'"),
+        ("missing", 1, "o such file"),
+        ("/missing/a", 1, "o such file"),
+        ("file", 1, "only a directory"),
+        ("link/", 1, "only a directory"),
+        (text(&top.join("twice")), 2, "could mean /twice"),
+        (text(&local.join("local")), 2, "outside of a Ministry mount"),
+        // The table of mounts suggests /b.
+        (text(&local.join("bound/b")), 2, "it is not /b of this cluster"),
+    ] {
+        refused(rm(path), code, cause);
+    }
+    ministry_tests::sandbox::detach(&local.join("bound"));
+    assert_eq!(list(), before);
+
+    // `..` follows the link, as for rm(1).
+    assert!(rm("link/../b").ok().starts_with("removed /a/b;"));
+    assert!(!top.join("a/b").exists() && top.join("b").exists());
+    assert_eq!(cluster.json(&["rm", text(&top.join("a"))])["path"], "/a");
+    rm(text(&top.join("twice"))).arg("--fs-path").ok();
+    rm("/twice").ok();
+    assert!(!list().contains("twice"));
 }

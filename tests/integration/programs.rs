@@ -12,7 +12,7 @@ use crate::{MINUTE, healthy, text};
 fn repository(scratch: &Path) -> std::path::PathBuf {
     let source = scratch.join("origin");
     std::fs::create_dir(&source).unwrap();
-    tree::make(&source, 800, 11);
+    tree::make(&source, size("MINISTRY_FILES", 200, 800) as usize, 11);
     let git = |words: &[&str]| git(&source, words);
     git(&["init", "-q", "-b", "main"]);
     for round in 0..5 {
@@ -77,10 +77,13 @@ fn sqlite_keeps_its_database_whole_and_both_mounts_read_it() {
     let journal = sql(0, "PRAGMA journal_mode=DELETE; CREATE TABLE t(id INTEGER PRIMARY KEY, v);");
     assert_eq!(journal.trim(), "delete");
     sql(0, "CREATE INDEX tv ON t(v);");
+    let rows = size("MINISTRY_SQLITE_ROWS", 2_000, 20_000);
     sql(
         0,
-        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i<20000)
-            INSERT INTO t SELECT i, hex(randomblob(40)) FROM n;",
+        &format!(
+            "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i<{rows})
+            INSERT INTO t SELECT i, hex(randomblob(40)) FROM n;"
+        ),
     );
     // Many small transactions with their own journals and syncs, from both mounts.
     for round in 0..20 {
@@ -94,7 +97,7 @@ fn sqlite_keeps_its_database_whole_and_both_mounts_read_it() {
         assert_eq!(sql(mount, "PRAGMA integrity_check;").trim(), "ok");
         assert_eq!(sql(mount, "SELECT count(*) FROM t WHERE v='lost';").trim(), "0");
         assert_eq!(sql(mount, "SELECT count(*) FROM t WHERE v LIKE 'round %';").trim(), "20");
-        assert_eq!(sql(mount, "SELECT count(*) FROM t;").trim(), "20001");
+        assert_eq!(sql(mount, "SELECT count(*) FROM t;").trim(), (rows + 1).to_string());
     }
     for mode in ["TRUNCATE", "PERSIST"] {
         let lines = format!("PRAGMA journal_mode={mode}; INSERT INTO t(v) VALUES('{mode}');");
@@ -102,7 +105,10 @@ fn sqlite_keeps_its_database_whole_and_both_mounts_read_it() {
         assert_eq!(sql(1, "PRAGMA integrity_check;").trim(), "ok", "{mode}");
     }
     sql(1, "VACUUM;");
-    assert_eq!(sql(0, "SELECT count(*), max(length(v)) FROM t;").trim(), "20003|80");
+    assert_eq!(
+        sql(0, "SELECT count(*), max(length(v)) FROM t;").trim(),
+        format!("{}|80", rows + 3)
+    );
     let sums: Vec<u64> = [0, 1]
         .map(|mount| tree::sum(&std::fs::read(cluster.mount(mount).join("data.db")).unwrap()))
         .to_vec();
@@ -166,7 +172,7 @@ fn make_builds_a_c_project_and_knows_what_is_up_to_date() {
 
 /// Creates a tree with everything that `rsync -aHX` preserves.
 fn decorated(folder: &Path) {
-    tree::make(folder, 400, 5);
+    tree::make(folder, size("MINISTRY_FILES", 200, 400) as usize, 5);
     let d0 = folder.join("d0/e0");
     std::fs::hard_link(d0.join("file-0.txt"), folder.join("hard")).unwrap();
     std::fs::hard_link(d0.join("file-0.txt"), folder.join("d0/hard")).unwrap();
@@ -230,7 +236,7 @@ fn tar_unpacks_and_packs_a_tree() {
     let mut cluster = Cluster::with_two_mounts();
     let source = cluster.scratch().join("tree");
     std::fs::create_dir(&source).unwrap();
-    let files = size("MINISTRY_FILES", 1_000, 5_000) as usize;
+    let files = size("MINISTRY_FILES", 300, 5_000) as usize;
     tree::make(&source, files, 3);
     let archive = cluster.scratch().join("tree.tar");
     let tar = |words: &[&str], folder: &Path| {

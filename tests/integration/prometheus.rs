@@ -1,6 +1,6 @@
 //! The dashboards and alerts, with a real Prometheus and real faults.
 //!
-//! Prometheus runs with the files of `deploy/prometheus`. Only their times are shorter, and four thresholds lower.
+//! Prometheus runs with the files of `deploy/prometheus`. Only their times are shorter, and some thresholds lower.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -25,8 +25,13 @@ const RECORDS: &str = include_str!("../../deploy/prometheus/records.yml");
 const DISK_BYTES: u64 = 512 << 20;
 
 /// Thresholds that would take minutes or weeks to reach. `alerts_test.yml` checks the real ones.
-const THRESHOLDS: [(&str, &str); 4] =
-    [("> 10000'", "> 50'"), ("> 10'", "> 1.5'"), ("> 30 * 86400'", "> 20'"), ("> 30'", "> 0'")];
+const THRESHOLDS: [(&str, &str); 5] = [
+    ("> 10000'", "> 50'"),
+    ("> 10'", "> 1.5'"),
+    ("> 30 * 86400'", "> 20'"),
+    ("> 30'", "> 0'"),
+    (">= 98304'", ">= 20'"),
+];
 
 struct Prometheus {
     address: String,
@@ -105,7 +110,9 @@ impl Prometheus {
 
     /// Waits until no alert fires, except those that can come without a fault of the test.
     fn is_quiet(&mut self) {
-        self.wait_for("absent(ALERTS{alertname!~'Ministry(MemoryLow|SlowLog|ScrubOverdue)'})");
+        self.wait_for(
+            "absent(ALERTS{alertname!~'Ministry(MemoryLow|Overloaded|SlowLog|ScrubOverdue)'})",
+        );
         self.quiet_at = Instant::now();
     }
 }
@@ -188,6 +195,8 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     prometheus.ends("SlowLog");
     kill_nodes(&mut cluster, &mut prometheus);
     slow_a_transaction(&mut cluster, &mut prometheus);
+    slow_a_migration(&mut cluster, &mut prometheus);
+    overload_without_relief(&cluster, &mut prometheus);
     run_another_version(&mut cluster, &mut prometheus);
 
     cluster.start_node_with(
@@ -316,6 +325,35 @@ fn slow_a_transaction(cluster: &mut Cluster, prometheus: &mut Prometheus) {
         fs::rename(&names[0], &names[1]).unwrap();
         names.reverse();
     });
+}
+
+/// The two trees grow side by side, so a split needs many intervals. The removed ministry leaves no alert.
+fn slow_a_migration(cluster: &mut Cluster, prometheus: &mut Prometheus) {
+    cluster.wait_until_healthy();
+    let grow = "for n in $(seq 20); do mkdir -p left/$n/sub right/$n/sub; done";
+    Program::script(grow).dir(cluster.mount(0)).ok();
+    let slow =
+        [0, 1].map(|node| cluster.delay_calls(node, "fdatasync", Duration::from_millis(200)));
+    cluster.ctl(&["ministry", "split", "/left", "--batch-inodes", "1"]).ok();
+    prometheus.fires(&["MigrationStuck"], || {});
+    drop(slow);
+    prometheus.fires(&["MapNearlyFull"], || {});
+    wait::until_true(MINUTE, "the split ends", || {
+        cluster.json(&["status"])["migrations"][0].is_null()
+    });
+    cluster.ctl(&["ministry", "merge", "/left", "--wait"]).ok();
+    prometheus.wait_for("count(ministry_raft_is_leader != ministry_raft_is_leader) == 3");
+    prometheus.ends("MapNearlyFull");
+    prometheus.ends("WithoutMinister");
+}
+
+/// Nodes on one machine cannot relieve each other.
+fn overload_without_relief(cluster: &Cluster, prometheus: &mut Prometheus) {
+    let limits = ["overloaded=2", "overloaded-for=5s", "gain=1", "move-below=1", "merge-below=1"];
+    cluster.ctl(&["balance", "set"]).args(limits).ok();
+    prometheus.fires(&["Overloaded"], || work(cluster));
+    cluster.ctl(&["balance", "set", "overloaded=99"]).ok();
+    prometheus.ends("Overloaded");
 }
 
 /// The minister dies with an unlogged write. Its mount stands still until another one has changed the file.

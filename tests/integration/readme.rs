@@ -1,6 +1,7 @@
 //! Runs the commands of the README in their order, with a home directory of their own.
 
 use std::path::Path;
+use std::time::Duration;
 
 use ministry_tests::ports::Ports;
 use ministry_tests::{Program, cluster, sandbox};
@@ -31,14 +32,58 @@ ministryctl ministries | grep /builds
 deploy/local/down --wipe
 "#;
 
+/// The section whose commands take minutes.
+const BALANCING: &str = "Watch it balance";
+
+/// `events --follow` ends only when the user interrupts it.
+const BEFORE_BALANCING: &str = r#"
+deploy/local/up
+ministryctl() {
+    [[ $* == *--follow* ]] || { command ministryctl "$@"; return; }
+    load=$!
+    command ministryctl "$@" > ~/events &
+}
+"#;
+
+/// The cluster divides under the load, is one ministry again afterwards, and the policy repeats this.
+const AFTER_BALANCING: &str = r#"
+json() { ministryctl --json "${@:2}" | python3 -c "import json, sys; it = json.load(sys.stdin); print($1)"; }
+count() { json 'len(it["ministries"])' ministries; }
+set +x
+until (($(count) > 1)); do ((SECONDS < 180)); sleep 2; done
+echo "split after $SECONDS s"
+wait "$load"
+echo "end of the load after $SECONDS s"
+until (($(count) == 1)); do sleep 2; done
+echo "merged after $SECONDS s"
+set -x
+grep -w split ~/events
+grep -w merge ~/events
+test "$(json 'it["equal"], it["decisions"] >= 2, it["skipped"], it["missing"]' balance replay)" = 'True True 0 []'
+ministryctl balance replay
+deploy/local/down --wipe
+"#;
+
 #[test]
 fn every_command_of_the_readme_works_in_the_order_given() {
+    run(|section| !section.starts_with(BALANCING), ("", AFTER), 3 * MINUTE);
+}
+
+#[test]
+fn the_balancing_commands_show_a_split_and_a_merge() {
+    let around = (BEFORE_BALANCING, AFTER_BALANCING);
+    print!("{}", run(|section| section.starts_with(BALANCING), around, 15 * MINUTE));
+}
+
+/// Runs the commands of some sections between two scripts, and returns the output.
+fn run(is_chosen: fn(&&str) -> bool, (before, after): (&str, &str), within: Duration) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let readme = std::fs::read_to_string(root.join("README.md")).unwrap();
-    let blocks = readme.split("```").skip(1).step_by(2);
+    let sections = readme.split("\n## ").filter(is_chosen);
+    let blocks = sections.flat_map(|section| section.split("```").skip(1).step_by(2));
     let lines = blocks.flat_map(|block| block.strip_prefix("sh\n").expect("commands").lines());
     // Through `eval`, a failure on the left of `&&` also ends the script.
-    let script = format!("{BEFORE}for line; do eval \"$line\"; done{AFTER}");
+    let script = format!("{BEFORE}{before}for line; do eval \"$line\"; done{after}");
     sandbox::enter_mount_namespace();
     let (home, ports) = (sandbox::folder(), Ports::reserve());
     // The nodes end with the process namespace, also after a failure.
@@ -50,6 +95,6 @@ fn every_command_of_the_readme_works_in_the_order_given() {
         .env("HOME", home.path())
         .env("bin", cluster::binaries())
         .env("port", ports.base().to_string())
-        .within(3 * MINUTE)
-        .ok();
+        .within(within)
+        .ok()
 }

@@ -75,8 +75,8 @@ fn same(what: &str, here: &File, there: &File, local: &File) {
         assert_eq!(file.metadata().unwrap().len(), size, "{what}");
         let mut found = vec![0xEE; size as usize];
         file.read_exact_at(&mut found, 0).unwrap();
-        let differs = found.iter().zip(&expected).position(|(one, other)| one != other);
-        assert_eq!(differs, None, "{what}: the first byte that differs");
+        let differs = || found.iter().zip(&expected).position(|(one, other)| one != other);
+        assert!(found == expected, "{what}: the first byte that differs is {:?}", differs());
     }
 }
 

@@ -33,9 +33,7 @@ fn git_make_fsx_fio_and_pgbench_see_no_error_in_failovers() {
     let origin = cluster.scratch().join("origin");
     std::fs::create_dir(&origin).unwrap();
     builds::history(&origin, 50);
-    let mut server = Server::create(&cluster.mount(0).join("postgres"), &cluster.scratch());
-    server.start();
-    server.program("pgbench").args(["-i", "-q"]).within(10 * MINUTE).ok();
+    let server = Server::for_pgbench(&cluster.mount(0).join("postgres"), &cluster.scratch());
     let scripts = SCRIPTS.map(|script| {
         let program = Program::script(script).dir(cluster.mount(0)).within(5 * MINUTE);
         program.env("ORIGIN", &origin).env("FSX", tool("fsx"))

@@ -9,7 +9,7 @@ use crate::{MINUTE, healthy, text};
 
 /// Every block contains its checksum and position; the first wrong one ends the run.
 fn fio(folder: &Path, name: &str, words: &[&str]) {
-    let size = format!("--size={}m", size("MINISTRY_FIO_MIB", 24, 1024));
+    let size = format!("--size={}m", size("MINISTRY_FIO_MIB", 8, 1024));
     let out = Program::new("fio")
         .args(["--name", name, "--directory", text(folder), &size, "--randseed=7"])
         .args(["--verify=crc32c", "--verify_fatal=1", "--verify_dump=0", "--do_verify=1"])

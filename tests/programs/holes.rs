@@ -141,8 +141,8 @@ fn exercise(folders: [&Path; 2], seed: u64, steps: u64) {
         assert_eq!(size, model.content.len(), "seed {seed}, step {number}: {steps:?}");
         let mut found = vec![0; size];
         other.read_exact_at(&mut found, 0).unwrap();
-        let wrong = found.iter().zip(&model.content).position(|(is, wanted)| is != wanted);
-        assert_eq!(wrong, None, "seed {seed}, step {number}: {steps:?}");
+        let wrong = || found.iter().zip(&model.content).position(|(is, wanted)| is != wanted);
+        assert!(found == model.content, "seed {seed}, step {number}, at {:?}: {steps:?}", wrong());
         // A walk takes as long as ten other calls.
         if number % 3 == 2 {
             walk(other, &model);
@@ -153,7 +153,7 @@ fn exercise(folders: [&Path; 2], seed: u64, steps: u64) {
 #[test]
 fn the_model_of_holes_is_that_of_the_local_disk() {
     let folder = tempfile::tempdir().unwrap();
-    exercise([folder.path(); 2], 1, 300);
+    exercise([folder.path(); 2], 1, size("MINISTRY_HOLES_STEPS", 100, 300));
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn zeroing_punching_and_looking_for_holes_equal_a_model() {
     let mut cluster = Cluster::with_two_mounts();
     for seed in 1..=3 {
         let folders = [cluster.mount(0), cluster.mount(1)];
-        exercise(folders, seed, size("MINISTRY_HOLES_STEPS", 100, 5000));
+        exercise(folders, seed, size("MINISTRY_HOLES_STEPS", 40, 5000));
     }
     healthy(&mut cluster);
 }

@@ -12,6 +12,7 @@ mod builds;
 mod failovers;
 mod fio;
 mod holes;
+mod migrations;
 mod postgres;
 mod postgres_client;
 mod postgres_server;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ministry_tests::sizes::size;
+use ministry_tests::sizes::{is_long, size};
 use ministry_tests::{Cluster, Program};
 
 use crate::postgres_server::Server;
@@ -20,7 +20,8 @@ const STRIDE: u64 = 1 << 32;
 fn postgres_serves_pgbench_and_keeps_every_acknowledged_commit_when_killed() {
     let mut cluster = Cluster::start();
     let (mut server, record) = founded(&cluster);
-    measured(&server);
+    let done = transfer(&server, size("MINISTRY_PGBENCH_SECONDS", 4, 600));
+    assert_eq!(balance(&server), done, "rows of history, against what pgbench was told");
     server.connect().unwrap().run("CREATE TABLE ledger (n bigint PRIMARY KEY, v text)").unwrap();
     let mut next = [1; WRITERS as usize];
     for round in 0..size("MINISTRY_ROUNDS", 1, 20) {
@@ -68,15 +69,14 @@ fn postgres_serves_pgbench_and_keeps_every_acknowledged_commit_when_killed() {
     healthy(&mut cluster);
 }
 
-/// Runs pgbench, and compares its number of transactions with the tables.
-fn measured(server: &Server) {
-    let result = pgbench(server, size("MINISTRY_PGBENCH_SECONDS", 4, 600)).ok();
+/// Runs pgbench, and returns its number of transactions.
+pub fn transfer(server: &Server, seconds: u64) -> u64 {
+    let result = pgbench(server, seconds).ok();
     let line = |word| result.lines().find(|line| line.starts_with(word)).unwrap_or_default();
     println!("pgbench: {}, {}", line("tps"), line("latency average"));
     assert!(result.contains("number of failed transactions: 0"), "{result}");
     let done = line("number of transactions actually processed").rsplit(' ').next();
-    let done: u64 = done.and_then(|word| word.parse().ok()).expect("pgbench counts");
-    assert_eq!(balance(server), done, "rows of history, against what pgbench was told");
+    done.and_then(|word| word.parse().ok()).expect("pgbench counts")
 }
 
 fn insert(number: u64, round: u64) -> String {
@@ -85,16 +85,19 @@ fn insert(number: u64, round: u64) -> String {
 
 /// Creates a server with the tables of pgbench, and the folder for records outside of the mount.
 fn founded(cluster: &Cluster) -> (Server, PathBuf) {
+    let (data, record) = (cluster.mount(0).join("postgres"), cluster.scratch().join("record"));
+    std::fs::create_dir(&record).unwrap();
+    let scale = size("MINISTRY_PGBENCH_SCALE", 1, 20).to_string();
+    if scale == "1" && !is_long() {
+        return (Server::for_pgbench(&data, &cluster.scratch()), record);
+    }
     let began = Instant::now();
-    let mut server = Server::create(&cluster.mount(0).join("postgres"), &cluster.scratch());
+    let mut server = Server::create(&data, &cluster.scratch());
     println!("initdb: {:.1} s", began.elapsed().as_secs_f64());
     server.start();
     let began = Instant::now();
-    let scale = size("MINISTRY_PGBENCH_SCALE", 1, 20).to_string();
     server.program("pgbench").args(["-i", "-q", "-s", &scale]).within(10 * MINUTE).ok();
     println!("pgbench -i -s {scale}: {:.1} s", began.elapsed().as_secs_f64());
-    let record = cluster.scratch().join("record");
-    std::fs::create_dir(&record).unwrap();
     (server, record)
 }
 
@@ -138,7 +141,7 @@ fn all_there(server: &Server, record: &Path) {
 }
 
 /// Checks that indexes match their tables, and that all pages are readable with valid checksums.
-fn whole(server: &mut Server) {
+pub fn whole(server: &mut Server) {
     server.connect().unwrap().run("CREATE EXTENSION IF NOT EXISTS amcheck").unwrap();
     let words = ["--heapallindexed", "--parent-check", "-j", "2", "postgres"];
     server.program("pg_amcheck").args(words).within(5 * MINUTE).ok();

@@ -56,6 +56,18 @@ impl Server {
         server
     }
 
+    /// Starts a server with the tables of pgbench. They are made on the local disk, which is faster.
+    pub fn for_pgbench(data: &Path, scratch: &Path) -> Server {
+        let mut server = Server::create(&scratch.join("postgres"), scratch);
+        server.start();
+        server.program("pgbench").args(["-i", "-q"]).ok();
+        server.stop();
+        Program::new("mv").arg(&server.data).arg(data).within(10 * MINUTE).ok();
+        server.data = data.to_owned();
+        server.start();
+        server
+    }
+
     /// Returns one of PostgreSQL's programs, set up to run as its user and to find the server.
     pub fn program(&self, name: &str) -> Program {
         Program::new(self.programs.join(name))

@@ -65,8 +65,8 @@ const BOUNDS: [(&str, &str); 9] = [
 /// machine the preparation alone can take longer. Some stressors count their operations only at the end.
 const FIRST_OPERATION: [u64; 4] = [5, 20, 60, 300];
 
-/// Stressors that need a minute or more run only in long runs.
-const SLOW: [&str; 1] = ["xattr"];
+/// Stressors that need 20 s or more for one operation run only in long runs.
+const SLOW: [&str; 5] = ["fpunch", "link", "readahead", "symlink", "xattr"];
 
 /// Runs a stressor for the requested time, and until it has done an operation. Returns its output if it
 /// failed.

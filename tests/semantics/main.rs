@@ -18,6 +18,7 @@ mod spread;
 use std::sync::Arc;
 
 use ministry_tests::Cluster;
+use ministry_tests::migrator::Migrator;
 
 #[test]
 fn every_sentence_holds_on_a_local_disk_but_for_the_listed_differences() {
@@ -35,10 +36,24 @@ fn every_sentence_holds_on_the_mounts() {
 }
 
 #[test]
+fn every_sentence_holds_in_a_directory_that_migrates() {
+    raw::signals_interrupt();
+    let mut cluster = Cluster::with_two_mounts();
+    let migrator = Migrator::start(&cluster, &["cases"], 64);
+    let [near, far] = [0, 1].map(|mount| cluster.mount(mount).join("cases"));
+    migrator.repeat(|| run::run_all(run::Place::Mount, &near, &far, None));
+    migrator.finish();
+    cluster.assert_all_run();
+}
+
+#[test]
 fn the_sentences_about_names_hold_across_ministries() {
     let mut cluster = Cluster::with_two_mounts();
     let spread = Arc::new(spread::Spread::over(&cluster));
-    run::run_all(run::Place::Mount, cluster.mount(0), cluster.mount(1), Some(&spread));
+    let migrator = Migrator::start(&cluster, &spread::HOMES, 64);
+    let (near, far) = (cluster.mount(0), cluster.mount(1));
+    migrator.repeat(|| run::run_all(run::Place::Mount, near, far, Some(&spread)));
+    migrator.finish();
     // Placing an object and removing it at the end take at most one transaction each.
     let (transactions, objects) = (cluster.transactions(), spread.made());
     println!("{transactions} transactions with {objects} objects");

@@ -26,6 +26,19 @@ const DIFFERENCES_INTRO: &str = "\
 These sentences do not hold on ext4. The tests fail if another sentence does not hold there, or if one of these does.
 ";
 
+const SPLITS: &str = "\
+The president [splits and merges](operations/balancing.md) the tree while programs use it. Inode numbers, file handles, open
+files, locks and listings under way stay valid. A program can notice a split in four ways:
+
+* Calls pause shortly while their inodes move.
+* A rename, link or removal that involves two ministries is slower.
+* Processes that wait for each other's locks on files of different ministries get no `EDEADLK` (`lock-11`). They wait.
+* A mount that dies loses the last of its [unsynced changes](durability.md) in each ministry. So a later change in one
+  ministry can survive an earlier change in another.
+
+`ministryctl ministry pin` exempts a ministry from automatic splits.
+";
+
 fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/semantics.md")
 }
@@ -64,6 +77,7 @@ fn rendered() -> String {
     for one in DIFFERENCES {
         let _ = writeln!(page, "| `{}` | {} | {} |", one.sentence, one.there, one.reason);
     }
+    let _ = write!(page, "\n## Splits and merges\n\n{SPLITS}");
     page
 }
 

@@ -11,7 +11,7 @@ use ministry_tests::sizes::is_long;
 /// Beginnings of the ids of the cases about names. They do not depend on what a new object
 /// inherits from its directory.
 const CASES: [&str; 6] = ["rename-", "link-", "unlink-", "rmdir-", "orphan-", "handle-"];
-const HOMES: [&str; 3] = ["one", "two", "three"];
+pub const HOMES: [&str; 3] = ["one", "two", "three"];
 
 /// Returns whether a case runs with spread objects. `link-8` has more transactions than all others together.
 pub fn has_case(id: &str) -> bool {

@@ -139,8 +139,8 @@ pub async fn rotate(shared: &Shared, client: &Client) {
     });
     let made = async {
         let new = NewObject::file(0o644);
-        let inode = client.create(&me(), InodeId::ROOT, name.as_bytes(), new).await?.inode;
-        // The root may be an own directory, whose changes can be lost.
+        let home = shared.with(|history| history.files.home);
+        let inode = client.create(&me(), home, name.as_bytes(), new).await?.inode;
         let handle = client.open(&me(), inode, OpenFlags::READ_WRITE).await?;
         client.fsync(&handle, false).await.map(|()| inode)
     };

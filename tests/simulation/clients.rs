@@ -24,6 +24,7 @@ use crate::locks;
 use crate::network::{Link, address};
 use crate::operator::Operator;
 use crate::oracle;
+use crate::removals;
 use crate::shelf::{self, Shelf};
 use crate::trace;
 use crate::transactions;
@@ -106,6 +107,13 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
             InodeId::ROOT
         }
     };
+    let set_dirsync = async |inode: InodeId| {
+        let set =
+            client.setxattr(&me(), inode, DIRSYNC_XATTR, Bytes::new(), XattrMode::Create).await;
+        if let Err(error) = set {
+            trace::breach(format_args!("{inode} gets no attribute: {error}"));
+        }
+    };
     for directory in Directory::ALL {
         let inode = make(InodeId::ROOT, directory.name(), NewObject::directory(0o755)).await;
         // Objects move between the other directories.
@@ -113,19 +121,18 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
             operator.create_ministry(inode, directory.name()).await;
             transactions::prepare(&shared, &client, inode).await;
         }
-        let set =
-            client.setxattr(&me(), inode, DIRSYNC_XATTR, Bytes::new(), XattrMode::Create).await;
-        if let Err(error) = set {
-            trace::breach(format_args!("{directory:?} gets no attribute: {error}"));
-        }
+        set_dirsync(inode).await;
         shared.with(|history| history.directories.insert(directory, inode));
     }
     let ring = shared.with(|history| history.directory(Directory::Ring));
     let token = make(ring, "token-0", NewObject::file(0o644)).await;
-    let register = make(InodeId::ROOT, "register", NewObject::file(0o644)).await;
-    let anchor = make(InodeId::ROOT, "anchor", NewObject::file(0o644)).await;
-    let locked = make(InodeId::ROOT, "locked", NewObject::file(0o644)).await;
+    let home = make(InodeId::ROOT, "files", NewObject::directory(0o755)).await;
+    set_dirsync(home).await;
+    let register = make(home, "register", NewObject::file(0o644)).await;
+    let anchor = make(home, "anchor", NewObject::file(0o644)).await;
+    let locked = make(home, "locked", NewObject::file(0o644)).await;
     shared.with(|history| {
+        history.files.home = home;
         history.locked = locked;
         history.token.0 = token;
         history.register.0 = register;
@@ -170,7 +177,10 @@ pub async fn work(
     let mut tasks = Vec::new();
     for workload in shared.with(|history| history.workloads.clone()) {
         let mut further = None;
-        if matches!(workload, Workload::Shelf | Workload::Trees | Workload::Transactions) {
+        if matches!(
+            workload,
+            Workload::Shelf | Workload::Trees | Workload::Transactions | Workload::Removals
+        ) {
             let (link, security) = (link.clone(), security.clone());
             further =
                 Some(connect_by(link, security, &mut rng, clock.clone(), Caching::Full).await);
@@ -237,6 +247,10 @@ fn start(
             let both = (client(), writer.clone());
             tasks.push(spawn(transactions::write(number, shared(), both, rng())));
             tasks.push(spawn(transactions::read(shared(), client(), rng())));
+        }
+        Workload::Removals => {
+            let both = (client(), writer.clone());
+            tasks.push(spawn(removals::work(number, shared(), both, rng())));
         }
         Workload::Locks => {
             let owners = 0..locks::OWNERS;
@@ -620,7 +634,9 @@ async fn inspect_all(shared: &Shared, client: &Client) -> Result<(), FsError> {
         _ if entry.kind == FileKind::Directory => {}
         _ => trace::breach(format_args!("{entry:?} has no attributes")),
     };
-    list_all(client, InodeId::ROOT).await?.iter().for_each(&mut count);
+    for directory in [InodeId::ROOT, shared.with(|history| history.files.home)] {
+        list_all(client, directory).await?.iter().for_each(&mut count);
+    }
     for directory in Directory::ALL {
         let inode = shared.with(|history| history.directory(directory));
         for entry in list_all(client, inode).await? {

@@ -43,14 +43,17 @@ const CHANGES_AT_ONCE: usize = 3;
 const BURST: Range<usize> = 6..24;
 /// Pause of a writer between its rounds, in milliseconds.
 const WRITER_PAUSE: Range<u64> = 200..700;
+/// A longer one, in which the write right ends, so that the file can migrate.
+const WRITER_REST: Range<u64> = 1_200..3_500;
 /// Pause of a reader between two reads, in milliseconds.
 const READER_PAUSE: Range<u64> = 100..300;
 
 /// Creates the files.
 pub async fn prepare(shared: &Shared, client: &Client, rng: &mut SmallRng) {
+    let home = shared.with(|history| history.files.home);
     for slot in 0..=COMMON {
         let name = format!("file-{slot}");
-        match create(shared, client, rng, slot, (InodeId::ROOT, &name)).await {
+        match create(shared, client, rng, slot, (home, &name)).await {
             Ok((file, _)) => shared.with(|history| history.slots.push(file)),
             Err(error) => trace::breach(format_args!("{name} cannot be made: {error}")),
         }
@@ -236,7 +239,8 @@ pub async fn write(slot: usize, shared: Shared, client: Client, mut rng: SmallRn
                 None => return,
             }
         }
-        sleep(Duration::from_millis(rng.random_range(WRITER_PAUSE))).await;
+        let pause = if rng.random_bool(0.15) { WRITER_REST } else { WRITER_PAUSE };
+        sleep(Duration::from_millis(rng.random_range(pause))).await;
     }
     client.close(handle).await;
 }
@@ -374,9 +378,10 @@ async fn replace(slot: usize, open: Open<'_>, rng: &mut SmallRng) -> Option<(usi
             Err(FsError::Damaged) if may_be_reported => name.push('+'),
             Err(error) => trace::breach(format_args!("{name} cannot be replaced: {error}")),
         }
+        let home = shared.with(|history| history.files.home);
         let parent = match rng.random_bool(0.5) {
-            true => new_directory(shared, client).await.unwrap_or(InodeId::ROOT),
-            false => InodeId::ROOT,
+            true => new_directory(shared, client).await.unwrap_or(home),
+            false => home,
         };
         match create(shared, client, rng, slot, (parent, &name)).await {
             Ok((new, handle)) => {

@@ -1,18 +1,18 @@
 //! Checks that the records of all ministries form one tree. It reads the states, because no client
-//! finds a loop or an inode that has lost its name.
+//! finds a loop or an inode that has lost its name. Also checks that migrations and removals have left nothing behind.
 
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::ops::ControlFlow;
 
 use ministry_namespace::{Covered, Namespace};
-use ministry_types::government::ClusterMap;
 use ministry_types::kv::KvRead;
-use ministry_types::{FileKind, InodeId};
+use ministry_types::routing::Routing;
+use ministry_types::{FileKind, InodeId, MinistryId};
 
-use crate::world::World;
+use crate::world::{World, node_count};
 
-/// What its owner has about an inode that is no orphan.
+/// What its owner has about an inode.
 #[derive(Debug)]
 struct Object {
     kind: FileKind,
@@ -21,8 +21,13 @@ struct Object {
     children: Vec<(InodeId, FileKind)>,
 }
 
-/// Returns the first defect. A transaction or a handover that is under way can look like one.
-pub fn check(world: &World, map: &ClusterMap) -> Result<(), Box<dyn Error>> {
+/// Returns the first defect. Work that is under way can look like one, and so does a removed file that is open.
+pub fn check(world: &World, map: &Routing) -> Result<(), Box<dyn Error>> {
+    for id in (1..=map.last_ministry.0).map(MinistryId).filter(|id| map.is_removed(*id)) {
+        if let Some(node) = (0..node_count()).find(|node| world.has_ministry(*node, id)) {
+            return Err(format!("node {node} still has the removed ministry {id}").into());
+        }
+    }
     let objects = read_all(world, map)?;
     let mut named_in = BTreeMap::from([(InodeId::ROOT, vec![InodeId::ROOT])]);
     let mut unvisited = vec![(InodeId::ROOT, FileKind::Directory)];
@@ -50,7 +55,7 @@ pub fn check(world: &World, map: &ClusterMap) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn read_all(world: &World, map: &ClusterMap) -> Result<BTreeMap<InodeId, Object>, Box<dyn Error>> {
+fn read_all(world: &World, map: &Routing) -> Result<BTreeMap<InodeId, Object>, Box<dyn Error>> {
     let mut objects = BTreeMap::new();
     for (id, ministry) in &map.ministries {
         let states = ministry.members.iter().filter_map(|node| world.state(world.number(*node)?));
@@ -58,16 +63,22 @@ fn read_all(world: &World, map: &ClusterMap) -> Result<BTreeMap<InodeId, Object>
         let state = &**newest.ok_or("no member is running")?;
         let rules = Namespace::new(id.0, *id);
         let ((from, to), mut inodes) = (rules.keyspace_range(), Vec::new());
+        let mut subjects = Vec::new();
         state.scan(&from, &to, &mut |key, _| {
-            if let Some(Covered::Inode(inode)) = rules.lease_of(key) {
-                inodes.push(inode);
+            match rules.lease_of(key) {
+                Some(Covered::Inode(inode)) => inodes.push(inode),
+                other => subjects.extend(other.map(Covered::inode)),
             }
             ControlFlow::Continue(())
         })?;
+        check_ministry(rules, state, &inodes, map)
+            .map_err(|defect| format!("ministry {id} {defect}"))?;
+        if let Some(inode) = subjects.iter().find(|inode| inodes.binary_search(inode).is_err()) {
+            return Err(format!("ministry {id} has records of {inode} without the inode").into());
+        }
         for inode in inodes {
-            let Some(of) = rules.attributes(state, inode)?.filter(|of| of.links > 0) else {
-                continue;
-            };
+            let of = rules.attributes(state, inode)?.filter(|of| of.links > 0);
+            let of = of.ok_or_else(|| format!("ministry {id} has not freed the orphan {inode}"))?;
             let (parents, children) = (rules.parents(state, inode)?, rules.children(state, inode)?);
             let object = Object { kind: of.kind, links: of.links as usize, parents, children };
             if objects.insert(inode, object).is_some() {
@@ -76,4 +87,31 @@ fn read_all(world: &World, map: &ClusterMap) -> Result<BTreeMap<InodeId, Object>
         }
     }
     Ok(objects)
+}
+
+/// Checks the records that a ministry has about all its inodes together.
+fn check_ministry(
+    rules: Namespace,
+    state: &dyn KvRead,
+    inodes: &[InodeId],
+    map: &Routing,
+) -> Result<(), Box<dyn Error>> {
+    if let Some(batch) = rules.frozen(state)? {
+        return Err(format!("has the frozen batch {batch:?}").into());
+    }
+    let (owned, assigned) = (rules.owned(state)?, map.ownership.numbers_of(rules.ministry()));
+    if owned != assigned {
+        let (more, less) = (owned.without(&assigned), assigned.without(&owned));
+        return Err(format!("differs from the map: it owns {more:?}, and lacks {less:?}").into());
+    }
+    if let Some(inode) = inodes.iter().find(|inode| !owned.contains(**inode)) {
+        return Err(format!("has inode {inode}, and does not own it").into());
+    }
+    if let Some(inode) = rules.detached(state, InodeId(0), 1)?.first() {
+        return Err(format!("has the detached directory {inode}").into());
+    }
+    match rules.objects(state)? {
+        count if count == inodes.len() as u64 => Ok(()),
+        count => Err(format!("has {} inodes, and counts {count}", inodes.len()).into()),
+    }
 }

@@ -1,4 +1,4 @@
-//! An operator gives a new directory to a new ministry during the faults, and creates names in it meanwhile.
+//! An operator gives a new directory to a new ministry with its own pool during the faults, and creates names in it meanwhile.
 //!
 //! The handover takes place if the directory is still empty, and is abandoned otherwise. In both cases, the directory
 //! must have every name whose creation was acknowledged.
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ministry_client::{Client, NewObject};
 use ministry_transport::Security;
+use ministry_types::pools::Replication;
 use ministry_types::{FsError, InodeId};
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -48,7 +49,12 @@ async fn hand_over(
         .create(&me(), InodeId::ROOT, NAME.as_bytes(), NewObject::directory(0o755))
         .await?
         .inode;
-    let is_ordered = operator.order_ministry(directory, NAME).await;
+    let mut is_ordered = false;
+    // It is refused while the ministry of the root is migrating.
+    while !is_ordered && !shared.is_stopping() {
+        sleep(Duration::from_millis(100)).await;
+        is_ordered = operator.order_ministry(directory, NAME, Some(Replication::default())).await;
+    }
     trace::note(format_args!("a ministry for {NAME} is ordered: {is_ordered}"));
     let (mut done, mut unknown) = (BTreeSet::new(), BTreeSet::new());
     for number in 0..NAMES {

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use ministry_types::routing::Routing;
 use ministry_types::{Attributes, FileKind, FsError, InodeId, NodeId};
 use parking_lot::Mutex;
 
@@ -100,6 +101,8 @@ pub struct Counts {
 pub struct History {
     /// What the clients do.
     pub workloads: Vec<Workload>,
+    /// The newest decisions that a node has adopted.
+    pub routing: Arc<Routing>,
     /// Inodes of the directories.
     pub directories: BTreeMap<Directory, InodeId>,
     /// All objects.
@@ -128,6 +131,8 @@ pub struct History {
     pub transactions: Transactions,
     /// The names that such changes have given to objects.
     pub episodes: Episodes,
+    /// Number of trees that were removed with one call, and checked.
+    pub removed_trees: u64,
     /// The files with data on the storage nodes.
     pub files: Files,
     /// The files to which all clients append.

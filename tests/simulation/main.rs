@@ -31,11 +31,14 @@ mod handovers;
 mod history;
 mod lock_holder;
 mod locks;
+mod migrations;
 mod network;
 mod operator;
 mod oracle;
+mod ownership;
 mod pages;
 mod phases;
+mod removals;
 mod replicas;
 mod run;
 mod scenarios;
@@ -91,16 +94,21 @@ const PAIRS: &str = "MINISTRY_SEED_PAIRS";
 /// Events that must occur in at least one of the runs.
 const WANTED: &[&str] = &[
     "answers from caches",
+    "answers from clerks",
     "appends checked",
+    "batches aborted",
+    "batches committed",
     "bit flip",
     "blackout",
     "blocks repaired",
     "changes in journals",
+    "clerks removed",
     "clock jump",
     "common directories moved",
     "crash of a master",
     "crash of the president",
     "cut-off of a client",
+    "directories handed over",
     "electors reduced",
     "existing objects given",
     "extents in lists",
@@ -110,8 +118,8 @@ const WANTED: &[&str] = &[
     "file pages lost",
     "file pages read",
     "file pages written",
-    "file syncs",
     "file syncs failed",
+    "file syncs",
     "file truncations",
     "files staged for storage",
     "files staged for the log",
@@ -122,6 +130,7 @@ const WANTED: &[&str] = &[
     "late writes during faults",
     "leads handed over",
     "leases checked at a change",
+    "leases checked at a freeze",
     "leases checked at a transaction",
     "leases compared",
     "leases evicted",
@@ -134,6 +143,13 @@ const WANTED: &[&str] = &[
     "lost quorum",
     "members of ministries replaced",
     "messages of clients a minute late",
+    "migrated homes",
+    "migrated items",
+    "migrated large files",
+    "migrated orphans",
+    "migrated registers",
+    "migrations cancelled",
+    "ministries removed",
     "names read during their change",
     "one-way cut-off",
     "placement groups moved",
@@ -148,6 +164,7 @@ const WANTED: &[&str] = &[
     "storage nodes brought up to date",
     "transactions aborted",
     "transactions committed",
+    "trees removed",
     "two successions",
     "wiped node",
     "writes with their sync",
@@ -459,6 +476,67 @@ fn a_transaction_with_a_late_phase_is_atomic() {
 #[test]
 fn concurrent_moves_across_ministries_form_no_loop() {
     play(Scenario::CrossedMoves);
+}
+
+#[test]
+fn a_migration_survives_crashes_after_each_phase() {
+    // A seed has one of the five victims for each phase.
+    play_seeds(Scenario::InterruptedMigrations, ministry_tests::sizes::size(SCENARIO_SEEDS, 1, 5));
+}
+
+#[test]
+fn scattered_trees_merge_into_one_ministry() {
+    play(Scenario::ManyMigrations);
+}
+
+#[test]
+fn a_change_that_is_repeated_after_a_migration_gets_its_first_reply() {
+    play(Scenario::LostReply);
+}
+
+#[test]
+fn a_directory_migrates_while_a_client_fills_it() {
+    play(Scenario::MigratingJournal);
+}
+
+#[test]
+fn an_open_file_survives_its_migration_and_removal() {
+    play(Scenario::MigratingOpenFile);
+}
+
+#[test]
+fn unlogged_writes_migrate_with_their_file() {
+    play(Scenario::MigratingWrites);
+}
+
+#[test]
+fn no_lease_outlasts_a_migration() {
+    play(Scenario::MigratingLeases);
+}
+
+#[test]
+fn a_target_with_an_old_map_keeps_its_batch() {
+    play(Scenario::LaggingTarget);
+}
+
+#[test]
+fn cached_data_is_not_used_under_the_lease_of_another_ministry() {
+    play(Scenario::CutOffCache);
+}
+
+#[test]
+fn the_president_splits_under_load_and_merges_after_it() {
+    play(Scenario::Balancing);
+}
+
+#[test]
+fn the_answers_of_clerks_are_never_stale() {
+    play(Scenario::Clerks);
+}
+
+#[test]
+fn clerks_come_go_and_pause_under_load() {
+    play(Scenario::ChangingClerks);
 }
 
 #[test]

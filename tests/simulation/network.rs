@@ -223,6 +223,17 @@ impl Network {
         self.with(|hub| hub.cut.remove(&(from, to)));
     }
 
+    /// Breaks the connections that one host has opened to another. What is in transit is lost.
+    pub fn reset(&self, from: HostId, to: HostId) {
+        self.with(|hub| {
+            let all = hub.connections.iter();
+            let between = all.filter(|(_, ends)| (ends[0].host, ends[1].host) == (from, to));
+            for id in Vec::from_iter(between.map(|(id, _)| *id)) {
+                hub.break_off(id);
+            }
+        });
+    }
+
     /// Looks for these bytes in all further messages of a host.
     pub fn look_for(&self, from: HostId, bytes: &'static [u8]) {
         self.with(|hub| hub.hosts[from].wanted = Some((bytes, false)));

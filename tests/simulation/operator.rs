@@ -4,12 +4,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use ministry_transport::{Dialer, Peers, Revocations, Security, Service, Target};
-use ministry_types::government::ClusterMap;
+use ministry_types::balance::BalanceOrder;
+use ministry_types::government::Event;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::migration::{Migration, MigrationOptions};
 use ministry_types::pools::{PoolId, Replication};
-use ministry_types::{InodeId, NodeId};
-use ministry_wire::admin::{AdminClient, AdminError};
+use ministry_types::{InodeId, LogIndex, MinistryId, NodeId};
+use ministry_wire::admin::{
+    AdminClient, AdminError, MigrationGoal, MigrationRequest, Status, WantedClerks,
+};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -122,13 +128,74 @@ impl Operator {
         false
     }
 
-    /// Returns the cluster map of the president. Other nodes may be far behind.
-    async fn map(&self) -> Option<ClusterMap> {
+    /// As [`Operator::order`], but does not wait for nodes that are down. A later president may accept a copy.
+    async fn order_at_once<T, F>(&self, request: impl Fn(AdminClient, Context) -> F) -> Option<T>
+    where
+        F: Future<Output = Result<Result<T, AdminError>, RpcError>>,
+    {
+        let mut replies =
+            FuturesUnordered::from_iter((0..node_count()).map(|node| self.ask(node, &request)));
+        while let Some(reply) = replies.next().await {
+            if let Some(reply) =
+                reply.filter(|reply| !matches!(reply, Err(AdminError::NotPresident { .. })))
+            {
+                return reply
+                    .inspect_err(|error| trace::note(format_args!("refused: {error}")))
+                    .ok();
+            }
+        }
+        None
+    }
+
+    /// Orders a migration with batches of this size. `None`: it was refused, or that is unknown.
+    pub async fn begin_migration(&self, goal: MigrationGoal, inodes: u32) -> Option<Migration> {
+        trace::note(format_args!("orders {goal:?} in batches of {inodes}"));
+        let options = MigrationOptions { batch_inodes: Some(inodes), ..Default::default() };
+        let request = &MigrationRequest { goal, path: format!("/{}", trace::tick()), options };
+        self.order_at_once(|admin, context| async move {
+            admin.begin_migration(context, request.clone()).await
+        })
+        .await
+    }
+
+    /// Ends the migration of a ministry.
+    pub async fn cancel_migration(&self, ministry: MinistryId) {
+        let request = |admin: AdminClient, context| async move {
+            admin.cancel_migration(context, ministry).await
+        };
+        if self.order_at_once(request).await.is_some() {
+            trace::note(format_args!("a migration is cancelled in ministry {ministry}"));
+        }
+    }
+
+    /// Sets the added clerks of a ministry. Returns whether that is certain.
+    pub async fn set_clerks(&self, ministry: MinistryId, clerks: WantedClerks) -> bool {
+        let clerks = &clerks;
+        let request = |admin: AdminClient, context| async move {
+            admin.set_clerks(context, ministry, clerks.clone()).await
+        };
+        self.order_at_once(request).await.is_some()
+    }
+
+    /// Changes a setting of the balancer. Returns whether that is certain.
+    pub async fn set_balance(&self, order: &BalanceOrder) -> bool {
+        self.order(|admin, context| async move { admin.set_balance(context, order.clone()).await })
+            .await
+    }
+
+    /// Returns the first events that a node has from this index on.
+    pub async fn events(&self, node: usize, from: LogIndex) -> Option<Vec<Event>> {
+        self.ask(node, |admin, context| async move { admin.events(context, from, 1_000).await })
+            .await
+    }
+
+    /// Returns the status of the president. Other nodes may be far behind.
+    async fn status(&self) -> Option<Status> {
         for node in 0..node_count() {
             let status =
                 self.ask(node, |admin, context| async move { admin.status(context).await }).await;
             if let Some(status) = status.filter(|status| status.president == Some(status.node)) {
-                return Some(status.map);
+                return Some(status);
             }
         }
         None
@@ -156,7 +223,7 @@ impl Operator {
             self.drain(node, true).await;
             self.order(|admin, context| async move { admin.remove_node(context, node).await })
                 .await;
-            if self.map().await.is_some_and(|map| !map.nodes.contains_key(&node)) {
+            if self.status().await.is_some_and(|status| !status.map.nodes.contains_key(&node)) {
                 return trace::note(format_args!("{} is removed", node.short()));
             }
             sleep(5 * AGAIN).await;
@@ -174,20 +241,26 @@ impl Operator {
     }
 
     /// Orders a ministry for an empty directory in the root. Returns whether that is certain.
-    pub async fn order_ministry(&self, directory: InodeId, name: &str) -> bool {
+    pub async fn order_ministry(
+        &self,
+        directory: InodeId,
+        name: &str,
+        replication: Option<Replication>,
+    ) -> bool {
         let request = |admin: AdminClient, context| async move {
-            admin.create_ministry(context, directory, format!("/{name}"), None).await
+            admin.create_ministry(context, directory, format!("/{name}"), replication).await
         };
         self.order(request).await
     }
 
     /// As [`Operator::order_ministry`], in a cluster without faults. Waits until the ministry owns the directory.
     pub async fn create_ministry(&self, directory: InodeId, name: &str) {
-        if !self.order_ministry(directory, name).await {
+        if !self.order_ministry(directory, name, None).await {
             return trace::breach(format_args!("{name} gets no ministry"));
         }
         loop {
-            let owners = self.map().await.map(|map| map.ownership);
+            let status = self.status().await.filter(|status| status.migrations.is_empty());
+            let owners = status.map(|status| status.map.ownership);
             if owners.is_some_and(|owners| owners.owner(directory) != owners.owner(InodeId::ROOT)) {
                 return;
             }

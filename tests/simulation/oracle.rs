@@ -7,6 +7,7 @@
 //!
 //! * When a change is first applied anywhere, no client can answer about its objects from a cache ([`check_change`]).
 //! * No client caches an inode or has it in its journal, from its lock by a transaction up to the commit or finish ([`check_locked`]).
+//! * No client has any lease on an inode of a frozen batch ([`check_frozen`]).
 //! * No client caches bytes that another client may write.
 //! * No client has any lease on an object that another client changes in its journal.
 //! * If a client may write bytes later, no other client may write them or cache the attributes of the file.
@@ -44,6 +45,8 @@ pub struct OracleCounts {
     pub changes: u64,
     /// Inodes with a transaction lock.
     pub locked: u64,
+    /// Frozen inodes.
+    pub frozen: u64,
     /// Pairs of leases on one object, of which one allows changes.
     pub pairs: u64,
 }
@@ -94,6 +97,21 @@ pub fn check_locked(inode: InodeId) {
             if lease.has_records || lease.is_own {
                 trace::breach(format_args!(
                     "{host} has a stale lease on the locked inode {inode}: {lease:?}"
+                ));
+            }
+        }
+    });
+}
+
+/// Checks an inode that no ministry serves, because it is migrating.
+pub fn check_frozen(inode: InodeId) {
+    ORACLE.with_borrow_mut(|oracle| {
+        oracle.counts.frozen += 1;
+        for (host, held) in &oracle.clients {
+            let lease = held.on(inode);
+            if lease != HeldLease::default() {
+                trace::breach(format_args!(
+                    "{host} has a lease on the frozen inode {inode}: {lease:?}"
                 ));
             }
         }

@@ -133,9 +133,9 @@ impl File {
         self.pages[pages].iter().all(|page| !page.is_changing)
     }
 
-    /// Returns whether its writer may have its directory for itself. Others take the root back all the time.
-    fn may_be_own(&self) -> bool {
-        self.parent != InodeId::ROOT || self.pages.iter().all(|page| page.synced == 0)
+    /// Returns whether its writer may have its directory for itself. Nobody gets [`Files::home`].
+    fn may_be_own(&self, home: InodeId) -> bool {
+        self.parent != home || self.pages.iter().all(|page| page.synced == 0)
     }
 
     /// Returns the maximum number of pages.
@@ -188,6 +188,8 @@ pub struct PageCounts {
 /// The history of all files.
 #[derive(Debug, Default)]
 pub struct Files {
+    /// The directory of most files. As in the root, each change of a name waits for the log. But it can migrate.
+    pub home: InodeId,
     /// All files, including removed ones.
     pub all: Vec<File>,
     /// Deliberate bug: the writers claim syncs that they never request.
@@ -374,7 +376,7 @@ impl Files {
             }
             // Changes in an own directory are lost with the session, possibly with the creation of the file.
             Err(FsError::Damaged | FsError::NotFound | FsError::Stale)
-                if self.was_stopped(file) && self.all[file].may_be_own() =>
+                if self.was_stopped(file) && self.all[file].may_be_own(self.home) =>
             {
                 return false;
             }
@@ -391,7 +393,7 @@ impl Files {
             self.all[file].pages[page].acknowledged = Some(known);
             self.learn(file, page, known);
             // In its own directory, a client logs a truncation later.
-            if content == Content::Cut && self.all[file].parent == InodeId::ROOT {
+            if content == Content::Cut && self.all[file].parent == self.home {
                 let page = &mut self.all[file].pages[page];
                 (page.synced, page.synced_at) = (number, None);
             }

@@ -5,8 +5,8 @@
 //! changed committed entry, diverging replicas, a decreasing epoch, and two leaders in one epoch,
 //! at the entry where this happens.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -14,9 +14,10 @@ use std::sync::Arc;
 use ministry_namespace::{Covered, Namespace};
 use ministry_raft::Applied;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead, MemoryKv, Step, Visit};
-use ministry_types::{Attributes, Epoch, LogPosition, MinistryId, NodeId};
+use ministry_types::{Attributes, Epoch, InodeId, LogPosition, MinistryId, NodeId};
 use parking_lot::Mutex;
 
+use crate::ownership::Ownership;
 use crate::phases::Phases;
 use crate::{oracle, trace};
 
@@ -33,6 +34,9 @@ struct Shown {
     /// By group: the index of the newest entry that any member has applied.
     newest: BTreeMap<u64, u64>,
     phases: Phases,
+    ownership: Ownership,
+    /// The hosts that have left a group, and so may delete its state.
+    left: BTreeSet<(String, u64)>,
 }
 
 /// State observed on all members. Clones share it.
@@ -59,11 +63,22 @@ impl Replicas {
         look(&self.shown.lock().phases)
     }
 
+    /// Uses the ownership oracle.
+    pub fn ownership<T>(&self, work: impl FnOnce(&mut Ownership) -> T) -> T {
+        work(&mut self.shown.lock().ownership)
+    }
+
+    /// Records that a host has left a group.
+    pub fn record_departure(&self, host: &str, group: u64) {
+        self.shown.lock().left.insert((host.to_owned(), group));
+    }
+
     /// Must come before [`Replicas::show`], after which the position is no longer new.
     fn show_phases(&self, group: u64, position: LogPosition, state: &dyn KvRead) {
         let mut shown = self.shown.lock();
         if group != 0 && shown.newest.get(&group) < Some(&position.index.0) {
             shown.phases.advance(MinistryId(group), state).expect("a map in memory can be read");
+            shown.ownership.advance(MinistryId(group), state).expect("a map in memory can be read");
         }
     }
 
@@ -135,7 +150,8 @@ fn stray_key(group: u64) -> Vec<u8> {
 }
 
 fn hash_of(key: &[u8], value: &[u8]) -> u64 {
-    if key.get(8..) == Some(&[STRAY]) {
+    // A key without a tag marks a replica that its node has deleted.
+    if matches!(key.get(8..), Some([] | [STRAY])) {
         return 0;
     }
     let mut hasher = DefaultHasher::new();
@@ -179,6 +195,11 @@ impl WatchedKv {
         Some((group.position?, group.state))
     }
 
+    /// Returns whether it has any record of a group.
+    pub fn has_records(&self, group: u64) -> bool {
+        self.groups.lock().get(&group).is_some_and(|group| group.state != 0)
+    }
+
     /// Damages the state of a group, durably.
     pub fn damage(&self, group: u64) {
         trace::note(format_args!("group {group}: the state of {} is damaged", self.host));
@@ -197,8 +218,10 @@ impl WatchedKv {
             Step::Delete(key) => (key, None),
             Step::DeleteRange(from, to) => {
                 let id = group_of(from);
-                if (from..to).contains(&&stray_key(id)) && self.is_damaged(id) {
-                    // The copy that replaces a damaged state may be older.
+                let has_left =
+                    || self.replicas.shown.lock().left.contains(&(self.host.clone(), id));
+                if (from..to).contains(&&stray_key(id)) && (self.is_damaged(id) || has_left()) {
+                    // The copy that replaces such a state may be older.
                     let mut groups = self.groups.lock();
                     let group = groups.entry(id).or_default();
                     (group.position, group.reign) = (None, None);
@@ -222,24 +245,17 @@ impl WatchedKv {
     }
 
     /// Returns the objects that a batch changes, as they are before it, if no member has applied its entries yet.
-    fn newly_changed(&self, batch: &Batch) -> Vec<(Namespace, Attributes)> {
-        let keys = batch.steps.iter().filter_map(|step| match step {
-            Step::Put(key, _) => Some((group_of(key), key)),
-            Step::Delete(_) | Step::DeleteRange(..) => None,
-        });
+    fn newly_changed(&self, written: &[(Namespace, InodeId)]) -> Vec<(Namespace, Attributes)> {
         let is_ahead = |group: u64| {
             let index = self.state(group).map(|(position, _)| position.index.0);
-            group != 0
-                && index.is_some()
-                && index == self.replicas.shown.lock().newest.get(&group).copied()
+            index.is_some() && index == self.replicas.shown.lock().newest.get(&group).copied()
         };
-        let object = |(group, key): (u64, &Vec<u8>)| {
-            let rules = Namespace::new(group, MinistryId(group));
-            let Covered::Inode(inode) = rules.lease_of(key)? else { return None };
-            let found = rules.attributes(&self.inner, inode).ok()??;
-            Some((rules, found))
-        };
-        keys.filter(|(group, _)| is_ahead(*group)).filter_map(object).collect()
+        let ahead = written.iter().filter(|(rules, _)| is_ahead(rules.ministry().0));
+        ahead
+            .filter_map(|(rules, inode)| {
+                Some((*rules, rules.attributes(&self.inner, *inode).ok()??))
+            })
+            .collect()
     }
 
     /// Compares the state of a group after it has advanced.
@@ -276,6 +292,15 @@ impl WatchedKv {
     }
 }
 
+/// Returns the inode whose record a step writes.
+fn written_inode(step: &Step) -> Option<(Namespace, InodeId)> {
+    let Step::Put(key, _) = step else { return None };
+    let group = Some(group_of(key)).filter(|group| *group != 0)?;
+    let rules = Namespace::new(group, MinistryId(group));
+    let Covered::Inode(inode) = rules.lease_of(key)? else { return None };
+    Some((rules, inode))
+}
+
 /// The deliberate bug: changes the last byte of some dentries.
 fn drift(step: Step) -> Step {
     const DENTRY: u8 = 0x12;
@@ -304,7 +329,8 @@ impl KvRead for WatchedKv {
 
 impl Kv for WatchedKv {
     fn write(&self, batch: Batch) -> Result<(), KvError> {
-        let (changed, mut moved) = (self.newly_changed(&batch), None);
+        let written = Vec::from_iter(batch.steps.iter().filter_map(written_inode));
+        let (changed, mut moved) = (self.newly_changed(&written), None);
         for step in batch.steps {
             if let Step::Put(key, _) = &step
                 && *key == applied_key(group_of(key))
@@ -312,6 +338,11 @@ impl Kv for WatchedKv {
                 moved = Some(group_of(key));
             }
             self.change(if self.drifts { drift(step) } else { step })?;
+        }
+        for (rules, inode) in written {
+            if let Some(found) = rules.attributes(&self.inner, inode)? {
+                self.replicas.ownership(|ownership| ownership.check_number(&found));
+            }
         }
         if let Some(group) = moved {
             self.has_moved(group);

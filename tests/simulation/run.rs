@@ -11,7 +11,9 @@ use ministry_transport::{Security, Subject};
 use ministry_types::government::ClusterMap;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::placement::mix;
-use ministry_types::{ClientId, Epoch, Incarnation, MinistryId, NodeId, PgId};
+use ministry_types::pools::PoolId;
+use ministry_types::routing::Routing;
+use ministry_types::{ClientId, Epoch, Incarnation, InodeId, MinistryId, NodeId, PgId};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -22,6 +24,7 @@ use crate::files::compare_replicas;
 use crate::fsck;
 use crate::handovers;
 use crate::history::{History, Shared};
+use crate::migrations;
 use crate::network::{HostId, Link};
 use crate::operator;
 use crate::oracle;
@@ -57,6 +60,8 @@ const STRAGGLERS_MAX: usize = 5;
 const LOGGED: &[(&str, &str)] = &[
     ("snapshots installed", "ministry_raft::state_machine_adapter: installing"),
     ("blocks repaired", "repaired a damaged block"),
+    ("migrations cancelled", "a migration is cancelled"),
+    ("clerks removed", "an added clerk leaves"),
     ("electors reduced", "'recovery.electors' is"),
     ("groups resumed", "goes on with an outdated member"),
     ("leads handed over", "handed over to the appointed minister"),
@@ -96,10 +101,11 @@ pub struct Run {
     /// When each member last left the in-sync set of a group.
     departures: BTreeMap<(PgId, NodeId), u64>,
     accessions: u64,
-    counters: Counters,
+    /// The counters of the product.
+    pub counters: Counters,
     comparisons: oracle::Comparisons,
     /// The newest cluster map that a node has adopted.
-    map: Arc<ClusterMap>,
+    map: Arc<Routing>,
     /// When that was.
     map_since: u64,
 }
@@ -136,7 +142,7 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
         map_since: 0,
     };
     let ended = match scenario {
-        Some(scenario) => scenario.play(&mut run),
+        Some(scenario) => scenario.play(&mut run, seed),
         None => run.all(seed, left_out),
     };
     if !ended && !trace::is_broken() {
@@ -154,11 +160,20 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
     Report { breaches, coverage, trace }
 }
 
+/// Returns the nodes that have the state of a ministry, or are getting it.
+fn nodes_of(routing: &Routing, ministry: MinistryId) -> BTreeSet<NodeId> {
+    let entry = routing.ministries.get(&ministry).into_iter();
+    let members = entry.flat_map(|entry| entry.members.iter().chain(&entry.joining));
+    members.chain(routing.learners.get(&ministry).into_iter().flatten()).copied().collect()
+}
+
 impl Run {
     /// Starts all nodes and waits until the root ministry is served.
     pub fn come_up(&mut self) -> bool {
         for node in 0..node_count() {
-            self.world.start_node(node);
+            if !self.world.is_up(node) {
+                self.world.start_node(node);
+            }
         }
         self.until("the cluster comes up", COMES_UP, |run| run.is_served())
     }
@@ -191,21 +206,41 @@ impl Run {
         &self.map
     }
 
+    /// Returns the decisions that belong to that map.
+    pub fn routing(&self) -> &Routing {
+        &self.map
+    }
+
+    /// Starts an operator who works until the clients are stopped.
+    fn start_operator<F>(
+        &mut self,
+        name: &str,
+        program: impl FnOnce(Shared, Link, Arc<Security>, SmallRng) -> F,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let shared = self.shared.clone();
+        shared.works(true);
+        self.world
+            .start_guest(name, Subject::Operator, |link, who, rng| program(shared, link, who, rng));
+    }
+
     /// Runs all phases. Returns `false` if one did not complete.
     fn all(&mut self, seed: u64, left_out: u64) -> bool {
         let Some(hosts) = self.begin_work() else { return false };
         let nodes: Vec<NodeId> = (0..node_count()).map(|number| self.world.id(number)).collect();
-        let shared = self.shared.clone();
-        shared.works(true);
-        self.world.start_guest("operator", Subject::Operator, |link, who, rng| {
+        self.start_operator("operator", |shared, link, who, rng| {
             operator::work(nodes, shared, link, who, rng)
         });
-        if seed.is_multiple_of(2) {
-            let shared = self.shared.clone();
-            shared.works(true);
-            self.world.start_guest("founder", Subject::Operator, |link, who, rng| {
-                handovers::work(shared, link, who, rng)
-            });
+        // Few seeds, because a second pool doubles the placement groups.
+        if seed.is_multiple_of(4) {
+            self.start_operator("founder", handovers::work);
+        }
+        if !seed.is_multiple_of(8) {
+            self.start_operator("migrator", migrations::work);
+        }
+        if seed.is_multiple_of(3) {
+            self.start_operator("clerks", migrations::change_clerks);
         }
         let now = self.world.tick();
         self.faults = Some(Faults::plan(
@@ -254,6 +289,7 @@ impl Run {
         self.shared.stop();
         (self.faults.is_none() || self.deliver_late_write())
             && self.until("the clients end", ENDS, |run| run.shared.working() == 0)
+            && self.until("the migrations end", ENDS, |run| run.map.migrations.is_empty())
             && self.until("the members agree", HEALS, Run::members_agree)
     }
 
@@ -312,7 +348,7 @@ impl Run {
         agree && self.check_tree()
     }
 
-    /// Waits until all transactions and handovers have ended. The names must then form one tree.
+    /// Waits until all transactions, handovers, batches and removals have ended. The names must then form one tree.
     pub fn check_tree(&mut self) -> bool {
         let have_ended = |run: &Run| run.world.replicas.phases(Phases::have_ended);
         let deadline = self.world.tick() + HEALS;
@@ -401,6 +437,7 @@ impl Run {
     /// Checks the invariants that must always hold.
     fn look(&mut self) {
         self.world.look();
+        self.world.replicas.ownership(|ownership| ownership.check_leases());
         for number in 0..node_count() {
             let id = self.world.id(number);
             let status = self.world.status(number);
@@ -428,7 +465,10 @@ impl Run {
     /// Looks for placement groups that have lost all nodes that were in sync. That must not happen
     /// while one of these processes is running.
     fn look_at_groups(&mut self) {
-        let Some(map) = self.world.newest_map().filter(|map| map.version > self.map.version) else {
+        let maps = (0..node_count()).filter_map(|node| self.world.routing(node));
+        let Some(map) =
+            maps.max_by_key(|map| map.version).filter(|map| map.version > self.map.version)
+        else {
             return;
         };
         for (number, (old, new)) in self.map.pgs.groups.iter().zip(&map.pgs.groups).enumerate() {
@@ -457,7 +497,22 @@ impl Run {
                 trace::breach(format_args!("a sound state is said to differ: {diverged:?}"));
             }
         }
+        self.follow_ministries(&map);
         (self.map, self.map_since) = (map, self.world.tick());
+    }
+
+    /// Tells the oracles and the operators how the ministries have changed.
+    fn follow_ministries(&self, new: &Arc<Routing>) {
+        for id in self.map.ministries.keys() {
+            for node in nodes_of(&self.map, *id).difference(&nodes_of(new, *id)) {
+                self.world.record_departure(*node, *id);
+                if self.map.learners.get(id).is_some_and(|clerks| clerks.contains(node)) {
+                    trace::note(format_args!("an added clerk leaves ministry {id}"));
+                }
+            }
+        }
+        self.world.replicas.ownership(|ownership| ownership.follow(new));
+        self.shared.with(|history| history.routing = Arc::clone(new));
     }
 
     /// Checks a group that goes on with a member that was not in sync.
@@ -537,11 +592,46 @@ impl Run {
         };
         agree(0, (0..node_count()).collect())
             && self.map.ministries.iter().all(|(id, ministry)| {
+                let clerks = self.map.learners.get(id).into_iter().flatten();
                 agree(
                     id.0,
-                    ministry.members.iter().filter_map(|id| self.world.number(*id)).collect(),
+                    ministry
+                        .members
+                        .iter()
+                        .chain(clerks)
+                        .filter_map(|id| self.world.number(*id))
+                        .collect(),
                 )
             })
+    }
+
+    fn coverage_of_migrations(&self) -> Vec<(&'static str, u64)> {
+        const BATCHES: &str = "ministry_president_batches_total";
+        let all = self.world.replicas.ownership(|ownership| ownership.migrated.clone());
+        let migrated = |inodes: fn(&mut History) -> Vec<InodeId>| {
+            let inodes = self.shared.with(inodes);
+            all.iter().filter(|of| inodes.contains(&of.inode)).count() as u64
+        };
+        let ministries = &self.map.ministries;
+        let pools = ministries.values().filter(|entry| entry.pool != PoolId::ROOT);
+        vec![
+            ("batches committed", self.counters.sum(BATCHES, "committed")),
+            ("batches aborted", self.counters.sum(BATCHES, "aborted")),
+            ("migrated inodes", all.len() as u64),
+            ("migrated orphans", all.iter().filter(|of| of.links == 0).count() as u64),
+            ("migrated items", migrated(|of| of.items.iter().filter_map(|at| at.inode).collect())),
+            (
+                "migrated large files",
+                migrated(|of| of.files.all.iter().map(|at| at.inode).collect()),
+            ),
+            ("migrated registers", migrated(|of| vec![of.register.0])),
+            ("migrated homes", migrated(|of| of.transactions.homes.clone())),
+            ("ministries removed", self.map.last_ministry.0 - ministries.len() as u64),
+            ("directories handed over", pools.count() as u64),
+            ("leases checked at a freeze", oracle::counts().frozen),
+            ("answers from clerks", self.counters.sum("ministry_clerk_queries_total", "answered")),
+            ("trees removed", self.shared.with(|history| history.removed_trees)),
+        ]
     }
 
     fn coverage(&self) -> BTreeMap<String, u64> {
@@ -624,8 +714,10 @@ impl Run {
             ),
             ("milliseconds", self.world.tick()),
         ]
+        .into_iter()
+        .chain(self.coverage_of_migrations())
         .map(|(name, count)| (name.to_owned(), count))
-        .into();
+        .collect();
         if let Some(faults) = &self.faults {
             for missed in &faults.missed {
                 *coverage.entry(format!("missed: {missed}")).or_default() += 1;

@@ -1,7 +1,12 @@
 //! Runs with fixed faults.
 
+mod balancing;
+mod clerks;
 mod interrupted_append;
+mod interrupted_migrations;
 mod late_writes;
+mod many_migrations;
+mod migrations;
 mod new_minister;
 mod pauses;
 mod programs;
@@ -69,10 +74,34 @@ pub enum Scenario {
     SlowTransactions,
     /// Two directories of different ministries are moved into each other at the same time.
     CrossedMoves,
+    /// The ministers, the president, a client and all nodes are killed after each phase of a split and of a merge.
+    InterruptedMigrations,
+    /// Random migrations scatter a tree. Then all ministries are merged.
+    ManyMigrations,
+    /// The reply to a change is lost. Its directory migrates before the client repeats it.
+    LostReply,
+    /// A directory migrates while a client fills it with numbers of its reservation.
+    MigratingJournal,
+    /// A file migrates and is removed. A paused client has it open.
+    MigratingOpenFile,
+    /// A file migrates while it has unlogged writes.
+    MigratingWrites,
+    /// A file migrates while a client asks for a lease after each recall.
+    MigratingLeases,
+    /// The target of a migration gets a batch that its map does not have yet.
+    LaggingTarget,
+    /// A client that caches a file is cut from its ministry. The file migrates, and is overwritten.
+    CutOffCache,
+    /// A modelled load comes and goes. The president fails after its first split.
+    Balancing,
+    /// Clerks are asked for what only the minister or another client knows.
+    Clerks,
+    /// Clerks are added, dismissed, promoted, and paused under load.
+    ChangingClerks,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 18] = [
+    const ALL: [Scenario; 30] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -91,6 +120,18 @@ impl Scenario {
         Scenario::InterruptedTransactions,
         Scenario::SlowTransactions,
         Scenario::CrossedMoves,
+        Scenario::InterruptedMigrations,
+        Scenario::ManyMigrations,
+        Scenario::LostReply,
+        Scenario::MigratingJournal,
+        Scenario::MigratingOpenFile,
+        Scenario::MigratingWrites,
+        Scenario::MigratingLeases,
+        Scenario::LaggingTarget,
+        Scenario::CutOffCache,
+        Scenario::Balancing,
+        Scenario::Clerks,
+        Scenario::ChangingClerks,
     ];
 
     /// Returns its name for the environment variable.
@@ -114,6 +155,18 @@ impl Scenario {
             Scenario::InterruptedTransactions => "interrupted-transactions",
             Scenario::SlowTransactions => "slow-transactions",
             Scenario::CrossedMoves => "crossed-moves",
+            Scenario::InterruptedMigrations => "interrupted-migrations",
+            Scenario::ManyMigrations => "many-migrations",
+            Scenario::LostReply => "lost-reply",
+            Scenario::MigratingJournal => "migrating-journal",
+            Scenario::MigratingOpenFile => "migrating-open-file",
+            Scenario::MigratingWrites => "migrating-writes",
+            Scenario::MigratingLeases => "migrating-leases",
+            Scenario::LaggingTarget => "lagging-target",
+            Scenario::CutOffCache => "cut-off-cache",
+            Scenario::Balancing => "balancing",
+            Scenario::Clerks => "clerks",
+            Scenario::ChangingClerks => "changing-clerks",
         }
     }
 
@@ -123,7 +176,7 @@ impl Scenario {
     }
 
     /// Runs the scenario. Returns `false` if a phase did not complete.
-    pub fn play(self, run: &mut Run) -> bool {
+    pub fn play(self, run: &mut Run, seed: u64) -> bool {
         match self {
             Scenario::LostQuorum => lost_quorum(run),
             Scenario::SlowOrders => slow_orders(run),
@@ -143,6 +196,18 @@ impl Scenario {
             Scenario::InterruptedTransactions => transactions::crashes(run),
             Scenario::SlowTransactions => transactions::delays(run),
             Scenario::CrossedMoves => transactions::loops(run),
+            Scenario::InterruptedMigrations => interrupted_migrations::play(run, seed),
+            Scenario::ManyMigrations => many_migrations::play(run, seed),
+            Scenario::LostReply => migrations::lost_reply(run),
+            Scenario::MigratingJournal => migrations::journal(run),
+            Scenario::MigratingOpenFile => migrations::open_file(run),
+            Scenario::MigratingWrites => migrations::unlogged_writes(run),
+            Scenario::MigratingLeases => migrations::leases(run),
+            Scenario::LaggingTarget => migrations::lagging_target(run),
+            Scenario::CutOffCache => migrations::cached_data(run),
+            Scenario::Balancing => balancing::play(run),
+            Scenario::Clerks => clerks::play(run),
+            Scenario::ChangingClerks => clerks::changes(run),
         }
     }
 }

@@ -87,8 +87,9 @@ pub fn breaches() -> Vec<String> {
 /// Returns whether a line from this tick on contains the text.
 pub fn has_since(tick: u64, text: &str) -> bool {
     let tick_of = |line: &String| line.split_whitespace().next()?.parse::<u64>().ok();
-    let last = with(|trace| trace.lines.iter().rfind(|line| line.contains(text)).and_then(tick_of));
-    last.flatten().is_some_and(|at| at >= tick)
+    let is_recent = |line: &&String| tick_of(line) >= Some(tick);
+    with(|trace| trace.lines.iter().rev().take_while(is_recent).any(|line| line.contains(text)))
+        .unwrap_or_default()
 }
 
 /// Returns whether an invariant was violated.

@@ -48,7 +48,8 @@ pub struct Transactions {
 
 /// Creates the directories of the workload in the ministry of `parent`, and moves them to the root.
 pub async fn prepare(shared: &Shared, client: &Client, parent: InodeId) {
-    if !shared.with(|history| history.workloads.contains(&Workload::Transactions)) {
+    let needs_homes = |of: &Workload| matches!(of, Workload::Transactions | Workload::Removals);
+    if !shared.with(|history| history.workloads.iter().any(needs_homes)) {
         return;
     }
     let name = format!("home-{parent}").into_bytes();
@@ -89,17 +90,37 @@ pub async fn write(
     let episodes = async {
         while !writer.shared.is_stopping() {
             sleep(Duration::from_millis(rng.random_range(PAUSE))).await;
-            writer.check_error(trace::tick(), writer.run_episode(&mut rng).await);
+            check_error(&writer.shared, number, trace::tick(), writer.run_episode(&mut rng).await);
         }
     };
     let moves = async {
         while !writer.shared.is_stopping() {
-            writer.check_error(trace::tick(), writer.move_common(&mut other_rng).await);
+            check_error(
+                &writer.shared,
+                number,
+                trace::tick(),
+                writer.move_common(&mut other_rng).await,
+            );
             sleep(Duration::from_millis(MOVE_INTERVAL - trace::tick() % MOVE_INTERVAL)).await;
         }
     };
     tokio::join!(episodes, moves);
     writer.client.shutdown().await;
+}
+
+/// Checks the result of the calls that a further client on a host has made since `began`.
+pub fn check_error(shared: &Shared, host: usize, began: u64, result: Result<(), FsError>) {
+    shared.with(|history| match result {
+        Ok(()) | Err(FsError::TimedOut) => {}
+        Err(FsError::NoSpace) if history.files.full_until.is_some() => {}
+        // Reports a lost journal, or follows one.
+        Err(FsError::Damaged | FsError::NotFound | FsError::Stale) if history.was_stopped[host] => {
+        }
+        Err(FsError::Damaged) if history.files.has_loss_since(began) => {}
+        Err(error) => {
+            trace::breach(format_args!("a change across ministries was answered: {error}"))
+        }
+    });
 }
 
 struct Writer {
@@ -113,22 +134,6 @@ struct Writer {
 impl Writer {
     fn was_stopped(&self) -> bool {
         self.shared.with(|history| history.was_stopped[self.number])
-    }
-
-    /// Checks the result of calls from this time on.
-    fn check_error(&self, began: u64, result: Result<(), FsError>) {
-        match result {
-            Ok(()) | Err(FsError::TimedOut) => {}
-            Err(FsError::NoSpace)
-                if self.shared.with(|history| history.files.full_until.is_some()) => {}
-            // Reports a lost journal, or follows one.
-            Err(FsError::Damaged | FsError::NotFound | FsError::Stale) if self.was_stopped() => {}
-            Err(FsError::Damaged)
-                if self.shared.with(|history| history.files.has_loss_since(began)) => {}
-            Err(error) => {
-                trace::breach(format_args!("a change across ministries was answered: {error}"))
-            }
-        }
     }
 
     async fn move_common(&self, rng: &mut SmallRng) -> Result<(), FsError> {

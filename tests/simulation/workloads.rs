@@ -26,17 +26,20 @@ pub enum Workload {
     Locks,
     /// See [`crate::transactions`]. It needs several ministries.
     Transactions,
+    /// See [`crate::removals`].
+    Removals,
 }
 
 impl Workload {
     /// Those that make many operations.
     const MAIN: [Workload; 3] = [Workload::Names, Workload::Files, Workload::CommonFile];
-    const OTHERS: [Workload; 5] = [
+    const OTHERS: [Workload; 6] = [
         Workload::Appends,
         Workload::Shelf,
         Workload::Trees,
         Workload::Locks,
         Workload::Transactions,
+        Workload::Removals,
     ];
 
     /// Returns all workloads.

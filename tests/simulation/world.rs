@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_raft::{Compaction, Fatal, MemoryLog, MemorySpool, NodeLog, Settings};
 use ministry_roles::clock::Clock;
+use ministry_roles::load::{CostModel, CpuSource};
 use ministry_roles::node::{Node, NodeStatus};
 use ministry_roles::storekeeper::Threads;
 use ministry_roles::{Founding, Parts};
@@ -27,8 +28,12 @@ use ministry_transport::{PeerIdentity, Security, Subject};
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::kv::MemoryKv;
 use ministry_types::limits::{DISK_RESERVE_PART, LEASED_INODES_MAX};
+use ministry_types::load::Permille;
+use ministry_types::routing::Routing;
 use ministry_types::settings::{RecoverySettings, Seconds};
-use ministry_types::{ClientId, ClusterId, Incarnation, NodeId, ObjectId, Timestamp, TruncateMark};
+use ministry_types::{
+    ClientId, ClusterId, Incarnation, MinistryId, NodeId, ObjectId, Timestamp, TruncateMark,
+};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
@@ -107,6 +112,8 @@ pub struct World {
     pub network: Network,
     /// The observed states of the nodes.
     pub replicas: Replicas,
+    /// The load that work puts on the nodes that start from now on. It takes no time.
+    pub costs: CostModel,
     hosts: Vec<Host>,
     machines: Vec<Machine>,
     cluster: ClusterId,
@@ -149,6 +156,7 @@ impl World {
         let mut world = World {
             network,
             replicas: Replicas::default(),
+            costs: CostModel::default(),
             hosts: Vec::new(),
             machines: Vec::new(),
             cluster,
@@ -366,6 +374,9 @@ impl World {
             founding,
             seeds: (0..node_count()).filter(|other| *other != number).map(address).collect(),
             device: name,
+            clerk_reads: true,
+            cpu: CpuSource::Modelled(self.costs),
+            history: Arc::new(MemoryDisk::default()),
             fatal: machine.fatal.clone(),
         })
     }
@@ -480,6 +491,31 @@ impl World {
     /// Returns the newest cluster map that a running node has.
     pub fn newest_map(&self) -> Option<Arc<ClusterMap>> {
         (0..node_count()).filter_map(|node| self.map(node)).max_by_key(|map| map.version)
+    }
+
+    /// Returns the decisions of the cluster log as a node knows them.
+    pub fn routing(&self, number: usize) -> Option<Arc<Routing>> {
+        let running = self.machines[number].running.lock();
+        running.as_ref().map(|node| node.routing().borrow().clone())
+    }
+
+    /// Returns the utilization that a node has measured last.
+    pub fn utilization(&self, number: usize) -> Option<Permille> {
+        Some(self.machines[number].running.lock().as_ref()?.load()?.utilization)
+    }
+
+    /// Records that a node is no longer in a ministry.
+    pub fn record_departure(&self, node: NodeId, ministry: MinistryId) {
+        if let Some(number) = self.number(node) {
+            self.replicas.record_departure(&self.hosts[number].name, ministry.0);
+        }
+    }
+
+    /// Returns whether a node has a replica, records or a log of a ministry.
+    pub fn has_ministry(&self, number: usize, ministry: MinistryId) -> bool {
+        self.status(number).is_some_and(|status| status.ministries.contains_key(&ministry))
+            || self.state(number).is_some_and(|state| state.has_records(ministry.0))
+            || self.machines[number].log.groups().iter().any(|group| group.0 == ministry.0)
     }
 
     /// Returns the disk with the file data of a node.

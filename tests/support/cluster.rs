@@ -503,7 +503,7 @@ impl Cluster {
         serde_json::from_str(&out).unwrap_or_else(|error| panic!("{arguments:?}: {error}\n{out}"))
     }
 
-    /// Creates a ministry for an empty directory and waits until it serves.
+    /// Creates a ministry for a directory and waits until it has moved there.
     pub fn create_ministry(&self, subtree: &str) -> Ended {
         self.ctl(&["--timeout", "60s", "ministry", "create", "--subtree", subtree, "--wait"]).run()
     }
@@ -515,6 +515,22 @@ impl Cluster {
             let made = self.create_ministry(&format!("/{directory}"));
             assert!(made.status.success(), "{made}");
         }
+    }
+
+    /// Runs `ministry split`, `move` or `merge`, which must leave nothing behind. Returns the number
+    /// of moved inodes.
+    pub fn migrate(&self, arguments: &[&str]) -> u64 {
+        let out = self.ctl(&["--json", "ministry"]).args(arguments).arg("--wait").ok();
+        let end: Value = serde_json::from_str(&out).expect("JSON");
+        assert_eq!(end["state"], "done", "{end}");
+        end["moved_inodes"].as_u64().expect("a number")
+    }
+
+    /// Returns the numbers of all ministries.
+    pub fn ministries(&self) -> Vec<u64> {
+        let answer = self.json(&["ministries"]);
+        let ministries = answer["ministries"].as_array().expect("a list");
+        ministries.iter().map(|one| one["ministry"].as_u64().expect("a number")).collect()
     }
 
     /// Returns the number of transactions that the nodes have committed since their last start.

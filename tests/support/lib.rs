@@ -10,6 +10,7 @@
 pub mod cluster;
 pub mod load;
 pub mod loop_disk;
+pub mod migrator;
 pub mod mount;
 pub mod network;
 pub mod pages;

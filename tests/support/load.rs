@@ -24,7 +24,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use rustix::fs::{AtFlags, Mode, OFlags};
 
-use crate::{tree, wait};
+use crate::{sizes, tree, wait};
 
 /// Maximum size of a file that is stored in its inode.
 const INLINE: usize = 4096;
@@ -114,6 +114,7 @@ pub struct Running {
 struct Signs {
     stop: AtomicBool,
     falling: AtomicBool,
+    rest_ms: AtomicU64,
     done: Vec<AtomicU64>,
     failed: Vec<AtomicBool>,
 }
@@ -157,6 +158,7 @@ impl Load {
         let signs = Arc::new(Signs {
             stop: AtomicBool::new(false),
             falling: AtomicBool::new(false),
+            rest_ms: AtomicU64::new(0),
             done: (0..count).map(|_| AtomicU64::new(0)).collect(),
             failed: (0..count).map(|_| AtomicBool::new(false)).collect(),
         });
@@ -220,6 +222,14 @@ impl Running {
     /// From now on, an error stops a writer but does not fail the test.
     pub fn falling(&self) {
         self.signs.falling.store(true, Ordering::SeqCst);
+    }
+
+    /// In a short run, makes each writer rest after each operation. A test that waits for a timeout
+    /// then leaves the cores to others.
+    pub fn slow_down(&self, rest: Duration) {
+        if !sizes::is_long() {
+            self.signs.rest_ms.store(rest.as_millis() as u64, Ordering::SeqCst);
+        }
     }
 
     /// Returns the number of completed operations by writer.
@@ -300,6 +310,7 @@ impl Writer {
             self.pending = None;
             apply(&change, &mut self.files);
             signs.done[number].fetch_add(1, Ordering::SeqCst);
+            std::thread::sleep(Duration::from_millis(signs.rest_ms.load(Ordering::SeqCst)));
         }
     }
 

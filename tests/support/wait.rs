@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-/// Interval between two checks.
-const LOOK: Duration = Duration::from_millis(10);
+/// Bounds of the interval between two checks. It grows, because many checks start a program.
+const LOOK_MIN: Duration = Duration::from_millis(10);
+const LOOK_MAX: Duration = Duration::from_millis(200);
 
 /// Waits until `look` returns a value. After `within`, panics with the description `what`.
 pub fn until<T>(within: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
@@ -13,7 +14,7 @@ pub fn until<T>(within: Duration, what: &str, mut look: impl FnMut() -> Option<T
             return found;
         }
         assert!(began.elapsed() < within, "waited {within:?} in vain: {what}");
-        std::thread::sleep(LOOK);
+        std::thread::sleep((began.elapsed() / 8).clamp(LOOK_MIN, LOOK_MAX));
     }
 }
 

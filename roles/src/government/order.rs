@@ -2,11 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use ministry_types::balance::{BalanceOrder, Step};
 use ministry_types::format::{FeatureLevel, GOVERNMENT_FORMAT};
 use ministry_types::government::{Divergence, MinistryCondition, NodeCondition, NodeProfile};
+use ministry_types::inode_set::InodeSet;
+use ministry_types::migration::{
+    BatchNumber, Migration, MigrationKind, MigrationOptions, Remainder,
+};
 use ministry_types::placement::GroupChange;
 use ministry_types::pools::{PoolId, Replication};
-use ministry_types::{ClusterId, Epoch, Incarnation, InodeId, MinistryId, NodeId, PgId, Timestamp};
+use ministry_types::{
+    ClusterId, Epoch, Incarnation, InodeId, MapVersion, MinistryId, NodeId, PgId, Timestamp,
+};
 use ministry_wire::hello::{Role, Subject};
 use serde::{Deserialize, Serialize};
 
@@ -190,6 +197,71 @@ pub enum Order {
         /// The level.
         level: FeatureLevel,
     },
+    /// Begins a migration and opens its first batch. A split also creates the target.
+    BeginMigration(NewMigration),
+    /// Assigns the numbers of the open batch to the target, and opens the next batch.
+    CommitBatch {
+        /// The batch.
+        batch: BatchNumber,
+        /// Its numbers.
+        numbers: InodeSet,
+        /// Number of inodes among them.
+        inodes: u64,
+        /// Estimated number of inodes that are still to be moved.
+        left: u64,
+    },
+    /// Leaves the numbers of the open batch with the source, and opens the next batch.
+    AbortBatch {
+        /// The batch.
+        batch: BatchNumber,
+    },
+    /// Ends a migration, which aborts its open batch. The target of a split that has moved nothing is removed.
+    EndMigration {
+        /// The migration.
+        migration: MapVersion,
+        /// What cannot move. `None`: the migration is cancelled.
+        remainder: Option<Remainder>,
+    },
+    /// Removes the source of a merge, which owns nothing any more, and ends the merge.
+    RemoveMinistry {
+        /// The source.
+        ministry: MinistryId,
+    },
+    /// Sets the clerks that a ministry has beside its voters.
+    SetLearners {
+        /// The ministry.
+        ministry: MinistryId,
+        /// All of them.
+        learners: BTreeSet<NodeId>,
+    },
+    /// An order of the balancing policy.
+    Balanced {
+        /// The order.
+        order: Box<Order>,
+        /// What later decisions must know of it.
+        step: Step,
+    },
+    /// Changes the settings or the records of balancing.
+    Balance(BalanceOrder),
+}
+
+/// A migration that is to begin.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewMigration {
+    /// What it does.
+    pub kind: MigrationKind,
+    /// The ministry that loses inodes.
+    pub source: MinistryId,
+    /// The ministry that gets them. For a split, the next free number.
+    pub target: MinistryId,
+    /// The members of the target of a split. The first is preferred as minister.
+    pub members: Vec<NodeId>,
+    /// The top directories of the subtrees. Empty for a merge.
+    pub roots: Vec<InodeId>,
+    /// Their path, as a label.
+    pub path: String,
+    /// How it forms its batches.
+    pub options: MigrationOptions,
 }
 
 /// A pool that no ministry uses.
@@ -242,6 +314,32 @@ impl Order {
             Order::SetReplication { .. } => "pool",
             Order::Retire { .. } => "retire",
             Order::SetLevel { .. } => "level",
+            Order::BeginMigration(new) => match new.kind {
+                MigrationKind::Split => "split",
+                MigrationKind::Move => "move",
+                MigrationKind::Merge => "merge",
+            },
+            Order::CommitBatch { .. } => "commit-batch",
+            Order::AbortBatch { .. } => "abort-batch",
+            Order::EndMigration { .. } => "end-migration",
+            Order::RemoveMinistry { .. } => "remove-ministry",
+            Order::SetLearners { .. } => "clerks",
+            Order::Balanced { order, .. } => order.word(),
+            Order::Balance(order) => order.word(),
+        }
+    }
+
+    /// Returns whether it decides a batch of a migration. These orders are too many for logs and history.
+    pub fn is_about_batch(&self) -> bool {
+        matches!(self, Order::CommitBatch { .. } | Order::AbortBatch { .. })
+    }
+
+    /// Returns its label in the count of orders. Planned appointments are no sign of trouble, so they have their own.
+    pub fn metric_label(&self) -> &'static str {
+        match self {
+            Order::Appoint { succeeds: Epoch(0), .. } => "first-minister",
+            Order::Balanced { order, .. } if matches!(**order, Order::Appoint { .. }) => "lead",
+            _ => self.word(),
         }
     }
 }
@@ -281,6 +379,8 @@ pub enum OrderReply {
     Enrolment(Enrolment),
     /// The order was rejected, with the reason.
     Refused(String),
+    /// The order was applied and has begun this migration.
+    Began(Migration),
 }
 
 /// An order or state in a log or snapshot cannot be decoded by this version.

@@ -1,19 +1,27 @@
 //! State of the government, and how orders change it.
 
+mod balance;
 mod history;
+mod learners;
+mod migrations;
 mod pools;
+pub(super) mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use ministry_types::balance::BalanceState;
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::{
     ClusterMap, Divergence, Event, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry,
     NodeProfile,
 };
+use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::JOIN_TOKENS_MAX;
 use ministry_types::ownership::OwnershipMap;
 use ministry_types::placement::{GroupChange, PgMap, PlacementGroup};
 use ministry_types::pools::{PoolId, Pools};
+use ministry_types::routing::Routing;
 use ministry_types::{
     ClusterId, Epoch, Era, InodeId, LogIndex, MapVersion, MinistryId, NodeId, PgId, Timestamp,
 };
@@ -52,7 +60,7 @@ pub struct Ministry {
     pub members: Vec<NodeId>,
     /// Its condition.
     pub condition: MinistryCondition,
-    /// The directory for which it was created.
+    /// The directory for which it was created. Only a label: it may own other subtrees, and this one no more.
     pub root: InodeId,
     /// That directory's path at the time.
     pub path: String,
@@ -65,6 +73,20 @@ pub struct Ministry {
 }
 
 impl Ministry {
+    fn new(members: Vec<NodeId>, root: InodeId, path: String) -> Ministry {
+        Ministry {
+            epoch: Epoch(0),
+            minister: None,
+            members,
+            condition: MinistryCondition::Forming("a minister is to be appointed".to_owned()),
+            root,
+            path,
+            ranges: Vec::new(),
+            handover: None,
+            replacement: None,
+        }
+    }
+
     /// Returns the pool that stores the data of its files.
     pub fn pool(&self) -> PoolId {
         self.ranges.first().map_or(PoolId::ROOT, |(first, _)| PoolId::of_inode(*first))
@@ -130,9 +152,22 @@ pub struct Government {
     departures: BTreeMap<PgId, BTreeMap<NodeId, Epoch>>,
     /// See [`ClusterMap::losses`].
     losses: BTreeMap<PgId, Epoch>,
-    /// Stored under a key of its own, because the encoding of this record is fixed.
+    /// This and the following fields are not in the main record, see [`records`].
     #[serde(skip)]
     pub(super) level: FeatureLevel,
+    #[serde(skip)]
+    has_ownership_record: bool,
+    /// Number of inode ranges since level 2. `next_range` counts the earlier ones.
+    #[serde(skip)]
+    ranges_granted: u64,
+    #[serde(skip)]
+    migrations: migrations::Running,
+    #[serde(skip)]
+    migration_history: Arc<migrations::MigrationHistory>,
+    #[serde(skip)]
+    learners: BTreeMap<MinistryId, BTreeSet<NodeId>>,
+    #[serde(skip)]
+    balance: BalanceState,
 }
 
 impl Government {
@@ -144,6 +179,11 @@ impl Government {
     /// Returns the level whose rules apply to the next order.
     pub fn level(&self) -> FeatureLevel {
         self.level
+    }
+
+    /// Returns whether the level has migrations, and the ownership map that they need.
+    fn can_migrate(&self) -> bool {
+        self.level >= FeatureLevel(2)
     }
 
     /// Returns certificate and key of the certificate authority, PEM.
@@ -204,6 +244,12 @@ impl Government {
     /// Returns all ministries.
     pub fn ministries(&self) -> &BTreeMap<MinistryId, Ministry> {
         &self.ministries
+    }
+
+    /// Returns a ministry, or an error for an operator.
+    pub fn ministry(&self, id: MinistryId) -> Result<&Ministry, String> {
+        let unknown = || format!("there is no ministry {id}: 'ministryctl ministries' lists them");
+        self.ministries.get(&id).ok_or_else(unknown)
     }
 
     /// Returns which ministry owns which part of the name space.
@@ -283,18 +329,40 @@ impl Government {
         }
     }
 
-    /// Applies one order of the log. Returns an event for the history if it changed anything.
+    /// Returns the cluster map if it is newer than `known`, with only the intervals that have changed since.
+    pub fn map_since(&self, known: MapVersion) -> Option<ClusterMap> {
+        // At level 1, generations are no versions.
+        let since = if self.can_migrate() { known } else { MapVersion(0) };
+        (self.map_version > known)
+            .then(|| ClusterMap { ownership: self.ownership.changes_since(since), ..self.map() })
+    }
+
+    /// Returns the cluster map with what only nodes need.
+    pub fn routing(&self) -> Routing {
+        Routing {
+            map: self.map(),
+            ranges: self.ministries.iter().map(|(id, one)| (*id, one.ranges.clone())).collect(),
+            migrations: self.migrations.clone(),
+            learners: self.learners.clone(),
+            last_ministry: self.last_ministry,
+        }
+    }
+
+    /// Applies one order of the log. Returns an event for the history if it changed anything, except for batches.
     pub fn apply(&mut self, index: LogIndex, proposal: &Proposal) -> (OrderReply, Option<Event>) {
         let epoch_before = self.last_epoch;
+        // The rules number what they create with the new version.
+        let version_before = std::mem::replace(&mut self.map_version, MapVersion(index.0));
         let reply = self.carry_out(&proposal.order, proposal.time);
         assert!(self.last_epoch >= epoch_before, "epochs only grow");
         if let OrderReply::Refused(_)
         | OrderReply::Enrolment(Enrolment::Unknown | Enrolment::Used(_)) = reply
         {
+            self.map_version = version_before;
             return (reply, None);
         }
-        self.map_version = MapVersion(index.0);
-        let (subject, text) = self.describe(&proposal.order);
+        let Some((subject, text)) = self.describe(&proposal.order) else { return (reply, None) };
+        self.follow_steps(proposal.time);
         let event = Event {
             index: index.0,
             time: proposal.time,
@@ -323,6 +391,7 @@ impl Government {
             }
             Order::SetLevel { level } => {
                 self.level = *level;
+                self.ownership.restamp(self.map_version.0);
                 OrderReply::Done
             }
             Order::Invite { id, secret_hash, role, expires } => {
@@ -427,6 +496,7 @@ impl Government {
                 };
                 known.members = members.iter().copied().collect();
                 known.replacement = None;
+                self.prune_learners(*ministry);
                 OrderReply::Done
             }
             Order::Revoke { identity } => {
@@ -448,6 +518,23 @@ impl Government {
             | Order::GrantRange { .. }
             | Order::CompleteHandover { .. }
             | Order::AbandonHandover { .. } => self.carry_out_for_ministry(order),
+            _ if !self.can_migrate() => refused("the order needs feature level 2"),
+            Order::BeginMigration(new) => {
+                self.begin_migration(new, time).map_or_else(OrderReply::Refused, OrderReply::Began)
+            }
+            Order::CommitBatch { batch, numbers, inodes, left } => {
+                reply(self.commit_batch(*batch, numbers, *inodes, *left))
+            }
+            Order::AbortBatch { batch } => reply(self.close_batch(*batch).map(drop)),
+            Order::EndMigration { migration, remainder } => {
+                reply(self.end_migration(*migration, remainder.clone(), time))
+            }
+            Order::RemoveMinistry { ministry } => reply(self.remove_ministry(*ministry, time)),
+            Order::SetLearners { ministry, learners } => {
+                reply(self.set_learners(*ministry, learners))
+            }
+            Order::Balanced { order, step } => self.take_step(order, step, time),
+            Order::Balance(order) => reply(self.set_balance(order)),
         }
     }
 
@@ -473,6 +560,9 @@ impl Government {
                     None => refused("there is no such ministry"),
                 }
             }
+            Order::GrantRange { ministry } if self.is_merging(*ministry) => {
+                refused("the ministry is being merged")
+            }
             Order::GrantRange { ministry } => {
                 let Some(known) = self.ministries.get(ministry) else {
                     return refused("there is no such ministry");
@@ -483,7 +573,11 @@ impl Government {
             Order::CompleteHandover { ministry } => self.complete_handover(*ministry),
             Order::AbandonHandover { ministry } => match self.ministries.get(ministry) {
                 Some(known) if known.handover.is_some() => {
-                    self.ministries.remove(ministry);
+                    if self.can_migrate() {
+                        self.forget_ministry(*ministry);
+                    } else {
+                        self.ministries.remove(ministry);
+                    }
                     OrderReply::Done
                 }
                 _ => refused("there is no such pending handover"),
@@ -523,12 +617,9 @@ impl Government {
 
     /// Returns why a node cannot be removed yet.
     pub fn why_needed(&self, node: NodeId) -> Option<&'static str> {
-        let has_role = |ministry: &Ministry| {
-            ministry.members.contains(&node) || ministry.wanted_members().contains(&node)
-        };
         if self.electors.contains(&node) {
             Some("the node is still an elector")
-        } else if self.ministries.values().any(has_role) {
+        } else if self.ministries.keys().any(|id| self.has_replica(*id, node)) {
             Some("the node is still a member of a ministry")
         } else if self.pgs.groups.iter().any(|group| group.members.contains(&node)) {
             Some("the node still stores file data")
@@ -567,6 +658,7 @@ impl Government {
             }
         }
         ministry.replacement = replacement;
+        self.prune_learners(id);
         OrderReply::Done
     }
 
@@ -610,10 +702,15 @@ impl Government {
         if members.iter().any(|id| !self.nodes.contains_key(id)) {
             return refused("members of a ministry must be registered nodes");
         }
+        // After a migration, a ministry may no longer own the directory for which it was made.
+        let has_root = |(id, known): (&MinistryId, &Ministry)| {
+            let owns_it = known.handover.is_some() || self.ownership.owner(root) == Some(*id);
+            known.root == root && (owns_it || !self.can_migrate())
+        };
         let handover = match self.ownership.find(ministry_types::ownership::Point::inode(root)) {
             None if root == InodeId::ROOT => None,
             None => return refused("no ministry owns that directory"),
-            Some(_) if self.ministries.values().any(|known| known.root == root) => {
+            Some(_) if self.ministries.iter().any(has_root) => {
                 return refused("the directory is already the root of a ministry");
             }
             Some(interval) => Some(Handover {
@@ -622,23 +719,20 @@ impl Government {
                 generation: interval.generation + 1,
             }),
         };
-        self.last_ministry = ministry;
-        let entry = Ministry {
-            epoch: Epoch(0),
-            minister: None,
-            members: members.to_vec(),
-            condition: MinistryCondition::Forming("a minister is to be appointed".to_owned()),
-            root,
-            path: path.to_owned(),
-            ranges: Vec::new(),
-            handover,
-            replacement: None,
-        };
-        self.ministries.insert(ministry, entry);
-        for _ in 0..ministry_types::limits::INODE_RANGES_AHEAD {
-            self.grant_range(ministry, pool);
+        if let Some(Err(why)) = handover.as_ref().map(|one| self.check_not_migrating(one.from)) {
+            return OrderReply::Refused(why);
         }
+        let entry = Ministry::new(members.to_vec(), root, path.to_owned());
+        self.add_ministry(Ministry { handover, ..entry }, pool);
         OrderReply::Done
+    }
+
+    fn add_ministry(&mut self, entry: Ministry, pool: PoolId) {
+        self.last_ministry = self.next_ministry();
+        self.ministries.insert(self.last_ministry, entry);
+        for _ in 0..ministry_types::limits::INODE_RANGES_AHEAD {
+            self.grant_range(self.last_ministry, pool);
+        }
     }
 
     fn appoint(&mut self, id: MinistryId, minister: NodeId, succeeds: Epoch) -> OrderReply {
@@ -670,19 +764,38 @@ impl Government {
         };
         ministry.condition = MinistryCondition::Governed;
         let end = InodeId(handover.inode.0 + 1);
-        let generation = self.ownership.assign(handover.inode, end, id);
+        let generation = self.assign(handover.inode, end, id);
         assert!(generation >= handover.generation, "generations of an interval only grow");
         OrderReply::Done
     }
 
+    /// Gives numbers to a ministry. Returns their generation.
+    fn assign(&mut self, first: InodeId, end: InodeId, owner: MinistryId) -> u64 {
+        if !self.can_migrate() {
+            return self.ownership.assign(first, end, owner);
+        }
+        let numbers: InodeSet = std::iter::once(first..end).collect();
+        self.ownership.transfer(&numbers, owner, self.map_version.0);
+        self.map_version.0
+    }
+
     fn grant_range(&mut self, ministry: MinistryId, pool: PoolId) {
-        let std::ops::Range { start: first, end } = pool.inode_range(self.next_range);
-        self.next_range += 1;
-        let _generation = self.ownership.assign(first, end, ministry);
+        let std::ops::Range { start: first, end } = if self.can_migrate() {
+            self.ranges_granted += 1;
+            pool.inode_range_after(self.next_range, self.ranges_granted - 1)
+        } else {
+            self.next_range += 1;
+            pool.inode_range(self.next_range - 1)
+        };
+        self.assign(first, end, ministry);
         if let Some(known) = self.ministries.get_mut(&ministry) {
             known.ranges.push((first, end));
         }
     }
+}
+
+fn reply(result: Result<(), String>) -> OrderReply {
+    result.map_or_else(OrderReply::Refused, |()| OrderReply::Done)
 }
 
 fn refused(why: &str) -> OrderReply {
@@ -691,7 +804,11 @@ fn refused(why: &str) -> OrderReply {
 
 #[cfg(test)]
 mod tests {
+    use ministry_types::balance::{BalanceOrder, Mode};
+    use ministry_types::migration::{BatchNumber, MigrationKind};
+
     use super::*;
+    use crate::government::NewMigration;
 
     fn profile() -> NodeProfile {
         NodeProfile {
@@ -805,6 +922,72 @@ mod tests {
         assert_eq!((owner(76), owner(78)), (Some(MinistryId(1)), Some(MinistryId(1))));
         let ranges = &government.ministries()[&MinistryId(2)].ranges;
         assert!(ranges.iter().all(|(first, _)| owner(first.0) == Some(MinistryId(2))));
+    }
+
+    #[test]
+    fn maps_ranges_and_records_stay_right_from_level_1_on() {
+        let mut state = with_root_ministry();
+        let (members, path) =
+            (state.ministries[&MinistryId::ROOT].members.clone(), "/a".to_owned());
+        let [one, two, three, four] = [1, 2, 3, 4].map(MinistryId);
+        let create = |ministry: MinistryId| Order::CreateMinistry {
+            ministry,
+            members: members.clone(),
+            root: InodeId(10 * ministry.0),
+            path: path.clone(),
+        };
+        let split = NewMigration {
+            kind: MigrationKind::Split,
+            source: one,
+            target: four,
+            members: members.clone(),
+            roots: vec![InodeId(50)],
+            path: path.clone(),
+            options: Default::default(),
+        };
+        let early = give(&mut state, Order::BeginMigration(split.clone()));
+        assert_eq!(early, refused("the order needs feature level 2"));
+        let (numbers, spare) = (InodeSet::of([InodeId(50)]), NodeId([7; 32]));
+        let (mut store, mut earlier) = (BTreeMap::new(), vec![ClusterMap::default(), state.map()]);
+        // Each order with the tags of the records that it writes, and the intervals that a client gets.
+        for (order, tags, intervals) in [
+            (create(two), "s", 4),
+            (Order::CompleteHandover { ministry: two }, "s", 6),
+            (create(three), "s", 8),
+            (Order::SetLevel { level: FeatureLevel(2) }, "los", 5),
+            (Order::CompleteHandover { ministry: three }, "os", 1),
+            (Order::GrantRange { ministry: three }, "ros", 1),
+            (Order::BeginMigration(split), "rmos", 1),
+            (Order::AbortBatch { batch: BatchNumber(11) }, "ms", 0),
+            (Order::CommitBatch { batch: BatchNumber(12), numbers, inodes: 1, left: 0 }, "mos", 1),
+            (Order::EndMigration { migration: MapVersion(11), remainder: None }, "mhs", 0),
+            (Order::Register { node: spare, profile: profile() }, "s", 0),
+            (Order::SetLearners { ministry: one, learners: [spare].into() }, "cs", 0),
+            (Order::Balance(BalanceOrder::SetMode(Mode::Off)), "bs", 0),
+        ] {
+            let (before, word) = (state.clone(), order.word());
+            give(&mut state, order);
+            let written = state.changed_records(&before);
+            assert_eq!(
+                String::from_iter(written.iter().map(|(tag, _)| *tag as char)),
+                tags,
+                "{word}"
+            );
+            store.extend(written);
+            assert_eq!(
+                Government::from_records(|tag| Ok(store.get(&tag).cloned())).unwrap(),
+                state
+            );
+            let changes = |known| state.map_since(known).unwrap().ownership;
+            assert_eq!(changes(before.map_version).intervals().len(), intervals, "{word}");
+            for old in &earlier {
+                assert_eq!(old.ownership.with_changes(&changes(old.version)), state.ownership);
+            }
+            earlier.push(state.map());
+        }
+        let ranges = Vec::from_iter(state.routing().ranges.into_values().flatten());
+        assert!(ranges.windows(2).all(|pair| pair[0].1 <= pair[1].0), "{ranges:?}");
+        assert_eq!(ranges.last().map(|(first, end)| end.0 - first.0), Some(1 << 34));
     }
 
     #[test]

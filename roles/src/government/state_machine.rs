@@ -1,6 +1,6 @@
 //! State machine of the cluster log on one node: stores and updates the [`Government`].
 //!
-//! The `raft` crate calls it. The state is small and is written as a whole with each batch of
+//! The `raft` crate calls it. The changed records of the state are written with each batch of
 //! orders. The history has one record per event; the oldest ones are deleted. Other code reads the
 //! state through [`GovernmentMachine::map`] or [`GovernmentMachine::government`].
 
@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
-use ministry_types::LogIndex;
 use ministry_types::government::{ClusterMap, Event};
 use ministry_types::kv::{Batch, Kv};
 use ministry_types::limits::HISTORY_MAX;
+use ministry_types::routing::Routing;
+use ministry_types::{LogIndex, MapVersion};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
@@ -32,14 +33,6 @@ fn key(tag: u8, number: u64) -> Vec<u8> {
 
 fn applied_key() -> Vec<u8> {
     key(b'a', 0)
-}
-
-fn state_key() -> Vec<u8> {
-    key(b's', 0)
-}
-
-fn level_key() -> Vec<u8> {
-    key(b'l', 0)
 }
 
 fn event_key(index: u64) -> Vec<u8> {
@@ -64,6 +57,7 @@ pub struct GovernmentMachine {
     /// Indices of the events in the store, oldest first.
     events: Mutex<VecDeque<u64>>,
     map: watch::Sender<Arc<ClusterMap>>,
+    routing: watch::Sender<Arc<Routing>>,
 }
 
 impl GovernmentMachine {
@@ -75,16 +69,14 @@ impl GovernmentMachine {
             applied: Mutex::default(),
             events: Mutex::default(),
             map: watch::Sender::new(Arc::default()),
+            routing: watch::Sender::new(Arc::default()),
         };
         machine.load()?;
         Ok(machine)
     }
 
     fn load(&self) -> Result<(), StateError> {
-        let level = self.read(&level_key())?.unwrap_or_default();
-        check_level(level)?;
-        let mut state: Government = self.read(&state_key())?.unwrap_or_default();
-        state.level = level;
+        let state = Government::from_records(|tag| self.kv.get(&key(tag, 0)).map_err(kv_failed))?;
         let applied: Applied = self.read(&applied_key())?.unwrap_or_default();
         let mut events = VecDeque::new();
         self.kv
@@ -95,11 +87,19 @@ impl GovernmentMachine {
                 std::ops::ControlFlow::Continue(())
             })
             .map_err(kv_failed)?;
-        self.map.send_replace(Arc::new(state.map()));
+        let routing = state.routing();
         *self.state.write() = Arc::new(state);
         *self.applied.lock() = applied;
         *self.events.lock() = events;
+        self.publish(routing);
         Ok(())
+    }
+
+    /// The routing comes first, so that it is never older than the map.
+    fn publish(&self, routing: Routing) {
+        let map = Arc::new(routing.map.clone());
+        self.routing.send_replace(Arc::new(routing));
+        self.map.send_replace(map);
     }
 
     fn read<T: for<'a> serde::Deserialize<'a>>(&self, key: &[u8]) -> Result<Option<T>, StateError> {
@@ -117,6 +117,16 @@ impl GovernmentMachine {
     /// Subscribes to the cluster map.
     pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
         self.map.subscribe()
+    }
+
+    /// Subscribes to the cluster map with what only nodes need.
+    pub fn routing(&self) -> watch::Receiver<Arc<Routing>> {
+        self.routing.subscribe()
+    }
+
+    /// See [`Government::map_since`].
+    pub fn map_since(&self, known: MapVersion) -> Option<ClusterMap> {
+        self.government().map_since(known)
     }
 
     /// Returns the index of the last applied order.
@@ -186,23 +196,18 @@ impl StateMachine for GovernmentMachine {
                 writes.delete(event_key(oldest));
             }
         }
-        if state.level != self.government().level {
-            writes.put(level_key(), encode(&state.level));
+        for (tag, record) in state.changed_records(&self.government()) {
+            writes.put(key(tag, 0), record);
         }
-        writes.put(state_key(), encode(&state));
         writes.put(applied_key(), encode(&applied));
         self.kv.write(writes).map_err(kv_failed)?;
-        let map = state.map();
+        let routing = state.routing();
         *self.applied.lock() = applied;
         *self.events.lock() = events;
         *self.state.write() = Arc::new(state);
-        self.map.send_if_modified(|known| {
-            let newer = map.version > known.version;
-            if newer {
-                *known = Arc::new(map);
-            }
-            newer
-        });
+        if routing.version > self.map.borrow().version {
+            self.publish(routing);
+        }
         Ok(replies)
     }
 
@@ -236,7 +241,16 @@ mod tests {
     use ministry_types::{LogPosition, NodeId, Term, Timestamp};
 
     use super::*;
+    use crate::government::state::records;
     use crate::government::{Order, OrderReply};
+
+    fn state_key() -> Vec<u8> {
+        key(records::MAIN, 0)
+    }
+
+    fn level_key() -> Vec<u8> {
+        key(records::LEVEL, 0)
+    }
 
     fn empty() -> GovernmentMachine {
         GovernmentMachine::open(Arc::new(MemoryKv::default())).unwrap()

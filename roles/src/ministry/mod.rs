@@ -2,7 +2,7 @@
 //!
 //! [`Replica`] is one ministry on one node. It stands for election when the president appoints this
 //! node ([`Replica::campaign`]), and serves clients only after the first entry of its reign is
-//! applied locally. A clerk only follows the log; it does not serve reads yet.
+//! applied locally. A clerk follows the log, and answers queries when the minister is busy.
 //!
 //! A folder uses only those listed before it:
 //!
@@ -11,6 +11,7 @@
 //! | `member` | what minister and clerks have: the state machine and the log |
 //! | `minister/state` | the tables that end with a reign |
 //! | `minister` | `Minister`, which owns them; its methods handle the requests |
+//! | `clerk` | answers queries, and has them validated by the minister |
 //! | `replica` | the election, which publishes a `Minister`; periodic tasks; reports |
 //!
 //! # Invariants
@@ -23,6 +24,7 @@
 //! A replica that loses leadership rejects requests with the epoch that it knows. Clients retry at
 //! the next minister with the same request identity.
 
+mod clerk;
 mod member;
 mod minister;
 mod replica;

@@ -85,7 +85,7 @@ fn governed_again(id: MinistryId, ministry: &Ministry) -> Option<Decision> {
 
 /// Grants another range of inode numbers when too few unused ranges are left.
 fn range(view: &View<'_>, id: MinistryId, ministry: &Ministry, at: NodeId) -> Option<Decision> {
-    let report = view.group(at, id)?;
+    let report = view.group(at, id).filter(|_| !view.government.is_merging(id))?;
     let all_known = report.ranges_known as usize == ministry.ranges.len();
     let ahead = report.ranges_left as usize;
     (all_known && report.ranges_known > 0 && ahead + 1 < INODE_RANGES_AHEAD).then(|| Decision {
@@ -176,6 +176,8 @@ fn successor(
         view.government.ministries().values().filter(|m| m.minister == Some(node)).count()
     };
     let can_win = voters.iter().copied().filter(|(_, last)| votes(*last) >= majority(&effective));
+    // A split names the member that is to get the load first.
+    let is_split = ministry.minister.is_none() && view.government.migration_of(id).is_some();
     let rank = |&(node, last): &(NodeId, LogPosition)| Rank {
         failures: failures(view, id, ministry, node),
         leaves: view.government.is_draining(node)
@@ -184,6 +186,7 @@ fn successor(
         unreached_by: view.unreached_by(node),
         last: Reverse(last),
         is_clerk: ministry.minister != Some(node),
+        is_unplanned: is_split && ministry.members.first() != Some(&node),
         is_president: node == view.me,
         reigns: reigns(node),
         node,
@@ -220,6 +223,7 @@ struct Rank {
     /// The whole position, as voters compare it: one term may have had two leaders.
     last: Reverse<LogPosition>,
     is_clerk: bool,
+    is_unplanned: bool,
     is_president: bool,
     reigns: usize,
     node: NodeId,
@@ -233,6 +237,7 @@ impl Rank {
             (self.unreached_by > best.unreached_by, "is not reached by clients"),
             (self.last > best.last, "has a shorter log"),
             (self.is_clerk != best.is_clerk, "was not the minister"),
+            (self.is_unplanned != best.is_unplanned, "is not the first member"),
             (self.is_president != best.is_president, "is the president"),
             (self.reigns > best.reigns, "leads more ministries"),
         ])

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ministry_types::ClusterId;
 use ministry_types::settings::RecoverySettings;
 
+use super::balance::Balancer;
 use super::failure_detector::FailureDetector;
 use crate::cluster_log::ClusterLog;
 use crate::node_calls::NodeCalls;
@@ -25,6 +26,7 @@ pub(crate) struct PresidentContext {
     pub log: ClusterLog,
     pub calls: Arc<NodeCalls>,
     pub failure_detector: Arc<FailureDetector>,
+    pub balancer: Arc<Balancer>,
     /// Set if this node was started to found a cluster.
     pub founding: Option<Founding>,
     pub recovery: RecoverySettings,

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::balance::Rounds;
 use super::context::PresidentContext;
 use super::gauges::Gauges;
 use super::plan::plan;
@@ -38,6 +39,7 @@ struct President {
     since: Instant,
     vacancies: Vacancies,
     reconciler: Reconciler,
+    balancing: Rounds,
     gauges: Gauges,
 }
 
@@ -48,6 +50,7 @@ impl President {
         let reconciler = Reconciler::new(Arc::clone(&node));
         let since = Instant::now();
         President {
+            balancing: Rounds::new(Arc::clone(&node.balancer)),
             node,
             since,
             vacancies: Vacancies::default(),
@@ -131,7 +134,9 @@ impl President {
             now: self.node.log.clock.now(),
         };
         self.gauges.update(&view);
-        if self.give(plan(&view)).await {
+        let mut decisions = plan(&view);
+        decisions.extend(self.balancing.plan(&view, now, &decisions));
+        if self.give(decisions).await {
             self.reconcile();
         }
     }
@@ -151,10 +156,7 @@ impl President {
                 Ok(OrderReply::Refused(why)) => {
                     tracing::info!(order = word, why, "order rejected");
                 }
-                Ok(_) => {
-                    metrics::counter!("ministry_president_orders_total", "order" => word)
-                        .increment(1);
-                }
+                Ok(_) => {}
                 Err(error) => {
                     tracing::warn!(order = word, %error, "order could not be logged");
                     all_logged = false;
@@ -173,6 +175,7 @@ impl President {
         self.reconciler.members(&government, &answering);
         self.reconciler.appointments(&government, &last_reports);
         self.reconciler.handovers(&government, &last_reports);
+        self.reconciler.migrations(&government);
         self.reconciler.replacements(&government, &last_reports);
     }
 }

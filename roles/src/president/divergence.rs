@@ -5,6 +5,8 @@
 //! 2. The member sees the order, and replaces its state with a copy of the minister's.
 //! 3. When it reports the digest of the majority, another order ends this.
 //!
+//! An added clerk that differs is removed instead. Its node then deletes the state.
+//!
 //! # Invariants
 //!
 //! Digests are compared only at the same log index. One member of a ministry is refilled at a time.
@@ -42,6 +44,19 @@ fn compare(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Decis
     let index = agreed.index;
     let differs =
         |node: &NodeId| digest(node).is_some_and(|own| own.index == index && own != agreed);
+    let why = |node: NodeId| {
+        format!(
+            "after entry {index}, the state of node {} differs from that of the majority",
+            node.short()
+        )
+    };
+    if let Some(learner) = view.government.learners(id).iter().copied().find(differs) {
+        let learners = view.government.learners(id) - &[learner].into();
+        return Some(Decision {
+            order: Order::SetLearners { ministry: id, learners },
+            reason: why(learner),
+        });
+    }
     let node = match known {
         Some(known) if index >= known.index && digest(&known.node) == Some(agreed) => {
             let name = known.node.short();
@@ -54,11 +69,7 @@ fn compare(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Decis
         Some(known) => Some(known.node).filter(|node| index > known.index && differs(node))?,
         None => ministry.members.iter().copied().find(differs)?,
     };
-    let reason = format!(
-        "after entry {index}, the state of node {} differs from that of the majority",
-        node.short()
-    );
-    Some(decide(Some(Divergence { node, index }), reason))
+    Some(decide(Some(Divergence { node, index }), why(node)))
 }
 
 /// Appoints another member if the state of the minister differs.

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use ministry_types::NodeId;
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER, UNREACHED_FOR};
+use ministry_types::load::NodeLoad;
 use ministry_wire::node::NodeReport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -115,6 +116,13 @@ impl FailureDetector {
         let before = known.and_then(|known| Some((known.heard, known.report.as_ref()?)));
         if before.is_some_and(|(heard, _)| heard > asked) {
             return false;
+        }
+        // Only some pings ask for the load.
+        if let Some((heard, known)) = before.filter(|_| report.load.is_none())
+            && known.incarnation == report.incarnation
+        {
+            report.load =
+                known.load.clone().map(|load| NodeLoad { age: load.age + (asked - heard), ..load });
         }
         let standing = |report: &NodeReport| -> Vec<_> {
             let groups = report.groups.iter();

@@ -101,6 +101,7 @@ mod tests {
                 disk,
                 storage,
                 unreached: Default::default(),
+                load: None,
             };
             (node, LastReport { report: Some(report.into()), silence: Duration::ZERO })
         };

@@ -16,22 +16,43 @@ pub(super) struct Gauges {
     groups: [Gauge; 3],
     catch_up_left: Gauge,
     catch_up_left_bytes: Gauge,
+    ministries: Gauge,
+    migrations: Gauge,
+    intervals: Gauge,
+    added_clerks: Gauge,
 }
 
 impl Gauges {
     pub fn new() -> Gauges {
         // Prometheus sees no increase in a series that appears with its first event.
-        metrics::counter!("ministry_president_orders_total", "order" => "appoint").increment(0);
+        for order in ["appoint", "lead", "split", "move", "merge", "clerks"] {
+            metrics::counter!("ministry_president_orders_total", "order" => order).increment(0);
+        }
+        for outcome in ["committed", "aborted"] {
+            metrics::counter!("ministry_president_batches_total", "outcome" => outcome)
+                .increment(0);
+        }
+        metrics::counter!("ministry_president_migrated_inodes_total").increment(0);
         let groups = ["whole", "degraded", "waiting"]
             .map(|state| gauge!("ministry_president_placement_groups", "state" => state));
         Gauges {
             groups,
             catch_up_left: gauge!("ministry_president_catch_up_left_seconds"),
             catch_up_left_bytes: gauge!("ministry_president_catch_up_left_bytes"),
+            ministries: gauge!("ministry_president_ministries"),
+            migrations: gauge!("ministry_president_migrations"),
+            intervals: gauge!("ministry_president_ownership_intervals"),
+            added_clerks: gauge!("ministry_president_added_clerks"),
         }
     }
 
     pub fn update(&self, view: &View<'_>) {
+        let government = view.government;
+        let learners = government.ministries().keys().map(|id| government.learners(*id).len());
+        self.added_clerks.set(learners.sum::<usize>() as f64);
+        self.ministries.set(government.ministries().len() as f64);
+        self.migrations.set(government.migrations().len() as f64);
+        self.intervals.set(government.ownership().intervals().len() as f64);
         let (mut whole, mut degraded, mut waiting) = (0, 0, 0);
         for (pg, group) in view.government.pgs().iter() {
             let replication = view.government.pools().of_group(pg);
@@ -68,6 +89,7 @@ impl Drop for Gauges {
         self.groups
             .iter()
             .chain([&self.catch_up_left, &self.catch_up_left_bytes])
+            .chain([&self.ministries, &self.migrations, &self.intervals, &self.added_clerks])
             .for_each(|gauge| gauge.set(0));
     }
 }

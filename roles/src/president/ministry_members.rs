@@ -110,7 +110,7 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
 }
 
 /// Returns why a member must be replaced.
-fn why_leave(view: &View<'_>, node: NodeId) -> Option<String> {
+pub(super) fn why_leave(view: &View<'_>, node: NodeId) -> Option<String> {
     let silence = view.silence(node);
     if view.government.is_draining(node) {
         Some(format!("node {} is drained", node.short()))
@@ -123,7 +123,11 @@ fn why_leave(view: &View<'_>, node: NodeId) -> Option<String> {
 
 /// Returns why a learner cannot become a member, although it may answer the president. It stays a learner until the next
 /// replacement begins, so the minister keeps calling it.
-fn why_unreachable(view: &View<'_>, minister: &GroupReport, node: NodeId) -> Option<String> {
+pub(super) fn why_unreachable(
+    view: &View<'_>,
+    minister: &GroupReport,
+    node: NodeId,
+) -> Option<String> {
     let silence = *minister.leader.as_ref()?.silent_learners.get(&node)?;
     (silence >= view.recovery.replace_clerk_after.get()).then(|| {
         format!("the minister has not reached node {} for {} s", node.short(), silence.as_secs())

@@ -2,8 +2,9 @@
 //!
 //! `polling` collects reports from the nodes, and `control_loop` makes decisions and carries them
 //! out. [`node_conditions`], [`electors`], [`placement`], [`replicas`], [`group_members`],
-//! [`disks`], [`divergence`], [`ministry_members`] and [`appointments`] are pure functions of a
-//! [`View`]. `succession` passes the office to a node that reaches more nodes.
+//! [`disks`], [`divergence`], [`ministry_members`], [`learners`], [`migrations`] and [`appointments`]
+//! are pure functions of a [`View`]. `batches` drives migrations, and `balance` runs the balancing policy.
+//! `succession` passes the office to a node that reaches more nodes.
 //!
 //! # Invariants
 //!
@@ -15,6 +16,8 @@
 //! Without a president, all healthy parts continue to work. Only changes of the government wait.
 
 pub mod appointments;
+mod balance;
+mod batches;
 mod context;
 mod control_loop;
 pub mod disks;
@@ -24,6 +27,8 @@ pub mod failure_detector;
 mod fs_usage;
 mod gauges;
 pub mod group_members;
+pub mod learners;
+pub mod migrations;
 pub mod ministry_members;
 pub mod node_conditions;
 pub mod placement;
@@ -38,6 +43,7 @@ mod tests;
 pub mod vacancies;
 mod view;
 
+pub use balance::Balancer;
 pub use context::Founding;
 pub(crate) use context::PresidentContext;
 pub(crate) use control_loop::run_when_elected;

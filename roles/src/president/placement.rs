@@ -3,13 +3,19 @@
 use std::collections::BTreeSet;
 
 use ministry_types::limits::{MINISTRY_MEMBERS, PLACEMENT_GROUPS, POOLS_MAX, REPLICAS};
+use ministry_types::load::Permille;
 use ministry_types::placement::{Candidate, members};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{Incarnation, InodeId, MinistryId, NodeId, PgId};
 
-use super::group_members::candidates;
-use super::view::{Decision, View};
+use super::group_members::{candidates, has_room};
+use super::view::{Decision, LastReport, View};
 use crate::government::{NewPool, Order};
+
+/// Why no members can be chosen.
+pub const TOO_FEW_NODES: &str = "a ministry needs three nodes that answer, offer metadata and are not drained; start more nodes";
+/// Utilizations count in these steps, so that noise does not outweigh the number of roles.
+const LOAD_STEP: Permille = 400;
 
 /// Creates the root ministry and the placement groups once the number of nodes given at the
 /// founding answer. After that, [`super::group_members`] and [`super::ministry_members`] replace
@@ -88,25 +94,54 @@ fn groups(
     (pool.first_group().0..).take(PLACEMENT_GROUPS as usize).map(group).collect()
 }
 
-/// Chooses members for a new ministry among the nodes that answer and offer metadata. Prefers
-/// distinct failure domains, then nodes with the fewest roles (idle ones first), then nodes other
-/// than the president. `None` if there are fewer than [`MINISTRY_MEMBERS`].
+/// Chooses members for a new ministry. Prefers distinct failure domains, then the order of `ranked_nodes`. `None` if
+/// there are fewer than [`MINISTRY_MEMBERS`].
 pub fn choose_members(view: &View<'_>) -> Option<Vec<NodeId>> {
-    let answering = view.answering();
-    let roles = |node: NodeId| {
-        view.government.ministries().values().filter(|m| m.members.contains(&node)).count()
-    };
-    let mut candidates: Vec<_> = view
-        .government
-        .nodes()
-        .filter(|(node, profile, _)| profile.offers_metadata && answering.contains(node))
-        .map(|(node, profile, _)| (roles(node), node == view.me, node, &profile.failure_domain))
-        .collect();
-    candidates.sort();
+    spread(view, ranked_nodes(view, None))
+}
+
+/// Chooses the members for the target of a split. The first should be its minister.
+pub(super) fn members_for_split(
+    view: &View<'_>,
+    source: MinistryId,
+) -> Result<Vec<NodeId>, &'static str> {
+    let mut members = spread(view, ranked_nodes(view, Some(source))).ok_or(TOO_FEW_NODES)?;
+    let ministries = view.government.ministries();
+    members
+        .sort_by_key(|node| ministries.values().filter(|one| one.minister == Some(*node)).count());
+    Ok(members)
+}
+
+fn spread(view: &View<'_>, ranked: Vec<NodeId>) -> Option<Vec<NodeId>> {
+    let domain = |node| view.government.profile(node).map(|profile| &profile.failure_domain);
     let mut domains = BTreeSet::new();
     let (first, rest): (Vec<_>, Vec<_>) =
-        candidates.into_iter().partition(|(_, _, _, domain)| domains.insert(*domain));
-    let chosen: Vec<NodeId> =
-        first.into_iter().chain(rest).take(MINISTRY_MEMBERS).map(|(_, _, node, _)| node).collect();
+        ranked.into_iter().partition(|node| domains.insert(domain(*node)));
+    let chosen: Vec<NodeId> = first.into_iter().chain(rest).take(MINISTRY_MEMBERS).collect();
     (chosen.len() == MINISTRY_MEMBERS).then_some(chosen)
+}
+
+/// Returns the nodes that can join a ministry. Those with disk space that clients reach come first, then those with
+/// the least load, with the fewest roles, outside the ministry to be relieved, and other than the president.
+pub(super) fn ranked_nodes(view: &View<'_>, relieved: Option<MinistryId>) -> Vec<NodeId> {
+    let government = view.government;
+    let all = government.nodes().map(|(node, ..)| node);
+    let mut nodes: Vec<NodeId> = all.filter(|node| check_can_join(view, *node).is_ok()).collect();
+    nodes.sort_by_cached_key(|&node| {
+        let is_in = |id: &MinistryId| government.has_replica(*id, node);
+        (
+            !has_room(view, node) || view.unreached_by(node) > 0,
+            view.last_reports.get(&node).map_or(0, LastReport::utilization) / LOAD_STEP,
+            government.ministries().keys().copied().filter(is_in).count(),
+            relieved.as_ref().is_some_and(is_in),
+            node == view.me,
+        )
+    });
+    nodes
+}
+
+/// Fails with the cause if a node cannot join a ministry now.
+pub(super) fn check_can_join(view: &View<'_>, node: NodeId) -> Result<(), String> {
+    view.government.check_new_member(node)?;
+    view.answers(node).then_some(()).ok_or_else(|| format!("node {} does not answer", node.short()))
 }

@@ -2,8 +2,8 @@
 
 use super::view::{Decision, View};
 use super::{
-    appointments, disks, divergence, electors, group_members, ministry_members, node_conditions,
-    placement, replicas, retirement,
+    appointments, disks, divergence, electors, group_members, learners, ministry_members,
+    node_conditions, placement, replicas, retirement,
 };
 
 /// Returns all decisions that are due, in the order in which they should be proposed.
@@ -15,6 +15,7 @@ pub fn plan(view: &View<'_>) -> Vec<Decision> {
     decisions.extend(group_members::plan(view).or_else(|| disks::plan(view)));
     decisions.extend(divergence::plan(view));
     decisions.extend(ministry_members::plan(view));
+    decisions.extend(learners::plan(view));
     decisions.extend(appointments::plan(view));
     decisions.extend(retirement::plan(view));
     decisions

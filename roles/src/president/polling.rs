@@ -56,7 +56,7 @@ impl Polling {
         let now = Instant::now();
         let government = self.node.log.government();
         let usage = usage(&self.node.failure_detector.snapshot(now), government.pgs());
-        let ping = Ping { usage };
+        let ping = Ping { usage, wants_load: self.node.balancer.wants_loads(now) };
         let nodes = || government.nodes().map(|(node, _, _)| node);
         let round = self.node.failure_detector.begin_round(now, nodes());
         for node in nodes() {
@@ -73,10 +73,11 @@ impl Polling {
         let (node, news) = (Arc::clone(&self.node), Arc::clone(&self.news));
         self.pings.spawn(async move {
             let report = node.calls.ping(to, ping, PING_TIMEOUT).await.ok();
-            if let Some(report) = report.filter(|report| report.node == to)
-                && node.failure_detector.record(round, report)
-            {
-                news.notify_one();
+            if let Some(report) = report.filter(|report| report.node == to) {
+                node.balancer.record(&report, Instant::now());
+                if node.failure_detector.record(round, report) {
+                    news.notify_one();
+                }
             }
             to
         });

@@ -1,5 +1,5 @@
 //! Carries out orders: notifies appointed members, updates the log's members, hands directories
-//! over.
+//! over, and drives migrations.
 //!
 //! Each subject has at most one task at a time. Tasks are idempotent. A failed task is repeated in
 //! the next round, also by the next president.
@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{Epoch, MinistryId, NodeId};
+use ministry_types::{Epoch, MapVersion, MinistryId, NodeId};
 use ministry_wire::node::{Appointment, Handover, MemberChange, NodeRefusal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::batches;
 use super::context::PresidentContext;
 use super::view::{LastReports, is_served};
 use crate::government::{Government, Ministry, Order};
@@ -29,6 +30,7 @@ enum Subject {
     /// With its epoch, so that a call to a dead member does not delay the one to its successor.
     Appointment(MinistryId, Epoch),
     Handover(MinistryId),
+    Migration(MapVersion),
     Replacement(MinistryId),
 }
 
@@ -169,6 +171,14 @@ impl Reconciler {
             self.begin(Subject::Replacement(*id), async move {
                 replace_member(&node, minister, change).await;
             });
+        }
+    }
+
+    /// Drives each migration to its end.
+    pub fn migrations(&mut self, government: &Government) {
+        for migration in government.migrations().values() {
+            let driver = batches::drive(Arc::clone(&self.node), migration.id);
+            self.begin(Subject::Migration(migration.id), driver);
         }
     }
 

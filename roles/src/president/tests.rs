@@ -3,13 +3,16 @@
 mod clients;
 mod disks;
 mod groups;
+mod learners;
 mod members;
+mod migrations;
 mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ministry_types::government::{MinistryCondition, NodeCondition, NodeProfile};
+use ministry_types::format::FeatureLevel;
+use ministry_types::government::{Event, MinistryCondition, NodeCondition, NodeProfile};
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER};
 use ministry_types::placement::PlacementGroup;
 use ministry_types::settings::RecoverySettings;
@@ -25,7 +28,7 @@ use tokio::time::Instant;
 use super::failure_detector::FailureDetector;
 use super::vacancies::Vacancies;
 use super::{Decision, LastReport, LastReports, Vacancy, View, placement, plan};
-use crate::government::{Government, Order, Proposal};
+use crate::government::{Government, Order, OrderReply, Proposal};
 
 fn node(i: u8) -> NodeId {
     NodeId([i; 32])
@@ -56,6 +59,7 @@ impl World {
             authority: "authority".to_owned(),
             initial_nodes: u32::from(nodes),
         });
+        world.give(Order::SetLevel { level: FeatureLevel::SUPPORTED });
         for i in 0..nodes {
             let profile = NodeProfile {
                 address: ([10, 0, 0, i], 7400).into(),
@@ -74,10 +78,19 @@ impl World {
     }
 
     fn give(&mut self, order: Order) {
+        self.order(order).ok();
+    }
+
+    /// Returns the event of an order, or why it is refused. Then it must have changed nothing.
+    fn order(&mut self, order: Order) -> Result<Option<Event>, String> {
+        let before = self.government.clone();
         self.index += 1;
         let reason = String::new();
         let proposal = Proposal { president: node(0), time: self.now, reason, order };
-        self.government.apply(LogIndex(self.index), &proposal);
+        let (reply, event) = self.government.apply(LogIndex(self.index), &proposal);
+        let OrderReply::Refused(why) = reply else { return Ok(event) };
+        assert!(self.government == before, "refused with an effect: {why}");
+        Err(why)
     }
 
     fn answer(&mut self, i: u8, groups: Vec<GroupReport>) {
@@ -148,7 +161,11 @@ impl World {
         for member in &entry.members {
             let serving = (Some(*member) == entry.minister).then_some(entry.epoch);
             let report = group(ministry, 5, 10, serving, entry.epoch);
-            self.answer(member.0[0], vec![report]);
+            let last = self.last_reports.get(member).and_then(|last| last.report.as_ref());
+            let mut groups = last.map(|last| last.groups.clone()).unwrap_or_default();
+            groups.retain(|other| other.group != report.group);
+            groups.push(report);
+            self.answer(member.0[0], groups);
         }
         self.vacancies.remove(&ministry);
     }
@@ -166,6 +183,7 @@ fn report(i: u8, groups: Vec<GroupReport>) -> NodeReport {
         incarnation: Incarnation(1),
         cluster_applied: LogIndex(0),
         unreached: BTreeMap::new(),
+        load: None,
         groups,
         disk: DiskReport::default(),
         storage: StorageReport::default(),
@@ -201,6 +219,8 @@ fn group(
         leader_silence: Duration::ZERO,
         objects: 1,
         digest: None,
+        learners: BTreeSet::new(),
+        unfinished: Default::default(),
     }
 }
 

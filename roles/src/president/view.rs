@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER, UNREACHED_FOR};
+use ministry_types::load::Permille;
 use ministry_types::settings::RecoverySettings;
 use ministry_types::{MinistryId, NodeId, Timestamp};
 use ministry_wire::node::{GroupReport, NodeReport};
@@ -24,6 +25,12 @@ impl LastReport {
     /// Returns whether the node has answered within [`SUSPECT_AFTER`].
     pub fn answers(&self) -> bool {
         self.report.is_some() && self.silence < SUSPECT_AFTER
+    }
+
+    /// Returns the node's last utilization; 0 if it does not answer or has reported none.
+    pub fn utilization(&self) -> Permille {
+        let load = self.report.as_ref().and_then(|report| report.load.as_ref());
+        load.filter(|_| self.answers()).map_or(0, |load| load.utilization)
     }
 
     /// Returns the ministry's state in the node's last report.

@@ -1,27 +1,34 @@
 //! RPC service for operators.
 
-use std::collections::BTreeMap;
+mod migrations;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_transport::token::JoinToken;
 use ministry_transport::{Authority, Role};
+use ministry_types::balance::{BalanceOrder, HistoryCursor, HistoryPage};
 use ministry_types::government::Event;
 use ministry_types::limits::{HISTORY_MAX, JOIN_TOKENS_MAX};
+use ministry_types::migration::Migration;
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
-use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, Timestamp};
+use ministry_types::routing::EndedMigration;
+use ministry_types::{ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, Timestamp};
 use ministry_wire::admin::{
-    Admin, AdminError, ClientActivity, Invitation, OBJECTS_PER_REQUEST_MAX, ScrubPart, ScrubReport,
-    Status,
+    Admin, AdminError, ClientActivity, Invitation, MigrationGoal, MigrationPreview,
+    MigrationProgress, MigrationRequest, OBJECTS_PER_REQUEST_MAX, ScrubPart, ScrubReport, Status,
+    WantedClerks,
 };
 use tarpc::context::Context;
 
 use crate::activity::Activities;
 use crate::cluster_log::{ClusterLog, OrderError};
 use crate::government::{Order, OrderReply};
-use crate::president::{View, placement, retirement};
+use crate::node_calls::NodeCalls;
+use crate::president::{View, learners, placement, retirement};
 use crate::replicas::Replicas;
 use crate::status::StatusSource;
 use crate::storekeeper::Storekeeper;
@@ -36,6 +43,7 @@ const TOKEN_ADDRESSES_MAX: usize = 3;
 #[derive(Clone)]
 pub(super) struct AdminService {
     pub log: ClusterLog,
+    pub calls: Arc<NodeCalls>,
     pub replicas: Arc<Replicas>,
     pub status: Arc<StatusSource>,
     pub storekeeper: Arc<Storekeeper>,
@@ -151,18 +159,17 @@ impl Admin for AdminService {
         path: String,
         replication: Option<Replication>,
     ) -> Result<MinistryId, AdminError> {
+        let Some(replication) = replication else {
+            let goal = MigrationGoal::Split { roots: vec![root], nodes: Vec::new() };
+            let request = MigrationRequest { goal, path, options: Default::default() };
+            return Ok(self.begin(request).await?.target);
+        };
         let decided = self.decide(|view| {
-            let members = placement::choose_members(view).ok_or(
-                "a ministry needs three nodes that answer and offer metadata; start more nodes",
-            )?;
-            let pool = replication.map(|wanted| placement::new_pool(view, wanted)).transpose()?;
-            Ok((view.government.next_ministry(), members, pool))
+            let members = placement::choose_members(view).ok_or(placement::TOO_FEW_NODES)?;
+            Ok((view.government.next_ministry(), members, placement::new_pool(view, replication)?))
         });
         let (ministry, members, pool) = decided.await?;
-        let order = match pool {
-            Some(pool) => Order::CreateMinistryWithPool { ministry, members, root, path, pool },
-            None => Order::CreateMinistry { ministry, members, root, path },
-        };
+        let order = Order::CreateMinistryWithPool { ministry, members, root, path, pool };
         self.order(order, "an operator gave it a subtree of its own").await?;
         Ok(ministry)
     }
@@ -257,5 +264,63 @@ impl Admin for AdminService {
             )));
         }
         self.order(Order::Revoke { identity }, "an operator revoked it").await.map(drop)
+    }
+
+    async fn begin_migration(
+        self,
+        _: Context,
+        request: MigrationRequest,
+    ) -> Result<Migration, AdminError> {
+        self.begin(request).await
+    }
+
+    async fn preview_migration(
+        self,
+        _: Context,
+        request: MigrationRequest,
+    ) -> Result<MigrationPreview, AdminError> {
+        self.preview(request).await
+    }
+
+    async fn cancel_migration(
+        self,
+        _: Context,
+        ministry: MinistryId,
+    ) -> Result<EndedMigration, AdminError> {
+        self.cancel(ministry).await
+    }
+
+    async fn migration(self, _: Context, id: MapVersion) -> Result<MigrationProgress, AdminError> {
+        self.progress(id).await
+    }
+
+    async fn set_clerks(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        clerks: WantedClerks,
+    ) -> Result<BTreeSet<NodeId>, AdminError> {
+        let learners = self.decide(|view| learners::resolve(view, ministry, clerks)).await?;
+        if *self.log.government().learners(ministry) != learners {
+            let order = Order::SetLearners { ministry, learners: learners.clone() };
+            self.order(order, "an operator asked for it").await?;
+        }
+        Ok(learners)
+    }
+
+    async fn set_balance(self, _: Context, order: BalanceOrder) -> Result<(), AdminError> {
+        self.check_president().await?;
+        if let BalanceOrder::RecordResult { .. } = order {
+            return Err(refused("only the president records results"));
+        }
+        self.order(Order::Balance(order), "an operator asked for it").await.map(drop)
+    }
+
+    async fn balance_history(
+        self,
+        _: Context,
+        from: HistoryCursor,
+    ) -> Result<HistoryPage, AdminError> {
+        self.status.balancer.history(from).await.map_err(refused)
     }
 }

@@ -1,6 +1,7 @@
 //! RPC service for clients.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use ministry_types::locks::LockProgress;
 use ministry_types::{
     ClientId, Epoch, FsError, InodeId, MapVersion, MinistryId, NodeId, SessionId,
 };
+use ministry_wire::clerks::ClerkRefusal;
 use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, FsUsage, JournalReply,
@@ -24,6 +26,7 @@ use tokio::time::timeout;
 use crate::activity::Activity;
 use crate::client_reports::ClientReports;
 use crate::cluster_log::ClusterLog;
+use crate::load::Work;
 use crate::ministry::{Minister, Replica};
 use crate::replicas::Replicas;
 use crate::reporter::KnownUsage;
@@ -124,10 +127,8 @@ impl Ministry for MinistryService {
     async fn map(self, _: Context, known: MapVersion, wait: Duration) -> Option<ClusterMap> {
         let mut map = self.shared.log.map();
         let newer = map.wait_for(|map| map.version > known);
-        match timeout(wait.min(OPERATION_TIMEOUT), newer).await {
-            Ok(Ok(map)) => Some(ClusterMap::clone(&map)),
-            Ok(Err(_)) | Err(_) => None,
-        }
+        timeout(wait.min(OPERATION_TIMEOUT), newer).await.ok()?.ok()?;
+        self.shared.log.map_since(known)
     }
 
     async fn confirm_map(
@@ -140,9 +141,7 @@ impl Ministry for MinistryService {
             tracing::debug!(%error, "cannot confirm the cluster map");
             NotPresident
         })?;
-        let map = self.shared.log.map();
-        let map = map.borrow();
-        Ok((map.version > known).then(|| ClusterMap::clone(&map)))
+        Ok(self.shared.log.map_since(known))
     }
 
     async fn report_unreached(self, _: Context, nodes: BTreeSet<NodeId>) {
@@ -187,7 +186,11 @@ impl Ministry for MinistryService {
             self.activity.count(request.caller.uid, request.operation.routing_inode(), |load| {
                 load.changes += 1
             });
-            minister.change(request, self.client()).await
+            minister.meter().count_change(&request.operation);
+            minister
+                .meter()
+                .time_pinned(Work::Write, pin!(minister.change(request, self.client())))
+                .await
         });
         counted(operation, |reply| reply.result.is_err(), served).await
     }
@@ -201,7 +204,10 @@ impl Ministry for MinistryService {
                     load.changes += 1
                 });
             }
-            self.minister(request.ministry).await?.journal(request, self.client()).await
+            let minister = self.minister(request.ministry).await?;
+            minister.meter().count_journal(&request.steps);
+            let journal = pin!(minister.journal(request, self.client()));
+            minister.meter().time_pinned(Work::Journal, journal).await
         });
         counted("journal", |reply| reply.error.is_some(), served).await
     }
@@ -213,9 +219,31 @@ impl Ministry for MinistryService {
             let (minister, _room) = self.admit((request.ministry, request.session), cost).await?;
             self.activity
                 .count(request.caller.uid, request.query.routing_inode(), |load| load.queries += 1);
-            minister.query(request, self.client()).await
+            minister.meter().count_query(request.query.routing_inode());
+            minister
+                .meter()
+                .time_pinned(Work::Read, pin!(minister.query(request, self.client())))
+                .await
         });
         counted(operation, |reply| reply.result.is_err(), served).await
+    }
+
+    async fn query_clerk(
+        self,
+        _: Context,
+        request: QueryRequest,
+    ) -> Result<QueryReply, ClerkRefusal> {
+        let replica =
+            self.shared.replicas.get(request.ministry).ok_or(ClerkRefusal::Unavailable)?;
+        let cost = Cost::of_query(&request.query);
+        let room = self.shared.admission.admit_in_time(cost, self.shared.slices.delay());
+        let _room = room.map_err(|_| ClerkRefusal::Unavailable)?;
+        let (user, inode) = (request.caller.uid, request.query.routing_inode());
+        replica.meter().count_query(inode);
+        let mut served = Box::pin(replica.query_as_clerk(request, self.client()));
+        let reply = replica.meter().time_pinned(Work::Read, served.as_mut()).await?;
+        self.activity.count(user, inode, |load| load.queries += 1);
+        Ok(reply)
     }
 
     async fn usage(self, _: Context) -> Option<FsUsage> {
@@ -248,7 +276,9 @@ impl Ministry for MinistryService {
     }
 
     async fn own(self, _: Context, request: OwnRequest) -> Result<OwnReply, Refusal> {
-        self.minister(request.ministry).await?.own(request, self.client()).await
+        let minister = self.minister(request.ministry).await?;
+        let served = pin!(minister.own(request, self.client()));
+        minister.meter().time_pinned(Work::Write, served).await
     }
 
     async fn write_rights(
@@ -256,7 +286,9 @@ impl Ministry for MinistryService {
         _: Context,
         request: WriteRightsRequest,
     ) -> Result<WriteRightsReply, Refusal> {
-        self.minister(request.ministry).await?.write_rights(request, self.client()).await
+        let minister = self.minister(request.ministry).await?;
+        let served = pin!(minister.write_rights(request, self.client()));
+        minister.meter().time_pinned(Work::Write, served).await
     }
 
     async fn recalls(self, _: Context, request: RecallsRequest) -> Result<RecallsReply, Refusal> {

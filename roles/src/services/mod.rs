@@ -98,6 +98,7 @@ impl ServiceRouter {
                 let service = admin::AdminService {
                     log,
                     replicas: Arc::clone(&self.calls.replicas),
+                    calls: Arc::clone(&self.calls),
                     status: Arc::clone(&self.status),
                     storekeeper: Arc::clone(&self.storekeeper),
                     activities: Arc::clone(&self.activities),
@@ -108,7 +109,8 @@ impl ServiceRouter {
                 let peer = incoming.known_peer();
                 let activity = self.activities.of(peer, incoming.address);
                 let storekeeper = Arc::clone(&self.storekeeper);
-                async move { storekeeper.serve(peer, activity, incoming.stream).await }.boxed()
+                let meter = Arc::clone(&self.calls.reporter.meter);
+                async move { meter.time_data(storekeeper.serve(peer, activity, incoming.stream)).await }.boxed()
             }
         })
     }

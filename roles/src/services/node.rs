@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_types::government::NodeProfile;
+use ministry_types::migration::Survey;
+use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::{Attributes, ClientId, InodeId, MinistryId, NodeId};
+use ministry_wire::clerks::{Validation, ValidationRequest};
+use ministry_wire::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
 use ministry_wire::minister::Refusal;
 use ministry_wire::node::{
     Appointment, DirectoryPage, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
@@ -15,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::cluster_log::ClusterLog;
 use crate::disconnect;
+use crate::load::Work;
 use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
 use crate::replicas::Replicas;
@@ -46,7 +51,7 @@ impl Node for NodeService {
             self.reporter.note(&ping);
             self.failure_detector.polled_by(self.from, Instant::now());
         }
-        self.reporter.report()
+        self.reporter.report(&ping)
     }
 
     async fn appoint(self, _: Context, appointment: Appointment) -> Result<(), NodeRefusal> {
@@ -107,7 +112,61 @@ impl Node for NodeService {
     ) -> Result<TransactionReply, Refusal> {
         let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
         // Boxed, because the future of each ping would be as large.
-        Box::pin(async { replica.await_minister().await?.take_part(request).await }).await
+        let step = Box::pin(async { replica.await_minister().await?.take_part(request).await });
+        replica.meter().time(Work::Write, step).await
+    }
+
+    async fn migrate(self, _: Context, request: BatchRequest) -> Result<BatchStatus, NodeRefusal> {
+        self.check_caller()?;
+        let replica =
+            self.replicas.get(request.source).ok_or(NodeRefusal::NotServing(request.source))?;
+        Box::pin(replica.migrate(request)).await
+    }
+
+    async fn survey(self, _: Context, request: SurveyRequest) -> Result<Survey, NodeRefusal> {
+        let replica =
+            self.replicas.get(request.source).ok_or(NodeRefusal::NotServing(request.source))?;
+        Box::pin(replica.survey(request)).await
+    }
+
+    async fn import(self, _: Context, request: ImportRequest) -> Result<(), Refusal> {
+        let replica = self.replicas.get(request.target).ok_or(Refusal::Unknown)?;
+        Box::pin(replica.import(request)).await
+    }
+
+    async fn children(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        directories: Vec<(InodeId, u64)>,
+    ) -> Result<Children, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        Box::pin(replica.children(directories)).await
+    }
+
+    async fn directory(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        at: PathCursor,
+    ) -> Option<PathSuffix> {
+        Some(self.replicas.get(ministry)?.directories(&[at]).await.pop()?.1)
+    }
+
+    async fn validate_reads(
+        self,
+        _: Context,
+        request: ValidationRequest,
+    ) -> Result<Validation, Refusal> {
+        let replica = self.replicas.get(request.ministry).ok_or(Refusal::Unknown)?;
+        let minister = replica.minister().ok_or(Refusal::Unknown)?;
+        let validation = Box::pin(minister.validate_reads(request, self.from));
+        replica.meter().time(Work::Validation, validation).await
+    }
+
+    async fn is_dismissed(self, _: Context, ministry: MinistryId) -> bool {
+        let Some(replica) = self.replicas.get(ministry) else { return false };
+        Box::pin(replica.is_dismissed(self.from)).await
     }
 
     async fn register(

@@ -43,7 +43,7 @@
 //! | `cache/` | `RecordCache`, `DataCache` | what leases allow to answer without a message |
 //! | `files/` | `FileTables` | open files and held locks |
 //! | `pending/` | `Pending`, `Journal`, `WriteRights` | changes that are not durable yet |
-//! | `sessions/` | `Session`, `Sessions` | renewals, recalls, reclaims, sending the journal |
+//! | `sessions/` | `Session`, `Sessions`, `Supervisor` | renewals, recalls, reclaims, sending the journal, following migrations |
 //! | `metadata/` | `Metadata`, `Names` | changes and queries, with their retries |
 //! | `io/` | `Reader`, `Writer` | file data: the `Route` of a write, and its `ChunkChange` |
 //! | `locks/` | `Locks` | advisory locks and their leases |

@@ -50,6 +50,7 @@ pub struct Access {
     peers: Peers,
     addresses: Vec<SocketAddr>,
     deadline: Instant,
+    attempt_timeout: Duration,
 }
 
 impl Access {
@@ -63,7 +64,13 @@ impl Access {
             Dialer::new(Arc::new(TcpConnector), Arc::new(security), Revocations::default());
         let addresses = credentials.addresses.clone();
         let deadline = Instant::now() + global.timeout();
-        Ok(Access { credentials, peers: Peers::new(Arc::new(dialer)), addresses, deadline })
+        Ok(Access {
+            credentials,
+            peers: Peers::new(Arc::new(dialer)),
+            addresses,
+            deadline,
+            attempt_timeout: ATTEMPT_TIMEOUT,
+        })
     }
 
     /// Allows the whole timeout again, for the next look of a live view.
@@ -74,6 +81,12 @@ impl Access {
     /// Allows the time for moving or verifying data, from now on.
     pub fn wait_long(&mut self, global: &Global) {
         self.deadline = Instant::now() + global.long_timeout();
+    }
+
+    /// Lets each call take this long from now on, unless `--timeout` is shorter.
+    pub fn allow_slow_calls(&mut self, global: &Global, time: Duration) {
+        self.attempt_timeout = time;
+        self.deadline = Instant::now() + global.timeout.unwrap_or(time);
     }
 
     /// Returns the deadline of the command.
@@ -88,7 +101,7 @@ impl Access {
         let mut best = first;
         if let Some(address) = president_address(&best).filter(|_| !speaks_for_itself(&best)) {
             let answer =
-                self.call(address, |client, context| async move { client.status(context).await });
+                self.ask(address, |client, context| async move { client.status(context).await });
             match answer.await {
                 Ok(status) => best = status,
                 // Keep the status of the first node.
@@ -115,7 +128,7 @@ impl Access {
             let mut errors = Vec::new();
             for position in 0..self.addresses.len() {
                 let address = self.addresses[position];
-                match self.call(address, &request).await {
+                match self.ask(address, &request).await {
                     Ok(answer) => {
                         // Try the node that answered first next time.
                         self.addresses.swap(0, position);
@@ -140,7 +153,7 @@ impl Access {
     {
         let alive = map.nodes.iter().filter(|(_, entry)| entry.condition == NodeCondition::Alive);
         let asked = alive.map(async |(node, entry)| {
-            (*node, self.call(entry.profile.address, &request).await.ok())
+            (*node, self.ask(entry.profile.address, &request).await.ok())
         });
         join_all(asked).await.into_iter().collect()
     }
@@ -163,7 +176,7 @@ impl Access {
                         None => break,
                     },
                 };
-                match self.call(address, &request).await {
+                match self.ask(address, &request).await {
                     Ok(Ok(answer)) => return Ok(answer),
                     Ok(Err(AdminError::NotPresident { address: told, .. })) => {
                         president_missing |= told.is_none();
@@ -187,14 +200,15 @@ impl Access {
         }
     }
 
-    async fn call<R, F, Fut>(&self, address: SocketAddr, request: F) -> Result<R, CallError>
+    /// Sends a request once to one node.
+    pub async fn ask<R, F, Fut>(&self, address: SocketAddr, request: F) -> Result<R, CallError>
     where
         F: FnOnce(AdminClient, Context) -> Fut,
         Fut: Future<Output = Result<R, RpcError>>,
     {
         let rest = self.deadline.saturating_duration_since(Instant::now());
         // Allow at least 100 ms, so that a healthy node can answer even with a short timeout.
-        let limit = ATTEMPT_TIMEOUT.min(rest.max(Duration::from_millis(100)));
+        let limit = self.attempt_timeout.min(rest.max(Duration::from_millis(100)));
         let target = Target::any(address);
         self.peers
             .call::<AdminClient, AdminRequest, AdminResponse, R, F, Fut>(

@@ -1,5 +1,8 @@
 //! The command line of `ministryctl`.
 
+pub mod balance;
+pub mod migration;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +11,9 @@ use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 use ministry_types::settings::NodeSettings;
 
 use crate::mount::{MountArgs, UmountArgs};
+use balance::{BalanceArgs, PinArgs};
+pub use migration::MinistryName;
+use migration::{CancelArgs, ClerksArgs, MergeArgs, MoveArgs, RemoveArgs, SplitArgs};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -16,6 +22,7 @@ Examples:
   ministryctl status                        health of the cluster, its nodes and ministries
   ministryctl doctor                        what needs you, and the command to type
   ministryctl where /mnt/ministry/src       minister and storage nodes of a path
+  ministryctl balance                       load of nodes and ministries, and what is done about it
   ministryctl events --follow               log of control-plane decisions and their reasons
 
 Exit codes: 0 success, 1 failed, 2 usage error, 3 no node or no president answers,
@@ -88,11 +95,15 @@ pub enum Command {
     Profile(ProfileArgs),
     /// Show the orders in the cluster log with their reasons, oldest first.
     Events(EventsArgs),
-    /// Show the ministries (metadata shards): path at creation, state, minister, clerks.
+    /// Show the ministries (metadata shards): subtrees, state, load, members, migrations.
     Ministries(WatchArgs),
-    /// Create a ministry.
+    /// Split, move and merge ministries by hand.
     #[command(subcommand)]
     Ministry(MinistryCommand),
+    /// Show the load, and control how the president balances it.
+    Balance(BalanceArgs),
+    /// Remove a directory with everything in it, at once.
+    Rm(RemoveArgs),
     /// List the pools of file data, with their replicas and directories.
     Pools,
     /// Change a pool of file data.
@@ -105,7 +116,7 @@ pub enum Command {
     /// Show which clients have a file open, cache it, write to it without asking, or have locks on it.
     #[command(visible_alias = "who")]
     Leases(LeasesArgs),
-    /// Show the orders that led to the present state of a path, a node or an earlier order.
+    /// Show the orders that led to the present state of a path, ministry, node or earlier order.
     Why(WhyArgs),
     /// Show the nodes, and take nodes out of the cluster.
     #[command(subcommand)]
@@ -338,8 +349,22 @@ pub struct EventsArgs {
 /// `ministryctl ministry`.
 #[derive(Debug, Subcommand)]
 pub enum MinistryCommand {
-    /// Create a new ministry that takes over an empty directory.
+    /// Give a directory and everything below it to a new ministry.
+    Split(SplitArgs),
+    /// Give a directory and everything below it to an existing ministry.
+    Move(MoveArgs),
+    /// Give all that a ministry has to another one, and remove it.
+    Merge(MergeArgs),
+    /// End a split, move or merge. What has moved stays where it is.
+    Cancel(CancelArgs),
+    /// Create a ministry for a directory, by a split or with a pool of its own.
     Create(MinistryCreateArgs),
+    /// Set how many clerks are added to a ministry to answer reads.
+    Clerks(ClerksArgs),
+    /// Exempt a ministry from automatic balancing.
+    Pin(PinArgs),
+    /// Let the president balance a pinned ministry again.
+    Unpin(PinArgs),
 }
 
 /// `ministryctl ministry create`.
@@ -348,16 +373,16 @@ pub enum MinistryCommand {
 Example:
   mkdir /mnt/ministry/builds && ministryctl ministry create --subtree /builds --wait")]
 pub struct MinistryCreateArgs {
-    /// Path of the empty directory, from the root of the file system.
+    /// Path of the directory, from the root of the file system.
     #[arg(long, value_name = "PATH", value_parser = fs_path)]
     pub subtree: String,
-    /// Store its files in a new pool with this many replicas, 3 to 7 [default: the pool of its parent].
+    /// Store its files in a new pool with this many replicas, 3 to 7; the directory must be empty [default: the pool of its parent].
     #[arg(long, value_name = "N")]
     pub replicas: Option<usize>,
     /// Writes wait while fewer replicas are available [default: 2].
     #[arg(long, value_name = "N", requires = "replicas")]
     pub min_replicas: Option<usize>,
-    /// Wait until the new ministry serves, at most --timeout.
+    /// Wait until the new ministry serves the whole tree, at most --timeout.
     #[arg(long)]
     pub wait: bool,
 }
@@ -428,12 +453,16 @@ pub struct LeasesArgs {
 #[command(after_help = "\
 Examples:
   ministryctl why /mnt/ministry/src          orders about the ministry of a path
+  ministryctl why --ministry 2               orders about a ministry, also a removed one
   ministryctl why --node 4c1e02ab            orders that name a node
-  ministryctl why --order 310                an order, with earlier ones about the same")]
-#[command(group = ArgGroup::new("subject").required(true).args(["path", "node", "order"]))]
+  ministryctl why --order 310                an order, its result, and earlier ones about the same")]
+#[command(group = ArgGroup::new("subject").required(true).args(["path", "ministry", "node", "order"]))]
 pub struct WhyArgs {
-    /// Path inside a mount of Ministry.
+    /// A path on a mount, or from the root of the file system.
     pub path: Option<PathBuf>,
+    /// Number of a ministry.
+    #[arg(long, value_name = "N")]
+    pub ministry: Option<u64>,
     /// Id of a node, or its first digits.
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
@@ -671,6 +700,14 @@ mod tests {
             "ministry create --subtree a/b",
             "ministry create --subtree /",
             "ministry create --subtree /a/../b",
+            "ministry split",
+            "ministry split /a --dry-run --wait",
+            "ministry split /a --batch-inodes 0",
+            "ministry merge 2 --batch-inodes 4097",
+            "ministry move /a",
+            "ministry clerks 1 7",
+            "rm",
+            "rm /a /b",
             "where",
             "why",
             "why /x --node 4c1e",

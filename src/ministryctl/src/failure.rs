@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use ministry_report::text::printable;
+
 /// Kind of a failure; its number is the exit code. The command-line parser also exits with 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -47,6 +49,6 @@ impl<E: Into<anyhow::Error>> From<E> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The alternate format prints the error and its causes on one line.
-        write!(f, "{:#}", self.error)
+        f.write_str(&printable(&format!("{:#}", self.error).replace('\n', " ")))
     }
 }

@@ -1,17 +1,21 @@
 //! The text output of the commands.
 
+pub mod migration;
+
 use std::fmt::Write;
 
 use ministry_report::schema::{
-    CatchingUpOut, ClientLoadOut, DoctorOut, EventOut, LeasesOut, LoadOut, MinistryOut, NodeOut,
-    PgOut, PoolsOut, RoleOut, ScrubbedOut, StatusOut, SubtreeLoadOut, TopOut, WhereOut,
+    CatchingUpOut, ClientLoadOut, DoctorOut, EventOut, LeasesOut, LoadOut, MigrationOut,
+    MinistryOut, NodeOut, PgOut, PoolsOut, RoleOut, ScrubbedOut, StatusOut, SubtreeLoadOut, TopOut,
+    WhereOut,
 };
-use ministry_report::text::{bytes, short};
+use ministry_report::text::{bytes, counted, percent, printable, short};
 
 use crate::cli::TopBy;
 use crate::table::{list, or_dash, table, text};
 
-fn shorts(identities: &[String]) -> String {
+/// Formats ids as a list of their first digits.
+pub fn shorts(identities: &[String]) -> String {
     list(&identities.iter().map(|identity| short(identity).to_owned()).collect::<Vec<_>>())
 }
 
@@ -51,9 +55,18 @@ pub fn status(status: &StatusOut) -> String {
         let room = (bytes(usage.available_bytes), bytes(usage.total_bytes));
         line("space", format!("{} of {} available; {} objects", room.0, room.1, usage.inodes));
     }
-    line("map", format!("version {}, cluster log at {}", status.map_version, status.applied));
+    let detached = status.ministries.iter().filter_map(|one| one.detached_directories).sum();
+    if detached > 0 {
+        line("emptying", counted(detached, "removed directory", "removed directories"));
+    }
+    line("balancing", status.balancing.clone());
+    let intervals = counted(status.ownership_intervals as u64, "interval", "intervals");
+    line(
+        "map",
+        format!("version {}, {intervals}, cluster log at {}", status.map_version, status.applied),
+    );
     page.push('\n');
-    page.push_str(&ministries(&status.ministries));
+    page.push_str(&ministries(&status.ministries, &status.migrations));
     page.push('\n');
     if status.healthy {
         page.push_str("all is well\n");
@@ -86,7 +99,7 @@ fn catching_up(node: &CatchingUpOut) -> String {
 }
 
 /// Wraps a sentence to the width of the output; a longer word is split.
-fn wrapped(sentence: &str) -> String {
+pub fn wrapped(sentence: &str) -> String {
     wrapped_after("", sentence)
 }
 
@@ -95,7 +108,7 @@ fn wrapped_after(start: &str, sentence: &str) -> String {
     let columns = usize::from(crate::table::columns());
     let mut page = start.to_owned();
     let mut width = start.len();
-    for (at, word) in sentence.split(' ').enumerate() {
+    for (at, word) in printable(sentence).split(' ').enumerate() {
         let letters: Vec<char> = word.chars().collect();
         for (number, piece) in letters.chunks(columns - 2).enumerate() {
             let is_first = at == 0 && number == 0;
@@ -115,8 +128,9 @@ fn wrapped_after(start: &str, sentence: &str) -> String {
 }
 
 /// `ministries`.
-pub fn ministries(all: &[MinistryOut]) -> String {
-    let mut table = table(&["MINISTRY", "PATH", "STATE", "EPOCH", "MINISTER", "CLERKS"]);
+pub fn ministries(all: &[MinistryOut], migrations: &[MigrationOut]) -> String {
+    let mut table =
+        table(&["MINISTRY", "PATH", "STATE", "LOAD", "INODES", "EPOCH", "MINISTER", "CLERKS"]);
     for ministry in all {
         let state = match (ministry.condition.as_str(), ministry.serving) {
             ("governed", Some(true)) => "serves".to_owned(),
@@ -128,14 +142,20 @@ pub fn ministries(all: &[MinistryOut]) -> String {
         };
         table.add_row([
             ministry.ministry.to_string(),
-            ministry.path.clone(),
+            printable(&list(ministry.labels())),
             state,
+            or_dash(ministry.load.map(|load| percent(load.minister))),
+            or_dash(ministry.inodes),
             ministry.epoch.to_string(),
             short_or_dash(&ministry.minister),
-            shorts(&ministry.clerks),
+            list(&ministry.all_clerks()),
         ]);
     }
-    text(&table)
+    let mut page = text(&table) + if migrations.is_empty() { "" } else { "\n" };
+    page.extend(
+        migrations.iter().map(|one| wrapped(&format!("{}: {}", one.title(), one.progress()))),
+    );
+    page
 }
 
 /// `pools`.
@@ -151,7 +171,7 @@ pub fn pools(all: &PoolsOut) -> String {
             pool.replicas.to_string(),
             pool.min_replicas.to_string(),
             in_sync,
-            list(&pool.directories),
+            printable(&list(&pool.directories)),
         ]);
     }
     text(&table)
@@ -258,8 +278,8 @@ pub fn events(all: &[EventOut]) -> String {
             time,
             event.order.clone(),
             event.subject.clone(),
-            event.text.clone(),
-            event.reason.clone(),
+            printable(&event.text),
+            printable(&event.reason),
         ]);
     }
     text(&table)
@@ -287,6 +307,7 @@ pub fn doctor(found: &DoctorOut) -> String {
                 let _ = writeln!(page, "{gap}{heading}");
             }
             page.push_str(&wrapped(&format!("! {}", finding.text)));
+            page.extend(finding.paths.iter().map(|path| wrapped_after("  in ", path)));
             page.push_str(&wrapped_after("  ", &finding.next));
             if let Some(command) = &finding.command {
                 let _ = writeln!(page, "  $ {command}");
@@ -316,8 +337,7 @@ pub fn top(found: &TopOut, by: TopBy) -> String {
     let mut table = table(&[heading, "CHANGES/S", "QUERIES/S", "READ/S", "WRITTEN/S"]);
     for (name, rates) in rows {
         table.add_row([
-            // Users choose these names. They must not control the operator's terminal.
-            name.replace(char::is_control, "?"),
+            printable(&name),
             format!("{:.0}", rates.changes),
             format!("{:.0}", rates.queries),
             bytes(rates.read_bytes as u64),
@@ -330,7 +350,7 @@ pub fn top(found: &TopOut, by: TopBy) -> String {
 /// `leases`.
 pub fn leases(found: &LeasesOut) -> String {
     let mut page = match found.leases.as_slice() {
-        [] => format!("no client caches {}\n", found.path),
+        [] => format!("no client caches {}\n", printable(&found.path)),
         leases => {
             let mut table = table(&["CLIENT", "LEASE", "BYTES", "FOR", ""]);
             for lease in leases {
@@ -398,7 +418,7 @@ pub fn place(place: &WhereOut) -> String {
     let mut page = String::new();
     let mut line = |name: &str, value: String| {
         // Writing into a string does not fail.
-        let _ = writeln!(page, "{name:<10} {value}");
+        let _ = writeln!(page, "{name:<10} {}", printable(&value));
     };
     line("path", place.path.clone());
     line("object", format!("{}, inode {}", place.kind, place.inode));
@@ -407,7 +427,7 @@ pub fn place(place: &WhereOut) -> String {
     let ministry = &place.ministry;
     line("ministry", format!("{} ({})", ministry.ministry, ministry.path));
     line("minister", format!("{} (epoch {})", short_or_dash(&ministry.minister), ministry.epoch));
-    line("clerks", shorts(&ministry.clerks));
+    line("clerks", list(&ministry.all_clerks()));
     let layout = match (place.layout.as_str(), place.chunk_bytes) {
         ("inline", _) => "in the inode, on every member of the ministry".to_owned(),
         ("chunked", Some(size)) => {
@@ -485,13 +505,13 @@ mod tests {
         for nodes in [1, 3, 5, 50] {
             let sample = sample(nodes);
             fits(&status(&report::status(&sample)));
-            fits(&ministries(&report::ministries(&sample)));
+            fits(&ministries(&report::ministries(&sample), &[]));
             fits(&roles(&report::roles(&sample)));
             fits(&super::nodes(&report::nodes(&sample)));
             fits(&pgs(&report::pgs(&sample.map)));
         }
         for nodes in [3, 5] {
-            fits(&doctor(&report::doctor(&sample(nodes))));
+            fits(&doctor(&report::doctor(&sample(nodes), &[].into())));
         }
         fits(&events(&[event(), event()]));
         fits(&event_line(&event()));

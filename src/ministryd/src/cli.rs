@@ -128,6 +128,9 @@ pub struct SettingFlags {
     /// Whether the node can be president, minister or clerk.
     #[arg(long, value_name = "true|false")]
     pub metadata: Option<bool>,
+    /// Cores that count as full load for the balancer; not enforced [default: its cores or quota].
+    #[arg(long, value_name = "CORES")]
+    pub cpu_budget: Option<f64>,
     /// Log file [default: standard error].
     #[arg(long, value_name = "FILE")]
     pub log_file: Option<PathBuf>,
@@ -152,6 +155,7 @@ impl SettingFlags {
         settings.advertise = self.advertise.or(settings.advertise);
         settings.metrics = self.metrics.or(settings.metrics);
         settings.prometheus = self.prometheus.or(settings.prometheus);
+        settings.cpu_budget = self.cpu_budget.or(settings.cpu_budget);
         if self.log_file.is_some() {
             settings.log_file.clone_from(&self.log_file);
         }

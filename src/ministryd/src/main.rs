@@ -10,6 +10,7 @@
 
 mod check;
 mod cli;
+mod cpu;
 mod failure;
 mod file_tree;
 mod folder;

@@ -1,12 +1,14 @@
-//! The pages of a node for people, beside `/metrics` and `/health`: the state of the cluster, graphs of this node,
-//! and the dashboards.
+//! The pages of a node for people, beside `/metrics` and `/health`: the state of the cluster, graphs of its load and of
+//! this node, and the dashboards.
 
 mod chart;
 mod dashboard;
 mod frame;
 mod history;
+mod loads;
 mod prometheus;
 mod status;
+mod tree;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -19,11 +21,14 @@ use axum::routing::get;
 use ministry_roles::node::NodeView;
 use ministry_telemetry::dashboards;
 use ministry_types::NodeId;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
+use tokio::time::{MissedTickBehavior, interval};
 
 pub use history::History;
+use loads::LoadHistory;
 use prometheus::Prometheus;
 
 /// Number of orders on the page.
@@ -41,6 +46,7 @@ pub struct Pages {
     pub node: Arc<OnceLock<NodeView>>,
     /// The last minutes of this process.
     pub history: Arc<History>,
+    loads: Arc<Mutex<LoadHistory>>,
     prometheus: Option<Arc<Prometheus>>,
     drawing: Arc<Semaphore>,
 }
@@ -51,8 +57,24 @@ impl Pages {
         Pages {
             node: Arc::default(),
             history: Arc::default(),
+            loads: Arc::default(),
             prometheus: prometheus.map(|address| Arc::new(Prometheus::new(address))),
             drawing: Arc::new(Semaphore::new(DRAWN_AT_ONCE)),
+        }
+    }
+
+    /// Samples the load of the cluster until the future is dropped, which is safe at any time.
+    pub async fn sample_loads(self) {
+        let mut ticks = interval(chart::STEP);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let Some(view) = self.node.get() else { continue };
+            let cluster = match view.cluster_status().filter(loads::is_sampled_at) {
+                Some(local) if local.president != Some(local.node) => view.president_status().await,
+                local => local,
+            };
+            self.loads.lock().add(cluster.as_ref());
         }
     }
 
@@ -78,7 +100,8 @@ async fn status_page(State(pages): State<Pages>) -> Response {
         Ok(Err(error)) => return failed(&error.to_string()),
         Err(error) => return failed(&error.to_string()),
     };
-    Html(status::page(&cluster, &orders, pages.prometheus.is_some())).into_response()
+    Html(status::page(&cluster, &orders, &pages.loads.lock(), pages.prometheus.is_some()))
+        .into_response()
 }
 
 fn failed(error: &str) -> Response {

@@ -17,6 +17,7 @@ use anyhow::{Context, anyhow};
 use metrics::gauge;
 use ministry_raft::{Fatal, FileSpool, NodeLog, RocksLog, Settings};
 use ministry_roles::clock::Clock;
+use ministry_roles::load::CpuSource;
 use ministry_roles::node::{Node, Parts};
 use ministry_roles::storekeeper::Threads;
 use ministry_storage::{ChunkStore, ChunkStoreOptions, RealDisk, RocksKv};
@@ -32,6 +33,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{interval, timeout};
 
 use crate::cli::SettingFlags;
+use crate::cpu::ProcessCpu;
 use crate::failure::Failure;
 use crate::folder::{DataFolder, write_addresses};
 use crate::pages::Pages;
@@ -122,6 +124,7 @@ async fn serve_pages(
     let source: HealthSource = Arc::new(move || health.lock().clone());
     let server = PageServer::bind(address, metrics.clone(), source).await?;
     let server = server.with_pages(pages.clone().routes());
+    tasks.spawn(pages.clone().sample_loads());
     let history = Arc::clone(&pages.history);
     tasks.spawn(async move { history.run(metrics).await });
     tasks.spawn(async move {
@@ -186,14 +189,17 @@ async fn start(folder: &Arc<DataFolder>, settings: &NodeSettings) -> Result<Node
         connector: Arc::new(TcpConnector),
         listener: Box::new(listener),
         clock: Arc::new(WallClock),
+        cpu: CpuSource::Measured(Arc::new(ProcessCpu::new(settings.cpu_budget))),
         kv: Arc::new(stores.state),
         log: NodeLog::Rocks(stores.log),
         spool: Arc::new(stores.spool),
         chunks: Arc::new(stores.chunks),
+        history: Arc::new(RealDisk::new(&folder.path)),
         threads: Threads::Blocking,
         raft: Settings::new(rand::random()),
         recovery: settings.recovery,
         leased_inodes_max: settings.leased_inodes_max,
+        clerk_reads: settings.clerk_reads,
         founding: folder.founding()?,
         seeds: folder.addresses(),
         device: stores.device,

@@ -81,7 +81,8 @@ mod tests {
 
     /// Returns the documented file with the settings that have no default uncommented.
     fn uncommented() -> String {
-        let names = ["# advertise =", "# metrics =", "# prometheus =", "# log_file ="];
+        let names =
+            ["# advertise =", "# metrics =", "# prometheus =", "# cpu_budget =", "# log_file ="];
         let line = |line: &'static str| match names.iter().any(|name| line.starts_with(name)) {
             true => line.trim_start_matches("# "),
             false => line,
@@ -98,10 +99,10 @@ mod tests {
     fn every_setting_is_documented() {
         let all = parse(&uncommented()).unwrap();
         let names: Vec<String> = toml::Table::try_from(&all).unwrap().keys().cloned().collect();
-        assert_eq!(names.len(), 13, "a new setting belongs into the documented file: {names:?}");
+        assert_eq!(names.len(), 15, "a new setting belongs into the documented file: {names:?}");
         all.check().unwrap();
         let absent = toml::Table::try_from(NodeSettings::default()).unwrap().len();
-        assert_eq!(absent, 9, "settings with a default stand without '#'");
+        assert_eq!(absent, 10, "settings with a default stand without '#'");
     }
 
     #[test]

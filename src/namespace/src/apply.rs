@@ -11,6 +11,7 @@
 use std::ops::ControlFlow;
 
 use ministry_types::format::FeatureLevel;
+use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::KvError;
 use ministry_types::locks::LockLease;
 use ministry_types::operations::{Operation, Outcome};
@@ -33,7 +34,7 @@ use crate::records::{
 use crate::rename::Target;
 use crate::sessions::Turn;
 use crate::unlogged::WriteOrigin;
-use crate::{Namespace, Scope};
+use crate::{Namespace, RequestKey, Scope};
 
 /// A change of the name space, with its session, slot and sequence.
 struct Change<'a> {
@@ -117,8 +118,12 @@ impl Namespace {
         if let Command::Transaction { step, .. } = command {
             return self.apply_transaction(state, current, step);
         }
+        if let Command::Redirect { request, .. } = command {
+            let known = self.known_reply(state, *request)?;
+            return Ok(known.unwrap_or_else(|| self.redirect(state, *request)));
+        }
         if let Command::GiveAway { inode, .. } = command
-            && self.transactions(state)?.is_locked(*inode)
+            && (self.transactions(state)?.is_locked(*inode) || self.frozen(state)?.is_some())
         {
             return Ok(CommandReply::Retry);
         }
@@ -160,29 +165,54 @@ impl Namespace {
         Ok(settled)
     }
 
+    /// Returns the reply to a request that is not new.
+    fn known_reply(
+        &self,
+        state: &Overlay<'_>,
+        request: RequestKey,
+    ) -> Result<Option<CommandReply>, KvError> {
+        let ((session, slot, sequence), records) = (request, self.records(state));
+        if !records.has_session(session)? {
+            return Ok(Some(CommandReply::UnknownSession));
+        }
+        Ok(match records.turn(session, slot, sequence)? {
+            Turn::New => None,
+            Turn::Again(_) if self.is_unfinished(state, request)? => Some(CommandReply::Retry),
+            Turn::Again(reply) => Some(CommandReply::Change(reply)),
+            Turn::Stale => Some(CommandReply::StaleSequence),
+        })
+    }
+
+    /// Uses the slot, so that a late copy of the request has no effect when the inode is back.
+    fn redirect(
+        &self,
+        state: &mut Overlay<'_>,
+        (session, slot, sequence): RequestKey,
+    ) -> CommandReply {
+        self.keep_reply(state, session, slot, sequence, &Ok(Outcome::NotHere));
+        CommandReply::Change(Ok(Outcome::NotHere))
+    }
+
     fn change(
         &self,
         state: &mut Overlay<'_>,
         change: &Change<'_>,
     ) -> Result<CommandReply, KvError> {
         let Change { session, slot, sequence, .. } = *change;
+        if let Some(reply) = self.known_reply(state, (session, slot, sequence))? {
+            return Ok(reply);
+        }
         let records = self.records(state);
-        if !records.has_session(session)? {
-            return Ok(CommandReply::UnknownSession);
-        }
-        match records.turn(session, slot, sequence)? {
-            Turn::New => {}
-            Turn::Again(_) if self.is_unfinished(state, (session, slot, sequence))? => {
-                return Ok(CommandReply::Retry);
-            }
-            Turn::Again(reply) => return Ok(CommandReply::Change(reply)),
-            Turn::Stale => return Ok(CommandReply::StaleSequence),
-        }
         if self.scope(state, &self.transactions(state)?, change.operation)? != Scope::Local
             && (records.level()? >= FeatureLevel::TRANSACTIONS
                 || mutant!("new-rules-before-the-level"))
         {
             return Ok(CommandReply::Retry);
+        }
+        if self.is_misrouted(state, change.operation)?
+            && records.level()? >= FeatureLevel::TRANSACTIONS
+        {
+            return Ok(self.redirect(state, (session, slot, sequence)));
         }
         let attempt = self.attempt(state, change.caller, change.stamp, |work| {
             if change.has_room {
@@ -213,10 +243,16 @@ impl Work<'_> {
             | Command::Traced { .. }
             | Command::WriteAgain { .. }
             | Command::Transaction { .. }
+            | Command::Redirect { .. }
             | Command::Journal { .. } => {
                 unreachable!("`Namespace::apply` handles these")
             }
             Command::CompareStates { .. } => {}
+            Command::Migration { step, .. } => return self.migrate(step),
+            Command::Removal { time, step, .. } => {
+                self.time = *time;
+                return self.take_apart(step);
+            }
             Command::SetLevel { level, .. } => self.set_level(*level)?,
             Command::Found { time, .. } => self.found(*time)?,
             Command::AddRanges { ranges, .. } => self.add_ranges(ranges)?,
@@ -308,6 +344,7 @@ impl Work<'_> {
                 // 0 is not a valid inode number, and 1 is the root directory.
                 let next = RangeRecord::first_usable(*first);
                 self.write(self.keys.range(*first), &RangeRecord { end: *end, next });
+                self.set_owned(&InodeSet::from_iter([*first..*end]), true)?;
             }
         }
         Ok(())
@@ -362,6 +399,7 @@ impl Work<'_> {
             Operation::Link { inode, parent, name } => self.link(*inode, *parent, name),
             Operation::Unlink { parent, name } => self.unlink(*parent, name),
             Operation::RemoveDirectory { parent, name } => self.remove_directory(*parent, name),
+            Operation::RemoveTree { parent, name } => self.remove_tree(*parent, name),
             Operation::Rename { parent, name, new_parent, new_name, mode } => {
                 let target = Target { parent: *new_parent, name: new_name, mode: *mode };
                 self.rename(*parent, name, &target)

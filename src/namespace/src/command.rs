@@ -19,8 +19,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::unlogged::Unlogged;
+pub use migration::{MigrationStep, RemovalStep};
 pub use transaction::{Commit, CommitRecord, RequestKey, TransactionStep};
 
+mod migration;
 mod transaction;
 
 /// One entry of a ministry's log. Every variant except [`Command::Reign`] contains the epoch of the
@@ -228,6 +230,29 @@ pub enum Command {
         /// The step.
         step: TransactionStep,
     },
+    /// A step of a migration.
+    Migration {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The step.
+        step: MigrationStep,
+    },
+    /// Refuses a change of an inode of another ministry for ever, unless its slot has a reply.
+    Redirect {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The request of the change.
+        request: RequestKey,
+    },
+    /// A step of the removal of a tree.
+    Removal {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// Time of the step, by the minister's clock.
+        time: Timestamp,
+        /// The step.
+        step: RemovalStep,
+    },
 }
 
 impl Command {
@@ -236,11 +261,11 @@ impl Command {
         Command::Settle { epoch, unlogged: Vec::new(), then: None }
     }
 
-    /// Returns whether it is a step of a transaction.
-    pub fn is_transaction(&self) -> bool {
+    /// Returns the command without its trace id.
+    pub fn untraced(&self) -> &Command {
         match self {
-            Command::Traced { command, .. } => command.is_transaction(),
-            other => matches!(other, Command::Transaction { .. }),
+            Command::Traced { command, .. } => command.untraced(),
+            other => other,
         }
     }
 
@@ -283,6 +308,9 @@ impl Command {
             | Command::CatchUp { epoch, .. }
             | Command::SetLevel { epoch, .. }
             | Command::Transaction { epoch, .. }
+            | Command::Migration { epoch, .. }
+            | Command::Redirect { epoch, .. }
+            | Command::Removal { epoch, .. }
             | Command::CompareStates { epoch }
             | Command::Journal { epoch, .. } => *epoch,
             Command::Traced { command, .. } => command.epoch(),
@@ -315,7 +343,7 @@ pub enum CommandReply {
     UnknownSession,
     /// The slot has the reply to a later change, or the slot does not exist. Nothing changed.
     StaleSequence,
-    /// A transaction is in the way, or the change needs one. Nothing changed, not even the slot.
+    /// A transaction or a migration is in the way, or the change needs a transaction. The slot is not used.
     Retry,
     /// A transaction has got its lock.
     Prepared(Prepared),

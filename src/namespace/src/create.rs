@@ -17,7 +17,7 @@ use ministry_types::limits::{
     INLINE_BYTES_MAX, INODE_BLOCK, LINKS_MAX, NAME_BYTES_MAX, SYMLINK_BYTES_MAX,
 };
 use ministry_types::operations::Outcome;
-use ministry_types::{Attributes, FileKind, FsError, InodeId, Layout, Timestamp};
+use ministry_types::{Attributes, FileKind, FsError, InodeId, Layout, Timestamp, mutant};
 
 use crate::acl_attributes::{AclKind, AclsKept, Inherited};
 use crate::keys;
@@ -159,7 +159,9 @@ impl Work<'_> {
     fn check_new_name(&self, directory: &InodeRecord, name: &[u8]) -> Ruled<()> {
         self.records().check(self.caller, directory, EXECUTE)?;
         check_name(name)?;
-        if self.records().find(directory.attributes.inode, name)?.is_some() {
+        if self.records().find(directory.attributes.inode, name)?.is_some()
+            && !directory.is_detached()
+        {
             return Err(FsError::Exists.into());
         }
         self.check_may_add(directory)
@@ -167,7 +169,7 @@ impl Work<'_> {
 
     /// Checks that the caller may add entries to a directory.
     pub(crate) fn check_may_add(&self, directory: &InodeRecord) -> Ruled<()> {
-        if directory.is_orphan() {
+        if directory.is_removed() {
             return Err(FsError::NotFound.into());
         }
         self.records().check(self.caller, directory, WRITE | EXECUTE)
@@ -224,7 +226,9 @@ impl Work<'_> {
             return Ok(number);
         }
         let (mut record, mut directory) = self.records().directory(parent)?;
-        if directory.numbers_next >= directory.numbers_end {
+        if directory.numbers_next >= directory.numbers_end
+            || self.has_migrated(directory.numbers_next)?
+        {
             (directory.numbers_next, directory.numbers_end) = self.take_block(INODE_BLOCK)?;
         }
         let number = directory.numbers_next;
@@ -233,6 +237,13 @@ impl Work<'_> {
         record.directory = Some(directory);
         self.write_inode(&record);
         Ok(number)
+    }
+
+    /// Returns whether an unused number has left the ministry, or may do so.
+    fn has_migrated(&self, number: InodeId) -> Ruled<bool> {
+        let Some(migration) = self.records().migration()? else { return Ok(false) };
+        let is_frozen = migration.is_frozen(number) && !mutant!("frozen-number-is-assigned");
+        Ok(is_frozen || !self.records().owns(number)?)
     }
 
     /// Takes up to `count` numbers from the first range that has free ones.

@@ -146,7 +146,8 @@ impl Namespace {
         let (mut done, mut error) = (0, None);
         let is_late = records.is_late(session)?;
         let table = self.transactions(state)?;
-        let has_locks = !table.locks().is_empty() && !mutant!("journal-ignores-transaction-locks");
+        let has_locks = (!table.locks().is_empty() || self.frozen(state)?.is_some())
+            && !mutant!("journal-ignores-transaction-locks");
         for step in steps {
             // A link by number can lock a new file without a recall of its directory.
             if is_late
@@ -189,7 +190,7 @@ impl Namespace {
             directory.entries == 0 && directory.numbers_next >= directory.numbers_end
         });
         let is_plain = record.acls == Default::default() && record.xattr_bytes == 0;
-        let is_new = is_empty && is_plain && !record.capability && !record.is_orphan();
+        let is_new = is_empty && is_plain && !record.capability && !record.is_removed();
         Ok(is_new.then(|| encode(&record)))
     }
 
@@ -210,12 +211,11 @@ impl Namespace {
         entries_max: u32,
     ) -> Result<Option<InodeRecord>, KvError> {
         let records = self.records(state);
-        let record = records.inode_here(inode)?.filter(|record| !record.is_orphan());
+        let record = records.inode_here(inode)?.filter(|record| !record.is_removed());
         let Some(record) = record else { return Ok(None) };
         let Some(directory) = &record.directory else { return Ok(Some(record)) };
-        // All paths of the ministry lead through its root, so a client that dies with it would delay everybody.
-        let is_root = directory.ministry_root || inode == InodeId::ROOT;
-        let is_possible = !is_root
+        // All paths lead through the root, so a client that dies with it would delay everybody.
+        let is_possible = inode != InodeId::ROOT
             && directory.entries <= entries_max.into()
             && records.kept_xattr(&record, DIRSYNC_XATTR)?.is_none();
         Ok(is_possible.then_some(record))
@@ -381,6 +381,7 @@ impl Work<'_> {
             Operation::WriteStored { inode, offset, length } => {
                 self.write_stored(session, inode, offset, length)
             }
+            Operation::RemoveTree { .. } => Err(FsError::Invalid.into()),
             _ => self.carry_out(session, operation),
         }
     }

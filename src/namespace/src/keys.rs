@@ -8,7 +8,10 @@
 //! A tag is never reused for another type. All records of one subject are adjacent, so that one
 //! range lists or removes them.
 
+use std::ops::Range;
+
 use bytes::Bytes;
+use ministry_types::inode_set::InodeSet;
 use ministry_types::{ChunkNumber, Epoch, InodeId, SessionId};
 
 use crate::acl_attributes::AclKind;
@@ -27,6 +30,8 @@ const STAGED: u8 = 0x0a;
 const LEVEL: u8 = 0x0b;
 const TRANSACTIONS: u8 = 0x0c;
 const COMMIT: u8 = 0x0d;
+const MIGRATION: u8 = 0x0e;
+const OWNED: u8 = 0x0f;
 const INODE: u8 = 0x10;
 const CONTENT: u8 = 0x11;
 const DENTRY: u8 = 0x12;
@@ -38,6 +43,7 @@ const PURGE: u8 = 0x17;
 const TRUNCATED: u8 = 0x18;
 const GIVEN: u8 = 0x19;
 const ADOPTED: u8 = 0x1a;
+const DETACHED: u8 = 0x1b;
 const ACL_ACCESS: u8 = 0x20;
 const ACL_DEFAULT: u8 = 0x21;
 const XATTR: u8 = 0x22;
@@ -47,6 +53,20 @@ const LOCK_COUNT: u8 = 0x32;
 const LOCK_WAIT: u8 = 0x33;
 const LOCK_TOTAL: u8 = 0x34;
 const LATE: u8 = 0x38;
+
+/// The records that migrate with their inode, in the order of their keys.
+const MIGRATING: [u8; 10] = [
+    INODE,
+    CONTENT,
+    DENTRY,
+    BACKLINK,
+    ALLOCATION,
+    TRUNCATED,
+    DETACHED,
+    ACL_ACCESS,
+    ACL_DEFAULT,
+    XATTR,
+];
 
 /// Bytes of the keyspace at the start of a key. The tag follows.
 const KEYSPACE_BYTES: usize = 8;
@@ -173,6 +193,33 @@ impl Keys {
         [&self.keyspace.to_be_bytes(), portable].concat()
     }
 
+    /// The newest batch of a migration.
+    pub(crate) fn migration(self) -> Vec<u8> {
+        self.key(MIGRATION, &[])
+    }
+
+    /// An interval of owned numbers, by its end.
+    pub(crate) fn owned(self, end: InodeId) -> Vec<u8> {
+        self.numbered(OWNED, end.0)
+    }
+
+    /// All records that migrate with these numbers, in order.
+    pub(crate) fn migrating(self, numbers: &InodeSet) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        MIGRATING.into_iter().flat_map(move |tag| {
+            let key = move |inode: InodeId| self.numbered(tag, inode.0);
+            numbers.intervals().iter().map(move |of| (key(of.start), key(of.end)))
+        })
+    }
+
+    /// A directory whose tree is being removed.
+    pub(crate) fn detached(self, inode: InodeId) -> Vec<u8> {
+        self.numbered(DETACHED, inode.0)
+    }
+
+    pub(crate) fn is_detached(key: &[u8]) -> bool {
+        key.get(KEYSPACE_BYTES) == Some(&DETACHED)
+    }
+
     /// All transaction locks.
     pub(crate) fn transactions(self) -> Vec<u8> {
         self.key(TRANSACTIONS, &[])
@@ -213,6 +260,10 @@ impl Keys {
         (self.late(session, Epoch(0)), self.late(session, Epoch(u64::MAX)))
     }
 
+    pub(crate) fn late_sessions(self) -> (Vec<u8>, Vec<u8>) {
+        self.tag_range(LATE)
+    }
+
     pub(crate) fn session_count(self) -> Vec<u8> {
         self.key(SESSION_COUNT, &[])
     }
@@ -240,6 +291,10 @@ impl Keys {
         self.key(RESERVED, &[&session.0])
     }
 
+    pub(crate) fn reservations(self) -> (Vec<u8>, Vec<u8>) {
+        self.tag_range(RESERVED)
+    }
+
     /// All orphans that wait for a session.
     pub(crate) fn awaited_all(self, session: SessionId) -> (Vec<u8>, Vec<u8>) {
         let from = self.awaited(session, InodeId(0));
@@ -252,13 +307,17 @@ impl Keys {
         self.key(STAGED, &[&session.0, &inode.0.to_be_bytes()])
     }
 
-    /// All files whose content a session has announced.
-    pub(crate) fn staged_all(self, session: SessionId) -> (Vec<u8>, Vec<u8>) {
-        (self.staged(session, InodeId(0)), self.staged(session, InodeId(u64::MAX)))
+    /// The files below a number whose content a session has announced.
+    pub(crate) fn staged_below(self, session: SessionId, end: InodeId) -> (Vec<u8>, Vec<u8>) {
+        (self.staged(session, InodeId(0)), self.staged(session, end))
     }
 
     pub(crate) fn inode(self, inode: InodeId) -> Vec<u8> {
         self.numbered(INODE, inode.0)
+    }
+
+    pub(crate) fn inodes(self, numbers: &Range<InodeId>) -> (Vec<u8>, Vec<u8>) {
+        (self.inode(numbers.start), self.inode(numbers.end))
     }
 
     /// Inline content of a file, or the target of a symbolic link.
@@ -398,6 +457,21 @@ pub(crate) fn session_of(key: &[u8]) -> Option<SessionId> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn each_kind_of_record_either_migrates_or_stays() {
+        let of_sessions = [SESSION, SESSION_COUNT, SLOT, AWAITED, RESERVED, STAGED, ORPHAN, LATE];
+        let of_locks = [LOCKS, LOCKED, LOCK_COUNT, LOCK_WAIT, LOCK_TOTAL, TRANSACTIONS, COMMIT];
+        let of_numbers = [RANGE, OWNED, GIVEN, ADOPTED, MIGRATION];
+        let others = [APPLIED, REIGN, OBJECT_COUNT, LEVEL, PURGE];
+        let mut listed = [&MIGRATING[..], &of_sessions, &of_locks, &of_numbers, &others].concat();
+        listed.sort_unstable();
+        let tag =
+            |line: &str| u8::from_str_radix(line.split_once(": u8 = 0x")?.1.get(..2)?, 16).ok();
+        let declared: Vec<u8> = include_str!("keys.rs").lines().filter_map(tag).collect();
+        assert_eq!(listed, declared);
+        assert!(MIGRATING.is_sorted());
+    }
 
     proptest! {
         #[test]

@@ -57,7 +57,8 @@ impl Affected {
             | Operation::Put { parent, name, .. }
             | Operation::Link { parent, name, .. }
             | Operation::Unlink { parent, name }
-            | Operation::RemoveDirectory { parent, name } => vec![(*parent, name.clone())],
+            | Operation::RemoveDirectory { parent, name }
+            | Operation::RemoveTree { parent, name } => vec![(*parent, name.clone())],
             Operation::Rename { parent, name, new_parent, new_name, .. } => {
                 vec![(*parent, name.clone()), (*new_parent, new_name.clone())]
             }
@@ -101,6 +102,7 @@ impl Namespace {
             Operation::Link { inode, .. } => objects.push(*inode),
             Operation::Unlink { .. }
             | Operation::RemoveDirectory { .. }
+            | Operation::RemoveTree { .. }
             | Operation::Rename { .. } => {
                 for (directory, name) in &names {
                     let found = self.records(state).find(*directory, name)?;

@@ -28,19 +28,23 @@ mod apply;
 mod attributes;
 mod create;
 mod data;
+mod frozen;
 mod journal;
 mod keys;
 mod level;
 mod lock_lease;
 mod lock_table;
 mod locks;
+mod migration;
 mod orphans;
+mod ownership;
 mod paths;
 mod permissions;
 mod query;
 mod ranges;
 mod records;
 mod remove;
+mod remove_tree;
 mod rename;
 mod sessions;
 mod staging;
@@ -52,12 +56,15 @@ mod xattrs;
 mod tests;
 
 pub use command::{
-    Command, CommandReply, Commit, CommitRecord, DecodeError, RequestKey, TransactionStep,
+    Command, CommandReply, Commit, CommitRecord, DecodeError, MigrationStep, RemovalStep,
+    RequestKey, TransactionStep,
 };
+pub use frozen::FrozenBatch;
 pub use journal::{Rehearsed, announcement};
 pub use leases::{Affected, Covered, Recorder};
 pub use lock_lease::LeasedLocks;
 pub use locks::{FileLocks, LockCount};
+pub use migration::{ExportedPart, InodePage, Selection, SelectionLimits};
 pub use overlay::Overlay;
 pub use pending_work::{PendingPurge, PendingTruncate, Ranges};
 pub use query::QueryRefusal;

@@ -8,7 +8,7 @@
 //! until it confirms that the orphan is closed, or ends. Then the orphan and all its records are
 //! removed. For a chunked file, a new record asks storage to remove its data.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use ministry_types::kv::KvError;
 use ministry_types::limits::CHUNK_BYTES;
@@ -22,11 +22,7 @@ impl Work<'_> {
     pub(crate) fn make_orphan(&mut self, record: &InodeRecord) -> Ruled<()> {
         assert!(record.is_orphan(), "an orphan has no names");
         let inode = record.attributes.inode;
-        let mut sessions = Vec::new();
-        self.records().each(&self.keys.sessions(), |key, _| {
-            sessions.extend(keys::session_of(key));
-            Ok(ControlFlow::Continue(()))
-        })?;
+        let sessions = self.open_sessions()?;
         if sessions.is_empty() {
             return self.remove_object(inode);
         }
@@ -34,6 +30,33 @@ impl Work<'_> {
         self.write(self.keys.orphan(inode), &OrphanRecord { awaited });
         for session in sessions {
             self.state.put(self.keys.awaited(session, inode), Vec::new());
+        }
+        Ok(())
+    }
+
+    fn open_sessions(&self) -> Result<Vec<SessionId>, KvError> {
+        let mut sessions = Vec::new();
+        self.records().each(&self.keys.sessions(), |key, _| {
+            sessions.extend(keys::session_of(key));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(sessions)
+    }
+
+    /// Stops waiting for orphans that have migrated. Their new owner waits for its own sessions.
+    pub(crate) fn forget_orphans(&mut self, numbers: &Range<InodeId>) -> Result<(), KvError> {
+        let keys = self.keys;
+        let range = (keys.orphan(numbers.start), keys.orphan(numbers.end));
+        let orphans = self.records().numbers(&range, usize::MAX)?;
+        if orphans.is_empty() {
+            return Ok(());
+        }
+        orphans.into_iter().for_each(|inode| self.state.delete(keys.orphan(inode)));
+        for session in self.open_sessions()? {
+            let range = (keys.awaited(session, numbers.start), keys.awaited(session, numbers.end));
+            for inode in self.records().numbers(&range, usize::MAX)? {
+                self.state.delete(keys.awaited(session, inode));
+            }
         }
         Ok(())
     }

@@ -10,6 +10,21 @@ use crate::Namespace;
 const DEPTH_MAX: usize = 2048;
 
 impl Namespace {
+    /// Returns a directory that names an inode, and the number of entries if the inode is a directory. The root and
+    /// a detached directory are their own parents. `None`: the inode is not here, or has no name.
+    pub fn locate(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+    ) -> Result<Option<(InodeId, Option<u64>)>, KvError> {
+        let record = self.records(state).inode_here(inode)?;
+        let Some(record) = record.filter(|record| !record.is_orphan()) else { return Ok(None) };
+        Ok(match record.directory {
+            Some(directory) => Some((directory.parent, Some(directory.entries))),
+            None => self.parents(state, inode)?.pop().map(|parent| (parent, None)),
+        })
+    }
+
     /// Returns the part of a directory's path that this ministry has. `None`: the object has no name.
     pub fn directory_path(
         &self,
@@ -22,7 +37,7 @@ impl Namespace {
                 let is_remote = self.is_remote(state, at.inode)?;
                 return Ok(is_remote.then_some(PathSuffix { names, above: Some(at) }));
             };
-            if record.is_orphan() {
+            if record.is_removed() {
                 break;
             }
             if let Some(cookie) = at.cookie {

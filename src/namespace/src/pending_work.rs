@@ -163,7 +163,9 @@ impl Namespace {
         state: &dyn KvRead,
         inode: InodeId,
     ) -> Result<Option<PendingTruncate>, KvError> {
-        if state.get(&self.keys.truncated(inode))?.is_none() {
+        if state.get(&self.keys.truncated(inode))?.is_none()
+            || self.records(state).has_frozen([&inode])?
+        {
             return Ok(None);
         }
         let Some(record) = self.records(state).inode_here(inode)? else {

@@ -63,6 +63,18 @@ impl Namespace {
             Err(Fault::Kv(error)) => Err(error),
         }
     }
+
+    /// Returns at most `max` entries after a cookie, and whether they are the last. Checks nothing.
+    pub fn entries(
+        &self,
+        state: &dyn KvRead,
+        directory: InodeId,
+        after: u64,
+        max: usize,
+    ) -> Result<(Vec<Entry>, bool), KvError> {
+        Asker { records: self.records(state), caller: &Caller::root() }
+            .entries(directory, after, max)
+    }
 }
 
 /// The context of one query.
@@ -110,7 +122,7 @@ impl Asker<'_> {
         if name == b"." {
             return self.entry(parent, FileKind::Directory);
         }
-        if record.is_orphan() {
+        if record.is_removed() {
             return Err(FsError::NotFound.into());
         }
         if name == b".." {
@@ -193,7 +205,7 @@ impl Asker<'_> {
         if !permissions::owns(self.caller, &record.attributes) {
             self.records.check(self.caller, &record, READ)?;
         }
-        if record.is_orphan() {
+        if record.is_removed() {
             return Err(FsError::NotFound.into());
         }
         let most = LISTING_ENTRIES_MAX.min(usize::try_from(entries_max).unwrap_or(usize::MAX));
@@ -208,7 +220,12 @@ impl Asker<'_> {
     }
 
     /// Returns the entries after a cookie, and whether they are the last.
-    fn entries(&self, inode: InodeId, after: u64, most: usize) -> Ruled<(Vec<Entry>, bool)> {
+    fn entries(
+        &self,
+        inode: InodeId,
+        after: u64,
+        most: usize,
+    ) -> Result<(Vec<Entry>, bool), KvError> {
         let keys = self.records.keys;
         let range = (keys.dentry(inode, after.saturating_add(1)), keys.dentry(inode, u64::MAX));
         let mut entries: Vec<Entry> = Vec::new();
@@ -232,7 +249,7 @@ impl Asker<'_> {
 
     fn parent(&self, inode: InodeId) -> Ruled<Answer> {
         let record = self.records.inode(inode)?;
-        if record.is_orphan() {
+        if record.is_removed() {
             return Err(FsError::NotFound.into());
         }
         let (parent, cookie) = match &record.directory {

@@ -123,6 +123,22 @@ impl InodeRecord {
         self.attributes.links == 0
     }
 
+    /// Whether it is a directory whose tree is being removed.
+    pub(crate) fn is_detached(&self) -> bool {
+        let inode = self.attributes.inode;
+        inode != InodeId::ROOT && self.directory.as_ref().is_some_and(|of| of.parent == inode)
+    }
+
+    /// Whether no path leads to it, and none through it.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.is_orphan() || self.is_detached()
+    }
+
+    /// Number of entries; 0 unless it is a directory.
+    pub(crate) fn entries(&self) -> u64 {
+        self.directory.as_ref().map_or(0, |directory| directory.entries)
+    }
+
     /// Advances `ctime`, after a change of attributes.
     pub(crate) fn touch(&mut self, time: Timestamp) {
         self.attributes.ctime = self.attributes.ctime.advance(time);
@@ -246,6 +262,20 @@ impl Records<'_> {
         failure.map_or(Ok(()), Err)
     }
 
+    /// Returns the numbers at the ends of the first keys of a range.
+    pub(crate) fn numbers(
+        &self,
+        range: &(Vec<u8>, Vec<u8>),
+        max: usize,
+    ) -> Result<Vec<InodeId>, KvError> {
+        let mut found = Vec::new();
+        self.each(range, |key, _| {
+            found.push(InodeId(read_number(key)?));
+            Ok(if found.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
+        Ok(found)
+    }
+
     /// Returns the inode, if this ministry has it.
     pub(crate) fn inode_here(&self, inode: InodeId) -> Result<Option<InodeRecord>, KvError> {
         self.read(&self.keys.inode(inode))
@@ -273,28 +303,15 @@ impl Records<'_> {
     }
 
     fn absent(&self, inode: InodeId, gone: FsError) -> Result<Fault, KvError> {
-        let given = self.read::<GivenRecord>(&self.keys.given(inode))?;
-        Ok(given.map_or(Fault::Fs(gone), |given| Fault::Elsewhere(given.to)))
+        Ok(match self.read::<GivenRecord>(&self.keys.given(inode))? {
+            Some(given) if self.is_elsewhere(inode)? => Fault::Elsewhere(given.to),
+            _ => Fault::Fs(gone),
+        })
     }
 
     /// Returns whether another ministry owns an absent inode. If not, it was removed.
     pub(crate) fn is_elsewhere(&self, inode: InodeId) -> Result<bool, KvError> {
-        if self.state.get(&self.keys.given(inode))?.is_some() {
-            return Ok(true);
-        }
-        if inode == InodeId::ROOT {
-            return Ok(true);
-        }
-        if self.state.get(&self.keys.adopted(inode))?.is_some() {
-            return Ok(false);
-        }
-        let mut ours = false;
-        self.each(&self.keys.ranges(), |key, value| {
-            let range: RangeRecord = read_value(key, value)?;
-            ours = (read_number(key)?..range.end.0).contains(&inode.0);
-            Ok(if ours { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
-        Ok(!ours)
+        Ok(inode == InodeId::ROOT || !self.owns(inode)?)
     }
 
     /// Looks up `name` in a directory.

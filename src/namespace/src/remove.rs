@@ -66,7 +66,8 @@ impl Work<'_> {
         self.records().check(self.caller, directory, EXECUTE)?;
         check_name(name)?;
         let records = self.records();
-        let Some(found) = records.find(directory.attributes.inode, name)? else {
+        let found = records.find(directory.attributes.inode, name)?;
+        let Some(found) = found.filter(|_| !directory.is_detached()) else {
             return Ok(None);
         };
         let record = records.inode_here(found.inode)?;
@@ -94,11 +95,16 @@ impl Work<'_> {
 
     /// Removes a name from a directory: dentry, reference from the inode, counts and times.
     pub(crate) fn take_name(&mut self, parent: InodeId, found: &Found) -> Ruled<()> {
-        self.state.delete(self.keys.dentry(parent, found.cookie));
-        let is_directory = found.kind == FileKind::Directory;
-        if !is_directory {
+        if found.kind != FileKind::Directory {
             self.state.delete(self.keys.backlink(found.inode, parent, found.cookie));
         }
+        self.take_dentry(parent, found)
+    }
+
+    /// The part of [`Work::take_name`] that changes the directory.
+    pub(crate) fn take_dentry(&mut self, parent: InodeId, found: &Found) -> Ruled<()> {
+        self.state.delete(self.keys.dentry(parent, found.cookie));
+        let is_directory = found.kind == FileKind::Directory;
         self.edit_directory(parent, |record, directory, time| {
             assert!(directory.entries > 0, "the entry was counted");
             directory.entries -= 1;

@@ -95,6 +95,15 @@ impl Work<'_> {
         if from == to {
             return Ok(());
         }
+        if self
+            .remote
+            .ancestors
+            .iter()
+            .any(|path| path.last().is_some_and(|top| *top != InodeId::ROOT))
+        {
+            // A parent is in a tree that is being removed.
+            return Err(FsError::NotFound.into());
+        }
         // A removed directory has no ancestors, whichever ministries had them. It takes no name.
         if it.to.is_orphan()
             && self.records().level()? >= FeatureLevel::TRANSACTIONS

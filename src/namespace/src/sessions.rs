@@ -104,7 +104,7 @@ impl Work<'_> {
             self.close_orphan(session, inode)?;
         }
         self.end_locks(session)?;
-        self.end_staged(session)?;
+        self.end_staged(session, InodeId(u64::MAX))?;
         let mut slots = Vec::new();
         self.records().each(&self.keys.slots(session), |key, _| {
             slots.push(key.to_vec());

@@ -163,9 +163,9 @@ impl Work<'_> {
 
     /// Ends the announcements of a session whose writes never came. Storage removes their data at once if there is no
     /// such file, and otherwise with the file.
-    pub(crate) fn end_staged(&mut self, session: SessionId) -> Ruled<()> {
+    pub(crate) fn end_staged(&mut self, session: SessionId, below: InodeId) -> Ruled<()> {
         let mut announced = Vec::new();
-        self.records().each(&self.keys.staged_all(session), |key, _| {
+        self.records().each(&self.keys.staged_below(session, below), |key, _| {
             announced.push(InodeId(read_number(key)?));
             Ok(ControlFlow::Continue(()))
         })?;

@@ -11,6 +11,7 @@
 //! [`Command::Adopt`]: crate::Command::Adopt
 
 use bytes::Bytes;
+use ministry_types::inode_set::InodeSet;
 use ministry_types::operations::Name;
 use ministry_types::{FsError, InodeId, MinistryId};
 use serde::{Deserialize, Serialize};
@@ -73,6 +74,7 @@ impl Work<'_> {
         self.forget_acls(&record);
         let record = encode(&TransferRecord { inode: record, xattrs, access, default, name });
         self.count_objects(-1)?;
+        self.set_owned(&InodeSet::of([inode]), false)?;
         self.write(key, &GivenRecord { to, generation, record: record.clone() });
         Ok(record)
     }
@@ -93,6 +95,7 @@ impl Work<'_> {
         self.keep_acl(&mut transfer.inode, AclKind::Default, transfer.default);
         self.write_inode(&transfer.inode);
         self.count_objects(1)?;
+        self.set_owned(&InodeSet::of([inode]), true)?;
         for (name, value) in &transfer.xattrs {
             self.write(self.keys.xattr(inode, name), value);
         }

@@ -1,11 +1,13 @@
 //! Judges the state of the cluster: what is wrong, whether it heals by itself, and what to do.
 
+mod balancing;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use ministry_types::NodeId;
 use ministry_types::government::{ClusterMap, NodeCondition, NodeEntry};
 use ministry_types::limits::{DATA_FRAME_BYTES_MAX, MINISTRY_MEMBERS};
 use ministry_types::placement::PlacementGroup;
+use ministry_types::{InodeId, MinistryId, NodeId};
 use ministry_wire::admin::{ReceivedReport, Status};
 
 use crate::status::{catching_up, is_alive, ministries, pg_summary};
@@ -51,6 +53,8 @@ pub struct Finding {
     pub next: String,
     /// The command to type, if there is one.
     pub command: Option<String>,
+    /// The files and directories for which programs wait.
+    pub inodes: Vec<InodeId>,
 }
 
 /// Collects findings.
@@ -59,7 +63,7 @@ struct Findings(Vec<Finding>);
 
 impl Findings {
     fn add(&mut self, urgency: Urgency, text: String, next: &str, command: Option<String>) {
-        self.0.push(Finding { urgency, text, next: next.to_owned(), command });
+        self.0.push(Finding { urgency, text, next: next.to_owned(), command, inodes: Vec::new() });
     }
 }
 
@@ -72,6 +76,9 @@ pub fn findings(status: &Status) -> Vec<Finding> {
     of_ministries(status, &mut found);
     of_states(status, &mut found);
     of_placement(status, &mut found);
+    balancing::of_migrations(status, &mut found);
+    balancing::of_unfinished_work(status, &mut found);
+    balancing::of_load(status, &mut found);
     if status.president.is_none() {
         // Nothing is taken over or repaired.
         let heals = found.0.iter_mut().filter(|finding| finding.urgency == Urgency::Heals);
@@ -275,6 +282,7 @@ fn of_ministries(status: &Status, found: &mut Findings) {
                  name below it.",
                 Some("ministryctl ministries".to_owned()),
             ),
+            _ if balancing::is_empty_target(status, MinistryId(ministry.ministry)) => {}
             ("forming", _) => found.add(
                 Urgency::Heals,
                 format!("{name} is being formed: {reason}"),
@@ -439,7 +447,6 @@ fn of_placement(status: &Status, found: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use ministry_types::MinistryId;
     use ministry_wire::node::DiskReport;
 
     use super::*;

@@ -4,6 +4,8 @@
 //! says what to do. All functions are pure.
 
 pub mod findings;
+pub mod load;
+pub mod migrations;
 pub mod profile;
 pub mod sample;
 pub mod schema;

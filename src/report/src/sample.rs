@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use ministry_types::balance::{BalanceStatus, MinistryBalance, NodeBalance};
 use ministry_types::government::{
     ClusterMap, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
 };
+use ministry_types::migration::{BatchNumber, Migration, MigrationKind};
 use ministry_types::placement::{PgMap, PlacementGroup};
 use ministry_types::{
-    ClusterId, Epoch, GroupId, Incarnation, InodeId, LogIndex, MapVersion, MinistryId, NodeId, Term,
+    ClusterId, Epoch, GroupId, Incarnation, InodeId, LogIndex, MapVersion, MinistryId, NodeId,
+    Term, Timestamp,
 };
 use ministry_wire::admin::{ReceivedReport, Status};
 use ministry_wire::minister::FsUsage;
@@ -67,6 +70,8 @@ fn received(number: u8) -> ReceivedReport {
         digest: None,
         objects: 0,
         ranges_known: 2,
+        learners: Default::default(),
+        unfinished: Default::default(),
     };
     let disk = DiskReport {
         device: "8:1".into(),
@@ -81,9 +86,37 @@ fn received(number: u8) -> ReceivedReport {
         unreached: Default::default(),
         groups: vec![group],
         disk,
+        load: None,
         storage: StorageReport { catching_up: vec![part(3, 500, 60)], ..Default::default() },
     };
     ReceivedReport { report, age: Duration::from_millis(40) }
+}
+
+/// A split from ministry 1 to ministry 2.
+pub fn split() -> Migration {
+    Migration {
+        id: MapVersion(10),
+        kind: MigrationKind::Split,
+        source: MinistryId::ROOT,
+        target: MinistryId(2),
+        roots: vec![InodeId(7)],
+        path: "/home".into(),
+        options: Default::default(),
+        began: Timestamp(0),
+        batch: BatchNumber(12),
+        moved: 300,
+        left: 700,
+    }
+}
+
+fn balance(nodes: u8) -> BalanceStatus {
+    let node = |number| (id(number), NodeBalance { utilization: 500, ..Default::default() });
+    let root = MinistryBalance { minister: 420, read: 100, write: 200, ..Default::default() };
+    BalanceStatus {
+        nodes: (1..nodes).map(node).collect(),
+        ministries: [(MinistryId::ROOT, root)].into(),
+        ..Default::default()
+    }
 }
 
 /// A cluster of `nodes` nodes; the last one is down.
@@ -118,6 +151,11 @@ pub fn sample(nodes: u8) -> Status {
         map,
         president: Some(id(1)),
         queued_groups: Default::default(),
+        migrations: Vec::new(),
+        learners: Default::default(),
+        ended_migrations: Vec::new(),
+        other_subtrees: Default::default(),
+        balance: balance(nodes),
         term: Term(2),
         applied: LogIndex(14),
         reports: (1..nodes).map(received).collect(),

@@ -4,7 +4,12 @@
 //! [`SCHEMA`] and a note in the changelog. Ids are complete lower-case hexadecimal numbers, times
 //! RFC 3339 in UTC, sizes bytes. An absent value is `null`, never missing.
 
+mod migration;
+
 use serde::Serialize;
+
+use crate::text::short;
+pub use migration::{ClerksOut, MigrationOut, MigrationState, PreviewOut, RemovedOut, StayedOut};
 
 /// Version of the schema, in the field `schema` of every document.
 pub const SCHEMA: u32 = 1;
@@ -48,6 +53,12 @@ pub struct StatusOut {
     pub ministries: Vec<MinistryOut>,
     /// The nodes.
     pub nodes: Vec<NodeOut>,
+    /// The migrations that are under way.
+    pub migrations: Vec<MigrationOut>,
+    /// `on`, `off` or `advise`.
+    pub balancing: String,
+    /// Intervals of the ownership map.
+    pub ownership_intervals: usize,
 }
 
 /// A node whose data is being brought up to date.
@@ -94,7 +105,7 @@ pub struct PgSummaryOut {
 }
 
 /// A ministry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct MinistryOut {
     /// Number of the ministry.
     pub ministry: u64,
@@ -110,10 +121,48 @@ pub struct MinistryOut {
     pub epoch: u64,
     /// The minister.
     pub minister: Option<String>,
-    /// The other members.
+    /// The other members that vote.
     pub clerks: Vec<String>,
     /// Whether the minister serves, as last reported to the president; `null`: unknown.
     pub serving: Option<bool>,
+    /// The paths of the subtrees that it was given, as they were then.
+    pub subtrees: Vec<String>,
+    /// The clerks that were added for reads. They do not vote.
+    pub added_clerks: Vec<String>,
+    /// Number of its inodes; `null`: unknown.
+    pub inodes: Option<u64>,
+    /// Its load; `null`: unknown.
+    pub load: Option<MinistryLoadOut>,
+    /// Removed directories that it is still emptying, counted up to 1,000; `null`: unknown.
+    pub detached_directories: Option<u64>,
+}
+
+impl MinistryOut {
+    /// Returns the paths under which it is shown: at least one.
+    pub fn labels(&self) -> &[String] {
+        if self.subtrees.is_empty() { std::slice::from_ref(&self.path) } else { &self.subtrees }
+    }
+
+    /// Returns the short ids of all clerks. The added ones begin with `+`.
+    pub fn all_clerks(&self) -> Vec<String> {
+        let added = self.added_clerks.iter().map(|clerk| format!("+{}", short(clerk)));
+        self.clerks.iter().map(|clerk| short(clerk).to_owned()).chain(added).collect()
+    }
+}
+
+/// The load of a ministry. 1 is all that one node can do.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+pub struct MinistryLoadOut {
+    /// All its work at the minister.
+    pub minister: f64,
+    /// Reads, at all members together.
+    pub read: f64,
+    /// Changes at the minister, without applying them.
+    pub write: f64,
+    /// Queries per second.
+    pub queries: u64,
+    /// Changes per second.
+    pub changes: u64,
 }
 
 /// `pools`.
@@ -169,6 +218,8 @@ pub struct NodeOut {
     pub disk_total_bytes: Option<u64>,
     /// Bytes that can still be written there; `null`: unknown.
     pub disk_available_bytes: Option<u64>,
+    /// The part of its CPU time that it uses; `null`: unknown.
+    pub utilization: Option<f64>,
 }
 
 /// `node list`.
@@ -179,8 +230,10 @@ pub struct NodesOut {
 }
 
 /// `ministries`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct MinistriesOut {
+    /// The migrations that are under way.
+    pub migrations: Vec<MigrationOut>,
     /// The ministries.
     pub ministries: Vec<MinistryOut>,
 }
@@ -312,6 +365,8 @@ pub struct FindingOut {
     pub next: String,
     /// The command to type, if there is one.
     pub command: Option<String>,
+    /// The directories in which programs wait; `inode N` where the path is not known.
+    pub paths: Vec<String>,
 }
 
 /// `top`.
@@ -582,9 +637,14 @@ mod tests {
     }
 
     const CATCHING_UP: &str = "compared_bytes copied_bytes node percent placement_groups queued_placement_groups seconds seconds_left";
-    const MINISTRY: &str = "clerks condition epoch minister ministry path reason root serving";
+    const MINISTRY: &str = "added_clerks clerks condition detached_directories epoch inodes load \
+        load.changes load.minister load.queries load.read load.write minister ministry path reason \
+        root serving subtrees";
+    const MIGRATION: &str =
+        "began kind left_inodes migration moved_inodes path source state stayed target";
     const NODE: &str = "address answered_ms_ago condition disk_available_bytes disk_total_bytes \
-        draining elector failure_domain metrics_address node offers_metadata storage_weight version";
+        draining elector failure_domain metrics_address node offers_metadata storage_weight \
+        utilization version";
 
     fn below(path: &str, names: &str) -> String {
         let names = names.split(' ').map(|name| format!("{path}.{name}"));
@@ -594,10 +654,12 @@ mod tests {
     /// A renamed or removed field breaks scripts: increase [`SCHEMA`] and note it in the changelog.
     #[test]
     fn the_form_of_every_document_is_stable() {
-        let sample = sample(5);
+        let mut sample = sample(5);
+        sample.migrations.push(crate::sample::split());
         let status = format!(
-            "answered_by applied {} cluster healthy map_version {} {} {} president problems term {}",
+            "answered_by applied balancing {} cluster healthy map_version {} {} {} ownership_intervals {} president problems term {}",
             below("catching_up", CATCHING_UP),
+            below("migrations", MIGRATION),
             below("ministries", MINISTRY),
             below("nodes", NODE),
             below("placement_groups", "total whole"),
@@ -606,8 +668,9 @@ mod tests {
         assert_eq!(schema(report::status(&sample)), status);
         let nodes = NodesOut { nodes: report::nodes(&sample) };
         assert_eq!(schema(nodes), below("nodes", NODE));
-        let ministries = MinistriesOut { ministries: report::ministries(&sample) };
-        assert_eq!(schema(ministries), below("ministries", MINISTRY));
+        let ministries =
+            MinistriesOut { migrations: Vec::new(), ministries: report::ministries(&sample) };
+        assert_eq!(schema(ministries), format!("migrations {}", below("ministries", MINISTRY)));
         let roles = RolesOut { roles: report::roles(&sample) };
         let role = "address clerk_of condition elector idle master_of_pgs minister_of node \
             president slave_in_pgs";
@@ -680,8 +743,8 @@ mod tests {
 
     #[test]
     fn the_form_of_doctor_and_top_is_stable() {
-        let doctor = report::doctor(&sample(3));
-        let fields = below("findings", "command next text urgency");
+        let doctor = report::doctor(&sample(3), &[].into());
+        let fields = below("findings", "command next paths text urgency");
         assert_eq!(schema(doctor), format!("{fields} needs_you"));
         let rates = RatesOut::default();
         let part = vec![LoadOut { id: 1, path: None, rates }];

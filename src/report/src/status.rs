@@ -1,6 +1,6 @@
 //! Converts answers of the cluster into the structures of [`crate::schema`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use ministry_types::government::{
 };
 use ministry_types::locks::{LockKind, LockMode, LockRange};
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{MinistryId, NodeId, PgId, Timestamp};
+use ministry_types::{InodeId, MinistryId, NodeId, PgId};
 use ministry_wire::admin::{ReceivedReport, Status};
 use ministry_wire::minister::{LeaseKind, LeaseReport, LockReport, ObjectLeases};
 use ministry_wire::node::CatchUpReport;
@@ -20,6 +20,8 @@ use crate::schema::{
     NodeDrainedOut, NodeOut, PgOut, PgSummaryOut, PoolOut, PoolsOut, RecallOut, RoleOut, StatusOut,
     UsageOut,
 };
+pub use crate::text::time;
+use crate::{load, migrations};
 
 /// `status`.
 pub fn status(status: &Status) -> StatusOut {
@@ -46,17 +48,29 @@ pub fn status(status: &Status) -> StatusOut {
         catching_up: catching_up(status),
         ministries: ministries(status),
         nodes: nodes(status),
+        migrations: migrations::all(status),
+        balancing: status.balance.settings.mode.name().to_owned(),
+        ownership_intervals: map.ownership.intervals().len(),
     }
 }
 
+/// Returns the inodes whose directories [`doctor`] names.
+pub fn stuck_inodes(status: &Status) -> Vec<InodeId> {
+    confirmed_findings(status).into_iter().flat_map(|finding| finding.inodes).collect()
+}
+
 /// `doctor`.
-pub fn doctor(status: &Status) -> DoctorOut {
+pub fn doctor(status: &Status, directories: &BTreeMap<InodeId, String>) -> DoctorOut {
+    let path = |inode: &InodeId| {
+        directories.get(inode).cloned().unwrap_or_else(|| format!("inode {inode}"))
+    };
     let findings = confirmed_findings(status);
     let out = |finding: &Finding| FindingOut {
         urgency: finding.urgency.word().to_owned(),
         text: finding.text.clone(),
         next: finding.next.clone(),
         command: finding.command.clone(),
+        paths: BTreeSet::from_iter(finding.inodes.iter().map(path)).into_iter().collect(),
     };
     DoctorOut {
         needs_you: findings.iter().any(|finding| finding.urgency == Urgency::Act),
@@ -120,7 +134,29 @@ pub(crate) fn is_alive(map: &ClusterMap, node: NodeId) -> bool {
 /// `ministries`.
 pub fn ministries(status: &Status) -> Vec<MinistryOut> {
     let all = status.map.ministries.iter();
-    all.map(|(number, entry)| ministry(*number, entry, &status.reports)).collect()
+    all.map(|(&number, entry)| {
+        let report = load::minister_report(status, number);
+        MinistryOut {
+            subtrees: subtrees(status, number, entry),
+            added_clerks: added_clerks(status, number).map(|clerk| clerk.to_string()).collect(),
+            inodes: report.map(|report| report.objects),
+            load: load::of_ministry(status, number),
+            detached_directories: report.map(|report| report.unfinished.detached),
+            ..ministry(number, entry, &status.reports)
+        }
+    })
+    .collect()
+}
+
+fn subtrees(status: &Status, ministry: MinistryId, entry: &MinistryEntry) -> Vec<String> {
+    let others = status.other_subtrees.get(&ministry).into_iter().flatten();
+    let all = std::iter::once((&entry.root, &entry.path)).chain(others);
+    let owned = all.filter(|(root, _)| status.map.ownership.owner(**root) == Some(ministry));
+    owned.map(|(_, path)| path.clone()).collect()
+}
+
+fn added_clerks(status: &Status, ministry: MinistryId) -> impl Iterator<Item = NodeId> {
+    status.learners.get(&ministry).into_iter().flatten().copied()
 }
 
 /// All pools.
@@ -140,7 +176,7 @@ pub fn pools(map: &ClusterMap) -> PoolsOut {
     PoolsOut { pools: pools.collect() }
 }
 
-/// One ministry.
+/// One ministry, without what only [`ministries`] adds.
 pub fn ministry(
     number: MinistryId,
     entry: &MinistryEntry,
@@ -161,6 +197,11 @@ pub fn ministry(
         minister: entry.minister.map(|minister| minister.to_string()),
         clerks: clerks(entry).map(|clerk| clerk.to_string()).collect(),
         serving: serving(number, entry, reports),
+        subtrees: Vec::new(),
+        added_clerks: Vec::new(),
+        inodes: None,
+        load: None,
+        detached_directories: None,
     }
 }
 
@@ -184,7 +225,7 @@ fn serving(number: MinistryId, entry: &MinistryEntry, reports: &[ReceivedReport]
 
 /// `node list`.
 pub fn nodes(status: &Status) -> Vec<NodeOut> {
-    status.map.nodes.iter().map(|(id, entry)| node(*id, entry, &status.reports)).collect()
+    status.map.nodes.iter().map(|(id, entry)| node(*id, entry, status)).collect()
 }
 
 fn condition(entry: &NodeEntry) -> String {
@@ -196,8 +237,8 @@ fn condition(entry: &NodeEntry) -> String {
     word.to_owned()
 }
 
-fn node(id: NodeId, entry: &NodeEntry, reports: &[ReceivedReport]) -> NodeOut {
-    let received = reports.iter().find(|received| received.report.node == id);
+fn node(id: NodeId, entry: &NodeEntry, status: &Status) -> NodeOut {
+    let received = status.reports.iter().find(|received| received.report.node == id);
     let disk = received.map(|received| &received.report.disk);
     let profile = &entry.profile;
     NodeOut {
@@ -214,6 +255,7 @@ fn node(id: NodeId, entry: &NodeEntry, reports: &[ReceivedReport]) -> NodeOut {
         answered_ms_ago: received.map(|received| received.age.as_millis() as u64),
         disk_total_bytes: disk.map(|disk| disk.total_bytes),
         disk_available_bytes: disk.map(|disk| disk.available_bytes),
+        utilization: load::utilization(status, id),
     }
 }
 
@@ -224,7 +266,8 @@ pub fn drained(status: &Status, node: NodeId) -> NodeDrainedOut {
     let has_ministry =
         |entry: &&MinistryEntry| entry.members.contains(&node) || entry.joining == Some(node);
     let placement_groups = map.pgs.groups.iter().filter(has_group).count();
-    let ministries = map.ministries.values().filter(has_ministry).count();
+    let ministries = map.ministries.values().filter(has_ministry).count()
+        + status.learners.values().filter(|learners| learners.contains(&node)).count();
     let elector = map.nodes.get(&node).is_some_and(|entry| entry.elector);
     let president = status.president == Some(node);
     let is_empty = placement_groups == 0 && ministries == 0 && !elector && !president;
@@ -242,7 +285,10 @@ pub fn roles(status: &Status) -> Vec<RoleOut> {
             let all = map.ministries.iter().filter(|(_, ministry)| wanted(ministry));
             all.map(|(number, _)| number.0).collect()
         };
-        let (minister_of, clerk_of) = (numbers(&governs), numbers(&serves));
+        let (minister_of, mut clerk_of) = (numbers(&governs), numbers(&serves));
+        let added_to = status.learners.iter().filter(|(_, learners)| learners.contains(id));
+        clerk_of.extend(added_to.map(|(number, _)| number.0));
+        clerk_of.sort_unstable();
         let groups = &map.pgs.groups;
         let president = status.president == Some(*id);
         let follows = |group: &&PlacementGroup| group.is_slave(*id);
@@ -342,16 +388,10 @@ pub fn event(event: &Event) -> EventOut {
     }
 }
 
-/// Formats a time as RFC 3339 in UTC.
-pub fn time(time: Timestamp) -> String {
-    jiff::Timestamp::from_nanosecond(i128::from(time.0))
-        .map_or_else(|_| time.0.to_string(), |time| time.to_string())
-}
-
 #[cfg(test)]
 mod tests {
-    use ministry_types::Epoch;
     use ministry_types::limits::DATA_FRAME_BYTES_MAX;
+    use ministry_types::{Epoch, Timestamp};
     use ministry_wire::node::DiskReport;
 
     use super::*;
@@ -435,6 +475,16 @@ mod tests {
         let idle: Vec<bool> = roles.iter().map(|role| role.idle).collect();
         assert_eq!(idle, [false, false, false, true, true]);
         assert_eq!((roles[0].master_of_pgs, roles[1].slave_in_pgs), (4, 4));
+    }
+
+    #[test]
+    fn an_added_clerk_has_a_role_that_a_drain_waits_for() {
+        let mut state = sample(7);
+        assert!(drained(&state, id(6)).is_empty);
+        state.learners = [(MinistryId::ROOT, [id(6)].into())].into();
+        assert!(!drained(&state, id(6)).is_empty);
+        assert_eq!(roles(&state)[5].clerk_of, [1]);
+        assert_eq!(ministries(&state)[0].all_clerks(), ["02020202", "03030303", "+06060606"]);
     }
 
     #[test]

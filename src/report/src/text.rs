@@ -1,5 +1,7 @@
 //! Formats values for people.
 
+use ministry_types::Timestamp;
+
 /// Formats a number of bytes, for example 1.5 GiB.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
@@ -18,6 +20,27 @@ pub fn bytes(count: u64) -> String {
 /// Returns the first eight digits of an id.
 pub fn short(identity: &str) -> &str {
     identity.get(..8).unwrap_or(identity)
+}
+
+/// Formats a time as RFC 3339 in UTC.
+pub fn time(time: Timestamp) -> String {
+    jiff::Timestamp::from_nanosecond(i128::from(time.0))
+        .map_or_else(|_| time.0.to_string(), |time| time.to_string())
+}
+
+/// Formats a part of 1 as whole percent.
+pub fn percent(ratio: f64) -> String {
+    format!("{:.0} %", 100.0 * ratio)
+}
+
+/// Formats a number with its noun.
+pub fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
+}
+
+/// Replaces control characters. Users choose names, and must not control the operator's terminal.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, "?")
 }
 
 #[cfg(test)]

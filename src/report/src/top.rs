@@ -17,8 +17,8 @@ pub fn objects(activities: &[ClientActivity]) -> Vec<InodeId> {
     sum_by(activities, |_, inode| Some(inode)).map(|(inode, _)| inode).collect()
 }
 
-/// `top`. A subtree has `depth` names in its path. Objects that are not in `directories` count for the root of
-/// their ministry.
+/// `top`. A subtree has `depth` names in its path. Objects that are not in `directories` count for `/`, because
+/// their ministry can have inodes anywhere.
 pub fn top(
     map: &ClusterMap,
     activities: &[ClientActivity],
@@ -35,10 +35,7 @@ pub fn top(
         Some((owner, &map.ministries.get(&owner)?.path))
     };
     let subtree = |inode| {
-        let path = directories.get(&inode).or_else(|| {
-            let entry = map.ministries.get(&map.ownership.owner(inode)?)?;
-            Some(directories.get(&entry.root).unwrap_or(&entry.path))
-        })?;
+        let path = directories.get(&inode).map_or("/", String::as_str);
         let names: Vec<&str> =
             path.split('/').filter(|name| !name.is_empty()).take(depth).collect();
         Some(format!("/{}", names.join("/")))

@@ -11,6 +11,7 @@
 //! served, the node reports it at start and stops; a later failure does not affect the node.
 
 pub mod allocator;
+pub mod cpu;
 pub mod dashboards;
 pub mod http;
 pub mod logging;

@@ -131,7 +131,7 @@ metrics_table! {
     "ministry_raft_log_queue_depth" Gauge Count Stable []
         "Appends that wait for the log writer.";
     "ministry_president_orders_total" Counter Count Stable ["order"]
-        "Orders that this node issued as president; appointments are 'appoint'.";
+        "Orders that this node issued as president; appointments are 'appoint', or 'lead' and 'first-minister' if planned.";
     "ministry_president_placement_groups" Gauge Count Stable ["state"]
         "Placement groups with all replicas in sync ('whole'), with fewer ('degraded'), and with too few for writes ('waiting'); 0 on other nodes.";
     "ministry_president_catch_up_left_seconds" Gauge Seconds Stable []
@@ -140,6 +140,28 @@ metrics_table! {
         "Estimated file data that is still to be copied in the placement groups that are being brought up to date; 0 on other nodes.";
     "ministry_president_vacancy_seconds" Histogram Seconds Stable []
         "Time for which a ministry was not served, from the last answer of its minister.";
+    "ministry_president_ministries" Gauge Count Stable []
+        "Ministries of the cluster; 0 on other nodes.";
+    "ministry_president_added_clerks" Gauge Count Stable []
+        "Clerks that were added for reads; 0 on other nodes.";
+    "ministry_president_migrations" Gauge Count Stable []
+        "Splits, moves and merges that are under way; 0 on other nodes.";
+    "ministry_president_batches_total" Counter Count Stable ["outcome"]
+        "Batches of migrations that were committed or aborted.";
+    "ministry_president_migrated_inodes_total" Counter Count Stable []
+        "Inodes in the committed batches.";
+    "ministry_president_ownership_intervals" Gauge Count Stable []
+        "Intervals of the ownership map; 0 on other nodes.";
+    "ministry_president_balance_orders_total" Counter Count Stable ["rule"]
+        "Orders that the balancing policy has decided.";
+    "ministry_president_unrelieved_nodes" Gauge Count Stable []
+        "Overloaded nodes for which balancing gives no order; 0 on other nodes.";
+    "ministry_member_load_ratio" Gauge Count Stable ["ministry", "kind"]
+        "A ministry's part of the node's utilization, for 'read', 'write' and 'apply'.";
+    "ministry_member_apply_busy_ratio" Gauge Count Stable ["ministry"]
+        "Part of the time in which the node applies the ministry's log.";
+    "ministry_clerk_queries_total" Counter Count Stable ["result"]
+        "Queries that this node has answered or refused as a clerk.";
     "ministry_minister_sessions" Gauge Count Stable ["ministry"]
         "Sessions of clients; 0 at clerks.";
     "ministry_minister_clerk_lag" Gauge Count Stable ["ministry"]
@@ -192,6 +214,18 @@ metrics_table! {
         "Attempts at a change across ministries: committed, or aborted and then repeated by the client.";
     "ministry_minister_transaction_lock_age_seconds" Gauge Seconds Stable ["ministry"]
         "How long the minister has seen its oldest transaction lock; 0 without one, and at clerks.";
+    "ministry_minister_migrated_inodes_total" Counter Count Stable []
+        "Inodes that this node has migrated to other ministries.";
+    "ministry_minister_migration_pause_seconds" Histogram Seconds Stable []
+        "Time for which the source did not serve the inodes of a batch.";
+    "ministry_minister_frozen_batch_age_seconds" Gauge Seconds Stable ["ministry"]
+        "How long the minister has seen its frozen batch; 0 without one, and at clerks.";
+    "ministry_minister_tree_entries_removed_total" Counter Count Stable []
+        "Entries that were removed in the background after 'ministryctl rm'.";
+    "ministry_minister_validation_batch_reads" Histogram Count Stable []
+        "Answers of a clerk that the minister validates in one call.";
+    "ministry_minister_rejected_reads_total" Counter Count Stable ["reason"]
+        "Answers of clerks that the minister rejected. The client then asks the minister.";
     "ministry_minister_journal_steps_total" Counter Count Stable []
         "Changes that clients had made in their own directories.";
     "ministry_minister_recall_seconds" Histogram Seconds Stable []
@@ -216,6 +250,8 @@ metrics_table! {
         "Time since the start of the last complete scrub, or since the first start of the node.";
     "ministry_storekeeper_repaired_blocks_total" Counter Count Stable []
         "Damaged blocks of this node that were replaced by the copy of another member.";
+    "ministry_node_utilization_ratio" Gauge Count Stable []
+        "CPU time by the node's cores, quota or budget, or the busy time of its worker threads if that is larger.";
     "ministry_node_disk_bytes" Gauge Bytes Stable []
         "Size of the disk with the node's data folder.";
     "ministry_node_disk_available_bytes" Gauge Bytes Stable []
@@ -240,6 +276,8 @@ metrics_table! {
         "Sessions that a ministry ended before the client closed them.";
     "ministry_client_cache_total" Counter Count Stable ["result"]
         "Queries that the client answered from its cache ('hit'), and others ('miss').";
+    "ministry_client_clerk_queries_total" Counter Count Stable ["result"]
+        "Queries that the client has sent to clerks.";
     "ministry_client_cached_inodes" Gauge Count Stable []
         "Inodes in the client's cache.";
     "ministry_client_cached_data_bytes" Gauge Bytes Stable []

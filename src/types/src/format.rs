@@ -15,7 +15,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Version of the wire protocol. The handshake rejects all others.
-pub const WIRE_VERSION: u32 = 28;
+pub const WIRE_VERSION: u32 = 29;
 /// Format of a node's data folder, stored in its marker file.
 pub const DATA_FOLDER_FORMAT: u32 = 4;
 /// Oldest format of a data folder that this version opens.

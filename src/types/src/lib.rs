@@ -10,6 +10,7 @@
 //! declaration. A type that is stored, also in a log entry, only gets new variants at its end (see
 //! [`mod@format`]). A change of a type that is sent needs a new [`format::WIRE_VERSION`].
 
+pub mod balance;
 pub mod caller;
 pub mod errors;
 pub mod fencing;
@@ -17,11 +18,14 @@ pub mod format;
 pub mod government;
 pub mod ids;
 pub mod inode;
+pub mod inode_set;
 pub mod kv;
 pub mod layout;
 pub mod leases;
 pub mod limits;
+pub mod load;
 pub mod locks;
+pub mod migration;
 pub mod mutants;
 pub mod operations;
 pub mod ownership;
@@ -29,6 +33,7 @@ pub mod paths;
 pub mod placement;
 pub mod pools;
 pub mod regions;
+pub mod routing;
 pub mod settings;
 pub mod transactions;
 

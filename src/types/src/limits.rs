@@ -296,9 +296,27 @@ pub const PATH_STEPS_MAX: usize = 1 << 20;
 /// Inode numbers that a directory reserves at a time, so that its children are neighbours.
 pub const INODE_BLOCK: u64 = 256;
 /// Inode numbers in one range that the president assigns to a ministry.
-pub const INODE_RANGE: u64 = 1 << 40;
+pub const INODE_RANGE: u64 = 1 << 34;
 /// Unused ranges that a ministry keeps, so that it can create files without a president.
 pub const INODE_RANGES_AHEAD: usize = 2;
+/// Intervals of the ownership map. A split or move uses at most half of the free ones.
+/// When met: the migration ends early and says so.
+pub const OWNERSHIP_INTERVALS_MAX: usize = 1 << 17;
+/// Inodes that migrate together.
+/// When met: the next batch takes the rest.
+pub const BATCH_INODES_MAX: usize = 4096;
+/// Bytes of their records. A larger directory is a batch of its own.
+/// When met: the next batch takes the rest.
+pub const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Intervals of their numbers.
+/// When met: the next batch takes the rest.
+pub const BATCH_INTERVALS_MAX: usize = 1024;
+/// Entries of a directory that migrates without `--large-directories`.
+/// When met: the directory and its files stay.
+pub const MIGRATED_ENTRIES_MAX: u64 = 100_000;
+/// Clerks that a ministry can have for reads, beside its voters.
+/// When met: the ministry does not grow.
+pub const LEARNERS_MAX: usize = 6;
 
 /// Members of a ministry; never fewer, so that one can fail.
 pub const MINISTRY_MEMBERS: usize = 3;

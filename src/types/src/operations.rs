@@ -410,6 +410,14 @@ pub enum Operation {
         /// Number of written bytes.
         length: u64,
     },
+    /// Removes the name of a directory that need not be empty. Its ministries remove the entries afterwards. Only
+    /// root may, because no permissions below are checked. Returns [`Outcome::Done`].
+    RemoveTree {
+        /// The parent directory.
+        parent: InodeId,
+        /// Its name.
+        name: Name,
+    },
 }
 
 /// A change that a client has made itself, in a directory that only it uses. The ministry repeats it
@@ -519,6 +527,8 @@ pub enum Outcome {
     LockLeaseGranted(Vec<OwnedLock>),
     /// Nothing was done, because a client manages the locks of the file. The request must be repeated.
     LocksLeased(LockLease),
+    /// Nothing was done, because another ministry owned the inode. The client gets a refusal instead.
+    NotHere,
 }
 
 /// The replicated result of one change.
@@ -722,6 +732,7 @@ impl Operation {
             Operation::Link { .. }
                 | Operation::Unlink { .. }
                 | Operation::RemoveDirectory { .. }
+                | Operation::RemoveTree { .. }
                 | Operation::Rename { .. }
         )
     }
@@ -762,6 +773,7 @@ impl Operation {
             | Operation::Link { parent, .. }
             | Operation::Unlink { parent, .. }
             | Operation::RemoveDirectory { parent, .. }
+            | Operation::RemoveTree { parent, .. }
             | Operation::Rename { parent, .. } => *parent,
             Operation::SetAttributes { inode, .. }
             | Operation::SetXattr { inode, .. }
@@ -824,6 +836,7 @@ impl Operation {
             | Operation::Put { .. }
             | Operation::Unlink { .. }
             | Operation::RemoveDirectory { .. }
+            | Operation::RemoveTree { .. }
             | Operation::Rename { .. }
             | Operation::Lock { .. }
             | Operation::Unlock { .. }
@@ -845,6 +858,7 @@ impl Operation {
             Operation::Link { .. } => "link",
             Operation::Unlink { .. } => "unlink",
             Operation::RemoveDirectory { .. } => "rmdir",
+            Operation::RemoveTree { .. } => "remove_tree",
             Operation::Rename { .. } => "rename",
             Operation::SetAttributes { .. } => "setattr",
             Operation::SetXattr { .. } => "setxattr",

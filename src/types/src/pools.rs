@@ -23,6 +23,9 @@ pub const COPIES_MIN: usize = 2;
 /// inode numbers as floating point numbers can tell files apart.
 const SPAN: u64 = (1 << 53) / POOLS_MAX as u64;
 
+/// Inode numbers in a range of feature level 1. With these, the first span has room for only 256 ministries.
+const LEVEL_1_RANGE: u64 = 1 << 40;
+
 /// Number of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct PoolId(pub u8);
@@ -52,13 +55,21 @@ impl PoolId {
         PgId(u32::from(self.0) * PLACEMENT_GROUPS)
     }
 
-    /// Returns a range of inode numbers in this pool. Ranges with different numbers do not overlap.
+    /// Returns a range of inode numbers in this pool, as of level 1. Ranges with different numbers do not overlap.
     pub fn inode_range(self, number: u64) -> Range<InodeId> {
-        let offset = number * INODE_RANGE;
+        self.numbers(number * LEVEL_1_RANGE, LEVEL_1_RANGE)
+    }
+
+    /// Returns a range of a later level. These ascend with their numbers, above that many ranges of level 1.
+    pub fn inode_range_after(self, level_1_ranges: u64, number: u64) -> Range<InodeId> {
+        self.numbers(level_1_ranges * LEVEL_1_RANGE + number * INODE_RANGE, INODE_RANGE)
+    }
+
+    fn numbers(self, offset: u64, count: u64) -> Range<InodeId> {
         let span = offset / SPAN * u64::from(POOLS_MAX) + u64::from(self.0);
         let first = span * SPAN + offset % SPAN;
         // Inode 0 is not assigned.
-        InodeId(first.max(1))..InodeId(first + INODE_RANGE)
+        InodeId(first.max(1))..InodeId(first + count)
     }
 }
 
@@ -138,14 +149,14 @@ mod tests {
                 let Range { start, end } = pool.inode_range(number);
                 assert_eq!([start, InodeId(end.0 - 1)].map(PoolId::of_inode), [pool; 2]);
                 assert!(end <= pool.inode_range(number + 1).start);
+                let [first, next] = [0, 1].map(|later| pool.inode_range_after(number + 1, later));
+                assert!(end <= first.start && first.end == next.start);
+                assert_eq!(PoolId::of_inode(next.start), pool);
             }
             assert!(pool.inode_range(511).end.0 <= 1 << 53);
+            assert!(pool.inode_range_after(4, 32_000).end.0 <= 1 << 53);
         }
         assert_eq!(PoolId::ROOT.inode_range(0).start, InodeId::ROOT);
-        assert_eq!(
-            PoolId::ROOT.inode_range(511).start.0,
-            511 * INODE_RANGE,
-            "as before pools existed"
-        );
+        assert_eq!(PoolId::ROOT.inode_range(511).start.0, 511 << 40, "as before pools existed");
     }
 }

@@ -42,6 +42,12 @@ pub enum SettingsError {
         /// The value of the setting.
         weight: f64,
     },
+    /// The CPU budget is out of range.
+    #[error("'cpu_budget' is {cores}: give a number of cores from 0.01 to 10000")]
+    CpuBudget {
+        /// The value of the setting.
+        cores: f64,
+    },
     /// The failure domain is too long, or has blanks or control characters.
     #[error(
         "'failure_domain' is '{label}': give at most 255 printable characters without blanks, for \
@@ -204,10 +210,14 @@ pub struct NodeSettings {
     pub failure_domain: String,
     /// Whether the node accepts metadata roles.
     pub offers_metadata: bool,
+    /// Cores that count as full load for the balancer; default: the node's cores or quota.
+    pub cpu_budget: Option<f64>,
     /// Relative share of the data; 0: the node stores none.
     pub storage_weight: f64,
     /// Number of files and directories of one ministry that clients may cache while this node is its minister.
     pub leased_inodes_max: usize,
+    /// Whether a busy minister on this node sends clients to its clerks.
+    pub clerk_reads: bool,
     /// Pause between two updates of the folder `files`; 0: there is no such folder.
     pub link_files_every: Seconds,
     /// Log filter, unless `MINISTRY_LOG` is set.
@@ -229,8 +239,10 @@ impl Default for NodeSettings {
             prometheus: None,
             failure_domain: String::new(),
             offers_metadata: true,
+            cpu_budget: None,
             storage_weight: 1.0,
             leased_inodes_max: crate::limits::LEASED_INODES_MAX,
+            clerk_reads: true,
             link_files_every: Seconds(600),
             log: "info".to_owned(),
             log_file: None,
@@ -263,6 +275,9 @@ impl NodeSettings {
         self.address()?;
         if !(0.0..=1e6).contains(&self.storage_weight) {
             return Err(SettingsError::Weight { weight: self.storage_weight });
+        }
+        if let Some(cores) = self.cpu_budget.filter(|cores| !(0.01..=1e4).contains(cores)) {
+            return Err(SettingsError::CpuBudget { cores });
         }
         let label = &self.failure_domain;
         if label.len() > 255 || label.chars().any(|c| c.is_whitespace() || c.is_control()) {
@@ -321,6 +336,13 @@ mod tests {
         assert_eq!(with(|s| s.storage_weight = 0.0), Ok(()));
         for label in ["rack 1", "rack\n1"] {
             assert!(with(|s| s.failure_domain = label.to_owned()).is_err(), "{label}");
+        }
+    }
+
+    #[test]
+    fn a_cpu_budget_is_a_positive_number() {
+        for cores in [0.1, 0.0, -1.0, f64::NAN, f64::INFINITY] {
+            assert_eq!(with(|s| s.cpu_budget = Some(cores)).is_ok(), cores == 0.1, "{cores}");
         }
     }
 

@@ -65,3 +65,14 @@ pub struct Completion {
     /// The records to change.
     pub writes: PortableRecords,
 }
+
+/// An entry of a directory whose tree is being removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DetachedEntry {
+    /// The directory.
+    pub directory: InodeId,
+    /// Position in it.
+    pub cookie: u64,
+    /// The object.
+    pub inode: InodeId,
+}

@@ -4,14 +4,19 @@
 //! and soft state (which nodes answer, how full the disks are). Other nodes do not forward these
 //! requests; they reply with [`AdminError::NotPresident`] and the president's address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use ministry_types::balance::{BalanceOrder, BalanceStatus, HistoryCursor, HistoryPage};
 use ministry_types::government::{ClusterMap, Event};
+use ministry_types::migration::{Migration, MigrationOptions, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
-use ministry_types::{ClientId, InodeId, LogIndex, MinistryId, NodeId, ObjectId, Term, Timestamp};
+use ministry_types::routing::EndedMigration;
+use ministry_types::{
+    ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId, Term, Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::minister::FsUsage;
@@ -70,6 +75,86 @@ pub struct Status {
     pub queued_groups: std::collections::BTreeMap<NodeId, u32>,
     /// Disk space of the file system, if known.
     pub usage: Option<FsUsage>,
+    /// The running migrations.
+    pub migrations: Vec<Migration>,
+    /// The clerks that were added for reads.
+    pub learners: BTreeMap<MinistryId, BTreeSet<NodeId>>,
+    /// The last migrations that have ended, oldest first.
+    pub ended_migrations: Vec<EndedMigration>,
+    /// Labels of a few subtrees that ministries have got outside the directories for which they were made.
+    pub other_subtrees: BTreeMap<MinistryId, BTreeMap<InodeId, String>>,
+    /// The state of balancing.
+    pub balance: BalanceStatus,
+}
+
+/// What an operator wants to migrate, and where to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MigrationGoal {
+    /// Subtrees go from their owner to a new ministry.
+    Split {
+        /// Their top directories.
+        roots: Vec<InodeId>,
+        /// The members; the first is preferred as minister. Empty: the president chooses.
+        nodes: Vec<NodeId>,
+    },
+    /// Subtrees go to an existing ministry.
+    Move {
+        /// Their top directories.
+        roots: Vec<InodeId>,
+        /// The ministry whose inodes in them move. `None`: the owner of the top directories.
+        source: Option<MinistryId>,
+        /// The ministry that gets them.
+        target: MinistryId,
+    },
+    /// All inodes of a ministry go to another one.
+    Merge {
+        /// The ministry that is removed.
+        source: MinistryId,
+        /// `None`: the ministry of the same pool whose path is nearest above that of the source.
+        target: Option<MinistryId>,
+    },
+}
+
+/// A request for a migration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationRequest {
+    /// What moves.
+    pub goal: MigrationGoal,
+    /// The path of the subtrees, as a label. A merge takes that of its source instead.
+    pub path: String,
+    /// How it forms its batches.
+    pub options: MigrationOptions,
+}
+
+/// What a migration would do now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationPreview {
+    /// The ministry that would lose inodes.
+    pub source: MinistryId,
+    /// The ministry that would get them.
+    pub target: MinistryId,
+    /// The members of the target.
+    pub members: Vec<NodeId>,
+    /// What would move.
+    pub survey: Survey,
+}
+
+/// How far a migration is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MigrationProgress {
+    /// It is under way.
+    Running(Migration),
+    /// It has ended.
+    Ended(EndedMigration),
+}
+
+/// The clerks that a ministry should have beside its voters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WantedClerks {
+    /// This many, on nodes that the president chooses.
+    Count(u32),
+    /// These nodes.
+    Nodes(BTreeSet<NodeId>),
 }
 
 /// A new join token.
@@ -158,9 +243,9 @@ pub trait Admin {
         life: Duration,
         count: u32,
     ) -> Result<Vec<Invitation>, AdminError>;
-    /// Creates a ministry for an empty directory. Returns when the order is logged;
+    /// Creates a ministry for a directory, by a split. Returns when the order is logged;
     /// [`Admin::status`] shows the progress.
-    /// With a `replication`, the ministry gets a pool of its own.
+    /// With a `replication`, the ministry gets a pool of its own, and the directory must be empty.
     async fn create_ministry(
         root: InodeId,
         path: String,
@@ -190,4 +275,21 @@ pub trait Admin {
     async fn directories(cursors: Vec<PathCursor>) -> BTreeMap<PathCursor, PathSuffix>;
     /// Revokes the certificate of a node or client.
     async fn revoke(identity: String) -> Result<(), AdminError>;
+    /// Begins a split, move or merge. Returns when the order is logged.
+    async fn begin_migration(request: MigrationRequest) -> Result<Migration, AdminError>;
+    /// Checks a request and counts what it would move, for up to [`crate::migration::SURVEY_TIME_MAX`]. Changes nothing.
+    async fn preview_migration(request: MigrationRequest) -> Result<MigrationPreview, AdminError>;
+    /// Ends the migration of which a ministry is the source or the target.
+    async fn cancel_migration(ministry: MinistryId) -> Result<EndedMigration, AdminError>;
+    /// Returns the progress of a migration. Refused if it has ended so long ago that only the events have it.
+    async fn migration(id: MapVersion) -> Result<MigrationProgress, AdminError>;
+    /// Sets the added clerks of a ministry, and returns them. They fill in the background.
+    async fn set_clerks(
+        ministry: MinistryId,
+        clerks: WantedClerks,
+    ) -> Result<BTreeSet<NodeId>, AdminError>;
+    /// Changes the mode, the limits or the pins of balancing.
+    async fn set_balance(order: BalanceOrder) -> Result<(), AdminError>;
+    /// To each node: returns a part of the policy's rounds that it has recorded as president.
+    async fn balance_history(from: HistoryCursor) -> Result<HistoryPage, AdminError>;
 }

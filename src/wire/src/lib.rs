@@ -11,10 +11,12 @@
 //! not a text. If a message does not decode, the receiver closes the connection.
 
 pub mod admin;
+pub mod clerks;
 pub mod codec;
 pub mod data;
 pub mod hello;
 pub mod join;
+pub mod migration;
 pub mod minister;
 pub mod node;
 pub mod raft;

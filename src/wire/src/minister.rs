@@ -1,7 +1,7 @@
 //! Service `Ministry`: requests of clients to a ministry, and the cluster map.
 //!
 //! Every node answers [`Ministry::map`] from its copy of the cluster log. Only the minister answers
-//! the other calls (until clerks serve reads under leases). Other nodes reject them with
+//! the other calls, except [`Ministry::query_clerk`]. Other nodes reject them with
 //! [`Refusal::NotMinister`] and the minister that they know.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,13 +12,18 @@ use bytes::Bytes;
 use ministry_types::government::ClusterMap;
 use ministry_types::leases::{LeasedRecords, OwnRecords};
 use ministry_types::locks::{LockKind, LockMode, LockProgress, LockRange};
-use ministry_types::operations::{Answer, JournalStep, Name, Operation, Outcome, Query};
+use ministry_types::operations::{
+    AccessTimes, Answer, JournalStep, Name, Operation, Outcome, Query,
+};
 use ministry_types::regions::Regions;
 use ministry_types::{
     Attributes, Caller, ChangeStamp, ClientId, Epoch, FsError, InodeId, LogIndex, MapVersion,
     MinistryId, NodeId, SessionId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
+
+use crate::clerks::ClerkRefusal;
+use crate::migration::MigrationNotice;
 
 /// Identifies a change. A retry with the same id gets the first reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -47,6 +52,8 @@ pub struct ChangeRequest {
     /// For the report of a write that extends its file without an append turn: the size before that write. The reply is
     /// a conflict if an append may have written to the same bytes.
     pub grows_from: Option<u64>,
+    /// The newest time of the client's earlier changes in other ministries; 0 if there are none. This change gets a later one.
+    pub after: Timestamp,
 }
 
 /// The state of a client's cache when it sends a change. The leases on the named inodes are not taken
@@ -249,6 +256,9 @@ pub struct ReclaimReply {
     /// Positions in [`ReclaimRequest::writes`] of the lost writes: others have changed the file
     /// since, without them. The client reports the loss at the next `fsync` or `close`.
     pub lost: Vec<u32>,
+    /// Positions of the writes that were skipped, because their files are migrating or have migrated. Those that were
+    /// acknowledged in the present session are in the log.
+    pub migrated: Vec<u32>,
     /// The minister serves others already, so the client has nothing for itself any more.
     pub is_late: bool,
 }
@@ -284,6 +294,20 @@ pub struct QueryRequest {
     pub region: Option<Range<u64>>,
 }
 
+impl QueryRequest {
+    /// Returns whether no clerk can answer it, in any state.
+    pub fn needs_minister(&self) -> bool {
+        self.region.is_some()
+            || matches!(
+                self.query,
+                Query::TestLock { .. }
+                    | Query::Read { access: AccessTimes::Always, .. }
+                    | Query::ReadLink { access: AccessTimes::Always, .. }
+                    | Query::List { access: AccessTimes::Always, after: 0, .. }
+            )
+    }
+}
+
 /// The reply to a query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryReply {
@@ -300,6 +324,8 @@ pub struct QueryReply {
     /// All regions of the file on which the client has a read lease, if they include the requested bytes. Size and
     /// times in the answer may then lack what other clients have written elsewhere.
     pub regions: Option<Regions>,
+    /// The clerks that should get the next queries. Empty while the minister has time for them.
+    pub clerks: Vec<NodeId>,
 }
 
 /// The reason why a node rejects a request. Nothing was changed, except with [`Refusal::Unknown`].
@@ -315,7 +341,8 @@ pub enum Refusal {
         /// The minister that this node knows.
         hint: Option<NodeId>,
     },
-    /// Another ministry owns the inode. The client needs a map of at least this version.
+    /// Another ministry owns the inode. The client needs a map of at least this version. For a change,
+    /// this is in its slot: no attempt with this id has had an effect, or will have one.
     #[error("ministry {owner} owns this part of the name space")]
     WrongMinistry {
         /// The owner.
@@ -368,6 +395,8 @@ pub struct KeepAliveRequest {
     /// The reign that has told the client [`ReclaimReply::is_late`], if the client has since given up all that it had
     /// for itself.
     pub caught_up: Option<ReignId>,
+    /// The notice that the client has carried out.
+    pub migration: Option<MigrationNotice>,
 }
 
 /// Leases that a client gives up without a recall.
@@ -446,6 +475,8 @@ pub struct KeepAliveReply {
     pub reign: ReignId,
     /// As [`ChangeReply::logged_until`].
     pub logged_until: u64,
+    /// Set while the ministry is the source of a migration.
+    pub migration: Option<MigrationNotice>,
 }
 
 /// A request for leases that the minister takes back.
@@ -485,6 +516,8 @@ pub struct RecallsReply {
     pub shared: Vec<InodeId>,
     /// Leases on locks that it must return, by file and number. It may confirm the recalls before that.
     pub lock_leases: Vec<(InodeId, u64)>,
+    /// [`KeepAliveReply::migration`] has changed, so the client should send a keep-alive now.
+    pub has_notice: bool,
 }
 
 /// A question about the leases on an object.
@@ -652,4 +685,6 @@ pub trait Ministry {
     async fn leases(request: LeasesRequest) -> Result<Option<ObjectLeases>, Refusal>;
     /// Returns the state of a lock request when it no longer waits, or after the requested time.
     async fn await_lock(request: AwaitLockRequest) -> Result<LockProgress, Refusal>;
+    /// To one of [`QueryReply::clerks`]: answers a query as the minister would.
+    async fn query_clerk(request: QueryRequest) -> Result<QueryReply, ClerkRefusal>;
 }

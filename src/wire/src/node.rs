@@ -9,13 +9,18 @@ use std::time::Duration;
 
 use ministry_types::government::NodeProfile;
 use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
+use ministry_types::load::NodeLoad;
+use ministry_types::migration::Survey;
 use ministry_types::operations::Entry;
+use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::{
     Attributes, ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId,
     NodeId, PgId, Term, mutant,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::clerks::{Validation, ValidationRequest};
+use crate::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
 use crate::minister::{FsUsage, Refusal};
 use crate::transactions::{TransactionReply, TransactionRequest};
 
@@ -80,6 +85,32 @@ pub struct GroupReport {
     pub objects: u64,
     /// The last digest that this member has computed of its state.
     pub digest: Option<StateDigest>,
+    /// The members in its log that do not vote.
+    pub learners: BTreeSet<NodeId>,
+    /// Work that the ministry has begun. Only its minister reports this.
+    pub unfinished: Unfinished,
+}
+
+/// Work of a ministry that takes several log entries.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unfinished {
+    /// How long a batch of a migration has been frozen.
+    pub frozen: Option<Duration>,
+    /// The oldest transaction lock.
+    pub lock: Option<TransactionLockReport>,
+    /// Number of removed directories whose entries are still being removed, counted up to 1,000.
+    pub detached: u64,
+}
+
+/// A lock of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionLockReport {
+    /// How long this minister has had it.
+    pub age: Duration,
+    /// The ministry that must decide.
+    pub coordinator: MinistryId,
+    /// The locked inodes. Empty for the rename mutex.
+    pub inodes: Vec<InodeId>,
 }
 
 /// Digest of a ministry's state. All members must have the same after the same log entry.
@@ -234,6 +265,8 @@ pub struct NodeReport {
     pub storage: StorageReport,
     /// Other nodes, with the number of clients that have told this one that they do not reach them.
     pub unreached: BTreeMap<NodeId, u32>,
+    /// Its load, if the ping has asked for it.
+    pub load: Option<NodeLoad>,
 }
 
 /// Data that the president sends with each ping.
@@ -241,6 +274,8 @@ pub struct NodeReport {
 pub struct Ping {
     /// Space of the file system, if the president knows it.
     pub usage: Option<FsUsage>,
+    /// Whether the report should have the load.
+    pub wants_load: bool,
 }
 
 /// Informs a node that it was appointed. The cluster log has the appointment too. This message is
@@ -361,4 +396,21 @@ pub trait Node {
     ) -> Result<TransactionReply, Refusal>;
     /// To a member of a ministry: returns the attributes of the remote inodes of one page of `list`, as far as it has them.
     async fn attributes(ministry: MinistryId, inodes: Vec<InodeId>) -> Vec<Attributes>;
+    /// From the president to the source's minister: freezes the open batch and copies it to the target.
+    async fn migrate(request: BatchRequest) -> Result<BatchStatus, NodeRefusal>;
+    /// To a minister: counts what a migration would move.
+    async fn survey(request: SurveyRequest) -> Result<Survey, NodeRefusal>;
+    /// From the source's minister to the target's: logs a part of a batch.
+    async fn import(request: ImportRequest) -> Result<(), Refusal>;
+    /// To a minister: lists directories, each after a cookie. Takes no lease back.
+    async fn children(
+        ministry: MinistryId,
+        directories: Vec<(InodeId, u64)>,
+    ) -> Result<Children, Refusal>;
+    /// To a minister: returns the part of a path that its ministry has.
+    async fn directory(ministry: MinistryId, at: PathCursor) -> Option<PathSuffix>;
+    /// From a clerk to its minister: checks that answers are current, and records their leases.
+    async fn validate_reads(request: ValidationRequest) -> Result<Validation, Refusal>;
+    /// To a minister: returns whether the caller is certainly no member, so that it can delete its replica.
+    async fn is_dismissed(ministry: MinistryId) -> bool;
 }

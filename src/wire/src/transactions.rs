@@ -1,7 +1,7 @@
 //! The messages of a transaction, which ministers exchange by [`crate::node::Node::transact`].
 //! Each can be repeated.
 
-use ministry_types::transactions::{Completion, LockSet, Prepared, TransactionId};
+use ministry_types::transactions::{Completion, DetachedEntry, LockSet, Prepared, TransactionId};
 use ministry_types::{FileKind, InodeId};
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,8 @@ pub enum TransactionRequest {
     /// To the coordinator. Returns [`TransactionReply::Done`] if no lock of the transaction is
     /// needed any more, and else [`TransactionReply::Pending`].
     Inquire(TransactionId),
+    /// Outside of a transaction: the objects of these entries lose their links.
+    DropLinks(Vec<DetachedEntry>),
 }
 
 /// The reply to a [`TransactionRequest`].

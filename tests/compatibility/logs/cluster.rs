@@ -5,14 +5,16 @@ use std::mem::discriminant;
 
 use ministry_roles::government::{Government, Order, OrderReply, Proposal};
 use ministry_types::format::FEATURE_LEVEL;
+use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::PLACEMENT_GROUPS;
+use ministry_types::migration::MigrationKind;
 use ministry_types::pools::Replication;
 use ministry_types::{GroupId, Incarnation, InodeId, LogIndex, NodeId};
 
 use super::Log;
 use crate::arbitrary::Arbitrary;
 
-const LOGS: u64 = 3;
+const LOGS: u64 = 6;
 const ENTRIES: u64 = 400;
 const NODES: u8 = 8;
 
@@ -52,20 +54,60 @@ fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
                 change.master = *change.in_sync.keys().next().unwrap_or(&group.master);
             }
         }
+        Order::Balanced { order, .. } => {
+            **order = source.such_that(|order| matches!(order, Order::Appoint { .. }));
+            adapt(order, state, source);
+        }
+        Order::BeginMigration(new) => {
+            let owned = state.ownership().numbers_of(new.source);
+            new.roots = Vec::from_iter(owned.intervals().last().map(|of| InodeId(of.end.0 - 1)));
+            let nodes = (0..NODES).map(node).filter(|node| state.check_new_member(*node).is_ok());
+            new.members = nodes.take(3).collect();
+            match new.kind {
+                MigrationKind::Split => new.target = state.next_ministry(),
+                MigrationKind::Move => {}
+                MigrationKind::Merge => new.roots.clear(),
+            }
+        }
+        _ => adapt_to_migration(order, state),
+    }
+}
+
+fn adapt_to_migration(order: &mut Order, state: &Government) {
+    let Some(running) = state.migrations().values().last() else { return };
+    match order {
+        Order::CommitBatch { batch, numbers, .. } => {
+            *batch = running.batch;
+            *numbers = match running.kind {
+                MigrationKind::Merge => state.ownership().numbers_of(running.source),
+                _ => InodeSet::of(running.roots.iter().copied()),
+            };
+        }
+        Order::AbortBatch { batch } => *batch = running.batch,
+        Order::EndMigration { migration, .. } => *migration = running.id,
+        Order::RemoveMinistry { ministry } => *ministry = running.source,
         _ => {}
     }
+}
+
+/// A merge needs several of these in a row, and a ministry without a pending handover.
+fn advances_migrations(order: &Order) -> bool {
+    let words =
+        ["level", "hand-over", "split", "move", "merge", "end-migration", "remove-ministry"];
+    order.is_about_batch() || words.contains(&order.word())
 }
 
 pub(super) fn generate() -> Vec<Log> {
     let mut source = Arbitrary::new(1, 2);
     source.pool("NodeId", (0..NODES).map(node));
+    source.pool("offers_metadata", [true, true, true, false]);
     source.pool("StoresId", [[5; 16]]);
     source.pool("FeatureLevel", 1..=FEATURE_LEVEL);
     source.pool("InodeId", 2..100);
     source.pool("identity", [node(3).to_string(), "a".repeat(32), "b".repeat(32)]);
     source.pool("replication", [Replication::default(), Replication { min: 3, max: 5 }]);
     let (mut logs, mut tried, mut done) = (Vec::new(), HashSet::new(), HashSet::new());
-    for _ in 0..LOGS {
+    for number in 0..LOGS {
         let (mut log, mut state) = (Log::new(GroupId::CLUSTER), Government::default());
         for index in 1..=ENTRIES {
             source.pool("time", [index << 30]);
@@ -77,6 +119,8 @@ pub(super) fn generate() -> Vec<Log> {
             } else if index - 2 < NODES.into() {
                 let node = node(index as u8 - 2);
                 proposal.order = Order::Register { node, profile: source.any() };
+            } else if number % 2 == 1 && index > ENTRIES / 4 && !source.one_in(8) {
+                proposal.order = source.such_that(advances_migrations);
             }
             adapt(&mut proposal.order, &state, &mut source);
             log.apply(&proposal.encode());

@@ -1,10 +1,12 @@
 //! Random logs of a ministry. Values come from small pools, so that commands meet each other.
 
-use ministry_namespace::{Command, CommandReply, Namespace, Overlay, announcement};
-use ministry_types::format::FEATURE_LEVEL;
+use ministry_namespace::{Command, CommandReply, MigrationStep, Namespace, Overlay, announcement};
+use ministry_types::format::{FEATURE_LEVEL, FeatureLevel};
+use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::MemoryKv;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::locks::LockRange;
+use ministry_types::migration::BatchNumber;
 use ministry_types::operations::{JournalStep, LockWait, Operation, Outcome};
 use ministry_types::{
     Attributes, Caller, Epoch, FileKind, GroupId, InodeId, MinistryId, SessionId, Timestamp,
@@ -17,7 +19,7 @@ const ENTRIES: usize = 1000;
 const SESSIONS: [SessionId; 3] = [SessionId([1; 16]), SessionId([2; 16]), SessionId([3; 16])];
 /// Operations by [`Operation::word`]. A run of one theme reaches deeper states than a mix.
 const THEMES: [&[&str]; 6] = [
-    &["create", "rmdir"],
+    &["create", "rmdir", "remove_tree"],
     &["create", "put", "link", "unlink", "rmdir", "rename"],
     &["setattr", "setxattr", "removexattr", "access", "create"],
     &["write_inline", "move_out", "report_write", "extend", "space_inline", "setattr"],
@@ -241,9 +243,35 @@ impl Generator {
             Command::WithoutRoom { change, .. } => **change = self.change(Operation::may_add),
             Command::Traced { command, .. } => **command = self.change(|_| true),
             Command::Journal { steps, .. } => steps.clear(),
+            // Batches need real records, see `migrate`.
+            Command::Migration { step, .. } => {
+                *step = MigrationStep::ReleaseNumbers(self.source.any())
+            }
             _ => {}
         }
         command
+    }
+
+    /// Freezes an inode and copies it to the other ministry. Then commits or aborts that.
+    fn migrate(&mut self) {
+        let (epoch, batch) = (self.epoch, BatchNumber(self.log.lines.len() as u64));
+        let numbers = InodeSet::of([self.source.any()]);
+        let step = MigrationStep::Freeze(batch, numbers.clone());
+        if self.apply(&Command::Migration { epoch, step }) != CommandReply::Done {
+            return;
+        }
+        let records = self.rules.export_part(&*self.log.kv, &numbers, &[]).unwrap().records;
+        let meanwhile = self.change(|_| true);
+        self.apply(&meanwhile);
+        let mut ends = [MigrationStep::Discard(batch), MigrationStep::Keep(batch)];
+        ends.rotate_left(self.source.one_in(3).into());
+        let [here, there] = ends;
+        self.apply(&Command::Migration { epoch, step: here });
+        let (epoch, level) = (Epoch(0), FeatureLevel::SUPPORTED);
+        self.other.apply(&Command::SetLevel { epoch, level }.encode());
+        for step in [MigrationStep::Import { batch, numbers, part: 0, records }, there] {
+            self.other.apply(&Command::Migration { epoch, step }.encode());
+        }
     }
 
     fn round(&mut self) {
@@ -298,6 +326,7 @@ pub(super) fn generate(seed: u64) -> [Log; 2] {
     generator.apply(&Command::AddRanges { epoch, ranges: vec![(InodeId(1), InodeId(1 << 40))] });
     while generator.log.lines.len() < ENTRIES {
         generator.round();
+        generator.migrate();
     }
     // A replay compares the last state with the snapshot, so its records count as covered.
     generator.other.digest();

@@ -1,22 +1,34 @@
 //! Starts the clients and operators of scenarios.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_client::{Caching, Client, NewObject};
 use ministry_transport::{Security, Subject};
+use ministry_types::migration::Migration;
 use ministry_types::{FsError, InodeId, MinistryId};
+use ministry_wire::admin::MigrationGoal;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
+use tokio::time::sleep;
 
+use super::governed;
 use crate::clients::{WorldClock, connect, connect_by, me};
 use crate::network::{HostId, Link};
 use crate::operator::Operator;
 use crate::run::Run;
 use crate::trace;
+use crate::world::node_count;
 
 /// Timeout of a program, in milliseconds.
 const ENDS: u64 = 10_000;
+/// Timeout of a phase and of a recovery, in milliseconds.
+pub const RECOVERS: u64 = 20_000;
+/// Time until a killed node starts again. Another member is minister by then.
+const DOWN: u64 = 800;
 /// With so many further ministries, most nodes are minister of several.
 pub const MINISTRIES: usize = 12;
 /// Number of files, so that the master of one is no member of the ministry.
@@ -68,13 +80,26 @@ pub fn start<F>(
 where
     F: Future<Output = Result<Client, FsError>> + Send,
 {
+    start_with(run, name, Caching::None, program)
+}
+
+/// Runs a program with a new client with these caches.
+pub fn start_with<F>(
+    run: &mut Run,
+    name: &str,
+    cache: Caching,
+    program: impl FnOnce(Client) -> F + Send + 'static,
+) -> HostId
+where
+    F: Future<Output = Result<Client, FsError>> + Send,
+{
     let shared = run.shared.clone();
     shared.works(true);
     run.world.start_client(
         name,
         |link: Link, security: Arc<Security>, mut rng: SmallRng| async move {
             let clock = Arc::new(WorldClock::default());
-            match program(connect_by(link, security, &mut rng, clock, Caching::None).await).await {
+            match program(connect_by(link, security, &mut rng, clock, cache).await).await {
                 Ok(client) => client.shutdown().await,
                 Err(error) => trace::breach(format_args!("a call has failed: {error}")),
             }
@@ -120,4 +145,105 @@ pub fn create_ministries(run: &mut Run, count: usize) {
         client.shutdown().await;
         shared.works(false);
     });
+}
+
+/// Runs until all ministers serve, and checks the tree.
+pub fn recover(run: &mut Run) -> bool {
+    run.until("all ministers serve", RECOVERS, |run| governed(run) == run.map().ministries.len())
+        && run.check_tree()
+}
+
+/// Returns the node that is appointed for a ministry.
+pub fn minister(run: &Run, ministry: MinistryId) -> usize {
+    let minister = run.map().ministries[&ministry].minister;
+    minister.and_then(|node| run.world.number(node)).expect("it is served")
+}
+
+/// Runs a program to its end, and returns its result.
+pub fn call<T, F>(run: &mut Run, program: impl FnOnce(Client) -> F + Send + 'static) -> Option<T>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, FsError>> + Send,
+{
+    let (sender, mut receiver) = tokio::sync::oneshot::channel();
+    let others = run.shared.working();
+    start(run, "caller", |client| async move {
+        drop(sender.send(program(client.clone()).await?));
+        Ok(client)
+    });
+    until_working(run, others).then(|| receiver.try_recv().ok())?
+}
+
+/// Creates a directory.
+pub async fn mkdir(client: &Client, parent: InodeId, name: &str) -> Result<InodeId, FsError> {
+    Ok(client.create(&me(), parent, name.as_bytes(), NewObject::directory(0o755)).await?.inode)
+}
+
+/// Returns the node that is president.
+pub fn president(run: &Run) -> Option<usize> {
+    (0..node_count()).find(|node| run.world.status(*node).is_some_and(|status| status.president))
+}
+
+/// Kills the minister of a ministry, or else all nodes, and starts them again.
+pub fn kill(run: &mut Run, victim: Option<MinistryId>) -> bool {
+    let nodes = victim.map(|id| minister(run, id)).map_or(0..node_count(), |node| node..node + 1);
+    kill_nodes(run, nodes)
+}
+
+/// Kills these nodes, and starts them again.
+pub fn kill_nodes(run: &mut Run, nodes: Range<usize>) -> bool {
+    nodes.clone().for_each(|node| run.world.crash_node(node, true));
+    let is_sound = run.steps(DOWN);
+    nodes.for_each(|node| run.world.start_node(node));
+    is_sound
+}
+
+/// Starts a program of an operator.
+pub fn operate<F>(run: &mut Run, program: impl FnOnce(Operator) -> F + Send + 'static)
+where
+    F: Future<Output = ()> + Send,
+{
+    run.world.start_guest("operator", Subject::Operator, |link, security, _| async move {
+        program(Operator::new(link, security)).await;
+    });
+}
+
+/// Orders a migration with batches of four inodes, and runs until a node has applied the order.
+pub fn begin_migration(run: &mut Run, goal: MigrationGoal) -> Option<Migration> {
+    operate(run, |operator| async move { drop(operator.begin_migration(goal, 4).await) });
+    run.until("a migration begins", ENDS, |run| !run.routing().migrations.is_empty());
+    run.routing().migrations.values().next().cloned()
+}
+
+/// Runs until no migration is left.
+pub fn until_migrated(run: &mut Run) -> bool {
+    run.until("the migration ends", RECOVERS, |run| run.routing().migrations.is_empty())
+}
+
+/// Checks that the map gives these inodes to a ministry.
+pub fn check_owner(run: &Run, inodes: &[InodeId], owner: MinistryId) -> bool {
+    for inode in inodes.iter().filter(|inode| run.map().ownership.owner(**inode) != Some(owner)) {
+        trace::breach(format_args!("inode {inode} has not come to ministry {owner}"));
+    }
+    !trace::is_broken()
+}
+
+/// Lets programs wait for a step of their scenario, or the other way round.
+#[derive(Clone, Default)]
+pub struct Signal(Arc<AtomicBool>);
+
+impl Signal {
+    pub fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub async fn wait(&self) {
+        while !self.is_set() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
 }

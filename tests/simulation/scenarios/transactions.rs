@@ -3,26 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_client::{Client, NewObject};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::operations::RenameMode;
 use ministry_types::{FsError, InodeId, MinistryId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::governed;
-use super::programs::{create_ministries, start, until_working};
+use super::programs::{
+    RECOVERS, call, create_ministries, kill, minister, mkdir, recover, start, until_working,
+};
 use crate::clients::{connect, me};
 use crate::episodes::{self, Change, Episode, Place, State};
 use crate::phases::Phase;
 use crate::run::Run;
 use crate::trace;
-use crate::world::node_count;
 
-/// Timeout of a phase and of a recovery, in milliseconds.
-const RECOVERS: u64 = 20_000;
-/// Time until a killed node starts again. Another member is minister by then.
-const DOWN: u64 = 800;
 /// Duration of a partition that delays a message. Too short for a change of minister.
 const DELAY: u64 = 200;
 /// Duration of a sync that the coordinator does not wait for.
@@ -44,16 +39,6 @@ fn come_up(run: &mut Run) -> Option<[Party; 2]> {
     Some([parties.nth(1)?, parties.next()?])
 }
 
-fn recover(run: &mut Run) -> bool {
-    run.until("all ministers serve", RECOVERS, |run| governed(run) == run.map().ministries.len())
-        && run.check_tree()
-}
-
-fn minister(run: &Run, ministry: MinistryId) -> usize {
-    let minister = run.map().ministries[&ministry].minister;
-    minister.and_then(|node| run.world.number(node)).expect("it is served")
-}
-
 /// Runs until a ministry next applies a phase. No message about that has been delivered then.
 fn until_phase(run: &mut Run, phase: (MinistryId, Phase)) -> bool {
     let count = |run: &Run| run.world.replicas.phases(|phases| phases.count(phase));
@@ -69,24 +54,6 @@ fn delay(run: &mut Run, from: MinistryId, to: MinistryId) -> bool {
     let is_sound = run.steps(DELAY);
     run.world.network.heal(from, to);
     is_sound
-}
-
-/// Runs a program to its end, and returns its result.
-fn call<T, F>(run: &mut Run, program: impl FnOnce(Client) -> F + Send + 'static) -> Option<T>
-where
-    T: Send + 'static,
-    F: Future<Output = Result<T, FsError>> + Send,
-{
-    let (sender, mut receiver) = tokio::sync::oneshot::channel();
-    start(run, "caller", |client| async move {
-        drop(sender.send(program(client.clone()).await?));
-        Ok(client)
-    });
-    until_working(run, 0).then(|| receiver.try_recv().ok())?
-}
-
-async fn mkdir(client: &Client, parent: InodeId, name: &str) -> Result<InodeId, FsError> {
-    Ok(client.create(&me(), parent, name.as_bytes(), NewObject::directory(0o755)).await?.inode)
 }
 
 /// Two directories of different ministries, which are exchanged again and again while a client with a
@@ -159,15 +126,6 @@ pub fn crashes(run: &mut Run) -> bool {
     let shared = run.shared.clone();
     survives
         && call(run, |client| async move { episodes::inspect(&shared, &client).await }).is_some()
-}
-
-/// Kills the minister of a ministry, or else all nodes, and starts them again.
-fn kill(run: &mut Run, victim: Option<MinistryId>) -> bool {
-    let nodes = victim.map(|id| minister(run, id)).map_or(0..node_count(), |node| node..node + 1);
-    nodes.clone().for_each(|node| run.world.crash_node(node, true));
-    let is_sound = run.steps(DOWN);
-    nodes.for_each(|node| run.world.start_node(node));
-    is_sound
 }
 
 pub fn delays(run: &mut Run) -> bool {

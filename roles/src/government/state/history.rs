@@ -2,15 +2,17 @@
 
 use ministry_types::NodeId;
 use ministry_types::government::MinistryCondition;
+use ministry_types::migration::{Migration, MigrationKind};
+use ministry_types::routing::{EndedMigration, MigrationEnd};
 
 use super::Government;
-use crate::government::order::{Order, Replacement};
+use crate::government::order::{NewMigration, Order, Replacement};
 
 impl Government {
-    /// Returns subject and text for the history.
-    pub(super) fn describe(&self, order: &Order) -> (String, String) {
+    /// Returns subject and text for the history, after the order is applied. `None`: such orders are too many.
+    pub(super) fn describe(&self, order: &Order) -> Option<(String, String)> {
         let cluster = || "cluster".to_owned();
-        match order {
+        Some(match order {
             Order::Found { cluster: id, initial_nodes, .. } => {
                 (cluster(), format!("cluster {id} is founded for {initial_nodes} nodes"))
             }
@@ -124,8 +126,59 @@ impl Government {
                 };
                 (format!("{count} placement groups"), text)
             }
+            Order::BeginMigration(new) => (format!("ministry {}", new.source), describe_begin(new)),
+            Order::Balanced { order, .. } => self.describe(order)?,
+            Order::Balance(order) => self.balance.describe(order),
+            Order::CommitBatch { .. } | Order::AbortBatch { .. } => return None,
+            Order::EndMigration { .. } | Order::RemoveMinistry { .. } => {
+                let ended = self.ended_migrations().next_back()?;
+                (format!("ministry {}", ended.migration.source), describe_end(ended))
+            }
+            Order::SetLearners { ministry, learners } => {
+                let text = match learners.is_empty() {
+                    true => "it has no added clerks".to_owned(),
+                    false => format!("its added clerks are {}", names(learners.iter())),
+                };
+                (format!("ministry {ministry}"), text)
+            }
+        })
+    }
+}
+
+fn describe_begin(NewMigration { kind, target, members, path, .. }: &NewMigration) -> String {
+    match kind {
+        MigrationKind::Split => format!(
+            "{path} begins to move to the new ministry {target} with members {}",
+            names(members.iter())
+        ),
+        MigrationKind::Move => format!("{path} begins to move to ministry {target}"),
+        MigrationKind::Merge => format!("it begins to merge {path} into ministry {target}"),
+    }
+}
+
+fn describe_end(EndedMigration { migration, end, time }: &EndedMigration) -> String {
+    let Migration { kind, target, path, moved, began, .. } = migration;
+    let seconds = time.0.saturating_sub(began.0).max(0) as f64 / 1e9;
+    let unit = if *moved == 1 { "inode" } else { "inodes" };
+    let mut text = format!("{moved} {unit} of {path} moved to ministry {target} in {seconds:.1} s");
+    match end {
+        MigrationEnd::Merged => text += "; it is merged and removed",
+        MigrationEnd::Cancelled => text += "; the rest is cancelled",
+        MigrationEnd::Finished(left) => {
+            let counts =
+                [(left.in_use, "inodes in use"), (left.large_directories, "large directories")];
+            for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
+                text += &format!("; {what} that stay: {count}");
+            }
+            if left.is_map_full {
+                text += "; the ownership map has no room for the rest";
+            }
         }
     }
+    if *kind == MigrationKind::Split && *moved == 0 {
+        text += &format!("; the empty ministry {target} is dissolved");
+    }
+    text
 }
 
 fn short(identity: &str) -> &str {

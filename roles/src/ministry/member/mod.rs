@@ -1,9 +1,11 @@
 //! What every member of a ministry has: the replicated state, and the way into its log.
 
+mod access;
 mod coordinator;
 mod digests;
 mod lock_waits;
 mod state_machine;
+mod write_history;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,20 +16,24 @@ use ministry_raft::{Group, ProposeError, Proposed};
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::trace::{self, Stage};
 use ministry_transport::{Peers, TimeSlices};
-use ministry_types::government::ClusterMap;
 use ministry_types::kv::KvError;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{Epoch, InodeId, LogIndex, MinistryId, NodeId};
+use ministry_types::routing::Routing;
+use ministry_types::{Epoch, InodeId, LogIndex, MinistryId, NodeId, Timestamp};
 use ministry_wire::minister::Refusal;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::clock::Clock;
 use crate::disk_space::DiskSpace;
+use crate::load::{MinistryMeter, NodeMeter};
 use crate::storekeeper::Threads;
 
 use coordinator::Coordinator;
 pub use state_machine::NamespaceMachine;
+
+/// How far the time of a change can be ahead of this node's clock.
+const AHEAD_MAX: Duration = Duration::from_secs(1);
 
 /// What a replica needs from its node.
 #[derive(Clone)]
@@ -39,7 +45,7 @@ pub struct ReplicaContext {
     /// The wall clock, for the times of files.
     pub clock: Arc<dyn Clock>,
     /// The cluster map, as known on this node.
-    pub map: watch::Receiver<Arc<ClusterMap>>,
+    pub map: watch::Receiver<Arc<Routing>>,
     /// Connections to the storage nodes, for truncates and purges.
     pub data: Arc<DataStreams>,
     /// Connections for other calls to nodes.
@@ -54,6 +60,10 @@ pub struct ReplicaContext {
     pub leased_inodes_max: usize,
     /// Runs the requests of clients, and knows whether they wait for long.
     pub client_slices: Arc<TimeSlices>,
+    /// Measures the load of this node.
+    pub load: Arc<NodeMeter>,
+    /// Whether a busy minister sends clients to its clerks.
+    pub clerk_reads: bool,
 }
 
 /// This node as a member of a ministry's Raft group. It outlives the reigns.
@@ -63,6 +73,7 @@ pub(super) struct Member {
     pub machine: Arc<NamespaceMachine>,
     pub context: ReplicaContext,
     pub coordinator: Coordinator,
+    pub meter: Arc<MinistryMeter>,
 }
 
 impl Member {
@@ -89,20 +100,18 @@ impl Member {
         Refusal::Unknown
     }
 
-    /// Rejects requests for inodes that another ministry owns according to this node's cluster map.
-    /// Inodes in the local state pass, because the map may lag behind a handover.
-    pub fn check_ownership(&self, inode: InodeId) -> Result<(), Refusal> {
+    /// Returns the refusal for an inode that the state does not own. The map can lag, or be ahead.
+    pub fn not_owner(&self, inode: InodeId) -> Refusal {
         let owner = self.context.map.borrow().ownership.owner(inode);
-        match owner {
-            Some(owner) if owner != self.ministry => {
-                let reader = self.machine.reader();
-                match self.machine.namespace().exists(reader, inode) {
-                    Ok(true) => Ok(()),
-                    Ok(false) | Err(_) => Err(self.elsewhere(owner)),
-                }
-            }
-            _ => Ok(()),
-        }
+        self.elsewhere(owner.unwrap_or(self.ministry))
+    }
+
+    /// Returns the time of a client's change. It follows the client's earlier ones, whose ministers have other clocks.
+    pub fn time_after(&self, earlier: Timestamp) -> Timestamp {
+        let now = self.context.clock.now().0;
+        Timestamp(
+            earlier.0.saturating_add(1).clamp(now, now.saturating_add(AHEAD_MAX.as_nanos() as i64)),
+        )
     }
 
     /// Logs a command and returns the reply of `apply`, within [`ATTEMPT_TIMEOUT`].

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ministry_namespace::{Command, Namespace, Overlay, TransactionTable};
+use ministry_namespace::{Command, FrozenBatch, Namespace, Overlay, TransactionTable};
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
 use ministry_types::format::NAMESPACE_FORMAT;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
@@ -19,10 +19,11 @@ use ministry_types::{Epoch, LogIndex, MinistryId, NodeId, mutant};
 use ministry_wire::trace::TraceId;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::digests::Digests;
 use super::lock_waits::LockWaits;
+use super::write_history::WriteHistory;
 use crate::snapshot::{self, check_level, kv_failed};
 
 /// The state of one ministry on one node.
@@ -33,10 +34,16 @@ pub struct NamespaceMachine {
     reign: watch::Sender<Option<(Epoch, NodeId)>>,
     /// A copy of the record. It is updated before the reply to the entry that changes it.
     pub(in crate::ministry) transactions: watch::Sender<Arc<TransactionTable>>,
+    /// The same for the frozen batch.
+    pub(in crate::ministry) frozen: watch::Sender<Option<Arc<FrozenBatch>>>,
+    /// Signals that a directory was detached, or has migrated here.
+    pub(in crate::ministry) detached: Notify,
     /// Calls that wait for a lock.
     pub(in crate::ministry) lock_waits: LockWaits,
     /// Digests of the state, for the comparison with the other members.
     pub(in crate::ministry) digests: Digests,
+    /// Which inodes the last entries have written.
+    pub(in crate::ministry) history: WriteHistory,
 }
 
 fn encode_applied(applied: &Applied) -> Vec<u8> {
@@ -65,8 +72,11 @@ impl NamespaceMachine {
             applied: Mutex::default(),
             reign: watch::Sender::new(None),
             transactions: watch::Sender::default(),
+            frozen: watch::Sender::default(),
+            detached: Notify::new(),
             lock_waits: LockWaits::default(),
             digests: Digests::default(),
+            history: WriteHistory::default(),
         };
         machine.load()?;
         Ok(machine)
@@ -77,10 +87,18 @@ impl NamespaceMachine {
         let applied = self.kv.get(&self.namespace.applied_key()).map_err(kv_failed)?;
         let applied = applied.map_or(Ok(Applied::default()), |bytes| decode_applied(&bytes))?;
         let reign = self.namespace.reign(self.reader()).map_err(kv_failed)?;
+        self.history.forget(applied.position.unwrap_or_default().index);
         *self.applied.lock() = applied;
         self.reign.send_replace(reign);
         self.lock_waits.wake_all();
+        self.load_frozen()?;
         self.load_transactions()
+    }
+
+    fn load_frozen(&self) -> Result<(), StateError> {
+        let batch = self.namespace.frozen(self.reader()).map_err(kv_failed)?;
+        self.frozen.send_replace(batch.map(Arc::new));
+        Ok(())
     }
 
     fn load_transactions(&self) -> Result<(), StateError> {
@@ -97,6 +115,11 @@ impl NamespaceMachine {
     /// Returns the current state. Several reads may see different versions.
     pub fn reader(&self) -> &dyn KvRead {
         &*self.kv
+    }
+
+    /// Returns a consistent view for long scans, which may block.
+    pub fn view(&self) -> Box<dyn KvRead + Send> {
+        self.kv.view()
     }
 
     /// Reads a consistent view from a task. `ask` is called again if it needs the disk.
@@ -131,6 +154,13 @@ impl NamespaceMachine {
     /// Returns the last applied reign.
     pub fn reign(&self) -> Option<(Epoch, NodeId)> {
         *self.reign.borrow()
+    }
+
+    /// Returns the last entry that a view includes. `None`: the view is empty or incomplete.
+    pub fn applied_in(&self, view: &dyn KvRead) -> Result<Option<LogIndex>, KvError> {
+        let Some(bytes) = view.get(&self.namespace.applied_key())? else { return Ok(None) };
+        let applied = decode_applied(&bytes).map_err(|error| KvError(error.0))?;
+        Ok(applied.position.map(|position| position.index))
     }
 
     /// Returns the index of the last applied entry.
@@ -215,7 +245,8 @@ impl NamespaceMachine {
         let mut overlay = Overlay::remembering(state);
         let count = batch.iter().map(|committed| committed.body.command_count()).sum();
         let mut replies = Vec::with_capacity(count);
-        let (mut reigned, mut transacted, mut traced) = (false, false, Vec::new());
+        let (mut reigned, mut transacted, mut migrated) = (false, false, false);
+        let mut traced = Vec::new();
         for committed in batch {
             match &committed.body {
                 Body::Blank => {}
@@ -228,7 +259,8 @@ impl NamespaceMachine {
                         let command = Command::decode(bytes)
                             .map_err(|error| StateError(error.to_string()))?;
                         reigned |= matches!(command, Command::Reign { .. });
-                        transacted |= command.is_transaction();
+                        transacted |= matches!(command.untraced(), Command::Transaction { .. });
+                        migrated |= matches!(command.untraced(), Command::Migration { .. });
                         if let Command::Traced { id, .. } = command {
                             traced.push((TraceId(id), committed.position.index));
                         }
@@ -242,10 +274,12 @@ impl NamespaceMachine {
         }
         let settled = overlay.settled().to_vec();
         let mut writes = overlay.into_batch();
+        self.history.record(&self.namespace, applied.position.unwrap_or_default().index, &writes);
         if mutant!("applied-index-is-in-another-batch") {
             self.kv.write(std::mem::take(&mut writes)).map_err(kv_failed)?;
         }
         writes.put(self.namespace.applied_key(), encode_applied(&applied));
+        let detaches = self.namespace.detaches(&writes);
         if !write(writes).map_err(kv_failed)? {
             return Ok(None);
         }
@@ -256,6 +290,12 @@ impl NamespaceMachine {
         }
         if transacted {
             self.load_transactions()?;
+        }
+        if migrated {
+            self.load_frozen()?;
+        }
+        if detaches {
+            self.detached.notify_one();
         }
         if reigned {
             let reign = self.namespace.reign(self.reader()).map_err(kv_failed)?;

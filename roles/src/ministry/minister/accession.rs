@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use ministry_namespace::Command;
 use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{Epoch, InodeId};
+use ministry_types::{Epoch, MinistryId};
 use ministry_wire::minister::{Refusal, ReignId};
 use tokio::time::Instant;
 
@@ -71,9 +71,7 @@ async fn raise_level(member: &Member, epoch: Epoch) -> Result<(), Refusal> {
 
 /// Creates the root directory, if this is the root ministry and it has none.
 async fn found(member: &Member, epoch: Epoch) -> Result<(), Refusal> {
-    let map = member.context.map.borrow().clone();
-    let is_root =
-        map.ministries.get(&member.ministry).is_some_and(|entry| entry.root == InodeId::ROOT);
+    let is_root = member.ministry == MinistryId::ROOT;
     let founded = member.machine.namespace().is_founded(member.machine.reader());
     if is_root && !founded.map_err(|_| Refusal::Unknown)? {
         let time = member.context.clock.now();
@@ -88,11 +86,11 @@ pub(super) async fn take_ranges(member: &Member, epoch: Epoch) -> Result<(), Ref
     let known = ranges.map_err(|_| Refusal::Unknown)?.list;
     let map = member.context.map.borrow().clone();
     let granted: Vec<_> = map
-        .ownership
-        .intervals()
-        .iter()
-        .filter(|interval| interval.owner == member.ministry && interval.generation == 1)
-        .map(|interval| (interval.start.inode, interval.end.inode))
+        .ranges
+        .get(&member.ministry)
+        .into_iter()
+        .flatten()
+        .copied()
         .filter(|(first, _)| !known.iter().any(|(from, to)| from <= first && first < to))
         .collect();
     if !granted.is_empty() {

@@ -26,7 +26,7 @@ impl Minister {
         client: ClientId,
     ) -> Result<Result<AppendTurn, FsError>, Refusal> {
         self.serving_for(session, client).await?;
-        self.member.check_ownership(inode)?;
+        self.await_unblocked(&[inode]).await?;
         let deadline = Instant::now() + ATTEMPT_TIMEOUT / 2;
         let Some(given) = self.state.append_turns.take(inode, session, deadline).await else {
             return Err(Refusal::Busy { retry_after: Duration::ZERO });
@@ -38,6 +38,8 @@ impl Minister {
             number: given.turn,
             kept: false,
         };
+        // With the turn, the file stays here.
+        self.check_ownership(&[inode])?;
         // Another client may have written behind the end.
         let others = self.state.leases.own_of_others(session, &BTreeSet::from([inode]));
         if !others.is_empty() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ministry_namespace::{Affected, Command, CommandReply};
 use ministry_types::operations::{ChangeResult, JournalStep, Operation, Outcome};
-use ministry_types::{ClientId, FileKind, FsError, LogIndex, SessionId, Timestamp};
+use ministry_types::{ClientId, FileKind, FsError, LogIndex, SessionId, Timestamp, mutant};
 use ministry_wire::minister::{
     ChangeReply, ChangeRequest, JournalReply, JournalRequest, OwnDirectory, Refusal, RequestId,
 };
@@ -29,16 +29,40 @@ impl Minister {
         client: ClientId,
     ) -> Result<ChangeReply, Refusal> {
         self.serving_for(request.id.session, client).await?;
-        self.member.check_ownership(request.operation.routing_inode())?;
+        let inode = request.operation.routing_inode();
+        self.await_unblocked(&[inode]).await?;
+        if mutant!("ownership-is-checked-before-the-slot") {
+            self.check_ownership(&[inode])?;
+        }
+        self.note_activity(&request.operation);
         let started = Instant::now();
         let word = request.operation.word();
         let reply = match self.needs_transaction(&request).await? {
             true => Box::pin(self.coordinate(request)).await?,
             false => self.change_locally(request).await?,
         };
+        if reply.result == Ok(Outcome::NotHere) {
+            return Err(self.member.not_owner(inode));
+        }
         metrics::histogram!("ministry_minister_change_seconds", "operation" => word)
             .record(started.elapsed().as_secs_f64());
         Ok(reply)
+    }
+
+    fn note_activity(&self, operation: &Operation) {
+        let is_new = matches!(operation, Operation::Create { .. } | Operation::Put { .. });
+        if is_new || operation.may_span_ministries() {
+            self.state.migration.active.note(operation.routing_inode());
+        }
+    }
+
+    /// Answers a change of an inode of another ministry. An earlier attempt may have made it here.
+    async fn redirect(&self, id: RequestId) -> Result<ChangeReply, Refusal> {
+        let request = (id.session, id.slot, id.sequence);
+        match self.member.command(&Command::Redirect { epoch: self.epoch, request }).await? {
+            (index, CommandReply::Change(result)) => Ok(self.logged_reply(index, result)),
+            _ => Err(busy()),
+        }
     }
 
     async fn change_locally(&self, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
@@ -68,7 +92,9 @@ impl Minister {
             Operation::SetAttributes { inode, set } => set.size.and(Some(*inode)),
             _ => None,
         };
-        let mut change = self.begin_requested(&request).await?;
+        let Some(mut change) = self.begin_requested(&request).await? else {
+            return Box::pin(self.redirect(request.id)).await;
+        };
         let mut reply = match self.without_log(&request, meets_append).await? {
             Some(reply) => reply,
             None => {
@@ -112,7 +138,7 @@ impl Minister {
             slot: request.id.slot,
             sequence: request.id.sequence,
             caller: request.caller,
-            time: self.member.context.clock.now(),
+            time: self.member.time_after(request.after),
             operation: request.operation,
         };
         if without_room {
@@ -171,13 +197,15 @@ impl Minister {
         }
         let since = self.state.leases.now();
         let namespace = *self.member.machine.namespace();
-        let record = self
-            .member
-            .machine
-            .read(|state| namespace.new_directory(state, session, created.inode));
+        let record = self.member.machine.read(|state| {
+            namespace.unless_frozen(state, |state| {
+                namespace.new_directory(state, session, created.inode)
+            })
+        });
         let record = record.map_err(|error| self.member.unreadable(&error))?;
-        let record = record.filter(|_| {
-            !self.is_locked(created.inode) && self.state.leases.give(session, created.inode, since)
+        let record = record.flatten().filter(|_| {
+            !self.is_withheld(created.inode)
+                && self.state.leases.give(session, created.inode, since)
         });
         let time = self.member.context.clock.now();
         Ok(record.map(|record| OwnDirectory { record: record.into(), time }))
@@ -203,6 +231,7 @@ impl Minister {
         let mut inodes = BTreeSet::new();
         let mut created = Vec::new();
         for JournalStep { operation, number, .. } in &steps {
+            self.note_activity(operation);
             inodes.insert(operation.routing_inode());
             inodes.extend(Affected::names(operation).into_iter().map(|(directory, _)| directory));
             let kind = match operation {

@@ -13,6 +13,7 @@ use ministry_transport::data_stream::DataStreams;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, UNWRITTEN_BYTES_PER_FILE_MAX};
 use ministry_types::pools::PoolId;
+use ministry_types::routing::Routing;
 use ministry_types::{ChunkNumber, InodeId, ObjectId, PgId, TruncateMark};
 use ministry_wire::data::{DataAction, DataError, DataRequest};
 
@@ -41,7 +42,7 @@ fn groups(
 /// Sends requests to the masters of placement groups.
 #[derive(Clone)]
 pub(super) struct ChunkCleanup {
-    pub map: Arc<ClusterMap>,
+    pub map: Arc<Routing>,
     pub data: Arc<DataStreams>,
 }
 

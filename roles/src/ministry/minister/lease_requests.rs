@@ -23,8 +23,24 @@ impl Minister {
     }
 
     /// Takes leases back for a change, as [`Change::take_back`]. Returns whether a client had one of the inodes for
-    /// itself.
+    /// itself. None of them leaves the ministry until the change ends.
     pub(super) async fn take_back(
+        &self,
+        change: &mut Change<'_>,
+        objects: Vec<InodeId>,
+        by: Author<'_>,
+        deadline: Instant,
+    ) -> Result<bool, Refusal> {
+        let directories = change.affected.names.iter().map(|(directory, _)| *directory);
+        let inodes: Vec<InodeId> = directories.chain(objects.iter().copied()).collect();
+        self.await_unblocked(&inodes).await?;
+        let had_own = self.recall(change, objects, by, deadline).await?;
+        self.check_unblocked(&inodes)?;
+        Ok(had_own)
+    }
+
+    /// As [`Minister::take_back`], also for inodes that a migration has blocked.
+    pub(super) async fn recall(
         &self,
         change: &mut Change<'_>,
         objects: Vec<InodeId>,
@@ -78,16 +94,20 @@ impl Minister {
     }
 
     /// Begins the change of a request. Returns when no other client uses records that it affects.
+    /// `None`: another ministry must get it.
     pub(super) async fn begin_requested(
         &self,
         request: &ChangeRequest,
-    ) -> Result<Change<'_>, Refusal> {
+    ) -> Result<Option<Change<'_>>, Refusal> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let namespace = *self.member.machine.namespace();
+        let operation = &request.operation;
+        // Frozen records can make this wrong. The change then waits, and asks again.
         let affected = || {
-            let affected =
-                self.member.machine.read(|state| namespace.affected(state, &request.operation));
-            affected.map_err(|error| self.member.unreadable(&error))
+            self.read(|state| match namespace.is_misrouted(state, operation)? {
+                true => Ok(None),
+                false => namespace.affected(state, operation).map(Some),
+            })
         };
         let by = request.cache.as_ref().map_or(Author::Any, |cache| Author::Client {
             session: request.id.session,
@@ -101,12 +121,14 @@ impl Minister {
                 request.operation,
                 Operation::ReportWrite { .. } | Operation::Extend { .. }
             );
-            let before = affected()?;
+            let batches = self.member.machine.frozen.subscribe();
+            let Some(before) = affected()? else { return Ok(None) };
             let objects = before.objects.clone();
             let had_own = self.take_back(&mut change, objects, by, deadline).await?;
-            // The journal of that client may have given the names to other objects.
-            if !had_own || affected()? == before {
-                return Ok(change);
+            // The journal of that client, or another ministry, may have given the names to other objects.
+            let is_outdated = had_own || batches.has_changed().unwrap_or(true);
+            if !is_outdated || affected()? == Some(before) {
+                return Ok(Some(change));
             }
         }
     }
@@ -146,7 +168,9 @@ impl Minister {
             tokio::pin!(recalled);
             recalled.as_mut().enable();
             let (last, inodes) = table.pending(session);
-            if !inodes.is_empty() || timeout_at(deadline, recalled).await.is_err() {
+            let notices = &self.state.migration.notices;
+            let has_notice = self.with_migration(|of| notices.announce(session, of)) == Some(true);
+            if has_notice || !inodes.is_empty() || timeout_at(deadline, recalled).await.is_err() {
                 // If one of the others is wanted later, that is a later recall.
                 let shared = inodes
                     .iter()
@@ -154,7 +178,7 @@ impl Minister {
                     .filter(|inode| table.is_recalled(session, *inode))
                     .collect();
                 let (reign, lock_leases) = (self.state.reign, table.pending_lock_leases(session));
-                return Ok(RecallsReply { reign, last, inodes, shared, lock_leases });
+                return Ok(RecallsReply { reign, last, inodes, shared, lock_leases, has_notice });
             }
         }
     }
@@ -167,7 +191,7 @@ impl Minister {
     ) -> Result<Option<ObjectLeases>, Refusal> {
         let LeasesRequest { session, inode, name, .. } = request;
         self.serving_for(session, client).await?;
-        self.member.check_ownership(inode)?;
+        self.check_ownership(&[inode])?;
         self.linearize().await?;
         let namespace = *self.member.machine.namespace();
         let inode = match name {

@@ -146,6 +146,7 @@ impl Minister {
         self.member.command(&Command::EndSession { epoch: self.epoch, session }).await?;
         self.sessions.remove(session);
         self.state.leases.forget_own(session);
+        self.state.migration.notices.forget(session);
         self.state.writers.forget_session(session);
         Ok(())
     }

@@ -10,10 +10,15 @@ mod appends;
 mod changes;
 mod chunk_cleanup;
 mod lease_requests;
+mod load;
 mod locks;
 mod maintenance;
+mod migration;
 mod own_requests;
+mod peers;
 mod queries;
+mod read_validation;
+mod removal;
 mod session_requests;
 mod state;
 mod transactions;
@@ -25,13 +30,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ministry_namespace::Namespace;
 use ministry_raft::ReadError;
+use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{ClientId, Epoch, LogIndex, SessionId};
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, timeout};
 
 use super::member::Member;
+pub(super) use removal::RemovalCursor;
 use state::ReignState;
 use state::sessions::Sessions;
 
@@ -83,6 +91,21 @@ impl Minister {
         // The reign may have ended during the wait.
         self.check_serves()?;
         Ok(index)
+    }
+
+    /// Reads a few records.
+    fn read<T>(&self, ask: impl Fn(&dyn KvRead) -> Result<T, KvError>) -> Result<T, Refusal> {
+        self.member.machine.read(ask).map_err(|error| self.member.unreadable(&error))
+    }
+
+    /// Reads many records, on another thread.
+    async fn scan<T: Send + 'static>(
+        &self,
+        ask: impl FnOnce(&Namespace, &dyn KvRead) -> Result<T, KvError> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let (namespace, view) = (*self.member.machine.namespace(), self.member.machine.view());
+        let read = self.member.context.threads.call(move || ask(&namespace, &*view)).await;
+        read.ok_or(Refusal::Unknown)?.map_err(|error| self.member.unreadable(&error))
     }
 
     /// Waits until the session is served, unless it is refused.

@@ -39,7 +39,7 @@ impl Minister {
         let (started, entries_max) = (Instant::now(), entries_max.min(OWN_ENTRIES_MAX));
         inodes.truncate(OWN_NAMES_AT_ONCE_MAX);
         inodes.retain(|inode| {
-            !writers.has(*inode) && !self.is_locked(*inode) && leases.may_give(session, *inode)
+            !writers.has(*inode) && !self.is_withheld(*inode) && leases.may_give(session, *inode)
         });
         let wanted = self.ownable(session, &inodes, entries_max)?;
         let inodes: Vec<InodeId> = wanted.iter().map(|(inode, _)| *inode).collect();
@@ -52,9 +52,13 @@ impl Minister {
         self.settle_files(written).await?;
         // Checked after it is given, because no write, right to write or lock can be added then.
         let is_at_rest =
-            |inode| unlogged.is_clean(inode) && !writers.has(inode) && !self.is_locked(inode);
+            |inode| unlogged.is_clean(inode) && !writers.has(inode) && !self.is_withheld(inode);
         let given = wanted.into_iter().filter_map(|(inode, kind)| {
-            (leases.give_existing(session, inode, kind) && is_at_rest(inode)).then_some(inode)
+            // It may have left during the wait.
+            (self.is_served(inode) == Ok(true)
+                && leases.give_existing(session, inode, kind)
+                && is_at_rest(inode))
+            .then_some(inode)
         });
         let given: Vec<InodeId> = given.collect();
         drop(change);
@@ -107,7 +111,9 @@ impl Minister {
             let (mut given, mut bytes) = (Vec::new(), 0);
             for inode in inodes {
                 if bytes < REPLY_BYTES
-                    && let Some(own) = namespace.own_records(view, *inode, entries_max)?
+                    && let Some(Some(own)) = namespace.unless_frozen(view, |view| {
+                        namespace.own_records(view, *inode, entries_max)
+                    })?
                 {
                     bytes += own
                         .records

@@ -14,7 +14,7 @@ use ministry_wire::minister::{Leases, QueryReply, QueryRequest, Refusal};
 use tokio::time::Instant;
 
 use super::Minister;
-use super::state::leases::{Asker, Change};
+use super::state::leases::{Asker, Change, busy};
 
 /// The answer to a query, with what it depends on.
 struct RecordedAnswer {
@@ -35,7 +35,7 @@ impl Minister {
         client: ClientId,
     ) -> Result<QueryReply, Refusal> {
         self.serving_for(request.session, client).await?;
-        self.member.check_ownership(request.query.routing_inode())?;
+
         let started = Instant::now();
         if let Query::TestLock { inode, .. } = request.query {
             self.recall_locks(request.session, inode).await?;
@@ -44,7 +44,10 @@ impl Minister {
         // Granted before the answer, which then logs all writes that others have made to these bytes.
         let regions = match (&request.query, asker, &request.region) {
             (Query::Read { inode, .. }, Some(asker), Some(bytes)) => {
-                self.state.leases.grant_region(asker, *inode, bytes, &self.state.writers)
+                let regions =
+                    self.state.leases.grant_region(asker, *inode, bytes, &self.state.writers);
+                // Afterwards, so that a migration that begins later finds the lease.
+                regions.filter(|_| !self.is_migrating(*inode))
             }
             _ => None,
         };
@@ -53,7 +56,10 @@ impl Minister {
         let (mut sharing, mut is_noted) = (None, false);
         let (since, index, answer) = loop {
             let takings = self.state.leases.takings();
-            let answer = self.answer(&request).await?;
+            let Some(answer) = self.answer(&request).await? else {
+                Box::pin(self.await_thaw()).await?;
+                continue;
+            };
             let depends_on = || {
                 let inodes = match &answer.2 {
                     Ok(recorded) if regions.is_none() => self.inodes_of(recorded),
@@ -79,6 +85,11 @@ impl Minister {
                     && let Some(inode) = self.note_access(&request.query, found)
                 {
                     is_noted = true;
+                    // A batch takes along only the access times that were noted before it was blocked.
+                    if self.check_ownership(&[inode]).is_err() {
+                        self.await_unblocked(&[inode]).await?;
+                        return Err(busy());
+                    }
                     self.state.leases.accessed(inode, request.session);
                     if asker.is_some() {
                         // The client must not cache the old access time.
@@ -100,12 +111,15 @@ impl Minister {
         let result = match answer {
             Ok(answer) => Ok(answer),
             Err(QueryRefusal::Fs(error)) => Err(error),
-            Err(QueryRefusal::Elsewhere { owner }) => return Err(self.member.elsewhere(owner)),
+            Err(QueryRefusal::Elsewhere { .. }) => {
+                return Err(self.member.not_owner(request.query.routing_inode()));
+            }
         };
         let leases = asker.and_then(|asker| self.lease(asker, since, read, None));
         metrics::histogram!("ministry_minister_query_seconds", "query" => request.query.word())
             .record(started.elapsed().as_secs_f64());
-        Ok(QueryReply { index, result, reign: self.state.reign, leases, has_waited, regions })
+        let (reign, clerks) = (self.state.reign, self.referred_clerks());
+        Ok(QueryReply { index, result, reign, leases, has_waited, regions, clerks })
     }
 
     /// Returns the directories of a file that is asked for by its number, if another client may have created it there
@@ -138,11 +152,11 @@ impl Minister {
     }
 
     /// Answers a query from the present state. Returns the moment for [`LeaseTable::grant`], an index
-    /// that the answer includes, and the answer with the records that were read.
+    /// that the answer includes, and the answer with the records that were read. `None`: one of them is frozen.
     async fn answer(
         &self,
         request: &QueryRequest,
-    ) -> Result<(u64, LogIndex, Result<RecordedAnswer, KvError>), Refusal> {
+    ) -> Result<Option<(u64, LogIndex, Result<RecordedAnswer, KvError>)>, Refusal> {
         let since = self.state.leases.now();
         let index = self.linearize().await?;
         // Before the state is read, so that it has the result of each transaction that has ended.
@@ -150,22 +164,35 @@ impl Minister {
             .await?;
         let namespace = self.member.machine.namespace();
         let (answer, shown) = self.look_at_all(request.session, |view| {
-            let directories = self.directories_of_new_file(view, &request.query)?;
-            if request.cache.is_none() && !self.state.leases.has_own() {
-                let answer = namespace.query(view, &request.caller, &request.query)?;
-                return Ok((answer, LeasedRecords::default(), directories));
-            }
-            let recorder = Recorder::new(view);
-            let answer = namespace.query(&recorder, &request.caller, &request.query)?;
-            Ok((answer, recorder.into_records(), directories))
+            namespace.unless_frozen(view, |view| self.answer_in(view, request))
         });
-        let answer = answer.map(|(answer, read, directories)| RecordedAnswer {
+        Ok(answer
+            .transpose()
+            .map(|answer| (since, index, answer.map(|of| RecordedAnswer { shown, ..of }))))
+    }
+
+    fn answer_in(
+        &self,
+        view: &dyn KvRead,
+        request: &QueryRequest,
+    ) -> Result<RecordedAnswer, KvError> {
+        let (namespace, query) = (self.member.machine.namespace(), &request.query);
+        let directories = self.directories_of_new_file(view, query)?;
+        let recorder = Recorder::new(view);
+        let is_recorded = request.cache.is_some() || self.state.leases.has_own();
+        let mut answer =
+            namespace.query(if is_recorded { &recorder } else { view }, &request.caller, query)?;
+        // All other answers show that the inode is here.
+        let may_be_remote = answer.is_err() || matches!(query, Query::TestLock { .. });
+        if may_be_remote && namespace.is_remote(view, query.routing_inode())? {
+            answer = Err(QueryRefusal::Elsewhere { owner: self.member.ministry });
+        }
+        Ok(RecordedAnswer {
             answer,
-            read,
+            read: recorder.into_records(),
             directories,
-            shown,
-        });
-        Ok((since, index, answer))
+            shown: BTreeSet::new(),
+        })
     }
 
     /// Returns the inodes that an answer depends on, if any client has or had inodes for itself.
@@ -192,11 +219,15 @@ impl Minister {
         let since = self.state.leases.now();
         let namespace = self.member.machine.namespace();
         let (read, shown) = self.look_at_all(asker.session, |view| {
-            let recorder = Recorder::new(view);
-            namespace.read_affected(&recorder, &change.affected)?;
-            Ok(recorder.into_records())
+            namespace.unless_frozen(view, |view| {
+                let recorder = Recorder::new(view);
+                namespace.read_affected(&recorder, &change.affected)?;
+                Ok(recorder.into_records())
+            })
         });
-        let mut read = read.map_err(|error| self.member.unreadable(&error))?;
+        let Some(mut read) = read.map_err(|error| self.member.unreadable(&error))? else {
+            return Ok(None);
+        };
         // The client must not see unlogged writes of others, because they may still be lost.
         let is_shown = |key: &Bytes| {
             namespace.lease_of(key).is_some_and(|covered| shown.contains(&covered.inode()))
@@ -220,7 +251,7 @@ impl Minister {
             let covered = namespace.lease_of(key).filter(|_| value.is_some())?;
             matches!(covered, Covered::Inode(_)).then_some(covered.inode())
         });
-        let inodes = inodes.filter(|inode| !self.is_locked(*inode));
+        let inodes = inodes.filter(|inode| !self.is_withheld(*inode));
         let (granted, leased) = self.state.leases.grant(asker, since, inodes.collect(), change);
         if leased.is_empty() {
             return None;

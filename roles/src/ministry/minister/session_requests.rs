@@ -31,6 +31,12 @@ impl Minister {
         client: ClientId,
     ) -> Result<KeepAliveReply, Refusal> {
         self.check_serves()?;
+        let ministry = self.member.ministry;
+        // A merge waits for the last session. A repeated request must succeed, so that its client closes it.
+        let owns_nothing = !self.member.context.map.borrow().ownership.has_owner(ministry);
+        if owns_nothing && self.sessions.client(session).is_none() {
+            return Err(self.member.elsewhere(ministry));
+        }
         if !self.sessions.has_room() {
             return Err(Refusal::Busy { retry_after: Duration::from_secs(1) });
         }
@@ -82,6 +88,7 @@ impl Minister {
             // A change waits until it gives up its leases or they lapse.
             return Err(Refusal::Busy { retry_after: Duration::from_millis(50) });
         }
+        self.state.migration.notices.confirm(session, request.migration);
         if let Some(open) = &request.open {
             self.sessions.set_open(session, open);
         }
@@ -122,6 +129,7 @@ impl Minister {
             lives_for: SESSION_TIMEOUT,
             reign,
             logged_until,
+            migration: self.with_migration(|of| self.state.migration.notices.get(session, of)),
         })
     }
 }

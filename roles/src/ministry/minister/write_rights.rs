@@ -23,7 +23,7 @@ impl Minister {
     ) -> Result<WriteRightsReply, Refusal> {
         let WriteRightsRequest { session, number, inodes, alone, regions, .. } = request;
         self.serving_for(session, client).await?;
-        inodes.iter().try_for_each(|inode| self.member.check_ownership(*inode))?;
+
         let writers = &self.state.writers;
         if !writers.has_room() {
             return Err(busy());
@@ -69,6 +69,7 @@ impl Minister {
         let mut change = self.state.leases.begin(Vec::new(), deadline).await?;
         let by = Author::Writer(session);
         self.take_back(&mut change, inodes.to_vec(), by, deadline).await?;
+        self.check_ownership(inodes)?;
         // Recorded before the change ends: no lease is granted in between.
         let recorded = record();
         if self.sessions.renewed(session).is_none() {

@@ -12,10 +12,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ministry_namespace::{Command, CommandReply, Retold, WriteCommand, access_is_due};
+use ministry_namespace::{Command, CommandReply, Retold, WriteCommand};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::operations::{AccessTimes, Answer, Operation, Outcome, Query, WriteAt};
-use ministry_types::{Caller, ClientId, Epoch, FsError, InodeId, LogIndex, SessionId};
+use ministry_types::operations::{Answer, Operation, Outcome, Query, WriteAt};
+use ministry_types::{Caller, ClientId, Epoch, InodeId, LogIndex, SessionId};
 use ministry_wire::minister::{
     ChangeReply, ChangeRequest, ReclaimReply, ReclaimRequest, Refusal, RequestId, UnloggedWrite,
 };
@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Minister;
 use super::state::append_turns::turn_of;
-use super::state::leases::{Author, OwnKind};
+use super::state::leases::{Author, OwnKind, busy};
 use super::state::unlogged::{ReplayOutcome, Write, WriteOutcome};
 
 /// Bytes settled by one log entry, well below the largest command.
@@ -63,9 +63,15 @@ impl Minister {
             && (self.state.unlogged.is_clean(inode) || data_only && self.is_data_logged(inode)?)
         {
             let index = self.linearize().await?;
-            let found = self.attributes(inode)?;
-            let result = found.map(Outcome::Attributes).ok_or(FsError::Stale);
-            return answer(index, result, None);
+            let namespace = self.member.machine.namespace();
+            let found = self.look(|view| {
+                namespace.unless_frozen(view, |view| namespace.attributes(view, inode))
+            });
+            return match found.map_err(|error| self.member.unreadable(&error))?.flatten() {
+                Some(found) => answer(index, Ok(Outcome::Attributes(found)), None),
+                // It was removed or migrates. The log tells which.
+                None => Ok(None),
+            };
         }
         if let Some(attributes) = self.overtaken(request, meets_append)? {
             return answer(self.linearize().await?, Ok(Outcome::Conflict { attributes }), None);
@@ -78,7 +84,7 @@ impl Minister {
             caller: &request.caller,
             operation: &request.operation,
             reign,
-            now: self.member.context.clock.now(),
+            now: self.member.time_after(request.after),
         };
         let (index, outcome) = self.write_when_free(&write, false).await?;
         match outcome {
@@ -168,28 +174,11 @@ impl Minister {
     /// the inode whose access time has changed.
     pub(super) fn note_access(&self, query: &Query, answer: &Answer) -> Option<InodeId> {
         let now = self.member.context.clock.now();
-        let mut read = query.routing_inode();
-        let due = match (query, answer) {
-            (Query::Get { .. }, Answer::Content { attributes, .. }) => {
-                read = attributes.inode;
-                access_is_due(attributes, AccessTimes::Relative, now)
-            }
-            (Query::Read { access, .. }, Answer::Content { attributes, .. }) => {
-                access_is_due(attributes, *access, now)
-            }
-            (
-                Query::List { inode, after: 0, access, .. } | Query::ReadLink { inode, access },
-                _,
-            ) if *access != AccessTimes::Never => {
-                let found = self.attributes(*inode).ok().flatten();
-                found.is_some_and(|attributes| access_is_due(&attributes, *access, now))
-            }
-            _ => false,
-        };
-        if due {
-            self.state.unlogged.access(read, now);
-        }
-        due.then_some(read)
+        let read = self
+            .member
+            .due_access(query, answer, now, |inode| self.attributes(inode).ok().flatten())?;
+        self.state.unlogged.access(read, now);
+        Some(read)
     }
 
     /// Returns whether any writes or access times are not logged yet.
@@ -294,17 +283,21 @@ impl Minister {
             reign,
             writes,
             more,
-            own,
-            own_names,
-            writing,
+            mut own,
+            mut own_names,
+            mut writing,
             regions,
-            alone,
+            mut alone,
             appending,
             requested,
             ..
         } = request;
         self.known_session(session, client)?;
         self.state.reclaim.check(reign)?;
+        for inodes in [&mut own, &mut own_names, &mut writing, &mut alone] {
+            // The client had given these up, and has missed the reply.
+            inodes.retain(|inode| self.is_served(*inode) != Ok(false));
+        }
         self.state.append_turns.inherit(&appending);
         self.state.writers.restore(session, requested, &writing, &regions);
         let namespace = *self.member.machine.namespace();
@@ -319,13 +312,15 @@ impl Minister {
                 |file| if regions.contains_key(file) { OwnKind::Regions } else { OwnKind::File };
             self.state.leases.keep_files(session, alone.iter().map(|file| (*file, kind(file))));
         }
-        let mut lost = Vec::new();
+        let (mut lost, mut migrated) = (Vec::new(), Vec::new());
         let (mut due, mut positions) = (Vec::new(), Vec::new());
         for (position, write) in (0u32..).zip(writes) {
             if self.state.reclaim.has_accepted(&write) {
                 continue;
             }
-            if self.retold(session, &write)? == Some(Retold::Overtaken) {
+            if !self.is_served(write.operation.routing_inode())? {
+                migrated.push(position);
+            } else if self.retold(session, &write)? == Some(Retold::Overtaken) {
                 lost.push(position);
             } else {
                 due.push(write);
@@ -346,7 +341,12 @@ impl Minister {
             if !writing.is_empty() {
                 // Others may cache the data of these files already.
                 let record = || self.state.writers.restore(session, requested, &writing, &regions);
-                self.admit_writer(session, &writing, record).await?;
+                self.admit_writer(session, &writing, record).await.map_err(
+                    |refusal| match refusal {
+                        Refusal::WrongMinistry { .. } => busy(),
+                        other => other,
+                    },
+                )?;
             }
             let mut files = BTreeSet::new();
             for (position, write) in positions.into_iter().zip(late) {
@@ -355,7 +355,10 @@ impl Minister {
                 // The client does not use its leases now, and may wait for this reply to write data of the file.
                 let by = Author::Writer(session);
                 let mut change = self.begin_change(vec![inode], by).await?;
-                let again = self.write_again(session, Some(client), write).await;
+                let again = match self.is_served(inode)? {
+                    true => self.write_again(session, Some(client), write).await,
+                    false => Err(busy()),
+                };
                 change.end_logging(&again);
                 if !again? {
                     lost.push(position);
@@ -373,7 +376,7 @@ impl Minister {
                 "unlogged writes of a client are lost: their files have changed without them");
             metrics::counter!("ministry_minister_writes_lost_total").increment(count as u64);
         }
-        Ok(ReclaimReply { lost, is_late })
+        Ok(ReclaimReply { lost, migrated, is_late })
     }
 
     /// Collects the reports of all sessions, applies their writes, and then starts to serve.

@@ -1,23 +1,27 @@
 //! One ministry on one node, in either role.
 
 mod clerk_lag;
+mod clerk_reads;
 mod election;
+mod load;
+mod membership;
+mod migration;
+mod removal;
 mod stale_reads;
 mod tasks;
 mod transactions;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use ministry_raft::{Group, RaftError};
+use ministry_raft::Group;
 use ministry_types::government::NodeCondition;
 use ministry_types::{Epoch, LogIndex, MinistryId, NodeId};
-use ministry_wire::node::{GroupReport, LeaderReport};
+use ministry_wire::node::{GroupReport, LeaderReport, Unfinished};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use super::clerk::Clerk;
 use super::member::{Member, NamespaceMachine, ReplicaContext};
 use super::minister::Minister;
 use clerk_lag::ClerkLag;
@@ -34,6 +38,11 @@ pub struct Replica {
     newest: watch::Sender<Epoch>,
     inventory: Mutex<Option<Inventory>>,
     clerk_lag: Mutex<ClerkLag>,
+    /// Kept current by the tasks that do this work.
+    unfinished: Mutex<Unfinished>,
+    clerk: Clerk,
+    /// Held while the members are changed, which takes several log entries.
+    membership: tokio::sync::Mutex<()>,
 }
 
 /// The parts of a [`GroupReport`] that come from the state.
@@ -59,6 +68,7 @@ impl Replica {
                 ministry,
                 group,
                 machine,
+                meter: context.load.ministry(ministry),
                 context,
                 coordinator: Default::default(),
             }),
@@ -67,6 +77,9 @@ impl Replica {
             newest: watch::Sender::new(Epoch(0)),
             inventory: Mutex::default(),
             clerk_lag: Mutex::default(),
+            unfinished: Mutex::default(),
+            clerk: Clerk::default(),
+            membership: Default::default(),
         })
     }
 
@@ -124,6 +137,8 @@ impl Replica {
             initialised: status.initialised,
             changing: status.changing,
             voters: status.voters,
+            learners: status.learners,
+            unfinished: self.unfinished.lock().clone(),
             digest: self.member.machine.digests.last(),
             ranges_known,
             ranges_left,
@@ -145,26 +160,6 @@ impl Replica {
             objects,
         };
         Some(*self.inventory.lock().insert(found))
-    }
-
-    /// Replaces a member. Returns when the new members are in effect. Can be repeated.
-    pub async fn change_members(
-        &self,
-        joining: NodeId,
-        members: BTreeSet<NodeId>,
-        timeout: Duration,
-    ) -> Result<(), RaftError> {
-        let status = self.member.group.status();
-        let left = status.learners.iter().copied().filter(|node| *node != joining);
-        let left: BTreeSet<NodeId> = left.collect();
-        if !left.is_empty() {
-            // A replacement was given up.
-            self.member.group.remove_learners(left, timeout).await?;
-        }
-        if !status.voters.contains(&joining) {
-            self.member.group.add_learner(joining, true, timeout).await?;
-        }
-        self.member.group.change_members(members, false, timeout).await
     }
 
     /// Makes the members compare their states now, if this node is the minister.

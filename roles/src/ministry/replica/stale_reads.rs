@@ -9,6 +9,16 @@ use ministry_types::{Attributes, Caller, InodeId};
 use ministry_wire::node::DirectoryPage;
 
 use super::Replica;
+use crate::ministry::member::NamespaceMachine;
+
+/// Answers a query of root. `None`: it has failed, or has read migrating records, which may be incomplete.
+fn answer(machine: &NamespaceMachine, query: &Query) -> Option<Answer> {
+    let namespace = machine.namespace();
+    let answer = machine.read(|view| {
+        namespace.unless_frozen(view, |view| namespace.query(view, &Caller::root(), query))
+    });
+    answer.ok()??.ok()
+}
 
 impl Replica {
     /// Returns the paths of these directories, and of the directories of these files, if this node is their
@@ -33,8 +43,8 @@ impl Replica {
         let machine = Arc::clone(&self.member.machine);
         let find = move |inode| {
             let query = Query::GetAttributes { inode };
-            match machine.namespace().query(machine.reader(), &Caller::root(), &query) {
-                Ok(Ok(Answer::Attributes(attributes))) => Some(attributes),
+            match answer(&machine, &query)? {
+                Answer::Attributes(attributes) => Some(attributes),
                 _ => None,
             }
         };
@@ -48,10 +58,8 @@ impl Replica {
         let (entries_max, access) = (LISTING_ENTRIES_MAX as u32, AccessTimes::Never);
         let query = Query::List { inode, after, entries_max, attributes: true, access };
         let machine = Arc::clone(&self.member.machine);
-        let list =
-            move || machine.read(|view| machine.namespace().query(view, &Caller::root(), &query));
-        match self.member.context.threads.call(list).await? {
-            Ok(Ok(Answer::Listing { entries, end, .. })) => Some(DirectoryPage { entries, end }),
+        match self.member.context.threads.call(move || answer(&machine, &query)).await?? {
+            Answer::Listing { entries, end, .. } => Some(DirectoryPage { entries, end }),
             _ => None,
         }
     }

@@ -34,6 +34,10 @@ impl Replica {
             self.keep_settled(),
             self.member.coordinator.run(),
             self.recover_transactions(),
+            self.run_migrations(),
+            self.finish_batches(),
+            self.remove_trees(),
+            self.track_popularity(),
             digests
         );
     }

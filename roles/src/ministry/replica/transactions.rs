@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ministry_types::transactions::LockNumber;
+use ministry_wire::node::TransactionLockReport;
 use tokio::time::{Instant, sleep};
 
 use super::Replica;
@@ -31,7 +32,15 @@ impl Replica {
                 old.extend(since.map(|_| lock.id));
                 seen.insert(lock.number, since.unwrap_or_else(Instant::now));
             }
-            oldest.set(seen.values().min().map_or(0.0, |since| since.elapsed().as_secs_f64()));
+            let first = table.locks().first().and_then(|lock| {
+                Some(TransactionLockReport {
+                    age: seen.get(&lock.number)?.elapsed(),
+                    coordinator: lock.id.coordinator,
+                    inodes: lock.set.inodes.iter().copied().collect(),
+                })
+            });
+            oldest.set(first.as_ref().map_or(0.0, |lock| lock.age.as_secs_f64()));
+            self.unfinished.lock().lock = first;
             let Some(minister) = minister else { continue };
             let (completed, released) =
                 tokio::join!(minister.complete_commits(), minister.release_abandoned(old));

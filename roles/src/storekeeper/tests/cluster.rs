@@ -562,6 +562,7 @@ impl President {
                 incarnation: known.incarnation,
                 cluster_applied: LogIndex(0),
                 unreached: BTreeMap::new(),
+                load: None,
                 groups: Vec::new(),
                 disk: DiskReport::default(),
                 storage: keeper.map(|keeper| keeper.report()).unwrap_or_default(),

@@ -38,6 +38,7 @@ use crate::locks::Locks;
 use crate::metadata::Metadata;
 use crate::metadata::names::Names;
 use crate::sessions::Sessions;
+use crate::sessions::supervisor::Supervisor;
 use crate::storage::data_path::DataPath;
 use crate::storage::file_data::FileData;
 
@@ -112,6 +113,7 @@ pub(super) struct ClientInner {
     pub locks: Locks,
     pub writer: Writer,
     usage: Arc<Usage>,
+    _supervisor: AbortOnDropHandle<()>,
     // Declared last, so that they end after all other users of the map.
     _map_tasks: Vec<AbortOnDropHandle<()>>,
 }
@@ -124,6 +126,7 @@ impl ClientInner {
         map_tasks: Vec<AbortOnDropHandle<()>>,
     ) -> ClientInner {
         let metadata = Arc::new(Metadata::new(Arc::clone(&sessions)));
+        let supervisor = Supervisor { sessions: Arc::clone(&sessions) };
         ClientInner {
             names: Names::new(Arc::clone(&metadata)),
             reader: Arc::new(Reader::new(Arc::clone(&metadata), Arc::clone(&data))),
@@ -132,6 +135,7 @@ impl ClientInner {
             sessions,
             metadata,
             usage,
+            _supervisor: AbortOnDropHandle::new(tokio::spawn(supervisor.run())),
             _map_tasks: map_tasks,
         }
     }

@@ -68,7 +68,7 @@ impl HeldLeases {
         let (writes, writes_later) = session.write_rights.usable(inode);
         HeldLease {
             has_records: session.cache.answers_about(inode) && !session.journal.has(inode),
-            reads: sessions.data_cache.allowed(inode),
+            reads: sessions.data_cache.allowed(session.ministry, inode),
             writes,
             writes_later,
             is_own: session.journal.changes(inode),

@@ -119,6 +119,22 @@ impl Client {
         }
     }
 
+    /// Removes a directory with everything in it. Only root may. Returns when its name is gone; the ministries remove the
+    /// entries afterwards. Open files and hard links from outside stay usable.
+    pub async fn remove_tree(
+        &self,
+        caller: &Caller,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Result<(), FsError> {
+        let operation = Operation::RemoveTree { parent, name: name.to_vec() };
+        let change = timed("remove_tree", |_| self.core.metadata.change(caller, operation));
+        match change.await? {
+            Outcome::Done => Ok(()),
+            other => Err(unexpected("remove_tree", &other)),
+        }
+    }
+
     /// Renames an object.
     pub async fn rename(
         &self,

@@ -10,12 +10,14 @@
 //! ([`Client::put`]). Existing and larger files are written in several steps, which others may see.
 
 use bytes::Bytes;
-use ministry_types::limits::INLINE_BYTES_MAX;
+use ministry_types::limits::{INLINE_BYTES_MAX, OPERATION_TIMEOUT};
 use ministry_types::operations::{Answer, Operation, Outcome, Query};
 use ministry_types::{Attributes, Caller, FsError, InodeId};
+use tokio::time::Instant;
 
 use super::client::Client;
 use crate::cluster::deadline::timed;
+use crate::cluster::retry::Backoff;
 use crate::files::open_files::OpenFlags;
 use crate::metadata::names::NewMode;
 use crate::metadata::unexpected;
@@ -73,15 +75,32 @@ impl Client {
         parent: InodeId,
         name: &[u8],
     ) -> Result<(Attributes, Bytes), FsError> {
-        let query = Query::Get { parent, name: name.to_vec() };
-        let inode = match timed("get", |_| self.core.metadata.query(caller, query)).await? {
-            Answer::Content { attributes, inline: Some(content) } => {
-                return Ok((self.core.metadata.learned(attributes), content));
+        let (began, mut backoff) = (Instant::now(), Backoff::new());
+        loop {
+            let query = Query::Get { parent, name: name.to_vec() };
+            let inode = match timed("get", |_| self.core.metadata.query(caller, query)).await? {
+                Answer::Content { attributes, inline: Some(content) } => {
+                    return Ok((self.core.metadata.learned(attributes), content));
+                }
+                Answer::Content { attributes, inline: None } => attributes.inode,
+                Answer::Entry { inode, .. } => inode,
+                other => return Err(unexpected("get", &other)),
+            };
+            match self.read_whole(caller, inode).await {
+                // Removed since the lookup. The name may refer to another file now.
+                Err(FsError::Stale | FsError::NotFound) if began.elapsed() < OPERATION_TIMEOUT => {
+                    self.core.metadata.wait(&mut backoff).await;
+                }
+                result => return result,
             }
-            Answer::Content { attributes, inline: None } => attributes.inode,
-            Answer::Entry { inode, .. } => inode,
-            other => return Err(unexpected("get", &other)),
-        };
+        }
+    }
+
+    async fn read_whole(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+    ) -> Result<(Attributes, Bytes), FsError> {
         let file = self.open(caller, inode, OpenFlags::READ).await?;
         let mut content = Vec::new();
         loop {

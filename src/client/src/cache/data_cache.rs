@@ -9,6 +9,9 @@
 //! ([`crate::pending::write_rights`]). So a cached block has the newest bytes. A file that leaves and returns
 //! gets another id. With it, a read detects that the lease has ended meanwhile.
 //!
+//! Blocks count only under the lease of the ministry that has allowed them. A client that is cut off from that ministry
+//! gets no recall when the file changes and moves.
+//!
 //! Under a lease on regions ([`crate::io::reader`]), only blocks within these are here.
 //!
 //! This client's own changes remove the blocks that they touch, before they reach storage. A read of the
@@ -27,7 +30,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use ministry_types::limits::CACHED_BYTES_MAX;
 use ministry_types::regions::Regions;
-use ministry_types::{Attributes, InodeId, mutant};
+use ministry_types::{Attributes, InodeId, MinistryId, mutant};
 use parking_lot::Mutex;
 
 /// Size of a cached block. Storage is read in whole blocks.
@@ -60,6 +63,8 @@ struct Inner {
 #[derive(Debug, Default)]
 struct CachedFile {
     id: u64,
+    /// The ministry that has granted the lease.
+    ministry: MinistryId,
     /// The truncations that the blocks include.
     truncate_sequence: u64,
     /// Grows with each change of this client.
@@ -80,6 +85,10 @@ pub(crate) struct RegionLease {
 }
 
 impl CachedFile {
+    fn is_of(&self, ministry: MinistryId) -> bool {
+        self.ministry == ministry || mutant!("cached-data-outlives-its-session")
+    }
+
     fn covers(&self, bytes: &Range<u64>) -> bool {
         self.part.as_ref().is_none_or(|part| part.regions.covers(bytes))
     }
@@ -182,6 +191,18 @@ impl Inner {
         self.clock
     }
 
+    fn file_of(&self, ministry: MinistryId, inode: InodeId) -> Option<&CachedFile> {
+        self.files.get(&inode).filter(|file| file.is_of(ministry))
+    }
+
+    /// Returns the place of a file, without what was cached under the lease of another ministry.
+    fn entry(&mut self, ministry: MinistryId, inode: InodeId) -> Entry<'_, InodeId, CachedFile> {
+        if self.file_of(ministry, inode).is_none() {
+            self.remove_file(inode);
+        }
+        self.files.entry(inode)
+    }
+
     fn remove_file(&mut self, inode: InodeId) {
         if let Some(file) = self.files.remove(&inode) {
             self.count_removed(file.blocks.into_values());
@@ -280,24 +301,24 @@ impl DataCache {
     }
 
     /// Allows to cache a file. The caller must hold the lease on it, also during this call.
-    pub fn allow(&self, inode: InodeId) {
+    pub fn allow(&self, ministry: MinistryId, inode: InodeId) {
         let mut inner = self.inner.lock();
         let id = inner.tick();
         inner
-            .files
-            .entry(inode)
-            .or_insert_with(|| CachedFile { id, ..CachedFile::default() })
+            .entry(ministry, inode)
+            .or_insert_with(|| CachedFile { id, ministry, ..CachedFile::default() })
             .part = None;
     }
 
     /// Allows to cache regions of a file, as [`DataCache::allow`].
-    pub fn allow_regions(&self, lease: RegionLease) {
+    pub fn allow_regions(&self, ministry: MinistryId, lease: RegionLease) {
         let mut inner = self.inner.lock();
         let id = inner.tick();
-        match inner.files.entry(lease.attributes.inode) {
+        match inner.entry(ministry, lease.attributes.inode) {
             Entry::Vacant(place) => {
                 place.insert(CachedFile {
                     id,
+                    ministry,
                     part: Some(Box::new(lease)),
                     ..CachedFile::default()
                 });
@@ -317,9 +338,15 @@ impl DataCache {
     }
 
     /// Returns the attributes of a lease on regions, if it covers these bytes and the file has all of them.
-    pub fn region(&self, inode: InodeId, bytes: &Range<u64>) -> Option<Attributes> {
+    pub fn region(
+        &self,
+        ministry: MinistryId,
+        inode: InodeId,
+        bytes: &Range<u64>,
+    ) -> Option<Attributes> {
         let inner = self.inner.lock();
-        let RegionLease { regions, attributes } = inner.files.get(&inode)?.part.as_deref()?;
+        let RegionLease { regions, attributes } =
+            inner.file_of(ministry, inode)?.part.as_deref()?;
         (regions.covers(bytes) && bytes.end <= attributes.size).then(|| attributes.clone())
     }
 
@@ -328,9 +355,14 @@ impl DataCache {
         self.inner.lock().files.contains_key(&inode)
     }
 
+    /// As [`DataCache::allows`], under a lease of this ministry.
+    pub fn allows_in(&self, ministry: MinistryId, inode: InodeId) -> bool {
+        self.inner.lock().file_of(ministry, inode).is_some()
+    }
+
     /// Returns the bytes of a file that may be cached.
-    pub fn allowed(&self, inode: InodeId) -> Regions {
-        match self.inner.lock().files.get(&inode).map(|file| &file.part) {
+    pub fn allowed(&self, ministry: MinistryId, inode: InodeId) -> Regions {
+        match self.inner.lock().file_of(ministry, inode).map(|file| &file.part) {
             None => Regions::default(),
             Some(None) => Regions::from(0..u64::MAX),
             Some(Some(part)) => part.regions.clone(),
@@ -343,12 +375,11 @@ impl DataCache {
         inodes.iter().for_each(|inode| inner.remove_file(*inode));
     }
 
-    /// Removes all files.
-    pub fn forbid_all(&self) {
+    /// Removes all files of a ministry.
+    pub fn forbid_all(&self, ministry: MinistryId) {
         let mut inner = self.inner.lock();
-        inner.files.clear();
-        inner.order.clear();
-        inner.bytes = 0;
+        let files: Vec<_> = inner.files.extract_if(|_, file| file.is_of(ministry)).collect();
+        inner.count_removed(files.into_iter().flat_map(|(_, file)| file.blocks.into_values()));
     }
 
     /// Returns bytes of a file, if all are cached. They are not copied if they came in one read of storage.

@@ -143,7 +143,7 @@ impl ReadAhead {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use ministry_types::InodeId;
+    use ministry_types::{InodeId, MinistryId};
 
     use super::*;
     use crate::cache::data_cache::DataCache;
@@ -178,7 +178,7 @@ mod tests {
     /// demand, as multiples of those that were read.
     fn read_in_turns(readers: u64, call: u64) -> (f64, f64) {
         let (cache, inode, part) = (DataCache::default(), InodeId::ROOT, 32 * MIB);
-        cache.allow(inode);
+        cache.allow(MinistryId::ROOT, inode);
         let zeros = Bytes::from(vec![0; MIB as usize]);
         let fetch = |bytes: &Range<u64>| {
             let (fill, length) = (cache.begin_fill(inode, 0, bytes), bytes.end - bytes.start);

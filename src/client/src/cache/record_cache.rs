@@ -57,6 +57,7 @@ pub(crate) struct RecordCache {
 
 #[derive(Debug, Default)]
 struct Inner {
+    ministry: MinistryId,
     /// The reign whose leases count. `None`: there is no cache until the next reign has received the
     /// unlogged writes.
     reign: Option<ReignId>,
@@ -203,7 +204,7 @@ impl Inner {
         self.bytes = 0;
         self.released.clear();
         self.changes.note_all();
-        self.data.forbid_all();
+        self.data.forbid_all(self.ministry);
         self.inodes.retain(|_, cached| {
             *cached = Cached { changes: cached.changes, ..Cached::default() };
             cached.changes > 0
@@ -330,7 +331,7 @@ impl KvRead for View<'_> {
 impl RecordCache {
     /// Creates the empty cache of a session. If it is not on, it stays empty.
     pub fn new(ministry: MinistryId, is_on: bool, data: Arc<DataCache>) -> RecordCache {
-        let inner = Inner { number: 1, data, ..Inner::default() };
+        let inner = Inner { ministry, number: 1, data, ..Inner::default() };
         RecordCache { rules: Namespace::new(ministry.0, ministry), is_on, inner: Mutex::new(inner) }
     }
 
@@ -382,10 +383,10 @@ impl RecordCache {
         }
         let is_leased = |cached: &Cached| cached.inode.is_some() && cached.written.is_none();
         if inner.inodes.get(&inode).is_some_and(is_leased) {
-            inner.data.allow(inode);
+            inner.data.allow(inner.ministry, inode);
         }
         // Also during a change of this client, which does not use the records.
-        inner.data.allows(inode)
+        inner.data.allows_in(inner.ministry, inode)
     }
 
     /// Returns whether the record of an inode is cached.
@@ -403,6 +404,10 @@ impl RecordCache {
     /// Returns the number of cached inodes.
     pub fn inode_count(&self) -> usize {
         self.inner.lock().inodes.len()
+    }
+
+    pub fn ministry(&self) -> MinistryId {
+        self.inner.lock().ministry
     }
 
     /// Returns the data cache.
@@ -543,7 +548,7 @@ impl RecordCache {
             && of.layout.is_chunked()
             && of.links > 0
         {
-            inner.data.allow_regions(lease);
+            inner.data.allow_regions(inner.ministry, lease);
         }
     }
 

@@ -12,14 +12,15 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ministry_transport::{CallError, Peers, Revocations, RevokedIds, Service, Target};
-use ministry_types::MapVersion;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::{MapVersion, mutant};
 use ministry_wire::minister::MinistryClient;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
@@ -40,6 +41,7 @@ pub(crate) struct MapCache {
     peers: Peers,
     revocations: Revocations,
     polled: Mutex<Polled>,
+    reassignments: AtomicU64,
 }
 
 impl MapCache {
@@ -48,11 +50,23 @@ impl MapCache {
     pub fn new(first: ClusterMap, peers: Peers, revocations: Revocations) -> MapCache {
         revocations.set(revoked(&first));
         let newest = watch::Sender::new(Arc::new(first));
-        MapCache { newest, doubted: Arc::default(), peers, revocations, polled: Mutex::default() }
+        MapCache {
+            newest,
+            doubted: Arc::default(),
+            peers,
+            revocations,
+            polled: Mutex::default(),
+            reassignments: AtomicU64::new(0),
+        }
     }
 
     pub fn newest(&self) -> Arc<ClusterMap> {
         Arc::clone(&self.newest.borrow())
+    }
+
+    /// Returns a number that grows before a map shows another owner of any inode.
+    pub fn reassignments(&self) -> u64 {
+        self.reassignments.load(Ordering::Relaxed)
     }
 
     /// Returns a receiver of every newer map.
@@ -75,15 +89,26 @@ impl MapCache {
     ///
     /// Cancel safety: safe.
     pub async fn confirm(&self) -> bool {
-        let known = self.newest();
-        let version = known.version;
+        self.confirm_at(targets(&self.newest(), &[])).await
+    }
+
+    /// As [`MapCache::confirm`], but asks only the known electors, because all clients may do this at once.
+    pub async fn confirm_at_electors(&self) -> bool {
+        let map = self.newest();
+        let mut electors = targets(&map, &[]);
+        electors.retain(|target| target.node.is_some_and(|node| map.nodes[&node].elector));
+        self.confirm_at(electors).await
+    }
+
+    async fn confirm_at(&self, nodes: Vec<Target>) -> bool {
+        let version = self.newest().version;
         let ask = |target| {
             let call = async move |client: MinistryClient, context| {
                 client.confirm_map(context, version).await
             };
             self.peers.call(target, Service::Client, ATTEMPT_TIMEOUT, call)
         };
-        let mut answers: FuturesUnordered<_> = targets(&known, &[]).into_iter().map(ask).collect();
+        let mut answers: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();
         while let Some(answer) = answers.next().await {
             if let Ok(Ok(map)) = answer {
                 map.into_iter().for_each(|map| self.offer(map));
@@ -93,8 +118,8 @@ impl MapCache {
         false
     }
 
-    /// Stores a map if it is newer.
-    fn offer(&self, map: ClusterMap) {
+    /// Stores a map if it is newer. It has only the intervals that changed after a version which this client had.
+    fn offer(&self, mut map: ClusterMap) {
         let taken = self.newest.send_if_modified(|newest| {
             if map.cluster != newest.cluster {
                 tracing::error!(ours = %newest.cluster, theirs = %map.cluster,
@@ -104,6 +129,10 @@ impl MapCache {
             let newer = map.version > newest.version;
             if newer {
                 tracing::debug!(version = %map.version, "received a newer cluster map");
+                let has_changes =
+                    !map.ownership.intervals().is_empty() && !mutant!("read-beside-a-move-counts");
+                self.reassignments.fetch_add(has_changes.into(), Ordering::Relaxed);
+                map.ownership = newest.ownership.with_changes(&map.ownership);
                 *newest = Arc::new(map);
             }
             newer

@@ -1,5 +1,6 @@
 //! Reaches the nodes: the cluster map, routes to the ministers, retries and deadlines.
 
+pub(crate) mod clerks;
 pub(crate) mod deadline;
 pub(crate) mod map_cache;
 pub mod progress;

@@ -35,7 +35,7 @@ pub(crate) enum Refused {
         /// Whether it named another node that can be asked at once.
         hint: bool,
     },
-    /// Another ministry owns the inode, according to the map of this version.
+    /// Another ministry owns the inode. A map of this version may name it.
     WrongMinistry(MapVersion),
     /// The session has ended.
     UnknownSession,

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use ministry_transport::trace::{self, Stage};
 use ministry_transport::{CallError, Peers, Service, Suspects, Target};
+use ministry_types::government::{ClusterMap, MinistryCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Epoch, InodeId, LogIndex, MapVersion, MinistryId, NodeId, SessionId};
 use ministry_wire::minister::{MinistryClient, Refusal};
@@ -27,6 +28,7 @@ use tarpc::client::RpcError;
 use tarpc::context::Context;
 use tokio::time::timeout;
 
+use crate::cluster::clerks::Clerks;
 use crate::cluster::map_cache::MapCache;
 use crate::cluster::retry::{Attempt, Backoff, Refused, UnknownReason};
 
@@ -36,6 +38,8 @@ struct Route {
     node: NodeId,
     target: Target,
     epoch: Epoch,
+    /// Version of the map that gave this route.
+    version: MapVersion,
 }
 
 /// What this client knows of a ministry beyond the map.
@@ -50,6 +54,7 @@ struct Known {
 /// Routes to the ministers.
 pub(crate) struct Ministries {
     pub maps: Arc<MapCache>,
+    pub clerks: Clerks,
     peers: Peers,
     suspects: Arc<Suspects>,
     known: Mutex<BTreeMap<MinistryId, Known>>,
@@ -63,7 +68,8 @@ impl Ministries {
         suspects: Arc<Suspects>,
         rng: Arc<Mutex<SmallRng>>,
     ) -> Ministries {
-        Ministries { maps, peers, suspects, known: Mutex::default(), rng }
+        let clerks = Clerks::new(Arc::clone(&maps), peers.clone());
+        Ministries { maps, clerks, peers, suspects, known: Mutex::default(), rng }
     }
 
     /// Returns a random id for a new session.
@@ -83,6 +89,39 @@ impl Ministries {
     /// Returns the ministry that owns an inode, according to the map.
     pub fn owner(&self, inode: InodeId) -> Option<MinistryId> {
         self.maps.newest().ownership.owner(inode)
+    }
+
+    /// Returns whether the map gives an inode to another ministry than this one.
+    pub fn is_remote(&self, ministry: MinistryId, inode: InodeId) -> bool {
+        self.owner(inode).is_some_and(|owner| owner != ministry)
+    }
+
+    /// Returns whether the map has a ministry.
+    pub fn exists(&self, ministry: MinistryId) -> bool {
+        self.maps.newest().ministries.contains_key(&ministry)
+    }
+
+    /// Drops what is known of ministries that no longer exist.
+    pub fn forget_removed(&self) {
+        self.known.lock().retain(|ministry, _| self.exists(*ministry));
+    }
+
+    /// Waits until the map no longer gives an inode to this ministry.
+    pub async fn until_migrated(&self, ministry: MinistryId, inode: InodeId) {
+        self.until(|map| map.ownership.owner(inode) != Some(ministry)).await;
+    }
+
+    /// Waits until the map shows a ministry as down.
+    pub async fn until_down(&self, ministry: MinistryId) {
+        let is_down = |map: &ClusterMap| {
+            let condition = map.ministries.get(&ministry).map(|entry| &entry.condition);
+            matches!(condition, Some(MinistryCondition::Down(_)))
+        };
+        self.until(is_down).await;
+    }
+
+    async fn until(&self, holds: impl Fn(&ClusterMap) -> bool) {
+        self.maps.watch().wait_for(|map| holds(map)).await.expect("the cache has the sender");
     }
 
     /// Whether the president confirms that no ministry owns an inode. `false` while no president
@@ -169,8 +208,8 @@ impl Ministries {
     /// the minister is unreachable.
     pub fn is_end(&self, ministry: MinistryId, refused: Refused) -> bool {
         match refused {
-            Refused::UnknownSession | Refused::WrongMinistry(_) => true,
-            Refused::NobodyKnown => !self.maps.newest().ministries.contains_key(&ministry),
+            Refused::UnknownSession => true,
+            Refused::NobodyKnown => !self.exists(ministry),
             _ => false,
         }
     }
@@ -230,7 +269,12 @@ impl Ministries {
             Some(hint) => hint,
             None => (entry.epoch, entry.minister?),
         };
-        Some(Route { node, target: Target::node(node, map.address(node)?), epoch })
+        Some(Route {
+            node,
+            target: Target::node(node, map.address(node)?),
+            epoch,
+            version: map.version,
+        })
     }
 
     /// Waits until `route` is outdated: another node has become minister, with a newer epoch.
@@ -269,7 +313,10 @@ impl Ministries {
                 let known = hint.is_some_and(|node| self.maps.newest().address(node).is_some());
                 Refused::NotMinister { hint: known }
             }
-            Refusal::WrongMinistry { map_version, .. } => Refused::WrongMinistry(map_version),
+            // The minister's map can be older than its state. Asking again with the same map does not help.
+            Refusal::WrongMinistry { map_version, .. } => {
+                Refused::WrongMinistry(map_version.max(asked.version.next()))
+            }
             Refusal::UnknownSession => Refused::UnknownSession,
             Refusal::StaleRequest => Refused::Stale,
             Refusal::Busy { retry_after } => Refused::Busy(retry_after),

@@ -44,6 +44,15 @@ struct Entry {
     order: Arc<tokio::sync::Mutex<()>>,
 }
 
+impl Entry {
+    /// Adds the open files of this owner to those that have lost their locks.
+    fn lose(&mut self, inode: InodeId, lost: &mut BTreeMap<u64, InodeId>) {
+        let open = self.handles.keys().filter(|handle| !self.closed.contains(handle));
+        lost.extend(open.map(|handle| (*handle, inode)));
+        self.holds = false;
+    }
+}
+
 #[derive(Debug, Default)]
 struct Book {
     entries: BTreeMap<Key, Entry>,
@@ -158,9 +167,7 @@ impl LockBook {
         let before = lost.len();
         for ((inode, _), entry) in entries.iter_mut() {
             if entry.holds && entry.session == Some(session) {
-                let open = entry.handles.keys().filter(|handle| !entry.closed.contains(handle));
-                lost.extend(open.map(|handle| (*handle, *inode)));
-                entry.holds = false;
+                entry.lose(*inode, lost);
             }
         }
         let handles = lost.len() - before;
@@ -171,6 +178,24 @@ impl LockBook {
         if handles > 0 {
             tracing::warn!(handles, "locks lost with their session; I/O on their files fails");
         }
+    }
+
+    /// Records that the owner of a file has answered a lock call in this session. Files with locks do not move, so another
+    /// session whose lease has expired has lost its locks on the file. Its minister may be unreachable and cannot say so.
+    pub(crate) fn answered_in(&self, inode: InodeId, session: SessionId) {
+        if self.leases.all_last() || mutant!("locks-follow-their-file") {
+            return;
+        }
+        let mut inner = self.inner.lock();
+        let Book { entries, lost } = &mut *inner;
+        for (_, entry) in entries.range_mut(owners_of(inode)) {
+            if entry.holds
+                && entry.session.is_some_and(|of| of != session && !self.leases.lasts(of))
+            {
+                entry.lose(inode, lost);
+            }
+        }
+        self.measure(&inner);
     }
 
     /// Returns whether an open file of an inode has lost its locks.

@@ -15,13 +15,15 @@
 //! files that are unknown here are not reported before all earlier creations have ended ([`Creation`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ministry_types::limits::{OPEN_FILES_MAX, REPORTED_OPEN_FILES_MAX};
 use ministry_types::operations::AccessTimes;
-use ministry_types::{Attributes, Caller, FsError, InodeId, mutant};
+use ministry_types::ownership::{OwnershipMap, Point};
+use ministry_types::{Attributes, Caller, FsError, InodeId, MinistryId, mutant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -406,6 +408,29 @@ impl OpenTable {
             .collect()
     }
 
+    /// Returns the owners of the open inodes. Looks at one inode of each interval.
+    pub fn owners(&self, ownership: &OwnershipMap) -> BTreeSet<MinistryId> {
+        let inner = self.inner.lock();
+        let (mut owners, mut from) = (BTreeSet::new(), Bound::Unbounded);
+        while let Some((&inode, _)) = inner.open.range((from, Bound::Unbounded)).next() {
+            let interval = ownership.find(Point::inode(inode));
+            owners.extend(interval.map(|interval| interval.owner));
+            let end = interval.map(|interval| interval.end.inode).filter(|end| *end > inode);
+            from = end.map_or(Bound::Excluded(inode), Bound::Included);
+        }
+        owners
+    }
+
+    /// Returns the argument for [`OpenTable::is_creating`] that selects the present creations.
+    pub fn newest_creation(&self) -> u64 {
+        self.inner.lock().last_id
+    }
+
+    /// Returns whether a creation up to this one has no reply yet.
+    pub fn is_creating(&self, newest: u64) -> bool {
+        self.inner.lock().creations.first().is_some_and(|oldest| *oldest <= newest)
+    }
+
     /// Begins to create a file. Must be called before the minister is asked. If the reply is delayed,
     /// another client can remove the file before this one knows its number.
     pub fn begin_creation(self: &Arc<OpenTable>) -> Creation {
@@ -458,6 +483,11 @@ impl OpenTable {
         let closed: Vec<InodeId> = closed.take(limit).collect();
         closed.iter().for_each(|inode| inner.give_up(*inode));
         closed
+    }
+
+    /// Drops the other pending confirmations. A minister that waits for one asks again.
+    pub fn retain_confirmations(&self, wanted: impl Fn(InodeId) -> bool) {
+        self.inner.lock().to_confirm.retain(|inode| wanted(*inode));
     }
 
     /// Records that these inodes were confirmed.

@@ -85,9 +85,10 @@ impl LockAcquisition<'_> {
         let ministries = &self.metadata.sessions.ministries;
         let mut turn_since = None;
         loop {
-            let Some(ministry) = ministries.owner(inode) else {
-                ministries.after_refusal(Refused::NobodyKnown, &mut backoff).await;
-                continue;
+            // The request waits where it was made, whatever the map says.
+            let sessions = &self.metadata.sessions;
+            let Some(ministry) = sessions.find_by_id(session).map(|of| of.ministry) else {
+                return false;
             };
             let wait = if turn_since.is_some() { LOCK_TURN_TIMEOUT } else { AWAIT_LOCK };
             let request = AwaitLockRequest { ministry, session, inode, request: number, wait };
@@ -109,7 +110,10 @@ impl LockAcquisition<'_> {
                 }
                 Attempt::NotDone(refused) => {
                     ministries.after_refusal(refused, &mut backoff).await;
-                    if ministries.is_end(ministry, refused) {
+                    // A file moves only after its requests have ended.
+                    if ministries.is_end(ministry, refused)
+                        || matches!(refused, Refused::WrongMinistry(_))
+                    {
                         return false;
                     }
                 }

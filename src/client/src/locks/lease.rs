@@ -87,7 +87,10 @@ impl LockRouter {
             }
             match self.metadata.change_in(caller, operation.clone()).await? {
                 (session, Outcome::LocksLeased(lease)) => met = number_if_of(lease, session),
-                done => return Ok(done),
+                done => {
+                    self.book.answered_in(inode, done.0);
+                    return Ok(done);
+                }
             }
         }
     }
@@ -179,6 +182,7 @@ impl LockRouter {
         let request = Operation::LeaseLocks { inode, lease: number };
         // After an error, the call itself is sent and reports it.
         let (session, outcome) = self.metadata.change_in(&Caller::root(), request).await.ok()?;
+        self.book.answered_in(inode, session);
         let Outcome::LockLeaseGranted(held) = outcome else { return None };
         let locks = LeasedLocks::new(session, &held)?;
         Some(Lease { id: LockLease { session, number }, locks, is_returning: false })

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use ministry_types::limits::SETTLE_INTERVAL;
 use ministry_types::operations::{Answer, Operation, Outcome, Query};
 use ministry_types::{
-    Attributes, Caller, ChangeStamp, Epoch, FsError, InodeId, MinistryId, SessionId,
+    Attributes, Caller, ChangeStamp, Epoch, FsError, InodeId, MinistryId, SessionId, mutant,
 };
 use ministry_wire::minister::{CacheState, ChangeReply, ChangeRequest, RequestId, UnloggedWrite};
 
@@ -57,8 +57,12 @@ impl Metadata {
         let (losses, mut asked) = (self.sessions.pending.losses.count(), BTreeSet::new());
         let is_overtaken =
             || follows_all(&operation) && self.sessions.pending.losses.count() != losses;
+        let mut ordered_in = None;
         loop {
             let session = self.sessions.session_of(inode, &mut backoff).await?;
+            if follows_all(&operation) && ordered_in.replace(session.id) != Some(session.id) {
+                Box::pin(self.flush_others(&session, &operation)).await?;
+            }
             if is_overtaken()
                 || (operation.may_add() && self.sessions.pending.losses.take_incomplete(inode))
             {
@@ -72,7 +76,7 @@ impl Metadata {
                 Box::pin(self.release_remote(other, &mut backoff)).await?;
             }
             match self.change_here(&session, caller, &operation, &mut asked).await {
-                Here::Done(result) => return result.map(|outcome| (session.id, outcome)),
+                Here::Done(result) => return result.map(|outcome| self.done(&session, outcome)),
                 Here::Elsewhere => {}
                 _ => continue,
             }
@@ -89,7 +93,7 @@ impl Metadata {
             }
             match self.change_once(caller, &operation, grows_from, &session, &mut backoff).await {
                 ChangeAttempt::Answered(result) => {
-                    return result.map(|outcome| (session.id, outcome));
+                    return result.map(|outcome| self.done(&session, outcome));
                 }
                 ChangeAttempt::NotDone => {}
                 // The lost attempt may have extended the file. A conflict would repeat the write.
@@ -101,6 +105,14 @@ impl Metadata {
                 }
             }
         }
+    }
+
+    /// Records the time of a change, and returns it with its session.
+    fn done(&self, session: &Session, outcome: Outcome) -> (SessionId, Outcome) {
+        if let Outcome::Attributes(of) | Outcome::Written { attributes: of, .. } = &outcome {
+            self.sessions.pending.times.note(session.ministry, of.ctime);
+        }
+        (session.id, outcome)
     }
 
     /// Prepares a transaction on an inode of another ministry. Its minister must have the inode and
@@ -130,6 +142,9 @@ impl Metadata {
         if !self.sessions.is_reliable(session) && journal.has(operation.routing_inode()) {
             journal.progress().await;
             return Here::Wait;
+        }
+        if let Some(time) = self.sessions.pending.times.before(session.ministry) {
+            journal.follow(time);
         }
         let here = journal.change(caller, operation);
         if matches!(here, Here::Elsewhere | Here::GiveBack(_))
@@ -185,30 +200,41 @@ impl Metadata {
             }
             Here::Wait => journal.progress().await,
             Here::Numbers => {
-                let reserve = Operation::ReserveNumbers { inode: operation.routing_inode() };
+                let inode = operation.routing_inode();
+                let reserve = Operation::ReserveNumbers { inode };
                 let reserved = Box::pin(self.change_in(&Caller::root(), reserve)).await;
-                match reserved {
+                let is_refused = match reserved {
                     Ok((id, Outcome::Numbers { first, end })) if id == session.id => {
-                        journal.add_numbers(first, end);
+                        !journal.add_numbers(first, end)
                     }
-                    Ok(_) => {}
+                    Ok(_) => false,
+                    // The directory may have moved to a ministry that has numbers.
+                    Err(FsError::NoSpace) => true,
                     Err(error) => return Here::Done(Err(error)),
+                };
+                if is_refused {
+                    // The minister makes this change.
+                    asked.insert(inode);
+                    let _given =
+                        session.give_back(&self.sessions.ministries, &[inode]).await.is_ok();
                 }
             }
         }
         here
     }
 
-    /// Sends all changes that this client has made in its own directories to the minister of a directory.
+    /// Sends all changes that this client has made in its own directories, for the `fsync` of a directory.
     /// Fails once if some were lost.
     pub async fn sync_directory(&self, directory: InodeId) -> Result<(), FsError> {
         if !self.sessions.writes_behind() {
             return Ok(());
         }
         let session = self.sessions.session_of(directory, &mut Backoff::new()).await?;
-        let is_logged = session.journal.flush().await;
-        let has_lost = self.sessions.pending.losses.take_loss(session.ministry);
-        if is_logged && !has_lost { Ok(()) } else { Err(FsError::Damaged) }
+        let sync = Operation::Settle { inode: directory, data_only: false };
+        let (is_logged, others) =
+            tokio::join!(session.journal.flush(), self.flush_others(&session, &sync));
+        let has_lost = self.sessions.pending.losses.take_loss();
+        if is_logged && !has_lost { others } else { Err(FsError::Damaged) }
     }
 
     /// Makes attempts under one request id.
@@ -224,7 +250,8 @@ impl Metadata {
         let _place = session.slots.admit(operation).await;
         let slot = session.slots.take().await;
         let id = RequestId { session: session.id, slot: slot.number(), sequence: slot.sequence() };
-        let mut doubtful = false;
+        let (mut doubtful, mut has_arrived) = (false, false);
+        let after = self.sessions.pending.times.before(ministry).unwrap_or_default();
         let under_way = operation.may_stay_unlogged().then(|| {
             let write = unlogged_write(id, caller, None, operation.clone());
             self.sessions.pending.unlogged.begin(ministry, session.id, write)
@@ -241,6 +268,7 @@ impl Metadata {
                     ..cached.state()
                 }),
                 grows_from,
+                after,
             };
             let attempt =
                 self.sessions.ministries.attempt(ministry, |client, context| async move {
@@ -283,11 +311,30 @@ impl Metadata {
                         tracing::error!(?id, "the replay slot has already seen a later change");
                         return ChangeAttempt::Lost;
                     }
+                    let ministries = &self.sessions.ministries;
+                    let has_moved = || ministries.is_remote(ministry, operation.routing_inode());
+                    if let Refused::WrongMinistry(_) = refused {
+                        // The slot has this refusal, so no attempt takes effect, even if the inode returns.
+                        if !has_moved() {
+                            ministries.after_refusal(refused, backoff).await;
+                        }
+                        return ChangeAttempt::NotDone;
+                    }
                     self.sessions.after_refusal(session, refused, backoff).await;
-                    if self.sessions.ministries.is_end(ministry, refused) {
-                        doubtful |=
-                            under_way.as_ref().is_some_and(unlogged::UnderWay::was_reported);
+                    doubtful |= under_way.as_ref().is_some_and(unlogged::UnderWay::was_reported);
+                    if ministries.is_end(ministry, refused) {
                         return if doubtful { ChangeAttempt::Lost } else { ChangeAttempt::NotDone };
+                    }
+                    has_arrived |= doubtful
+                        || !matches!(
+                            refused,
+                            Refused::Unreachable
+                                | Refused::NobodyKnown
+                                | Refused::NotMinister { .. }
+                        );
+                    if (!has_arrived || mutant!("doubtful-change-follows-its-inode")) && has_moved()
+                    {
+                        return ChangeAttempt::NotDone;
                     }
                 }
             }

@@ -8,10 +8,12 @@
 //!
 //! All attempts of a change use the same request id until the outcome is known. If the session ends
 //! before that, the change is repeated only if a second execution is harmless. Otherwise it fails
-//! with [`FsError::TimedOut`], which means that the outcome is *unknown*.
+//! with [`FsError::TimedOut`], which means that the outcome is *unknown*. So a change that may have
+//! reached one ministry goes to another only after the first has refused it.
 
 mod change;
 pub(crate) mod names;
+mod order;
 mod query;
 mod turns;
 
@@ -35,9 +37,10 @@ impl Metadata {
         Metadata { sessions, late_data: AtomicU64::new(0) }
     }
 
-    /// Returns the number of answers for which other clients had to write their kept data first.
+    /// Returns a number that grows with each answer for which other clients had to write their kept data first. It
+    /// also grows when inodes move, because a new owner does not know what the former one has waited for.
     pub fn late_data(&self) -> u64 {
-        self.late_data.load(Ordering::Relaxed)
+        self.late_data.load(Ordering::Relaxed) + self.sessions.ministries.maps.reassignments()
     }
 
     /// Drops what is cached about a file, because storage has seen a later change.

@@ -144,12 +144,12 @@ impl Names {
         name: &[u8],
     ) -> Result<Attributes, FsError> {
         let operation = Operation::Link { inode, parent, name: name.to_vec() };
-        let linked = match self.metadata.change(caller, operation).await? {
+        let (session, outcome) = self.metadata.change_in(caller, operation).await?;
+        let linked = match outcome {
             Outcome::Attributes(attributes) => attributes,
             other => return Err(unexpected("link", &other)),
         };
-        let ministries = &self.metadata.sessions.ministries;
-        if ministries.owner(inode) == ministries.owner(parent) {
+        if self.metadata.sessions.open_session_of(inode).is_some_and(|owner| owner.id == session) {
             return Ok(self.metadata.learned(linked));
         }
         // The reply lacks writes from during the transaction. It serves if the file is gone by now.

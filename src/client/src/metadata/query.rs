@@ -71,8 +71,11 @@ impl Metadata {
             return Here::Elsewhere;
         }
         let mut here = journal.query(caller, query);
-        if matches!(&here, Here::Done(Ok(answer)) if journal.is_read(query, answer, &session.cache))
-        {
+        let is_missed = |inode| {
+            !session.cache.has(inode)
+                && !self.sessions.ministries.is_remote(session.ministry, inode)
+        };
+        if matches!(&here, Here::Done(Ok(answer)) if journal.is_read(query, answer, is_missed)) {
             here = Here::GiveBack(vec![query.routing_inode()]);
         }
         match &here {
@@ -103,9 +106,7 @@ impl Metadata {
             return None;
         }
         let number = session.cache.number();
-        let is_remote = |inode| {
-            self.sessions.ministries.owner(inode).is_some_and(|owner| owner != session.ministry)
-        };
+        let is_remote = |inode| self.sessions.ministries.is_remote(session.ministry, inode);
         let mut answer = session.cache.answer(caller, query, is_remote);
         if answer.is_none()
             && let Some(wider) = session.cache.wider(query)
@@ -145,12 +146,20 @@ impl Metadata {
             cache,
             region,
         };
-        let attempt = self.sessions.ministries.attempt(ministry, |client, context| async move {
-            client.query(context, request).await
-        });
-        match attempt.await {
+        let ministries = &self.sessions.ministries;
+        let attempt = match ministries.clerks.ask(&request).await {
+            Some(reply) => Attempt::Done(reply),
+            None => {
+                let attempt = ministries.attempt(ministry, |client, context| async move {
+                    client.query(context, request).await
+                });
+                attempt.await
+            }
+        };
+        match attempt {
             Attempt::Done(reply) => {
-                self.sessions.ministries.saw(ministry, reply.index);
+                ministries.clerks.learn(ministry, &reply.clerks);
+                ministries.saw(ministry, reply.index);
                 session.cache.add(reply.reign, reply.leases, since);
                 if let (Some(regions), Ok(Answer::Content { attributes, .. })) =
                     (reply.regions, &reply.result)

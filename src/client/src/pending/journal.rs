@@ -44,6 +44,7 @@ use tokio::time::Instant;
 use crate::cache::record_cache::RecordCache;
 use backlog::{Backlog, STEPS_AT_ONCE};
 pub(crate) use existing::Wanted;
+use numbers::Reservations;
 use pacing::Pacing;
 pub(crate) use sending::Batch;
 use staging::Staging;
@@ -51,6 +52,7 @@ pub(crate) use staging::Upload;
 
 mod backlog;
 mod existing;
+mod numbers;
 mod pacing;
 mod sending;
 mod staging;
@@ -109,6 +111,7 @@ struct Inner {
     names: BTreeSet<InodeId>,
     /// Inodes with a request under way, and whether the reply counts.
     requested: HashMap<InodeId, bool>,
+    reservations: Reservations,
     pacing: Pacing,
     staging: Staging,
     /// Number of calls that are giving directories back. Until they end, nothing is changed here.
@@ -138,6 +141,15 @@ struct Inner {
 }
 
 impl Inner {
+    /// Replaces the copy by one without inodes and numbers.
+    fn begin_copy(&mut self, rules: &Namespace, session: SessionId) {
+        (self.copy, self.bytes) = (Records::new(), 0);
+        let mut copy = Overlay::new(&self.copy);
+        rules.begin_copy(&mut copy, session);
+        let begun = copy.into_batch().steps;
+        self.write(begun);
+    }
+
     /// Returns the present time by the minister's clock.
     fn clock_time(&self) -> Timestamp {
         self.clock.map_or(self.newest, |(time, at)| {
@@ -251,10 +263,7 @@ impl Journal {
     pub fn new(ministry: MinistryId, session: SessionId, is_on: bool) -> Journal {
         let rules = Namespace::new(ministry.0, ministry);
         let mut inner = Inner::default();
-        let mut copy = Overlay::new(&inner.copy);
-        rules.begin_copy(&mut copy, session);
-        let begun = copy.into_batch().steps;
-        inner.write(begun);
+        inner.begin_copy(&rules, session);
         Journal {
             rules,
             session,
@@ -295,7 +304,7 @@ impl Journal {
         let inner = self.inner.lock();
         let is_here = inner.owns(inode);
         if is_here {
-            cache.data().allow(inode);
+            cache.data().allow(cache.ministry(), inode);
         }
         is_here
     }
@@ -337,15 +346,6 @@ impl Journal {
         inner.write(added);
         inner.directories.insert(directory);
         inner.set_clock(own.time);
-    }
-
-    /// Adds inode numbers that the session has reserved.
-    pub fn add_numbers(&self, first: InodeId, end: InodeId) {
-        let mut inner = self.inner.lock();
-        let mut copy = Overlay::new(&inner.copy);
-        self.rules.add_numbers(&mut copy, first, end);
-        let added = copy.into_batch().steps;
-        inner.write(added);
     }
 
     /// Carries out an operation, if it concerns only inodes that are here.
@@ -405,7 +405,8 @@ impl Journal {
                     !mode.leaves_whiteout()
                         && inner.knows_names(&self.rules, &names, files).unwrap_or(false)
                 }
-                Operation::Lock { .. }
+                Operation::RemoveTree { .. }
+                | Operation::Lock { .. }
                 | Operation::Unlock { .. }
                 | Operation::CancelLock { .. }
                 | Operation::InsistLock { .. }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ministry_types::{InodeId, MinistryId};
+use ministry_types::InodeId;
 use parking_lot::Mutex;
 
 use super::journal::Journal;
@@ -12,8 +12,8 @@ use crate::cache::record_cache::RecordCache;
 /// The journals that ended with changes which no minister has logged.
 #[derive(Debug, Default)]
 pub(crate) struct JournalLosses {
-    /// Ministries whose last journal was lost. The next `fsync` of a directory reports it.
-    ministries: Mutex<BTreeSet<MinistryId>>,
+    /// A journal was lost. The next `fsync` of a directory reports it.
+    is_unreported: Mutex<bool>,
     /// How many journals were lost.
     count: AtomicU64,
     /// Directories with changes that were lost. The next change in each of them reports it.
@@ -22,20 +22,15 @@ pub(crate) struct JournalLosses {
 
 impl JournalLosses {
     /// Drops the unlogged changes of a journal. Returns their number and inodes, if there were any.
-    pub fn lose(
-        &self,
-        ministry: MinistryId,
-        journal: &Journal,
-        cache: &RecordCache,
-    ) -> Option<(usize, Vec<InodeId>)> {
+    pub fn lose(&self, journal: &Journal, cache: &RecordCache) -> Option<(usize, Vec<InodeId>)> {
         // Locked before: an `fsync` that finds nothing to send must see the loss.
-        let mut ministries = self.ministries.lock();
+        let mut is_unreported = self.is_unreported.lock();
         let directories = journal.directories();
         let (count, inodes) = journal.lose(cache, &self.count);
         if count == 0 {
             return None;
         }
-        ministries.insert(ministry);
+        *is_unreported = true;
         self.incomplete.lock().extend(directories);
         Some((count, inodes))
     }
@@ -51,8 +46,8 @@ impl JournalLosses {
         self.count() > 0 && self.incomplete.lock().remove(&directory)
     }
 
-    /// Returns whether changes in own directories of a ministry were lost since the last call.
-    pub fn take_loss(&self, ministry: MinistryId) -> bool {
-        self.ministries.lock().remove(&ministry)
+    /// Returns whether changes in own directories were lost since the last call. They may be in any ministry by now.
+    pub fn take_loss(&self) -> bool {
+        std::mem::take(&mut self.is_unreported.lock())
     }
 }

@@ -3,6 +3,7 @@
 //! Nothing here sends a message. A journal and write rights belong to one session and end with it.
 //! [`Pending`] has the rest.
 
+mod change_times;
 pub mod journal;
 pub(crate) mod losses;
 pub(crate) mod unlogged;
@@ -11,6 +12,7 @@ pub(crate) mod write_rights;
 
 use std::sync::Arc;
 
+use self::change_times::ChangeTimes;
 use self::losses::JournalLosses;
 use self::unlogged::UnloggedWrites;
 use self::write_behind::WriteBehind;
@@ -23,11 +25,17 @@ pub(crate) struct Pending {
     /// Writes that ministers have not logged yet.
     pub unlogged: UnloggedWrites,
     pub losses: JournalLosses,
+    pub times: ChangeTimes,
 }
 
 impl Pending {
     pub fn new(caching: Caching) -> Pending {
         let behind = Arc::new(WriteBehind::new(caching == Caching::Full));
-        Pending { behind, unlogged: UnloggedWrites::default(), losses: JournalLosses::default() }
+        Pending {
+            behind,
+            unlogged: UnloggedWrites::default(),
+            losses: JournalLosses::default(),
+            times: ChangeTimes::default(),
+        }
     }
 }

@@ -32,6 +32,8 @@ struct Kept {
     /// The reign that has all writes, and the session that sent them. `None`: there is none, or a
     /// reclaim is in progress.
     told: Option<(SessionId, ReignId)>,
+    /// The last value of `told` other than `None`.
+    last_told: Option<(SessionId, ReignId)>,
     /// The newest reign that may have received a part of a reclaim. Older reigns receive none after
     /// it: their acknowledgements would count again, and the newer reign would not ask again.
     newest: Epoch,
@@ -55,6 +57,14 @@ pub(crate) struct Telling {
     /// The writes, in order.
     pub writes: Vec<UnloggedWrite>,
     number: u64,
+}
+
+/// Positions in a [`Telling`] of the writes that the minister has not taken over.
+#[derive(Debug, Default)]
+pub(crate) struct Skipped {
+    pub lost: BTreeSet<usize>,
+    /// Their files are migrating, or have migrated.
+    pub migrated: BTreeSet<usize>,
 }
 
 /// Marks a write as not answered, until this is dropped.
@@ -169,6 +179,37 @@ impl UnloggedWrites {
         waiting.map(|(ministry, _)| *ministry).collect()
     }
 
+    /// Returns the ministries for which writes to a file are kept, except for the one of this session.
+    pub fn keeping(&self, inode: InodeId, except: SessionId) -> Vec<MinistryId> {
+        let ministries = self.ministries.lock();
+        let keeping = ministries.iter().filter(|(_, kept)| {
+            kept.last_told.is_none_or(|(session, _)| session != except)
+                && kept.writes.values().any(|write| write.operation.routing_inode() == inode)
+        });
+        keeping.map(|(ministry, _)| *ministry).collect()
+    }
+
+    /// Removes the writes for a ministry. Calls `report` for each of their files, before another call can miss them.
+    pub fn discard(&self, ministry: MinistryId, report: impl FnMut(InodeId)) {
+        let mut ministries = self.ministries.lock();
+        let Some(kept) = ministries.get_mut(&ministry) else { return };
+        kept.bytes = 0;
+        let writes = std::mem::take(&mut kept.writes).into_values();
+        let files: BTreeSet<_> = writes.map(|write| write.operation.routing_inode()).collect();
+        files.into_iter().for_each(report);
+    }
+
+    /// Returns all ministries that have had a session.
+    pub fn known(&self) -> Vec<MinistryId> {
+        self.ministries.lock().keys().copied().collect()
+    }
+
+    /// Forgets a removed ministry, unless it still has writes.
+    pub fn forget(&self, ministry: MinistryId) {
+        let has_writes = |kept: &Kept| !kept.under_way.is_empty() || !kept.writes.is_empty();
+        self.ministries.lock().retain(|of, kept| *of != ministry || has_writes(kept));
+    }
+
     /// Returns whether a ministry has logged all writes.
     pub fn is_empty(&self, ministry: MinistryId) -> bool {
         self.ministries.lock().get(&ministry).is_none_or(|kept| kept.writes.is_empty())
@@ -182,6 +223,7 @@ impl UnloggedWrites {
         if nothing_to_tell {
             kept.tellings += 1;
             kept.told = Some((session, reign));
+            kept.last_told = kept.told;
         }
         nothing_to_tell
     }
@@ -217,15 +259,15 @@ impl UnloggedWrites {
         Some(Telling { writes, number: kept.tellings })
     }
 
-    /// Completes a reclaim that the minister has answered. `lost` has the positions of the writes
-    /// that it could not take over. They are removed, and their inodes returned.
+    /// Completes a reclaim that the minister has answered. Removes the skipped writes, and returns the
+    /// files of those that are lost.
     pub fn reclaimed(
         &self,
         ministry: MinistryId,
         session: SessionId,
         reign: ReignId,
         telling: &Telling,
-        lost: &BTreeSet<usize>,
+        skipped: &Skipped,
     ) -> BTreeSet<InodeId> {
         let mut ministries = self.ministries.lock();
         let kept = ministries.entry(ministry).or_default();
@@ -234,11 +276,17 @@ impl UnloggedWrites {
             return BTreeSet::new();
         }
         kept.told = Some((session, reign));
+        // A minister logs the writes that it has before their file moves. Only the end of their session lets it
+        // go on without those of an earlier reign.
+        let before = kept.last_told.replace((session, reign));
+        let had_all = before.is_some_and(|before| before.0 == session || before.1 == reign)
+            || mutant!("migrated-write-counts-as-logged");
         let mut files = BTreeSet::new();
         for (order, (_, mut write)) in std::mem::take(&mut kept.writes).into_iter().enumerate() {
-            if lost.contains(&order) {
+            let is_lost = skipped.lost.contains(&order);
+            if is_lost || skipped.migrated.contains(&order) {
                 kept.bytes -= bytes(&write);
-                files.insert(write.operation.routing_inode());
+                files.extend((is_lost || !had_all).then(|| write.operation.routing_inode()));
                 continue;
             }
             write.reported_to = reign.epoch;
@@ -280,7 +328,7 @@ mod tests {
     }
 
     fn reclaimed(writes: &UnloggedWrites, epoch: u64, telling: &Telling) {
-        let lost = writes.reclaimed(MINISTRY, SESSION, reign(epoch), telling, &BTreeSet::new());
+        let lost = writes.reclaimed(MINISTRY, SESSION, reign(epoch), telling, &Skipped::default());
         assert_eq!(lost, BTreeSet::new());
     }
 
@@ -340,7 +388,13 @@ mod tests {
             assert!(writes.keep(MINISTRY, SESSION, mark(1, number), write(number, 10)));
         }
         let told = writes.begin_reclaim(MINISTRY, SESSION, reign(2)).unwrap();
-        let lost = writes.reclaimed(MINISTRY, SESSION, reign(2), &told, &[0].into());
+        let lost = writes.reclaimed(
+            MINISTRY,
+            SESSION,
+            reign(2),
+            &told,
+            &Skipped { lost: [0].into(), ..Skipped::default() },
+        );
         assert_eq!(lost, [InodeId(5)].into());
         let told = writes.begin_reclaim(MINISTRY, SESSION, reign(3)).unwrap();
         assert_eq!(sequences(&told), [3]);

@@ -327,6 +327,11 @@ impl WriteRights {
         (regions.clone().unwrap_or_else(|| WHOLE_FILE.into()), alone.is_some())
     }
 
+    /// Returns whether the client has a right to a file, declared or not.
+    pub fn has(&self, inode: InodeId) -> bool {
+        self.inner.lock().rights.contains_key(&inode)
+    }
+
     /// Returns the files with a right.
     pub fn inodes(&self) -> Vec<InodeId> {
         self.inner.lock().rights.keys().copied().collect()

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ministry_types::{FsError, InodeId};
+use ministry_types::{FsError, InodeId, MinistryId};
 
 use super::Sessions;
 use super::session::Session;
@@ -23,7 +23,13 @@ impl Sessions {
         loop {
             match self.ministries.owner(inode) {
                 Some(ministry) => {
-                    if let Some(session) = self.get(ministry).await {
+                    let session = match self.find(ministry) {
+                        Some(open) if open.opened.initialized() => Some(open),
+                        // Boxed, because the future of each call contains this one.
+                        _ => Box::pin(self.open_for(inode, ministry, backoff)).await,
+                    };
+                    if let Some(session) = session {
+                        session.note_use();
                         return Ok(session);
                     }
                 }
@@ -32,6 +38,28 @@ impl Sessions {
                 }
                 None => self.ministries.after_refusal(Refused::NobodyKnown, backoff).await,
             }
+        }
+    }
+
+    /// Opens the session with the owner of an inode. `None`: the caller must look at the map again.
+    async fn open_for(
+        self: &Arc<Sessions>,
+        inode: InodeId,
+        owner: MinistryId,
+        backoff: &mut Backoff,
+    ) -> Option<Arc<Session>> {
+        let open = async {
+            let session = self.get(owner).await;
+            if session.is_none() {
+                self.ministries.after_refusal(Refused::NobodyKnown, backoff).await;
+            }
+            session
+        };
+        tokio::select! {
+            biased;
+            session = open => session,
+            // The former owner may be unreachable.
+            () = self.ministries.until_migrated(owner, inode) => None,
         }
     }
 
@@ -47,10 +75,14 @@ impl Sessions {
         self.is_reliable(&session).then_some(term)
     }
 
-    /// As [`Sessions::term`], also while the lease on the session has expired and may be renewed.
-    pub fn newest_term(&self, inode: InodeId) -> Option<Term> {
-        let session = self.open_session_of(inode)?;
-        Some(session.term())
+    /// Returns whether a term goes on for a file, also while the lease on the session has expired and may be renewed.
+    pub fn is_in_term(&self, inode: InodeId, term: Term) -> bool {
+        self.find_by_id(term.0).is_some_and(|session| {
+            // A file with a right does not move. A map that lags can still show it where it was for a while before.
+            let stays = || self.is_reliable(&session) && session.write_rights.has(inode);
+            session.term() == term
+                && (!self.ministries.is_remote(session.ministry, inode) || stays())
+        })
     }
 
     /// Returns since when the client has these bytes for itself, if it does.

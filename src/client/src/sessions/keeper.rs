@@ -6,9 +6,10 @@ use std::time::Duration;
 use ministry_types::limits::KEEP_ALIVE_INTERVAL;
 use ministry_types::{InodeId, MinistryId};
 use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, ReignId};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Sessions;
+use super::notices::Notices;
 use super::session::{CONFIRMATION_DELAY, Session};
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
@@ -30,6 +31,7 @@ pub(super) struct Keeper {
     pub open_files: Arc<OpenTable>,
     pub leases: Arc<SessionLeases>,
     pub behind: Arc<WriteBehind>,
+    pub notices: Arc<Notices>,
 }
 
 impl Keeper {
@@ -41,6 +43,7 @@ impl Keeper {
         loop {
             let confirm = tokio::select! {
                 confirm = timeout_at(due, self.open_files.something_to_confirm()) => confirm.is_ok(),
+                () = self.notices.keep_alive.notified() => false,
                 epoch = self.ministries.newer_epoch(self.ministry, told) => {
                     let (Some(sessions), Some(session)) =
                         (self.sessions.upgrade(), self.session.upgrade()) else { return };
@@ -53,8 +56,8 @@ impl Keeper {
                 }
             };
             if confirm {
-                tokio::time::sleep(CONFIRMATION_DELAY).await;
-                if Instant::now() < due && !self.has_closed() {
+                let notice = timeout(CONFIRMATION_DELAY, self.notices.keep_alive.notified()).await;
+                if notice.is_err() && Instant::now() < due && !self.has_closed() {
                     continue;
                 }
             }
@@ -91,7 +94,10 @@ impl Keeper {
             let (returned, requested) = session.write_rights.return_idle(&self.behind.unwritten());
             let released = session.cache.take_released();
             let caught_up = session.caught_up();
-            drop(session);
+            let Some(sessions) = self.sessions.upgrade() else { return false };
+            let migration = sessions.carried_out(&session);
+            self.drop_unawaited(&sessions);
+            drop((sessions, session));
             let map = self.ministries.maps.newest();
             let open =
                 self.open_files.reported(|inode| map.ownership.owner(*inode) == Some(ministry));
@@ -106,6 +112,7 @@ impl Keeper {
                 open: known_to.is_none().then(|| open.clone()),
                 released,
                 caught_up,
+                migration,
             };
             let sent = self.leases.now();
             let attempt = self.ministries.attempt(ministry, |client, context| async move {
@@ -149,6 +156,15 @@ impl Keeper {
         }
     }
 
+    /// Drops the confirmations for ministries without a session. Nobody waits for them, and they would fill the table.
+    fn drop_unawaited(&self, sessions: &Sessions) {
+        let map = self.ministries.maps.newest();
+        let known: Vec<MinistryId> = sessions.table.lock().keys().copied().collect();
+        self.open_files.retain_confirmations(|inode| {
+            map.ownership.owner(inode).is_none_or(|owner| known.binary_search(&owner).is_ok())
+        });
+    }
+
     fn has_closed(&self) -> bool {
         let map = self.ministries.maps.newest();
         self.open_files.has_confirmations(|inode| map.ownership.owner(inode) == Some(self.ministry))
@@ -161,13 +177,16 @@ impl Keeper {
         })
     }
 
-    /// Processes a reply: removed files that the minister asks about, and writes that are logged.
+    /// Processes a reply: removed files that the minister asks about, writes that are logged, and a notice.
     pub fn heard(&self, reply: &KeepAliveReply) {
         for orphan in &reply.orphans {
             self.open_files.orphaned(*orphan);
         }
         if let Some(sessions) = self.sessions.upgrade() {
             sessions.pending.unlogged.logged(self.ministry, reply.reign, reply.logged_until);
+            if self.notices.received(reply.migration) {
+                sessions.changed.notify_one();
+            }
         }
     }
 }

@@ -13,21 +13,24 @@
 mod by_inode;
 mod journal_sender;
 mod keeper;
+mod notices;
 mod recalls;
 mod reclaim;
 pub(crate) mod session;
 pub(crate) mod slots;
+pub(crate) mod supervisor;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT, SETTLE_INTERVAL};
-use ministry_types::{FsError, MinistryId, mutant};
+use ministry_types::{FsError, MinistryId, SessionId};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -45,7 +48,8 @@ use crate::storage::file_data::FileData;
 
 /// All sessions of this client. It carries files and pending changes from one session to the next.
 pub(crate) struct Sessions {
-    this: Weak<Sessions>,
+    /// Tells the supervisor that a session has ended, or has another notice.
+    changed: Notify,
     /// Cancelled when the client shuts down.
     closed: CancellationToken,
     table: Mutex<BTreeMap<MinistryId, Arc<Session>>>,
@@ -69,8 +73,8 @@ impl Sessions {
     ) -> Arc<Sessions> {
         let leases = SessionLeases::new(clock);
         let files = FileTables::new(open_files, Arc::clone(&leases), caching);
-        Arc::new_cyclic(|this| Sessions {
-            this: this.clone(),
+        Arc::new(Sessions {
+            changed: Notify::new(),
             closed: CancellationToken::new(),
             table: Mutex::default(),
             leases,
@@ -86,6 +90,15 @@ impl Sessions {
     /// Returns the session with a ministry, if there is one.
     pub fn find(&self, ministry: MinistryId) -> Option<Arc<Session>> {
         self.table.lock().get(&ministry).cloned()
+    }
+
+    /// Returns a session, unless it has ended.
+    pub fn find_by_id(&self, id: SessionId) -> Option<Arc<Session>> {
+        self.table.lock().values().find(|session| session.id == id).cloned()
+    }
+
+    pub fn all(&self) -> Vec<Arc<Session>> {
+        self.table.lock().values().cloned().collect()
     }
 
     /// Extends the lease on a session after a renewal that was sent at `sent`.
@@ -120,7 +133,7 @@ impl Sessions {
     }
 
     /// Returns the session with a ministry, and opens it if necessary. Retries until it succeeds.
-    /// Returns `None` if the ministry no longer exists: the map then shows who owns its inodes.
+    /// Returns `None` if the ministry does not exist or owns nothing.
     ///
     /// # Cancel safety
     ///
@@ -132,12 +145,16 @@ impl Sessions {
             let opened = session.opened.get_or_try_init(|| self.open(&session, &mut backoff)).await;
             match opened {
                 Ok(_) => return Some(session),
+                Err(refused @ Refused::UnknownSession) => {
+                    self.after_refusal(&session, refused, &mut backoff).await;
+                }
                 Err(refused) => {
-                    self.lost(&session);
-                    self.ministries.after_refusal(refused, &mut backoff).await;
-                    if refused != Refused::UnknownSession {
-                        return None;
+                    let owns = self.ministries.maps.newest().ownership.has_owner(ministry);
+                    if self.remove(&session) && !owns {
+                        self.lose_unlogged(ministry);
                     }
+                    self.ministries.after_refusal(refused, &mut backoff).await;
+                    return None;
                 }
             }
         }
@@ -163,6 +180,15 @@ impl Sessions {
 
     /// Removes a session that the minister no longer knows.
     pub fn lost(&self, session: &Arc<Session>) {
+        if self.remove(session) {
+            metrics::counter!("ministry_client_sessions_lost_total").increment(1);
+            tracing::warn!(ministry = %session.ministry, session = %session.id,
+                "the session has ended; a new one will be opened");
+        }
+    }
+
+    /// Removes a session with all that depends on it. `false`: it was removed before.
+    fn remove(&self, session: &Arc<Session>) -> bool {
         let mut table = self.table.lock();
         let current = table.get(&session.ministry);
         if current.is_some_and(|current| Arc::ptr_eq(current, session)) {
@@ -171,34 +197,28 @@ impl Sessions {
             table.remove(&session.ministry);
             self.files.locks.session_ended(session.id);
             self.lose_journal(session, "the session has ended");
-            metrics::counter!("ministry_client_sessions_lost_total").increment(1);
-            tracing::warn!(ministry = %session.ministry, session = %session.id,
-                "the session has ended; a new one will be opened");
-            self.replace_for_open_files(session.ministry);
+            self.changed.notify_one();
+            return true;
         }
+        false
     }
 
-    /// Opens a session in the background if files of a ministry are open. Only a session keeps them after their removal.
-    fn replace_for_open_files(&self, ministry: MinistryId) {
-        let map = self.ministries.maps.newest();
-        let open = self.files.open.reported(|inode| map.ownership.owner(*inode) == Some(ministry));
-        if mutant!("idle-client-stays-without-a-session") {
-            return;
-        }
-        if let Some(sessions) = self.this.upgrade().filter(|_| !open.is_empty()) {
-            // If this fails, the next call on such a file tries again.
-            tokio::spawn(async move {
-                let open = timeout(OPERATION_TIMEOUT, sessions.get(ministry));
-                sessions.closed.run_until_cancelled(open).await;
-            });
-        }
+    /// Reports the kept writes for a ministry as lost. It has ended their session, and now owns nothing.
+    fn lose_unlogged(&self, ministry: MinistryId) {
+        self.pending.unlogged.discard(ministry, |inode| {
+            tracing::error!(%ministry, %inode,
+                "writes may be lost: their ministry was merged while this client was out of contact");
+            if let Some(file) = self.files.open.find(inode) {
+                file.writes_lost(FsError::Damaged);
+            }
+        });
     }
 
     /// Drops the changes of a journal that the minister has not logged, and reports them as lost.
     fn lose_journal(&self, session: &Session, reason: &str) {
         // Nothing was written to these files.
         let names = session.journal.names();
-        let lost = self.pending.losses.lose(session.ministry, &session.journal, &session.cache);
+        let lost = self.pending.losses.lose(&session.journal, &session.cache);
         let Some((count, mut inodes)) = lost else { return };
         metrics::counter!("ministry_client_journal_lost_total").increment(count as u64);
         tracing::error!(ministry = %session.ministry, count, reason,
@@ -218,8 +238,7 @@ impl Sessions {
     /// Waits until all writes of this client are logged, at most [`OPERATION_TIMEOUT`].
     pub async fn settle_all(self: &Arc<Sessions>) {
         let settle = async {
-            let sessions: Vec<_> = self.table.lock().values().cloned().collect();
-            for session in sessions {
+            for session in self.all() {
                 session.journal.flush().await;
             }
             for ministry in self.pending.unlogged.ministries() {
@@ -293,6 +312,7 @@ impl Sessions {
                         open_files: Arc::clone(&self.files.open),
                         leases: Arc::clone(&self.leases),
                         behind: Arc::clone(&self.pending.behind),
+                        notices: Arc::clone(&session.notices),
                     };
                     keeper.heard(&reply);
                     if !self.pending.unlogged.begin_session(ministry, id, reply.reign) {
@@ -321,6 +341,7 @@ impl Sessions {
                     let tasks = [tokio::spawn(keeper.run()), recalls, journal];
                     return Ok(tasks.map(AbortOnDropHandle::new));
                 }
+                Attempt::NotDone(refused @ Refused::WrongMinistry(_)) => return Err(refused),
                 Attempt::NotDone(refused) if self.ministries.is_end(ministry, refused) => {
                     return Err(refused);
                 }

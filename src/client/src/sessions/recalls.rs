@@ -78,6 +78,9 @@ pub(super) async fn receive_recalls(
         match attempt {
             Attempt::Done(reply) => {
                 let Some(here) = session.upgrade() else { return };
+                if reply.has_notice {
+                    here.notices.keep_alive.notify_one();
+                }
                 lock_leases.recall(&reply.lock_leases);
                 here.cache.recall(&reply.inodes);
                 here.write_rights.share(&reply.shared);

@@ -1,6 +1,5 @@
 //! Tells a new minister what this client has written and the log may not have, and what it has for itself.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_types::FsError;
@@ -9,6 +8,7 @@ use ministry_wire::minister::{KeepAliveRequest, ReclaimReply, ReclaimRequest, Re
 use super::Sessions;
 use super::session::Session;
 use crate::cluster::retry::{Attempt, Backoff, Refused};
+use crate::pending::unlogged::Skipped;
 use crate::pending::write_rights::HeldRights;
 
 /// Maximum number of writes in one reclaim request: a few MiB if they are large.
@@ -76,7 +76,7 @@ impl Sessions {
             session.write_rights.end_reign();
         // Also files that others want to use, until their data is written.
         alone.extend(self.pending.behind.unwritten_in(session.term()));
-        let mut lost = BTreeSet::new();
+        let mut skipped = Skipped::default();
         let (mut told, mut is_late) = (0, false);
         loop {
             let part: Vec<_> =
@@ -107,7 +107,9 @@ impl Sessions {
                 session.write_rights.share_all();
                 session.journal.doubt();
             }
-            lost.extend(reply.lost.into_iter().map(|position| first + position as usize));
+            let in_telling = |position: u32| first + position as usize;
+            skipped.lost.extend(reply.lost.into_iter().map(in_telling));
+            skipped.migrated.extend(reply.migrated.into_iter().map(in_telling));
             if !more {
                 break;
             }
@@ -115,9 +117,11 @@ impl Sessions {
         tracing::debug!(%ministry, count = told, ?reign, is_late, "reclaimed");
         session.cache.begin_reign(reign);
         session.write_rights.begin_reign(reign);
-        for inode in self.pending.unlogged.reclaimed(ministry, session.id, reign, &telling, &lost) {
+        for inode in
+            self.pending.unlogged.reclaimed(ministry, session.id, reign, &telling, &skipped)
+        {
             tracing::error!(%ministry, %inode,
-                "writes are lost: the file was changed by others while this client was out of contact");
+                "writes are lost: the file was changed by others, or migrated, while this client was out of contact");
             if let Some(file) = self.files.open.find(inode) {
                 file.writes_lost(FsError::Damaged);
             }
@@ -142,8 +146,13 @@ impl Sessions {
     pub async fn refresh(&self, session: &Arc<Session>) {
         let (ministry, id) = (session.ministry, session.id);
         let caught_up = session.caught_up();
-        let request =
-            KeepAliveRequest { ministry, session: id, caught_up, ..KeepAliveRequest::default() };
+        let request = KeepAliveRequest {
+            ministry,
+            session: id,
+            caught_up,
+            migration: self.carried_out(session),
+            ..KeepAliveRequest::default()
+        };
         let sent = self.leases.now();
         let attempt = self.ministries.attempt(ministry, |client, context| async move {
             client.keep_alive(context, request).await

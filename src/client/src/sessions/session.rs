@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ministry_types::operations::Operation;
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::notices::Notices;
 use super::slots::Slots;
 use crate::cache::Caching;
 use crate::cache::data_cache::DataCache;
@@ -41,6 +43,9 @@ pub(crate) struct Session {
     pub(super) reclaiming: tokio::sync::Mutex<()>,
     /// The reign that counts this session as late, and so gives it nothing for itself.
     pub(super) late_in: Mutex<Option<ReignId>>,
+    pub(super) notices: Arc<Notices>,
+    /// A call has asked for this session.
+    was_used: AtomicBool,
 }
 
 impl Session {
@@ -61,7 +66,17 @@ impl Session {
             opened: OnceCell::new(),
             reclaiming: tokio::sync::Mutex::default(),
             late_in: Mutex::default(),
+            notices: Arc::default(),
+            was_used: AtomicBool::new(false),
         }
+    }
+
+    pub(super) fn note_use(&self) {
+        self.was_used.store(true, Ordering::Release);
+    }
+
+    pub(super) fn was_used(&self) -> bool {
+        self.was_used.load(Ordering::Acquire)
     }
 
     /// Returns the newest term of this session.
@@ -96,7 +111,12 @@ impl Session {
         inodes: &[InodeId],
     ) -> Result<(), Refused> {
         self.journal.give_back(inodes, &self.cache).await;
-        let undeclared = self.write_rights.undeclared();
+        self.declare_writes(ministries).await
+    }
+
+    /// Requests the rights to the files that are being written without a request. Fails if the session has ended.
+    pub(super) async fn declare_writes(&self, ministries: &Ministries) -> Result<(), Refused> {
+        let mut undeclared = self.write_rights.undeclared();
         let mut backoff = Backoff::new();
         while !undeclared.is_empty() {
             let asked =
@@ -108,6 +128,8 @@ impl Session {
                 // The keeper tells a new minister what it needs.
                 Err(refused) => ministries.after_refusal(refused, &mut backoff).await,
             }
+            // A file whose write has ended can migrate, and the minister would refuse all for it.
+            undeclared.retain(|inode| self.write_rights.has(*inode));
         }
         Ok(())
     }
@@ -132,7 +154,11 @@ impl Session {
             | Operation::RemoveDirectory { .. } => Vec::new(),
             _ => return false,
         };
-        let may_request = |inode| !asked.contains(&inode) && !writing.contains(&inode);
+        let may_request = |inode| {
+            !asked.contains(&inode)
+                && !writing.contains(&inode)
+                && !ministries.is_remote(self.ministry, inode)
+        };
         let requested = match self.journal.wanted(operation, &self.cache, may_request) {
             Wanted::Nothing => return false,
             Wanted::Wait => {

@@ -2,6 +2,8 @@
 //! [`Namespace`] over a map in memory, served by the node that is its minister now. Queued faults
 //! apply to the next changes, and the reply of any call can be lost.
 
+mod migrations;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use ministry_transport::{
 use ministry_types::government::{
     ClusterMap, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
 };
+use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{Kv, MemoryKv};
 use ministry_types::limits::KEEP_ALIVE_INTERVAL;
 use ministry_types::locks::LockProgress;
@@ -25,6 +28,7 @@ use ministry_types::{
     Caller, ClientId, ClusterId, Epoch, FsError, InodeId, LogIndex, MapVersion, MinistryId, NodeId,
     SessionId, Timestamp,
 };
+use ministry_wire::clerks::ClerkRefusal;
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, FsUsage, JournalReply,
     JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, Ministry, NotPresident,
@@ -36,9 +40,10 @@ use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tarpc::context::Context;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
+use self::migrations::{MigrationState, not_here};
 use crate::network::Network;
 use crate::storage::{MemoryPath, Storage};
 
@@ -103,6 +108,7 @@ struct Replica {
     unlogged: u64,
     /// Number of writes in each reclaim request that this reign has executed.
     reclaims: Vec<usize>,
+    migration: MigrationState,
 }
 
 /// The cluster.
@@ -134,6 +140,9 @@ struct Inner {
     /// Whether requests for write rights are delayed on their way.
     delays_rights: watch::Sender<bool>,
     are_disks_full: AtomicBool,
+    delays_maps: watch::Sender<bool>,
+    /// Signals another notice of a migration.
+    noticed: Notify,
 }
 
 pub fn node(number: u8) -> NodeId {
@@ -175,6 +184,8 @@ impl Cluster {
             deaf: watch::Sender::new(false),
             delays_rights: watch::Sender::new(false),
             are_disks_full: AtomicBool::default(),
+            delays_maps: watch::Sender::new(false),
+            noticed: Notify::new(),
         };
         let cluster = Cluster { inner: Arc::new(inner) };
         for number in 1..=3 {
@@ -221,10 +232,11 @@ impl Cluster {
             confirmed: Vec::new(),
             unlogged: RECLAIMED_WRITES,
             reclaims: Vec::new(),
+            migration: MigrationState::default(),
         };
         self.inner.replicas.lock().insert(ministry, replica);
+        self.assign(&std::iter::once(first..end).collect(), ministry);
         self.change_map(|map| {
-            map.ownership.assign(first, end, ministry);
             let entry = MinistryEntry {
                 pool: Default::default(),
                 epoch: Epoch(0),
@@ -254,9 +266,7 @@ impl Cluster {
 
     /// Publishes a new owner in the map.
     pub fn publish_owner(&self, inode: InodeId, owner: MinistryId) {
-        self.change_map(|map| {
-            map.ownership.assign(inode, InodeId(inode.0 + 1), owner);
-        });
+        self.assign(&InodeSet::of([inode]), owner);
     }
 
     /// From now on this node, or none, answers as president.
@@ -566,7 +576,7 @@ impl Node {
     /// Fails unless this node is the minister.
     fn replica(&self, ministry: MinistryId) -> Result<(), Refusal> {
         let replicas = self.cluster.inner.replicas.lock();
-        let replica = replicas.get(&ministry);
+        let replica = replicas.get(&ministry).filter(|of| !of.migration.is_unreachable);
         match replica {
             Some(replica) if replica.minister == self.id => Ok(()),
             Some(replica) => Err(Refusal::NotMinister {
@@ -588,11 +598,13 @@ impl Node {
             lives_for: 5 * KEEP_ALIVE_INTERVAL,
             reign: ReignId { epoch: replica.epoch, incarnation: 0 },
             logged_until: 0,
+            migration: replica.migration.notice,
         }
     }
 
     fn answer(&self, request: &QueryRequest) -> Result<QueryReply, Refusal> {
         self.replica(request.ministry)?;
+        self.cluster.check_here(request.ministry, request.query.routing_inode())?;
         let replicas = self.cluster.inner.replicas.lock();
         let replica = &replicas[&request.ministry];
         assert!(request.seen.0 <= replica.index, "nothing was seen that never was");
@@ -610,6 +622,7 @@ impl Node {
                 leases: None,
                 has_waited: false,
                 regions: None,
+                clerks: Vec::new(),
             }),
             Err(QueryRefusal::Fs(error)) => Ok(QueryReply {
                 index,
@@ -618,6 +631,7 @@ impl Node {
                 leases: None,
                 has_waited: false,
                 regions: None,
+                clerks: Vec::new(),
             }),
             Err(QueryRefusal::Elsewhere { owner }) => Err(self.wrong_ministry(owner)),
         }
@@ -629,24 +643,32 @@ impl Node {
     }
 
     fn carry_out(&self, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
-        let ChangeRequest { ministry, id, caller, operation, .. } = request;
-        let time = self.cluster.now();
+        let ChangeRequest { ministry, id, caller, operation, after, cache, .. } = request;
+        let ahead = self.cluster.with(ministry, |replica| replica.migration.ahead);
+        let now = Timestamp(self.cluster.now().0 + ahead);
+        let time = after.advance(now);
+        let is_here = self.cluster.check_here(ministry, operation.routing_inode()).is_ok();
+        let wants_own = cache.is_some_and(|cache| cache.wants_own);
         let word = operation.word();
         let stays_unlogged = operation.may_stay_unlogged()
             && self.cluster.inner.answers_unlogged.load(Ordering::Relaxed);
-        let reply = self.cluster.command(ministry, |epoch| Command::Change {
-            epoch,
-            session: id.session,
-            slot: id.slot,
-            sequence: id.sequence,
-            caller,
-            time,
-            operation,
+        let reply = self.cluster.command(ministry, |epoch| match is_here {
+            true => Command::Change {
+                epoch,
+                session: id.session,
+                slot: id.slot,
+                sequence: id.sequence,
+                caller,
+                time,
+                operation,
+            },
+            false => Command::Redirect { epoch, request: (id.session, id.slot, id.sequence) },
         });
         let mut replicas = self.cluster.inner.replicas.lock();
         let replica = replicas.get_mut(&ministry).unwrap();
         let index = LogIndex(replica.index);
         match reply {
+            CommandReply::Change(Ok(Outcome::NotHere)) => Err(not_here(ministry)),
             CommandReply::Change(result) => {
                 if result.is_ok() {
                     replica.applied.push(word.to_owned());
@@ -657,7 +679,8 @@ impl Node {
                     replica.unlogged += 1;
                     UnloggedMark { reign, time, number: replica.unlogged }
                 });
-                let (logged_until, leases, own) = (0, None, None);
+                let (logged_until, leases) = (0, None);
+                let own = replica.give(id.session, &result, now).filter(|_| wants_own);
                 Ok(ChangeReply {
                     index,
                     result,
@@ -677,12 +700,18 @@ impl Node {
     }
 }
 
+/// Returns a map as it is sent to a client that has this version.
+fn since(known: MapVersion, map: &ClusterMap) -> ClusterMap {
+    ClusterMap { ownership: map.ownership.changes_since(known), ..map.clone() }
+}
+
 impl Ministry for Node {
     async fn map(self, _: Context, known: MapVersion, wait: Duration) -> Option<ClusterMap> {
         let mut map = self.cluster.inner.map.subscribe();
         let newer = map.wait_for(|map| map.version > known);
-        let newer = tokio::time::timeout(wait, newer).await.ok()?.ok()?;
-        Some(newer.clone())
+        let newer = since(known, &*tokio::time::timeout(wait, newer).await.ok()?.ok()?);
+        self.cluster.inner.delays_maps.subscribe().wait_for(|delays| !delays).await.ok()?;
+        Some(newer)
     }
 
     async fn confirm_map(
@@ -695,7 +724,7 @@ impl Ministry for Node {
             return Err(NotPresident);
         }
         let map = self.cluster.inner.map.borrow().clone();
-        Ok((map.version > known).then_some(map))
+        Ok((map.version > known).then(|| since(known, &map)))
     }
 
     async fn report_unreached(self, _: Context, _: BTreeSet<NodeId>) {}
@@ -707,6 +736,9 @@ impl Ministry for Node {
         session: SessionId,
     ) -> Result<KeepAliveReply, Refusal> {
         self.replica(ministry)?;
+        if !self.cluster.inner.map.borrow().ownership.has_owner(ministry) {
+            return Err(not_here(ministry));
+        }
         let client = ClientId::default();
         self.cluster.command(ministry, |epoch| Command::OpenSession { epoch, session, client });
         self.cluster.reply(Call::OpenSession, Ok(self.reply(ministry, session))).await
@@ -728,13 +760,14 @@ impl Ministry for Node {
         _: Context,
         request: KeepAliveRequest,
     ) -> Result<KeepAliveReply, Refusal> {
-        let KeepAliveRequest { ministry, session, closed, .. } = request;
+        let KeepAliveRequest { ministry, session, closed, migration, .. } = request;
         let mut deaf = self.cluster.inner.deaf.subscribe();
         let _ended_with_the_test = deaf.wait_for(|deaf| !deaf).await.is_err();
         self.replica(ministry)?;
         if !self.cluster.lives(ministry, session) {
             return Err(Refusal::UnknownSession);
         }
+        self.cluster.with(ministry, |of| of.migration.confirmed.insert(session, migration));
         let said = closed.iter().map(|inode| (session, *inode));
         self.cluster.note_confirmed(ministry, said);
         let inodes = closed.clone();
@@ -779,6 +812,10 @@ impl Ministry for Node {
         self.cluster.reply(Call::Query, reply).await
     }
 
+    async fn query_clerk(self, _: Context, _: QueryRequest) -> Result<QueryReply, ClerkRefusal> {
+        Err(ClerkRefusal::Unavailable)
+    }
+
     async fn usage(self, _: Context) -> Option<FsUsage> {
         (self.id == node(3)).then(|| FsUsage {
             total_bytes: 42,
@@ -806,7 +843,12 @@ impl Ministry for Node {
         };
         let loses = self.cluster.inner.loses_reclaimed.load(Ordering::Relaxed);
         let lost = (0..request.writes.len() as u32).filter(|_| loses).collect();
-        let reply = refused.map_or(Ok(ReclaimReply { lost, ..ReclaimReply::default() }), Err);
+        let inodes = (0..).zip(request.writes.iter().map(|write| write.operation.routing_inode()));
+        let gone =
+            inodes.filter(|(_, inode)| self.cluster.check_here(request.ministry, *inode).is_err());
+        let migrated = gone.map(|(position, _)| position).collect();
+        let reply =
+            refused.map_or(Ok(ReclaimReply { lost, migrated, ..ReclaimReply::default() }), Err);
         self.cluster.reply(Call::Reclaim, reply).await
     }
 
@@ -851,6 +893,7 @@ impl Ministry for Node {
         if !self.cluster.lives(request.ministry, request.session) {
             return Err(Refusal::UnknownSession);
         }
+        request.inodes.iter().try_for_each(|of| self.cluster.check_here(request.ministry, *of))?;
         let epoch = self.cluster.inner.replicas.lock()[&request.ministry].epoch;
         let reign = ReignId { epoch, incarnation: 0 };
         let ownership = if request.alone { Ownership::Alone } else { Ownership::Shared };
@@ -883,13 +926,24 @@ impl Ministry for Node {
         if self.cluster.inner.denies_recalls.swap(false, Ordering::Relaxed) {
             return Err(Refusal::UnknownSession);
         }
-        self.cluster.reply(Call::Recalls, tokio::time::sleep(request.wait)).await.await;
+        let is_news = |of: &mut Replica| {
+            of.migration.notice.is_some() && of.migration.told.insert(request.session)
+        };
+        let news = async {
+            while !self.cluster.with(request.ministry, is_news) {
+                self.cluster.inner.noticed.notified().await;
+            }
+        };
+        let news =
+            self.cluster.reply(Call::Recalls, tokio::time::timeout(request.wait, news)).await;
+        let has_notice = news.await.is_ok();
         Ok(RecallsReply {
             reign: request.reign,
             last: request.done,
             inodes: Vec::new(),
             shared: Vec::new(),
             lock_leases: Vec::new(),
+            has_notice,
         })
     }
 

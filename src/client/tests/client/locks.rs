@@ -24,7 +24,7 @@ async fn open(client: &Client) -> FileHandle {
 }
 
 /// Returns a request of this owner for an exclusive lock of the whole file.
-fn wish(file: &FileHandle, number: u64, wait: WaitFor) -> LockRequest {
+pub fn wish(file: &FileHandle, number: u64, wait: WaitFor) -> LockRequest {
     LockRequest {
         inode: file.inode(),
         handle: file.id(),
@@ -36,7 +36,7 @@ fn wish(file: &FileHandle, number: u64, wait: WaitFor) -> LockRequest {
     }
 }
 
-async fn lock(client: &Client, request: &LockRequest) -> Result<(), FsError> {
+pub async fn lock(client: &Client, request: &LockRequest) -> Result<(), FsError> {
     client.lock(&root(), request, &CancellationToken::new()).await
 }
 

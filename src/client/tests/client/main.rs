@@ -5,6 +5,7 @@
 mod cluster;
 mod exactly_once;
 mod locks;
+mod migrations;
 mod network;
 mod open_files;
 mod reclaim;

@@ -1,21 +1,27 @@
 //! The subcommands, one file each, and their dispatch.
 
+mod balance;
+mod clerks;
 mod events;
 mod generate;
 mod invite;
 mod join;
 mod leases;
+mod migration;
 mod ministry;
 mod monitoring;
 mod network;
 mod node;
 mod overview;
+mod paths;
 mod place;
 mod pool;
 mod profile;
+mod remove;
 mod rescue;
 mod revoke;
 mod scrub;
+mod target;
 mod top;
 mod watch;
 mod why;
@@ -47,7 +53,18 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Profile(args) => profile::run(&global, &args).await,
         Command::Events(args) => events::run(&global, &args).await,
         Command::Ministries(args) => overview::ministries(&global, &args).await,
-        Command::Ministry(MinistryCommand::Create(args)) => ministry::create(&global, &args).await,
+        Command::Ministry(command) => match command {
+            MinistryCommand::Split(args) => migration::split(&global, &args).await,
+            MinistryCommand::Move(args) => migration::move_tree(&global, &args).await,
+            MinistryCommand::Merge(args) => migration::merge(&global, &args).await,
+            MinistryCommand::Cancel(args) => migration::cancel(&global, &args).await,
+            MinistryCommand::Create(args) => ministry::create(&global, &args).await,
+            MinistryCommand::Clerks(args) => clerks::run(&global, &args).await,
+            MinistryCommand::Pin(args) => balance::pin(&global, &args, true).await,
+            MinistryCommand::Unpin(args) => balance::pin(&global, &args, false).await,
+        },
+        Command::Balance(args) => balance::run(&global, &args).await,
+        Command::Rm(args) => remove::run(&global, &args).await,
         Command::Pools => pool::list(&global).await,
         Command::Pool(PoolCommand::Set(args)) => pool::set(&global, &args).await,
         Command::Pgs(args) => overview::pgs(&global, &args).await,

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use ministry_report::schema::{MinistriesOut, NodesOut, PgsOut, RolesOut};
-use ministry_report::status as report;
+use ministry_report::{migrations, status as report};
 use ministry_telemetry::progress::Progress;
 use ministry_wire::admin::Status;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::{print, watch};
+use super::{paths, print, watch};
 use crate::access::Access;
 use crate::cli::{Global, StatusArgs, WatchArgs};
 use crate::failure::{Failure, Kind};
@@ -66,7 +66,18 @@ async fn wait_until_serving(access: &mut Access) -> Result<Status, Failure> {
 
 /// `doctor`.
 pub async fn doctor(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
-    show(global, args, report::doctor, render::doctor).await
+    let mut access = Access::open(global)?;
+    let mut look = async || {
+        access.renew(global);
+        let status = access.status().await?;
+        let stuck =
+            paths::of_directories(&access, &status.map, report::stuck_inodes(&status)).await;
+        Ok::<_, Failure>(report::doctor(&status, &stuck))
+    };
+    match args.watch {
+        true => watch::run(global, look, render::doctor).await,
+        false => print(global, &look().await?, render::doctor),
+    }
 }
 
 /// `roles`.
@@ -77,8 +88,11 @@ pub async fn roles(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
 
 /// `ministries`.
 pub async fn ministries(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
-    let view = |answer: &Status| MinistriesOut { ministries: report::ministries(answer) };
-    show(global, args, view, |out| render::ministries(&out.ministries)).await
+    let view = |answer: &Status| MinistriesOut {
+        ministries: report::ministries(answer),
+        migrations: migrations::all(answer),
+    };
+    show(global, args, view, |out| render::ministries(&out.ministries, &out.migrations)).await
 }
 
 /// `node list`.

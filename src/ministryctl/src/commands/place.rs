@@ -23,7 +23,7 @@ use crate::render;
 /// `where`.
 pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
     let path = path_inside(&args.path, args.fs_path)?;
-    let access = Access::open(global)?;
+    let mut access = Access::open(global)?;
     let (root, bytes) = (Caller::root(), path.as_os_str().as_bytes());
     // The leases first, because the look-up takes those of writers back.
     let ask = async |client: &Client| {
@@ -31,7 +31,12 @@ pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
     };
     let ((leases, attributes), map) = with_client(&access, bytes, ask).await?;
     let leases = report::leases(&path, &leases).leases;
-    let out = WhereOut { leases, ..place(&path, &attributes, &map, args.chunks)? };
+    let mut out = WhereOut { leases, ..place(&path, &attributes, &map, args.chunks)? };
+    // The map of a client has neither added clerks nor loads.
+    let all = report::ministries(&access.status().await?);
+    if let Some(ministry) = all.into_iter().find(|one| one.ministry == out.ministry.ministry) {
+        out.ministry = ministry;
+    }
     print(global, &out, render::place)
 }
 
@@ -87,7 +92,8 @@ pub async fn with_client<T>(
     })
 }
 
-fn explain(path: &[u8], error: FsError) -> Failure {
+/// Returns the failure for an error of the file system.
+pub fn explain(path: &[u8], error: FsError) -> Failure {
     let path = String::from_utf8_lossy(path).into_owned();
     let kind = match error {
         FsError::TimedOut => Kind::Unreachable,
@@ -115,15 +121,20 @@ pub fn inside(path: &Path) -> Result<PathBuf, Failure> {
     })
 }
 
-/// Translates a path by the mount that contains it, if that is a Ministry mount.
-fn translate(path: &Path, mounts: &[MountEntry]) -> Option<PathBuf> {
-    if path.components().any(|part| part == std::path::Component::ParentDir) {
-        return None;
-    }
+/// Returns the mount that contains a path, if that is a Ministry mount.
+pub fn mount_of<'a>(path: &Path, mounts: &'a [MountEntry]) -> Option<&'a MountEntry> {
     let holds = |mount: &&MountEntry| path.starts_with(&mount.mount_point);
     // The longest mount point contains the path. Of several at the same point, the last is visible.
     let depth = |mount: &&MountEntry| mount.mount_point.components().count();
-    let mount = mounts.iter().filter(holds).max_by_key(depth).filter(|it| it.is_ministry())?;
+    mounts.iter().filter(holds).max_by_key(depth).filter(|it| it.is_ministry())
+}
+
+/// Translates a path by the mount that contains it, if that is a Ministry mount.
+pub fn translate(path: &Path, mounts: &[MountEntry]) -> Option<PathBuf> {
+    if path.components().any(|part| part == std::path::Component::ParentDir) {
+        return None;
+    }
+    let mount = mount_of(path, mounts)?;
     let rest = path.strip_prefix(&mount.mount_point).ok()?;
     Some(match rest.as_os_str().is_empty() {
         true => mount.subdirectory().to_owned(),

@@ -1,5 +1,6 @@
 //! `why`: the orders that led to the present state of a path, a node or a ministry.
 
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use anyhow::anyhow;
@@ -7,7 +8,7 @@ use ministry_report::schema::EventsOut;
 use ministry_report::status as report;
 use ministry_types::government::Event;
 
-use super::{events, node, place, print};
+use super::{events, node, place, print, target};
 use crate::access::Access;
 use crate::cli::{Global, WhyArgs};
 use crate::failure::Failure;
@@ -25,7 +26,11 @@ enum About {
 impl About {
     fn has(&self, event: &Event) -> bool {
         match self {
-            About::Subject(subject) => event.subject == *subject,
+            // A migration has only its source as subject.
+            About::Subject(subject) => {
+                event.subject == *subject
+                    || (subject.starts_with("ministry ") && mentions(&event.text, subject))
+            }
             About::Node(short) => [&event.subject, &event.text, &event.reason]
                 .iter()
                 .any(|text| text.contains(short.as_str())),
@@ -33,18 +38,24 @@ impl About {
     }
 }
 
+/// Returns whether a text has a name that ends with a number, and not only a longer number.
+fn mentions(text: &str, name: &str) -> bool {
+    text.split(name).skip(1).any(|rest| !rest.starts_with(|next: char| next.is_ascii_digit()))
+}
+
 /// `why`.
 pub async fn run(global: &Global, args: &WhyArgs) -> Result<(), Failure> {
     let mut access = Access::open(global)?;
     let all = events::fetch_all(&mut access, 0).await?;
-    let (about, until) = match (&args.path, &args.node, args.order) {
+    let (about, until) = match (&args.path, &args.node, args.ministry, args.order) {
         (Some(path), ..) => (of_path(&access, path).await?, u64::MAX),
-        (_, Some(text), _) => {
+        (_, Some(text), ..) => {
             let node = node::find(&access.status().await?.map, text)?;
             (About::Node(node.short()), u64::MAX)
         }
+        (.., Some(number), _) => (About::Subject(format!("ministry {number}")), u64::MAX),
         (.., order) => {
-            let index = order.expect("one of the three is given");
+            let index = order.expect("one of the four is given");
             let found = all.iter().find(|event| event.index == index).ok_or_else(|| {
                 anyhow!("there is no order {index}: 'ministryctl events' shows all")
             })?;
@@ -61,23 +72,23 @@ pub async fn run(global: &Global, args: &WhyArgs) -> Result<(), Failure> {
     })
 }
 
-/// Returns the newest orders about something, oldest first, up to an index.
+/// Returns the newest orders about something, oldest first, up to an index. The measured result of
+/// the order with that index follows.
 fn choose<'a>(all: &'a [Event], about: &About, until: u64, count: usize) -> Vec<&'a Event> {
     let fitting = all.iter().filter(|event| event.index <= until && about.has(event));
     let mut chosen: Vec<&Event> = fitting.rev().take(count).collect();
     chosen.reverse();
+    let order = format!("order {until}");
+    chosen
+        .extend(all.iter().find(|event| event.order == "result" && mentions(&event.text, &order)));
     chosen
 }
 
 /// Returns the ministry of a path.
 async fn of_path(access: &Access, path: &Path) -> Result<About, Failure> {
-    let inside = place::inside(path)?;
-    let (attributes, map) =
-        place::resolve(access, std::os::unix::ffi::OsStrExt::as_bytes(inside.as_os_str())).await?;
-    let owner = map.ownership.owner(attributes.inode).ok_or_else(|| {
-        anyhow!("the cluster map has no owner for inode {}: try again", attributes.inode)
-    })?;
-    Ok(About::Subject(format!("ministry {owner}")))
+    let inside = target::path(path, false)?;
+    let (attributes, map) = place::resolve(access, inside.as_os_str().as_bytes()).await?;
+    Ok(About::Subject(format!("ministry {}", target::owner(&map, attributes.inode)?)))
 }
 
 #[cfg(test)]
@@ -96,6 +107,27 @@ mod tests {
             text: text.to_owned(),
             reason: "test".to_owned(),
         }
+    }
+
+    #[test]
+    fn a_migration_is_about_both_ministries_and_comes_with_its_result() {
+        let result =
+            |index, text| Event { order: "result".into(), ..event(index, "ministry 1", text) };
+        let all = [
+            event(4, "ministry 1", "split /a into ministry 2"),
+            event(41, "ministry 1", "split /b into ministry 21"),
+            result(50, "split (order 41): predicted 52 %, measured 55 %"),
+            result(51, "split (order 4): predicted 60 %, measured 61 %"),
+        ];
+        let indexes = |subject: &str, until| {
+            Vec::from_iter(
+                choose(&all, &About::Subject(subject.into()), until, 10)
+                    .iter()
+                    .map(|event| event.index),
+            )
+        };
+        assert_eq!(indexes("ministry 2", u64::MAX), [4]);
+        assert_eq!(indexes("ministry 1", 4), [4, 51]);
     }
 
     #[test]

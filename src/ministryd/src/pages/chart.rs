@@ -13,6 +13,8 @@ pub const POINTS: usize = 90;
 /// Colours of the lines, readable on a light and on a dark background.
 pub const COLOURS: [&str; 8] = ["#38c", "#e80", "#2a6", "#d45", "#96d", "#1ab", "#b90", "#888"];
 
+/// Width of a graph with a legend.
+const WIDTH: f64 = 360.0;
 /// Height of a line of text, and of the area for the lines.
 const TEXT: f64 = 18.0;
 const HEIGHT: f64 = 70.0;
@@ -65,6 +67,29 @@ pub fn svg(width: f64, unit: Unit, lines: &[Line], caption: &str) -> Markup {
                 path .line d=(path(line, width, most)) stroke=(colour) fill="none" stroke-width="1.6"
                     stroke-linecap="round" stroke-linejoin="round" {}
             }
+        }
+    }
+}
+
+/// Draws the lines with the highest values, as many as there are colours, and their newest values.
+pub fn with_legend(unit: Unit, mut lines: Vec<(String, Line)>) -> Markup {
+    lines.sort_by(|one, other| peak(&other.1).total_cmp(&peak(&one.1)));
+    let hidden = lines.len().saturating_sub(COLOURS.len());
+    lines.truncate(COLOURS.len());
+    // So that a line keeps its colour when the page is loaded again.
+    lines.sort_by(|one, other| one.0.cmp(&other.0));
+    let values: Vec<Line> = lines.iter().map(|(_, line)| *line).collect();
+    html! {
+        (svg(WIDTH, unit, &values, "15 minutes ago"))
+        ul {
+            @for ((legend, line), colour) in lines.iter().zip(COLOURS) {
+                li {
+                    span style={ "color:" (colour) } { "■" }
+                    (legend)
+                    b { (text(unit, line[POINTS - 1])) }
+                }
+            }
+            @if hidden > 0 { li { small { "and " (hidden) " more with lower values" } } }
         }
     }
 }

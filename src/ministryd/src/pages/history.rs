@@ -38,6 +38,7 @@ const GRAPHS: [Graph; 5] = [
             "ministry_minister_change_seconds_count",
             "ministry_minister_journal_steps_total",
             "ministry_minister_query_seconds_count",
+            "ministry_clerk_queries_total",
         ]),
         unit: Unit::PerSecond,
     },

@@ -4,18 +4,25 @@
 
 use maud::{Markup, html};
 use ministry_report::findings::{Finding, Urgency, findings};
-use ministry_report::schema::{MinistryOut, NodeOut, RoleOut};
+use ministry_report::schema::{NodeOut, RoleOut};
 use ministry_report::status;
 use ministry_report::text::{bytes, short};
 use ministry_types::government::Event;
 use ministry_wire::admin::Status;
 
 use super::frame::frame;
-use super::history;
+use super::loads::{self, LoadHistory};
+use super::{history, tree};
 
 /// Creates the page.
-pub fn page(cluster: &Status, orders: &[Event], has_dashboards: bool) -> String {
-    let state = status::status(cluster);
+pub fn page(
+    cluster: &Status,
+    orders: &[Event],
+    loads: &LoadHistory,
+    has_dashboards: bool,
+) -> String {
+    let mut state = status::status(cluster);
+    loads.complete(&mut state.ministries);
     let found = findings(cluster);
     // Only the president knows whether disks and ministers work.
     let knows_all = !cluster.reports.is_empty();
@@ -41,9 +48,13 @@ pub fn page(cluster: &Status, orders: &[Event], has_dashboards: bool) -> String 
                 (state.placement_groups.whole) " of " (state.placement_groups.total)
                 " placement groups have all replicas." }
         }
-        (ministries(&state.ministries))
+        (tree::section(&state.ministries, &state.migrations))
+        h2 { "Load in the last 15 minutes" }
+        small { "Balancing: " (state.balancing) ". " code { "ministryctl balance" } " has the details." }
+        @if loads::is_sampled_at(cluster) { (loads.graphs()) }
+        @else { p { "In a cluster of this size, only the president and the other electors show the load." } }
         (nodes(&state.nodes, &status::roles(cluster)))
-        h2 { "The last 15 minutes" }
+        h2 { "Nodes in the last 15 minutes" }
         @for node in state.nodes.iter().filter(|node| node.condition == "alive") {
             (graphs(node, me))
         }
@@ -91,31 +102,6 @@ fn link(node: &NodeOut) -> Markup {
             Some(page) => a href=(page) { code { (short(&node.node)) } },
             None => code { (short(&node.node)) },
         }
-    }
-}
-
-fn ministries(all: &[MinistryOut]) -> Markup {
-    let state = |ministry: &MinistryOut| match (ministry.condition.as_str(), ministry.serving) {
-        ("governed", Some(false)) => "appointed".to_owned(),
-        ("governed", _) => "serves".to_owned(),
-        (word, _) => format!("{word}: {}", ministry.reason.as_deref().unwrap_or_default()),
-    };
-    let clerks = |ministry: &MinistryOut| {
-        ministry.clerks.iter().map(|clerk| short(clerk)).collect::<Vec<_>>().join(", ")
-    };
-    html! {
-        h2 { "Ministries" }
-        div .table { table {
-            tr { th { "Path" } th { "State" } th { "Minister" } th { "Clerks" } }
-            @for ministry in all {
-                tr {
-                    td { (ministry.path) }
-                    td { (state(ministry)) }
-                    td .id { (ministry.minister.as_deref().map_or("-", short)) }
-                    td .id { (clerks(ministry)) }
-                }
-            }
-        } }
     }
 }
 
@@ -197,7 +183,7 @@ mod tests {
             text: "01010101 is minister".into(),
             reason: "its minister was silent for 0.3 s".into(),
         };
-        let page = page(&cluster, &[order], false);
+        let page = page(&cluster, &[order], &LoadHistory::default(), false);
         for text in [
             "Ministry needs you",
             "node 03030303 at 10.0.0.3:7400 does not answer",

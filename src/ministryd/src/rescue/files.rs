@@ -160,7 +160,8 @@ impl Writer<'_> {
         let mut after = 0;
         loop {
             let (entries_max, access) = (LISTING_ENTRIES_MAX as u32, AccessTimes::Never);
-            let query = Query::List { inode, after, entries_max, attributes: true, access };
+            // This state can have outdated records of files that have migrated.
+            let query = Query::List { inode, after, entries_max, attributes: false, access };
             let Answer::Listing { entries, end, .. } = self.ask(inode, &query)? else {
                 return Err(anyhow!("no listing"));
             };
@@ -185,10 +186,7 @@ impl Writer<'_> {
         if let Some(first) = self.names.get(&inode) {
             return fs::hard_link(self.target.join(first), &target).context("cannot link it");
         }
-        let attributes = match &entry.attributes {
-            Some(attributes) => attributes.clone(),
-            None => self.attributes(inode)?,
-        };
+        let attributes = self.attributes(inode)?;
         let access = AccessTimes::Never;
         match attributes.kind {
             FileKind::Regular => {

@@ -15,13 +15,17 @@ use ministry_roles::government::GovernmentMachine;
 use ministry_roles::ministry::NamespaceMachine;
 use ministry_storage::RocksKv;
 use ministry_types::government::ClusterMap;
+use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::Kv;
-use ministry_types::{GroupId, InodeId, LogPosition, MinistryId};
+use ministry_types::migration::BatchNumber;
+use ministry_types::{GroupId, InodeId, LogPosition, MinistryId, mutant};
 
 use super::Source;
 
 /// The stores with metadata, in the data folder of a node.
 const STORES: [&str; 3] = ["log", "state", "snapshots"];
+/// Ministries are searched up to this many numbers after the last known one, because the map can be older than they are.
+const MINISTRIES_AHEAD: u64 = 64;
 
 /// The newest state of the cluster and of each ministry.
 pub struct Metadata {
@@ -29,6 +33,39 @@ pub struct Metadata {
     pub ministries: BTreeMap<MinistryId, NamespaceMachine>,
     /// Groups of which so few members were found that newer changes may exist.
     pub outdated: Vec<String>,
+    /// Two ministries can have the inodes of a batch that was migrating.
+    batches: BTreeMap<MinistryId, LastBatch>,
+}
+
+/// The last batch of a migration that a ministry has frozen.
+#[derive(Default)]
+struct LastBatch {
+    number: BatchNumber,
+    /// Empty if it is finished.
+    frozen: InodeSet,
+    is_being_deleted: bool,
+}
+
+impl LastBatch {
+    fn of(machine: &NamespaceMachine) -> LastBatch {
+        let (rules, state) = (machine.namespace(), machine.reader());
+        let number = rules.last_batch(state).unwrap_or_default();
+        let Ok(Some(batch)) = rules.frozen(state) else {
+            return LastBatch { number, ..LastBatch::default() };
+        };
+        LastBatch { number, is_being_deleted: batch.is_being_deleted(), frozen: batch.numbers }
+    }
+}
+
+/// What a ministry's records of an inode are, from the least to the most reliable.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum CopyState {
+    BeingDeleted,
+    /// Parts may be missing.
+    Imported,
+    /// Complete, but the target may have changed its own since.
+    FrozenAtSource,
+    Served,
 }
 
 /// The opened copies of one node's stores.
@@ -73,16 +110,22 @@ impl Metadata {
             Ok(())
         };
         check("the state of the cluster".to_owned(), &government)?;
-        for id in map.ministries.keys() {
+        // A removed ministry may have inodes that an old state of its successor lacks.
+        let (mut id, mut last) = (MinistryId::ROOT, government.routing().borrow().last_ministry);
+        while id.0 <= last.0 + MINISTRIES_AHEAD {
             let copies = stores.iter().filter_map(|stores| {
-                let machine = NamespaceMachine::open(*id, Arc::clone(&stores.state)).ok()?;
+                let machine = NamespaceMachine::open(id, Arc::clone(&stores.state)).ok()?;
                 let position = stores.catch_up(id.group(), &machine)?;
                 Some((position, machine))
             });
             if let Some((_, machine)) = copies.max_by_key(|(position, _)| *position) {
-                check(format!("the state of ministry {id}"), &machine)?;
-                ministries.insert(*id, machine);
+                if map.ministries.contains_key(&id) {
+                    check(format!("the state of ministry {id}"), &machine)?;
+                }
+                ministries.insert(id, machine);
+                last = last.max(id);
             }
+            id.0 += 1;
         }
         Ok(Metadata::new(map, ministries, outdated))
     }
@@ -108,20 +151,42 @@ impl Metadata {
                 outdated.push(format!("transactions of ministry {id} may be half done: {error}"));
             }
         }
-        Metadata { map, ministries, outdated }
+        let batches =
+            ministries.iter().map(|(id, machine)| (*id, LastBatch::of(machine))).collect();
+        Metadata { map, ministries, outdated, batches }
     }
 
-    /// Returns the state that has an inode. The map can be older than the ministries.
+    /// Returns the state with the best records of an inode. The map can be older or newer than the ministries.
     pub fn ministry(&self, inode: InodeId) -> anyhow::Result<&NamespaceMachine> {
         let owner = self.map.ownership.owner(inode);
-        let mapped = owner.and_then(|owner| self.ministries.get(&owner));
-        let has_it =
-            |of: &&NamespaceMachine| of.namespace().exists(of.reader(), inode).unwrap_or(false);
-        let found = mapped.into_iter().chain(self.ministries.values()).find(has_it);
-        found.or(mapped).ok_or_else(|| match owner {
+        let serves =
+            |id: &MinistryId| matches!(self.copy(*id, inode), Some((_, CopyState::Served)));
+        let copies = self.ministries.keys().filter_map(|id| Some((self.copy(*id, inode)?, *id)));
+        let best = owner.filter(serves).or_else(|| copies.max().map(|(_, id)| id)).or(owner);
+        best.and_then(|id| self.ministries.get(&id)).ok_or_else(|| match owner {
             Some(owner) => anyhow!("no data folder has the state of ministry {owner}"),
             None => anyhow!("no ministry owns inode {inode}"),
         })
+    }
+
+    /// If a ministry has an inode, returns the last batch at which it had it, and the state of its records.
+    fn copy(&self, id: MinistryId, inode: InodeId) -> Option<(BatchNumber, CopyState)> {
+        let machine = self.ministries.get(&id)?;
+        let (rules, state) = (machine.namespace(), machine.reader());
+        if !rules.exists(state, inode).ok()? {
+            return None;
+        }
+        let batch = &self.batches[&id];
+        let copy = if !batch.frozen.contains(inode) || mutant!("rescue-trusts-frozen-records") {
+            CopyState::Served
+        } else if batch.is_being_deleted {
+            CopyState::BeingDeleted
+        } else if rules.owns(state, inode).unwrap_or(false) {
+            CopyState::FrozenAtSource
+        } else {
+            CopyState::Imported
+        };
+        Some((batch.number, copy))
     }
 }
 

@@ -1,14 +1,18 @@
-//! Rescues two ministries that have stopped while `/moved` became `/part/moved`.
+//! Rescues two ministries that have stopped while `/moved` became `/part/moved`, or during a migration.
 
 use std::fs;
 use std::sync::Arc;
 
-use ministry_namespace::{Command, CommandReply, Commit, Namespace, Overlay, TransactionStep};
+use ministry_namespace::{
+    Command, CommandReply, Commit, MigrationStep, Namespace, Overlay, TransactionStep,
+};
 use ministry_roles::ministry::NamespaceMachine;
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::ClusterMap;
+use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{Kv, MemoryKv};
-use ministry_types::operations::{Operation, Outcome, RenameMode};
+use ministry_types::migration::BatchNumber;
+use ministry_types::operations::{Operation, Outcome, RenameMode, WriteAt};
 use ministry_types::transactions::{LockSet, Prepared, TransactionId};
 use ministry_types::{
     Caller, ClientId, Epoch, FileKind, InodeId, MinistryId, NodeId, SessionId, Timestamp,
@@ -57,6 +61,10 @@ impl Ministry {
         self.apply(&Command::Transaction { epoch: EPOCH, step })
     }
 
+    fn migrate(&self, step: MigrationStep) {
+        assert_eq!(self.apply(&Command::Migration { epoch: EPOCH, step }), CommandReply::Done);
+    }
+
     fn create(&self, slot: u32, name: &str, kind: FileKind) -> InodeId {
         let (name, target) = (name.into(), Vec::new());
         let operation = Operation::Create {
@@ -68,6 +76,13 @@ impl Ministry {
             device: 0,
             target,
         };
+        match self.change(slot, operation) {
+            Outcome::Attributes(created) => created.inode,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn change(&self, slot: u32, operation: Operation) -> Outcome {
         let (epoch, session, caller, time) = (EPOCH, SESSION, Caller::root(), TIME);
         match self.apply(&Command::Change {
             epoch,
@@ -78,7 +93,7 @@ impl Ministry {
             time,
             operation,
         }) {
-            CommandReply::Change(Ok(Outcome::Attributes(created))) => created.inode,
+            CommandReply::Change(Ok(outcome)) => outcome,
             other => panic!("{other:?}"),
         }
     }
@@ -122,17 +137,23 @@ fn prepared(id: TransactionId, kind: FileKind) -> (Ministry, Ministry, Transacti
 /// Returns whether the old and the new name are rescued, and the reported lines.
 fn rescue(ministries: [&Ministry; 2]) -> ([bool; 2], Vec<String>) {
     // The map is from before the handover.
+    let (target, missing) = rescue_with_owner(ministries, MinistryId::ROOT);
+    (["moved", "part/moved"].map(|name| fs::exists(target.path().join(name)).unwrap()), missing)
+}
+
+/// Rescues by a map that gives all inodes to one ministry.
+fn rescue_with_owner(
+    ministries: [&Ministry; 2],
+    owner: MinistryId,
+) -> (tempfile::TempDir, Vec<String>) {
     let mut map = ClusterMap::default();
-    map.ownership.assign(ROOT, InodeId(2 << 40), MinistryId::ROOT);
+    map.ownership.assign(ROOT, InodeId(2 << 40), owner);
     let open =
         |of: &Ministry| (of.id, NamespaceMachine::open(of.id, Arc::new(of.kv.clone())).unwrap());
     let metadata = Metadata::new(Arc::new(map), ministries.map(open).into(), Vec::new());
     let target = tempfile::tempdir().unwrap();
     let report = write_tree(&[], &metadata, target.path()).unwrap();
-    (
-        ["moved", "part/moved"].map(|name| fs::exists(target.path().join(name)).unwrap()),
-        report.missing,
-    )
+    (target, report.missing)
 }
 
 #[test]
@@ -166,4 +187,38 @@ fn a_directory_with_two_names_is_rescued_once() {
     let ([old, new], lines) = rescue([&outdated, &participant]);
     assert_ne!(old, new);
     assert!(matches!(&lines[..], [line] if line.contains("is rescued as")), "{lines:?}");
+}
+
+#[test]
+fn the_newest_complete_copy_is_rescued_after_each_step_of_a_batch() {
+    let (source, target, batch) = (Ministry::new(1), Ministry::new(2), BatchNumber(7));
+    source.apply(&Command::Found { epoch: EPOCH, time: TIME });
+    let inode = source.create(0, "file", FileKind::Regular);
+    let write = |text: &'static str| Operation::WriteInline {
+        inode,
+        at: WriteAt::Offset(0),
+        data: text.into(),
+    };
+    let expect = |content: &str| {
+        for owner in [source.id, target.id] {
+            let (folder, missing) = rescue_with_owner([&source, &target], owner);
+            assert!(missing.is_empty(), "{missing:?}");
+            assert_eq!(fs::read_to_string(folder.path().join("file")).unwrap(), content);
+        }
+    };
+    source.change(1, write("old"));
+    let numbers = InodeSet::of([inode]);
+    source.migrate(MigrationStep::Freeze(batch, numbers.clone()));
+    expect("old");
+    let exported = Namespace::new(1, source.id).export_part(&source.kv, &numbers, &[]).unwrap();
+    for (part, record) in (0..).zip(exported.records) {
+        let (numbers, records) = (numbers.clone(), vec![record]);
+        target.migrate(MigrationStep::Import { batch, numbers, part, records });
+        expect("old");
+    }
+    target.migrate(MigrationStep::Keep(batch));
+    target.change(0, write("newer"));
+    expect("newer");
+    source.migrate(MigrationStep::Discard(batch));
+    expect("newer");
 }

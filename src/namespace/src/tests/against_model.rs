@@ -270,6 +270,7 @@ impl Pair {
             | Outcome::LockLeaseGranted(_)
             | Outcome::LocksLeased(_)
             | Outcome::Unlocked { .. } => panic!("nothing here locks"),
+            Outcome::NotHere => panic!("there is one ministry"),
             Outcome::Numbers { .. } | Outcome::Journaled { .. } => {
                 panic!("there is no client with own directories")
             }

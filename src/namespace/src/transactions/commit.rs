@@ -63,6 +63,10 @@ impl Namespace {
         }
         let inodes: BTreeSet<InodeId> =
             others.iter().flat_map(|other| &other.set.inodes).copied().collect();
+        // The rule would see the outdated records of a batch beside those of their owner.
+        if self.records(state).has_frozen(&inodes)? {
+            return Ok(None);
+        }
         let is_locked = |inode| inodes.contains(&inode) || own.set.inodes.contains(&inode);
         let needs_mutex = self.records(&joined).moves_directory(operation)?.is_some();
         if !self.affected(&joined, operation)?.inodes().into_iter().all(is_locked)

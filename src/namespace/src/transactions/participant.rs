@@ -32,6 +32,9 @@ impl Namespace {
         id: TransactionId,
         set: &LockSet,
     ) -> Result<CommandReply, KvError> {
+        if self.records(state).has_frozen(&set.inodes)? {
+            return Ok(CommandReply::Retry);
+        }
         for inode in &set.inodes {
             // The coordinator's map is outdated.
             if self.is_remote(state, *inode)? {
@@ -108,6 +111,8 @@ impl Work<'_> {
         })?;
         if record.is_orphan() {
             self.make_orphan(&record)?;
+        } else if record.is_detached() {
+            self.state.put(self.keys.detached(record.attributes.inode), Vec::new());
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use crate::{Affected, Namespace};
 pub enum Scope {
     /// Only this ministry.
     Local,
-    /// The end of a transaction that has locked one of its inodes.
+    /// The end of a transaction that has locked one of its inodes, or of a frozen batch.
     Locked,
     /// A transaction.
     Remote,
@@ -23,6 +23,26 @@ pub enum Scope {
 impl Namespace {
     /// Returns what a change needs in a state with these locks.
     pub fn scope(
+        &self,
+        state: &dyn KvRead,
+        table: &TransactionTable,
+        operation: &Operation,
+    ) -> Result<Scope, KvError> {
+        let scope = self.unless_frozen(state, |state| {
+            self.is_misrouted(state, operation)?;
+            self.scope_of_served(state, table, operation)
+        });
+        Ok(scope?.unwrap_or(Scope::Locked))
+    }
+
+    /// Returns whether another ministry must get a change.
+    pub fn is_misrouted(&self, state: &dyn KvRead, operation: &Operation) -> Result<bool, KvError> {
+        let is_about_session = matches!(operation, Operation::ReserveNumbers { .. });
+        Ok(!is_about_session && self.is_remote(state, operation.routing_inode())?)
+    }
+
+    /// Reads each inode that the rule reads, beside the routing inode.
+    fn scope_of_served(
         &self,
         state: &dyn KvRead,
         table: &TransactionTable,
@@ -85,7 +105,7 @@ impl Namespace {
 }
 
 impl Records<'_> {
-    fn is_remote(&self, inode: InodeId) -> Result<bool, KvError> {
+    pub(crate) fn is_remote(&self, inode: InodeId) -> Result<bool, KvError> {
         Ok(self.state.get(&self.keys.inode(inode))?.is_none() && self.is_elsewhere(inode)?)
     }
 

@@ -2,6 +2,7 @@
 //! see that there are none.
 
 use ministry_types::InodeId;
+use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::TRANSACTIONS_MAX;
 use ministry_types::operations::Query;
@@ -50,6 +51,11 @@ impl TransactionTable {
     /// Returns whether a transaction has locked an inode.
     pub fn is_locked(&self, inode: InodeId) -> bool {
         self.locks.iter().any(|lock| lock.set.inodes.contains(&inode))
+    }
+
+    /// Returns whether a transaction has locked one of these numbers.
+    pub fn locks_any(&self, numbers: &InodeSet) -> bool {
+        self.locks.iter().flat_map(|lock| &lock.set.inodes).any(|inode| numbers.contains(*inode))
     }
 
     /// Returns whether a query must wait, because it would show a name that another ministry may

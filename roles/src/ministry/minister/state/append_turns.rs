@@ -177,6 +177,30 @@ impl AppendTurns {
         self.inner.lock().files.get(&inode).is_some_and(File::is_taken)
     }
 
+    /// As [`AppendTurns::is_taken`], but a turn whose time is over does not count.
+    pub fn is_active(&self, inode: InodeId) -> bool {
+        self.inner.lock().files.get(&inode).is_some_and(|file| {
+            !file.waiting.is_empty() || file.holder.is_some_and(|of| Instant::now() < of.until)
+        })
+    }
+
+    /// Returns a turn whose data may still arrive behind the end of a file.
+    pub fn unfenced(&self, inode: InodeId) -> Option<u64> {
+        let inner = self.inner.lock();
+        let file = inner.files.get(&inode)?;
+        file.writing.map(|writing| writing.turn).or(file.is_inherited.then_some(INHERITED))
+    }
+
+    /// Forgets the turns of files that migrate. If one comes back, its next turn fences it.
+    pub fn forget(&self, inodes: &[InodeId]) {
+        let mut inner = self.inner.lock();
+        for inode in inodes {
+            if let Some(file) = inner.files.get_mut(inode) {
+                (file.holder, file.fence_due) = (None, true);
+            }
+        }
+    }
+
     /// Lets the holder of a turn learn the end of the file. Waits until `deadline` for the writes that extend it at this
     /// moment. `false`: they have not ended, or the turn has.
     ///

@@ -40,6 +40,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use ministry_namespace::Affected;
+use ministry_types::inode_set::InodeSet;
 use ministry_types::leases::RecentChanges;
 use ministry_types::operations::Name;
 use ministry_types::{InodeId, SessionId, mutant};
@@ -98,6 +99,8 @@ struct Inner {
     /// Number of times that this has ended for an inode.
     takings: u64,
     taken_cleaned: Option<Instant>,
+    /// Batches that have just migrated here. A client may have had their files for itself.
+    arrived: Vec<(Instant, InodeSet)>,
     /// Number of queries that wait for such directories.
     sharing: u32,
     sessions: HashMap<SessionId, Recalls>,
@@ -361,6 +364,16 @@ impl LeaseTable {
     /// Returns the present moment, for [`LeaseTable::grant`].
     pub fn now(&self) -> u64 {
         self.inner.lock().changes.now()
+    }
+
+    /// Grants no lease for an answer that was read before now.
+    pub fn outdate_answers(&self) {
+        self.inner.lock().changes.note_all();
+    }
+
+    /// Returns whether a change of one of these numbers is under way.
+    pub fn is_changing(&self, numbers: &InodeSet) -> bool {
+        self.inner.lock().changing.keys().any(|inode| numbers.contains(*inode))
     }
 
     /// Begins a change of these names, when no other change of them is under way.

@@ -2,7 +2,9 @@
 
 pub mod append_turns;
 pub mod leases;
+pub mod migration;
 pub mod reclaim;
+pub mod referrals;
 pub mod sessions;
 pub mod unlogged;
 pub mod writers;
@@ -15,7 +17,9 @@ use ministry_wire::minister::ReignId;
 
 use append_turns::AppendTurns;
 use leases::LeaseTable;
+use migration::MigrationState;
 use reclaim::Reclaim;
+use referrals::Referrals;
 use unlogged::UnloggedTable;
 use writers::Writers;
 
@@ -29,8 +33,12 @@ pub(super) struct ReignState {
     pub leases: LeaseTable,
     /// Who changes file data at storage.
     pub writers: Writers,
+    /// The migration of which this ministry is the source.
+    pub migration: MigrationState,
     /// Reports of writes that the previous minister had not logged.
     pub reclaim: Reclaim,
+    /// The clerks to which clients are sent.
+    pub referrals: Referrals,
     /// The reign.
     pub reign: ReignId,
 }
@@ -48,6 +56,8 @@ impl ReignState {
             append_turns: Arc::default(),
             leases: LeaseTable::new(leased_inodes_max),
             writers: Writers::default(),
+            migration: MigrationState::default(),
+            referrals: Referrals::default(),
             reclaim: Reclaim::new(reign, sessions),
         }
     }

@@ -144,6 +144,17 @@ impl Sessions {
             .collect()
     }
 
+    /// Returns whether every session has sent a request within `time`.
+    pub fn all_heard_within(&self, time: Duration, now: Instant) -> bool {
+        let inner = self.inner.lock();
+        inner.ending.is_empty() && inner.living.values().all(|state| now <= state.heard + time)
+    }
+
+    /// Returns the sessions that have not ended.
+    pub fn living(&self) -> Vec<SessionId> {
+        self.inner.lock().living.keys().copied().collect()
+    }
+
     /// Returns whether another session can be opened.
     pub fn has_room(&self) -> bool {
         self.count() < SESSIONS_PER_MINISTRY_MAX

@@ -62,6 +62,8 @@ struct Inner {
     /// Set when all writes of earlier reigns are in this table or in the log.
     is_reclaimed: bool,
     logged_until: u64,
+    /// The next round also settles the access times.
+    are_accesses_due: bool,
 }
 
 /// Number of entries for one file that are being logged.
@@ -264,6 +266,12 @@ impl UnloggedTable {
         self.dirty.notify_one();
     }
 
+    /// Has the access times settled with the next writes. Until then, no clerk can answer about their inodes.
+    pub fn hurry_accesses(&self) {
+        self.inner.lock().are_accesses_due = true;
+        self.dirty.notify_one();
+    }
+
     /// Starts a change of `inode` that will be logged. `None`: it concerns no writable file.
     pub fn begin(self: &Arc<UnloggedTable>, inode: Option<InodeId>) -> Begun {
         let unlogged = inode.and_then(|inode| {
@@ -295,9 +303,10 @@ impl UnloggedTable {
     }
 
     /// Returns the files to settle, and the number up to which all writes are logged afterwards.
-    /// Includes files with access times only if `accesses` is set.
+    /// Includes files with access times only if `accesses` is set, or after [`UnloggedTable::hurry_accesses`].
     pub fn to_settle(&self, accesses: bool) -> (u64, Vec<InodeId>) {
-        let inner = self.inner.lock();
+        let mut inner = self.inner.lock();
+        let accesses = std::mem::take(&mut inner.are_accesses_due) || accesses;
         let wanted = inner.unlogged.iter().filter(|(_, one)| accesses || one.is_written());
         // Clients drop their reported writes once this reaches the reported number.
         let until = if inner.is_reclaimed { inner.last_number() } else { 0 };

@@ -85,6 +85,7 @@ impl Minister {
         {
             metrics::counter!("ministry_minister_transactions_total", "result" => "committed")
                 .increment(1);
+            self.member.meter.count_transaction(plan.sets.keys().copied());
             self.finish_all(record).await.map_err(|_| Refusal::Unknown)?;
             return Ok((index, result));
         }
@@ -167,7 +168,7 @@ impl Minister {
             id,
             request: (session, slot, sequence),
             caller: request.caller,
-            time: self.member.context.clock.now(),
+            time: self.member.time_after(request.after),
             operation: request.operation,
             has_room,
             lock: lock.ok_or_else(busy)?,
@@ -198,7 +199,9 @@ impl Minister {
             let TransactionReply::Ancestors(mut part) = reply else { return Err(busy()) };
             at = match part.pop() {
                 None if at == directory => return Ok(Vec::new()),
-                Some(next) if next != at && !path.contains(&next) => next,
+                // A detached directory is its own parent.
+                Some(next) if next == at => break,
+                Some(next) if !path.contains(&next) => next,
                 // Moves within ministries have overtaken the walk.
                 _ => return Err(busy()),
             };

@@ -16,14 +16,11 @@ mod participant;
 mod recovery;
 
 use ministry_namespace::{Command, CommandReply, Scope, TransactionStep, TransactionTable};
-use ministry_transport::{Service, Target};
-use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{InodeId, LogIndex, MinistryId};
 use ministry_wire::minister::{ChangeRequest, Refusal, RequestId};
-use ministry_wire::node::NodeClient;
 use ministry_wire::transactions::{TransactionReply, TransactionRequest};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Minister;
 use super::state::leases::busy;
@@ -35,13 +32,14 @@ impl Minister {
         let RequestId { session, slot, sequence } = request.id;
         let (namespace, operation) = (self.member.machine.namespace(), &request.operation);
         let mut tables = self.member.machine.transactions.subscribe();
-        let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+        let deadline = Instant::now() + ATTEMPT_TIMEOUT / 2;
         loop {
             let table = tables.borrow_and_update().clone();
             let is_alone = || self.member.context.map.borrow().ministries.len() == 1;
             if table.is_empty() && (!operation.may_span_ministries() || is_alone()) {
                 return Ok(false);
             }
+            let mut batches = self.member.machine.frozen.subscribe();
             let scope =
                 self.read(|state| match namespace.replayed(state, session, slot, sequence)? {
                     None => namespace.scope(state, &table, operation),
@@ -53,7 +51,12 @@ impl Minister {
             if scope != Scope::Locked {
                 return Ok(scope == Scope::Remote);
             }
-            let _ = timeout_at(deadline, tables.changed()).await.map_err(|_| busy())?;
+            tokio::select! {
+                biased;
+                _ = tables.changed() => {}
+                _ = batches.changed() => {}
+                () = sleep_until(deadline) => return Err(busy()),
+            }
         }
     }
 
@@ -72,9 +75,8 @@ impl Minister {
         met.map(drop).map_err(|_| busy())
     }
 
-    /// Sends a request to a minister, which may be this one. Any failure is [`Refusal::Busy`]:
-    /// the refusal of another ministry would mislead a client of this one.
-    async fn ask(
+    /// Sends a request to a minister, which may be this one. Any failure is [`Refusal::Busy`].
+    pub(super) async fn ask(
         &self,
         ministry: MinistryId,
         request: TransactionRequest,
@@ -82,40 +84,19 @@ impl Minister {
         if ministry == self.member.ministry {
             return Box::pin(self.take_part(request)).await.map_err(|_| busy());
         }
-        let context = &self.member.context;
-        let map = context.map.borrow().clone();
-        let minister = map.ministries.get(&ministry).and_then(|entry| entry.minister);
-        let minister = minister.ok_or_else(busy)?;
-        let target = Target::node(minister, map.address(minister).ok_or_else(busy)?);
-        let send = |client: NodeClient, context| async move {
-            client.transact(context, ministry, request).await
-        };
-        let mut maps = context.map.clone();
-        let replaced = async {
-            let is_replaced = maps.wait_for(|map| {
-                map.ministries.get(&ministry).is_none_or(|entry| entry.minister != Some(minister))
-            });
-            drop(is_replaced.await);
-        };
-        let reply = tokio::select! {
-            biased;
-            reply = context.peers.call(target, Service::Node, ATTEMPT_TIMEOUT, send) => reply,
-            () = replaced => return Err(busy()),
-        };
-        match reply {
-            Ok(Ok(reply)) => Ok(reply),
-            failure => {
-                tracing::debug!(%ministry, ?failure, "a step of a transaction has failed");
-                Err(busy())
-            }
+        let ends =
+            matches!(request, TransactionRequest::Finish(_) | TransactionRequest::Inquire(_));
+        if ends && self.member.context.map.borrow().is_removed(ministry) {
+            // It had no lock and no commit record left.
+            return Ok(TransactionReply::Done);
         }
+        self.call_minister(ministry, |node, context| async move {
+            node.transact(context, ministry, request).await
+        })
+        .await
     }
 
     async fn log_step(&self, step: TransactionStep) -> Result<(LogIndex, CommandReply), Refusal> {
         self.member.command(&Command::Transaction { epoch: self.epoch, step }).await
-    }
-
-    fn read<T>(&self, ask: impl Fn(&dyn KvRead) -> Result<T, KvError>) -> Result<T, Refusal> {
-        self.member.machine.read(ask).map_err(|error| self.member.unreadable(&error))
     }
 }

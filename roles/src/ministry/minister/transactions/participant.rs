@@ -1,6 +1,6 @@
 //! Answers the requests of a transaction.
 
-use ministry_namespace::{CommandReply, TransactionStep};
+use ministry_namespace::{CommandReply, RemovalStep, TransactionStep};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::transactions::{Completion, LockSet, TransactionId};
 use ministry_types::{InodeId, LogIndex};
@@ -24,7 +24,7 @@ impl Minister {
         self.linearize().await?;
         match request {
             TransactionRequest::Resolve(set) => {
-                drop(self.recall_set(&set).await?);
+                drop(self.recall_set(&set, false).await?);
                 let namespace = self.member.machine.namespace();
                 self.read(|state| namespace.resolve(state, &set)).map(TransactionReply::Found)
             }
@@ -39,6 +39,10 @@ impl Minister {
                 Ok(TransactionReply::Done)
             }
             TransactionRequest::Inquire(id) => self.inquire(id).await,
+            TransactionRequest::DropLinks(entries) => {
+                self.log_removal(RemovalStep::DropLinks(entries)).await?;
+                Ok(TransactionReply::Done)
+            }
         }
     }
 
@@ -59,11 +63,13 @@ impl Minister {
 
     fn local_ancestors(&self, directory: InodeId) -> Result<TransactionReply, Refusal> {
         let namespace = self.member.machine.namespace();
-        let found = self.read(|state| match namespace.is_remote(state, directory)? {
-            true => Ok(None),
-            false => namespace.ancestors(state, directory).map(Some),
+        let found = self.read(|state| {
+            namespace.unless_frozen(state, |state| match namespace.is_remote(state, directory)? {
+                true => Ok(None),
+                false => namespace.ancestors(state, directory).map(Some),
+            })
         });
-        found?.map(TransactionReply::Ancestors).ok_or_else(busy)
+        found?.flatten().map(TransactionReply::Ancestors).ok_or_else(busy)
     }
 
     async fn finish(&self, completion: Completion) -> Result<TransactionReply, Refusal> {
@@ -80,7 +86,8 @@ impl Minister {
         set: &LockSet,
         step: TransactionStep,
     ) -> Result<(LogIndex, CommandReply), Refusal> {
-        let mut change = self.recall_set(set).await?;
+        let is_locked = !matches!(step, TransactionStep::Prepare(..));
+        let mut change = self.recall_set(set, is_locked).await?;
         change.begin_logging();
         let reply = self.log_step(step).await;
         change.end_logging(&reply);
@@ -88,13 +95,17 @@ impl Minister {
     }
 
     /// Begins a change of a set. Returns when no client has a lease on it.
-    async fn recall_set(&self, set: &LockSet) -> Result<Change<'_>, Refusal> {
+    async fn recall_set(&self, set: &LockSet, is_locked: bool) -> Result<Change<'_>, Refusal> {
         // Until all clients have reported, nobody knows what they have for themselves.
         self.opened().await?;
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let mut change = self.state.leases.begin(set.names.clone(), deadline).await?;
         let inodes = set.inodes.iter().copied().collect();
-        self.take_back(&mut change, inodes, Author::Any, deadline).await?;
+        match is_locked {
+            // A batch waits for the end of this lock.
+            true => self.recall(&mut change, inodes, Author::Any, deadline).await?,
+            false => self.take_back(&mut change, inodes, Author::Any, deadline).await?,
+        };
         Ok(change)
     }
 }

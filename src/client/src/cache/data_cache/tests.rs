@@ -4,7 +4,7 @@ const FILE: InodeId = InodeId(7);
 
 fn cache() -> Arc<DataCache> {
     let cache = Arc::new(DataCache::default());
-    cache.allow(FILE);
+    cache.allow(MinistryId::ROOT, FILE);
     cache
 }
 
@@ -36,7 +36,7 @@ fn a_read_adds_nothing_if_the_lease_has_ended_or_this_client_has_written_meanwhi
     let data = Bytes::from_static(b"old");
     let reading = cache.begin_fill(FILE, 0, &(0..3)).unwrap();
     cache.forbid(&[FILE]);
-    cache.allow(FILE);
+    cache.allow(MinistryId::ROOT, FILE);
     assert_eq!(cache.fill(reading, 0, &data), None);
     assert_eq!(read(&cache, 0..3), None);
 
@@ -129,5 +129,23 @@ fn blocks_that_were_read_together_share_their_buffer() {
     drop(cache.begin_change(FILE, 0..3 * CACHE_BLOCK));
     assert_eq!(cache.inner.lock().bytes, data.len(), "the last block keeps the buffer");
     cache.forbid(&[FILE]);
+    assert_eq!(cache.inner.lock().bytes, 0);
+}
+
+#[test]
+fn blocks_count_only_under_the_lease_of_the_ministry_that_has_allowed_them() {
+    let (cache, target) = (cache(), MinistryId(2));
+    fill(&cache, 0, 3, 1);
+    let reading = cache.begin_fill(FILE, 0, &(0..3)).unwrap();
+    assert!(!cache.allows_in(target, FILE));
+    cache.allow(target, FILE);
+    assert_eq!(cache.fill(reading, 0, &Bytes::from_static(b"old")), None);
+    assert_eq!(read(&cache, 0..3), None);
+
+    fill(&cache, 0, 3, 2);
+    cache.forbid_all(MinistryId::ROOT);
+    assert_eq!(read(&cache, 0..3), Some(vec![2; 3]));
+    cache.forbid_all(target);
+    assert_eq!(read(&cache, 0..3), None);
     assert_eq!(cache.inner.lock().bytes, 0);
 }

@@ -41,7 +41,7 @@ impl Reader {
             .open_session_of(inode)
             .filter(|session| session.cache.is_on() && !is_strict)?;
         let number = session.cache.number();
-        if let Some(attributes) = self.data_cache.region(inode, bytes) {
+        if let Some(attributes) = self.data_cache.region(session.ministry, inode, bytes) {
             file.read_pacing.lock().served();
             metrics::counter!("ministry_client_region_reads_total").increment(1);
             // Checked afterwards: the lease was valid at a moment within the call.

@@ -53,6 +53,10 @@ impl DeferredWriter {
             return Ok(false);
         }
         let Some(session) = self.sessions.open_session_of(file.inode) else { return Ok(false) };
+        let times = &self.sessions.pending.times;
+        if let Some(time) = times.before(session.ministry) {
+            session.journal.follow(time);
+        }
         let stage = || {
             // Locked during the change: an `fsync` that begins later finds the staged file.
             let is_new = file.is_new.lock();
@@ -62,7 +66,10 @@ impl DeferredWriter {
         let began = Instant::now();
         loop {
             match stage() {
-                Some(Here::Done(attributes)) => break file.learn(&attributes),
+                Some(Here::Done(attributes)) => {
+                    times.note(session.ministry, attributes.ctime);
+                    break file.learn(&attributes);
+                }
                 Some(Here::Wait) if began.elapsed() >= OPERATION_TIMEOUT => {
                     return Err(FsError::TimedOut);
                 }

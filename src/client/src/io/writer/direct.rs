@@ -134,7 +134,7 @@ impl DirectWriter {
     fn check_term(&self, write: &Write<'_>) -> Result<(), FsError> {
         // Attempts at storage wait while the lease on the session has expired.
         let is_over =
-            write.term.is_some() && write.term != self.sessions.newest_term(write.file.inode);
+            write.term.is_some_and(|term| !self.sessions.is_in_term(write.file.inode, term));
         if is_over { Err(FsError::Damaged) } else { Ok(()) }
     }
 

@@ -211,7 +211,7 @@ impl Flush<'_> {
     }
 
     fn is_in_term(&self) -> bool {
-        self.metadata.sessions.newest_term(self.sending.handle.inode()) == Some(self.term)
+        self.metadata.sessions.is_in_term(self.sending.handle.inode(), self.term)
     }
 
     /// Updates `ctime` with the reply to a write.

@@ -88,7 +88,7 @@ impl Flusher {
                 let flush =
                     Flush { metadata, chunks, direct, sending, term, ctime: &ctime, deadline };
                 let written = flush.run().await;
-                if written.is_ok() || self.sessions.newest_term(file.inode) == Some(term) {
+                if written.is_ok() || self.sessions.is_in_term(file.inode, term) {
                     return written;
                 }
             }
@@ -109,12 +109,12 @@ impl Flusher {
         let inode = handle.inode();
         let mut backoff = Backoff::new();
         loop {
-            if self.sessions.newest_term(inode) == Some(term) {
+            if self.sessions.is_in_term(inode, term) {
                 return Ok(term);
             }
             let present = self.sessions.term(inode);
             let session = self.sessions.session_of(inode, &mut backoff).await?;
-            if let Some(present) = present {
+            if let Some(present) = present.filter(|(id, _)| *id == session.id) {
                 let files = vec![inode];
                 let asked = session
                     .request_write_rights(&self.sessions.ministries, files, true, &mut backoff)

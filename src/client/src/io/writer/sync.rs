@@ -63,7 +63,7 @@ impl Syncer {
         loop {
             let late_data = self.metadata.late_data();
             let settled =
-                self.metadata.change(&handle.caller, Operation::Settle { inode, data_only });
+                self.metadata.change_in(&handle.caller, Operation::Settle { inode, data_only });
             let synced = async {
                 if !is_guess_settled {
                     self.behind.until_written(inode, kept).await;
@@ -73,7 +73,9 @@ impl Syncer {
                 self.sync_chunks(known, deadline, progress).await
             };
             let (settled, synced) = tokio::join!(settled, synced);
-            let attributes = match settled? {
+            let (owner, settled) = settled?;
+            Box::pin(self.metadata.settle_former_owners(inode, owner)).await;
+            let attributes = match settled {
                 Outcome::Attributes(attributes) => self.metadata.learned(attributes),
                 other => return Err(unexpected("settle", &other)),
             };

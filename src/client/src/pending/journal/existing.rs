@@ -89,13 +89,18 @@ impl Journal {
     }
 
     /// Records an answer from here. Returns whether to give its directory back, because the program reads many children
-    /// that are neither here nor cached.
-    pub fn is_read(&self, query: &Query, answer: &Answer, cache: &RecordCache) -> bool {
+    /// that are not here. `is_missed` selects those that the cache lacks and could fetch.
+    pub fn is_read(
+        &self,
+        query: &Query,
+        answer: &Answer,
+        is_missed: impl Fn(InodeId) -> bool,
+    ) -> bool {
         let unknown = match (query, answer) {
-            (_, Answer::Entry { inode, attributes: None, .. }) => usize::from(!cache.has(*inode)),
+            (_, Answer::Entry { inode, attributes: None, .. }) => usize::from(is_missed(*inode)),
             (Query::List { attributes: true, .. }, Answer::Listing { entries, .. }) => {
                 let missing = entries.iter().filter(|entry| entry.attributes.is_none());
-                missing.filter(|entry| !cache.has(entry.inode)).count()
+                missing.filter(|entry| is_missed(entry.inode)).count()
             }
             _ => 0,
         };

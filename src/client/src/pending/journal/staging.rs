@@ -260,7 +260,7 @@ impl Journal {
         inner.write(changes);
         // While the journal is locked, so that no later write comes first.
         if inner.owns(*inode) {
-            cache.data().allow(*inode);
+            cache.data().allow(cache.ministry(), *inode);
             cache.data().begin_change(*inode, 0..data.len() as u64).written(mark.sequence, 0, data);
         }
         Ok(())

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::{LEASED_INODES_MAX, SESSION_TIMEOUT};
 use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::Refusal;
@@ -290,9 +291,21 @@ impl LeaseTable {
     pub fn was_taken_lately(&self, session: SessionId, file: InodeId) -> bool {
         let inner = self.inner.lock();
         let taken = inner.taken.get(&file);
-        taken.is_some_and(|taken| {
-            taken.is_file && taken.session != Some(session) && taken.at.elapsed() < TAKEN_FOR
-        })
+        inner.arrived.iter().any(|(at, numbers)| numbers.contains(file) && at.elapsed() < TAKEN_FOR)
+            || taken.is_some_and(|taken| {
+                taken.is_file && taken.session != Some(session) && taken.at.elapsed() < TAKEN_FOR
+            })
+    }
+
+    /// Records that these numbers migrate here, for [`LeaseTable::was_taken_lately`].
+    pub fn note_arrival(&self, numbers: &InodeSet) {
+        let (arrived, now) = (&mut self.inner.lock().arrived, Instant::now());
+        arrived.retain(|(at, _)| now - *at < TAKEN_FOR);
+        // Joined, so that a query looks at few sets. The time is then the latest possible one.
+        match arrived.last_mut().filter(|(at, _)| *at > now) {
+            Some((_, joined)) => *joined = joined.union(numbers),
+            None => arrived.push((now + CLEAN_PAUSE, numbers.clone())),
+        }
     }
 
     /// Returns how many times clients have given up an inode that they had for themselves.

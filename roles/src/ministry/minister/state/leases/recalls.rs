@@ -197,6 +197,13 @@ impl LeaseTable {
         recalls.flat_map(|recalls| recalls.lock_leases.keys().copied()).collect()
     }
 
+    /// Wakes the open requests of all clients, in a fixed order for the simulation.
+    pub fn wake_all(&self) {
+        let inner = self.inner.lock();
+        let sessions: BTreeMap<_, _> = inner.sessions.iter().collect();
+        sessions.values().for_each(|recalls| recalls.wake.notify_waiters());
+    }
+
     /// Returns what signals a new recall of a session.
     pub fn wake(&self, session: SessionId) -> Arc<Notify> {
         Arc::clone(&self.inner.lock().sessions.entry(session).or_default().wake)

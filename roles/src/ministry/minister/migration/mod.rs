@@ -1,0 +1,59 @@
+//! Moves inodes to another ministry, in batches. See `docs/design/migration.md`.
+//!
+//! | file | job |
+//! |---|---|
+//! | `gate` | holds the requests for a batch back |
+//! | `walk` | finds the inodes of the subtrees |
+//! | `plan` | decides which of them are next |
+//! | `freeze` | takes a batch away from the clients |
+//! | `transfer` | copies it, and carries the decision out |
+//! | `source` | runs these for the president |
+//!
+//! # Invariants
+//!
+//! A frozen inode has no lease, write right, append turn or unlogged write, and is in no journal.
+//!
+//! # Failure modes
+//!
+//! Only frozen batches are in the log, so a new minister walks again. Without a majority of the
+//! electors, a frozen batch stays frozen.
+
+mod freeze;
+mod gate;
+mod plan;
+mod source;
+mod transfer;
+mod walk;
+
+use ministry_namespace::{Command, CommandReply, MigrationStep};
+use ministry_types::migration::{BatchNumber, Migration};
+use ministry_wire::minister::Refusal;
+
+use super::Minister;
+use super::state::leases::busy;
+
+impl Minister {
+    /// Looks at the migration of which this ministry is the source.
+    pub(super) fn with_migration<T>(&self, look: impl FnOnce(&Migration) -> T) -> Option<T> {
+        self.member.context.map.borrow().migrations.get(&self.member.ministry).map(look)
+    }
+
+    /// Fails if the reign or the migration has ended.
+    fn check_running(&self, migration: &Migration) -> Result<(), Refusal> {
+        self.check_serves()?;
+        (self.with_migration(|present| present.id) == Some(migration.id))
+            .then_some(())
+            .ok_or_else(busy)
+    }
+
+    /// Returns whether the step is done.
+    async fn log_migration(&self, step: MigrationStep) -> Result<bool, Refusal> {
+        let (_, reply) =
+            self.member.command(&Command::Migration { epoch: self.epoch, step }).await?;
+        Ok(reply == CommandReply::Done)
+    }
+
+    fn reached(&self, phase: &'static str, batch: BatchNumber) {
+        tracing::debug!(ministry = %self.member.ministry, phase, batch = batch.0, "migration");
+    }
+}

@@ -1,0 +1,76 @@
+//! Copies a frozen batch to the target, and carries out what the cluster log has decided about it.
+
+use std::sync::Arc;
+
+use ministry_namespace::{FrozenBatch, MigrationStep};
+use ministry_types::MinistryId;
+use ministry_types::inode_set::InodeSet;
+use ministry_types::migration::BatchNumber;
+use ministry_types::routing::Routing;
+use ministry_wire::migration::ImportRequest;
+use ministry_wire::minister::Refusal;
+
+use crate::ministry::minister::Minister;
+use crate::ministry::minister::state::leases::busy;
+
+impl Minister {
+    /// Returns the number of inodes, when the target's log has all records.
+    pub(super) async fn export(
+        &self,
+        target: MinistryId,
+        batch: BatchNumber,
+        numbers: &InodeSet,
+    ) -> Result<u64, Refusal> {
+        // One view for all parts, because a frozen orphan can still be removed.
+        let (namespace, mut view) = (*self.member.machine.namespace(), self.member.machine.view());
+        let (mut next, mut part, mut inodes) = (Some(Vec::new()), 0, 0);
+        while let Some(from) = next {
+            let all = numbers.clone();
+            let read = move || (namespace.export_part(&*view, &all, &from), view);
+            let exported;
+            (exported, view) = self.member.context.threads.call(read).await.ok_or_else(busy)?;
+            let exported = exported.map_err(|error| self.member.unreadable(&error))?;
+            let (numbers, records) = (numbers.clone(), exported.records);
+            let request = ImportRequest { target, batch, numbers, part, records };
+            self.call_minister(target, |node, context| async move {
+                node.import(context, request).await
+            })
+            .await?;
+            (next, part, inodes) = (exported.next, part + 1, inodes + exported.inodes);
+        }
+        Ok(inodes)
+    }
+
+    /// Logs a part of a batch for this ministry. Cancel safe: the source then has the batch aborted.
+    pub(in crate::ministry) async fn import(&self, request: ImportRequest) -> Result<(), Refusal> {
+        let ImportRequest { batch, numbers, part, records, .. } = request;
+        // The clients of the batch would wait for the reclaim.
+        if !self.is_open() || self.member.context.disk.is_short() {
+            return Err(busy());
+        }
+        if part == 0 {
+            self.await_thaw().await?;
+        }
+        let step = MigrationStep::Import { batch, numbers, part, records };
+        self.log_migration(step).await?.then_some(()).ok_or_else(busy)
+    }
+
+    /// Keeps or deletes a batch, by a map that has the decision. Any later map gives the same answer,
+    /// because the next batch of this ministry begins only afterwards. Cancel safe.
+    pub(in crate::ministry) async fn finish_batch(
+        &self,
+        batch: &FrozenBatch,
+        map: Arc<Routing>,
+    ) -> Result<(), Refusal> {
+        let step = match map.ownership.owns_all(self.member.ministry, &batch.numbers) {
+            true => {
+                self.state.leases.note_arrival(&batch.numbers);
+                MigrationStep::Keep(batch.number)
+            }
+            false => MigrationStep::Discard(batch.number),
+        };
+        while !self.log_migration(step.clone()).await? {}
+        self.reached("finished", batch.number);
+        Ok(())
+    }
+}

@@ -1,0 +1,50 @@
+//! Calls to the ministers of other ministries.
+
+use ministry_transport::{Service, Target};
+use ministry_types::MinistryId;
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_wire::minister::Refusal;
+use ministry_wire::node::NodeClient;
+use tarpc::client::RpcError;
+use tarpc::context::Context;
+
+use super::Minister;
+use super::state::leases::busy;
+
+impl Minister {
+    /// Any failure is [`Refusal::Busy`]: the refusal of another ministry would mislead a client of this one.
+    pub(super) async fn call_minister<T, F>(
+        &self,
+        ministry: MinistryId,
+        send: impl FnOnce(NodeClient, Context) -> F,
+    ) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<Result<T, Refusal>, RpcError>>,
+    {
+        let context = &self.member.context;
+        let map = context.map.borrow().clone();
+        let minister = map.ministries.get(&ministry).and_then(|entry| entry.minister);
+        let minister = minister.ok_or_else(busy)?;
+        let target = Target::node(minister, map.address(minister).ok_or_else(busy)?);
+        let mut maps = context.map.clone();
+        let replaced = async {
+            let is_replaced = maps.wait_for(|map| {
+                map.ministries.get(&ministry).is_none_or(|entry| entry.minister != Some(minister))
+            });
+            drop(is_replaced.await);
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = context.peers.call(target, Service::Node, ATTEMPT_TIMEOUT, send) => reply,
+            () = replaced => return Err(busy()),
+        };
+        match reply {
+            Ok(Ok(reply)) => Ok(reply),
+            failure => {
+                let failure = failure.map(Result::err);
+                tracing::debug!(%ministry, ?failure, "a call to another minister has failed");
+                Err(busy())
+            }
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Builds the input of the policy from what the president knows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ministry_balance::input::{self, Input, Member, Node, Obstacle, Unfit, Usage};
+use ministry_types::load::MinistryLoad;
+use ministry_types::{Epoch, MapVersion, MinistryId, NodeId};
+use tokio::time::Instant;
+
+use super::reports::LoadReports;
+use crate::government::{Government, Ministry};
+use crate::president::group_members::has_room;
+use crate::president::view::{View, is_served};
+
+/// Lag of a member from which its ministry is not balanced.
+const BEHIND: Duration = Duration::from_secs(5);
+
+/// A node's ministries, each with its epoch and its nodes.
+type Roles = Vec<(MinistryId, Epoch, BTreeSet<NodeId>)>;
+
+/// Notices when the roles of a node change, whoever has ordered it. Older loads say nothing then.
+#[derive(Default)]
+pub struct RoleChanges {
+    nodes: BTreeMap<NodeId, (Roles, Instant)>,
+    /// The ended migrations that the last round has seen. A short one can fall between two rounds.
+    ended: BTreeSet<MapVersion>,
+    copying: BTreeSet<NodeId>,
+}
+
+impl RoleChanges {
+    fn update(&mut self, government: &Government, copying: BTreeSet<NodeId>, now: Instant) {
+        let mut disturbed = &self.copying | &copying;
+        let ended = || government.ended_migrations().map(|ended| &ended.migration);
+        let migrated: BTreeSet<_> = ended()
+            .filter(|it| !self.ended.contains(&it.id))
+            .flat_map(|it| [it.source, it.target])
+            .collect();
+        let mut roles: BTreeMap<NodeId, Roles> = BTreeMap::new();
+        for (id, ministry) in government.ministries() {
+            let nodes = nodes_of(government, *id, ministry);
+            disturbed.extend(nodes.iter().filter(|_| migrated.contains(id)));
+            for node in &nodes {
+                roles.entry(*node).or_default().push((*id, ministry.epoch, nodes.clone()));
+            }
+        }
+        let nodes = government.nodes().map(|(node, ..)| {
+            let roles = roles.remove(&node).unwrap_or_default();
+            let known = self.nodes.remove(&node).filter(|_| !disturbed.contains(&node));
+            (node, known.filter(|(known, _)| *known == roles).unwrap_or((roles, now)))
+        });
+        *self = RoleChanges {
+            nodes: nodes.collect(),
+            ended: ended().map(|it| it.id).collect(),
+            copying,
+        };
+    }
+}
+
+fn nodes_of(government: &Government, id: MinistryId, ministry: &Ministry) -> BTreeSet<NodeId> {
+    let joining = ministry.replacement.map(|replacement| replacement.joining);
+    ministry.members.iter().chain(government.learners(id)).copied().chain(joining).collect()
+}
+
+/// Returns the input of a round, without timers.
+pub fn gather(
+    view: &View<'_>,
+    reports: &LoadReports,
+    changes: &mut RoleChanges,
+    now: Instant,
+) -> Input {
+    let government = view.government;
+    let ids: Vec<NodeId> = government.nodes().map(|(node, ..)| node).collect();
+    let handing_over: BTreeSet<MinistryId> = (government.ministries().iter())
+        .filter_map(|(id, ministry)| Some([*id, ministry.handover.as_ref()?.from]))
+        .flatten()
+        .collect();
+    let (mut ministries, mut copying) = (Vec::new(), BTreeSet::new());
+    let mut copies = government.migrations().len();
+    for (&id, ministry) in government.ministries() {
+        let obstacle = match handing_over.contains(&id) {
+            true => Some(Obstacle::Migrating),
+            false => obstacle(view, id, ministry),
+        };
+        if let Some(Obstacle::Migrating | Obstacle::ChangingMembers) = obstacle {
+            copying.extend(nodes_of(government, id, ministry));
+        }
+        copies += usize::from(obstacle == Some(Obstacle::ChangingMembers));
+        let described = describe(view, reports, &ids, id, ministry);
+        ministries.extend(described.map(|it| input::Ministry { obstacle, ..it }));
+    }
+    changes.update(government, copying, now);
+    Input {
+        now: view.now,
+        state: government.balance().clone(),
+        nodes: nodes(view, reports, changes, now),
+        ministries,
+        next_ministry: government.next_ministry(),
+        intervals: government.ownership().intervals().len(),
+        copies,
+        timers: BTreeMap::new(),
+    }
+}
+
+fn nodes(view: &View<'_>, reports: &LoadReports, changes: &RoleChanges, now: Instant) -> Vec<Node> {
+    let answers = view.last_reports.keys().filter_map(|node| view.report(*node));
+    let unreached: BTreeSet<_> = answers.flat_map(|report| report.unreached.keys()).collect();
+    let mut domains = BTreeMap::new();
+    let nodes = view.government.nodes().enumerate().map(|(index, (id, profile, _))| {
+        let storage = view.report(id).map(|report| &report.storage);
+        let causes = [
+            (!view.answers(id) || view.government.is_revoked(id), Unfit::Silent),
+            (!profile.offers_metadata, Unfit::OnlyData),
+            (view.government.is_draining(id), Unfit::Drained),
+            (!has_room(view, id), Unfit::Full),
+            (storage.is_some_and(|it| it.disk_stalled.or(it.disk_slow).is_some()), Unfit::SlowDisk),
+            (unreached.contains(&id), Unfit::Unreached),
+        ];
+        let heard = reports.get(id);
+        let usage = heard.and_then(|heard| heard.load.as_ref()).map(|(load, arrived)| Usage {
+            age: load.age.saturating_add(now - *arrived),
+            utilization: load.utilization,
+            cpu: load.cpu,
+            capacity: load.capacity,
+            machine: load.machine,
+        });
+        Node {
+            id,
+            domain: *domains.entry(&profile.failure_domain).or_insert(index),
+            unfit: causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause)),
+            answered_for: heard.map_or(Duration::ZERO, |heard| now - heard.since),
+            settled_for: changes.nodes.get(&id).map_or(Duration::ZERO, |(_, since)| now - *since),
+            is_copying: changes.copying.contains(&id),
+            usage,
+        }
+    });
+    nodes.collect()
+}
+
+fn lag(view: &View<'_>, id: MinistryId, ministry: &Ministry, node: NodeId) -> Option<Duration> {
+    view.group(ministry.minister?, id)?.leader.as_ref()?.lagging.get(&node).copied()
+}
+
+fn obstacle(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Obstacle> {
+    let government = view.government;
+    let nodes = nodes_of(government, id, ministry);
+    let is_served = is_served(view.last_reports, id, ministry);
+    let is_filling = |node: &NodeId| {
+        is_served
+            && view.answers(*node)
+            && view.group(*node, id).is_none_or(|it| it.reign < ministry.epoch)
+    };
+    let gets_member =
+        ministry.replacement.is_some() || government.learners(id).iter().any(is_filling);
+    let causes = [
+        (government.migration_of(id).is_some(), Obstacle::Migrating),
+        (gets_member, Obstacle::ChangingMembers),
+        (!is_served, Obstacle::Unserved),
+        (nodes.iter().any(|node| view.group(*node, id).is_none()), Obstacle::MemberMissing),
+        (government.diverged(id).is_some(), Obstacle::MemberDiverged),
+        (
+            nodes.iter().any(|node| lag(view, id, ministry, *node) >= Some(BEHIND)),
+            Obstacle::MemberBehind,
+        ),
+    ];
+    causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
+}
+
+/// Returns the members of a ministry with their loads. Reports of another epoch are dropped.
+fn describe(
+    view: &View<'_>,
+    reports: &LoadReports,
+    ids: &[NodeId],
+    id: MinistryId,
+    ministry: &Ministry,
+) -> Option<input::Ministry> {
+    let load = |node: NodeId| {
+        let (load, _) = reports.get(node)?.load.as_ref()?;
+        load.ministries.get(&id).filter(|load| load.epoch == ministry.epoch)
+    };
+    let (learners, unknown) = (view.government.learners(id), MinistryLoad::default());
+    let member = |node: NodeId| {
+        let MinistryLoad { read, write, apply, apply_busy, writes, .. } =
+            *load(node).unwrap_or(&unknown);
+        let (is_added, lags) = (learners.contains(&node), lag(view, id, ministry, node).is_some());
+        let node = ids.binary_search(&node).ok()?;
+        Some(Member { node, is_added, lags, read, write, apply, apply_busy, writes })
+    };
+    let minister = ministry.minister.or(ministry.members.first().copied())?;
+    let clerks = ministry.members.iter().chain(learners).copied().filter(|node| *node != minister);
+    let is_complete = clerks.clone().all(|node| load(node).is_some());
+    Some(input::Ministry {
+        id,
+        pool: ministry.pool(),
+        minister: member(minister)?,
+        clerks: clerks.filter_map(member).collect(),
+        report: load(minister).filter(|_| is_complete).and_then(|load| load.minister.clone()),
+        obstacle: None,
+    })
+}

@@ -1,0 +1,120 @@
+//! Drives one migration: asks the source's minister for the open batch, and logs the decision.
+//!
+//! Programs wait while a batch is frozen, so this is a loop of its own, and not a step of the control loop.
+//!
+//! # Invariants
+//!
+//! A batch is committed only after the source has reported its complete import. A batch that may be frozen is
+//! aborted when anything goes wrong. No other is, so a ministry that is down causes one order.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics::counter;
+use ministry_types::limits::HEARTBEAT_INTERVAL;
+use ministry_types::migration::Migration;
+use ministry_types::{MapVersion, NodeId};
+use ministry_wire::migration::{BatchRequest, BatchStatus};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::context::PresidentContext;
+use super::migrations::{decide_batch, is_paced, ready_minister};
+use super::view::Decision;
+use crate::government::{Order, OrderReply};
+
+/// Least time between two requests for the same batch.
+const POLL_PAUSE: Duration = Duration::from_millis(5);
+/// Pause after a failed batch. It doubles with each further one.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// Runs until the migration has ended.
+///
+/// # Cancel safety
+///
+/// Cancel safe: the next call aborts the open batch, also at another president.
+pub(super) async fn drive(node: Arc<PresidentContext>, id: MapVersion) {
+    let (mut must_abort, mut failures) = (true, 0);
+    while let Some(migration) = node.log.government().migration(id).cloned() {
+        let decision = if must_abort {
+            Decision { order: Order::AbortBatch { batch: migration.batch }, reason: String::new() }
+        } else if let Some(minister) = minister_now(&node, &migration) {
+            let status = tokio::select! {
+                biased;
+                status = await_batch(&node, &migration, minister) => status,
+                () = interrupted(&node, &migration, minister) => BatchStatus::Failed,
+            };
+            decide_batch(&node.log.government(), &migration, status, failures)
+        } else {
+            sleep(HEARTBEAT_INTERVAL).await;
+            continue;
+        };
+        let has_failed = !must_abort && matches!(decision.order, Order::AbortBatch { .. });
+        let moved = match decision.order {
+            Order::CommitBatch { inodes, .. } => Some(inodes),
+            _ => None,
+        };
+        // After an unknown outcome, whichever order is first in the log decides.
+        must_abort = !give(&node, decision).await;
+        if must_abort || has_failed {
+            counter!("ministry_president_batches_total", "outcome" => "aborted")
+                .increment(has_failed.into());
+            sleep(RETRY_PAUSE_MAX.min(RETRY_PAUSE * (1 << failures.min(8)))).await;
+            failures += 1;
+        } else if let Some(inodes) = moved {
+            counter!("ministry_president_batches_total", "outcome" => "committed").increment(1);
+            counter!("ministry_president_migrated_inodes_total").increment(inodes);
+            failures = 0;
+        }
+    }
+}
+
+fn minister_now(node: &PresidentContext, migration: &Migration) -> Option<NodeId> {
+    let last_reports = node.failure_detector.snapshot(Instant::now());
+    ready_minister(&node.log.government(), &last_reports, migration)
+}
+
+/// Returns when it is of no use to wait for this minister.
+async fn interrupted(node: &PresidentContext, migration: &Migration, minister: NodeId) {
+    while node.log.government().migration(migration.id).is_some()
+        && minister_now(node, migration) == Some(minister)
+    {
+        sleep(HEARTBEAT_INTERVAL).await;
+    }
+}
+
+/// Asks for the open batch until it is no longer pending.
+async fn await_batch(
+    node: &PresidentContext,
+    migration: &Migration,
+    minister: NodeId,
+) -> BatchStatus {
+    let Migration { source, batch, .. } = *migration;
+    loop {
+        let asked = Instant::now();
+        let is_paced =
+            is_paced(&node.log.government(), &node.failure_detector.snapshot(asked), migration);
+        match node.calls.migrate(minister, BatchRequest { source, batch, is_paced }).await {
+            Ok(BatchStatus::Pending) => sleep_until(asked + POLL_PAUSE).await,
+            Ok(status) => return status,
+            Err(error) => {
+                tracing::debug!(%source, batch = batch.0, %error, "no answer about a batch");
+                return BatchStatus::Failed;
+            }
+        }
+    }
+}
+
+/// Logs an order. Returns whether it was applied.
+async fn give(node: &PresidentContext, Decision { order, reason }: Decision) -> bool {
+    let word = order.word();
+    if !order.is_about_batch() {
+        tracing::info!(order = word, %reason, "order");
+    }
+    let reply = node.log.order(order, reason).await;
+    let is_done = reply == Ok(OrderReply::Done);
+    if !is_done {
+        tracing::info!(order = word, ?reply, "order not applied");
+    }
+    is_done
+}

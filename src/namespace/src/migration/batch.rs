@@ -1,0 +1,195 @@
+//! Freezes a batch, copies its records, and keeps or deletes them. A step returns whether it is done.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use ministry_types::inode_set::InodeSet;
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::limits::{COMMAND_BYTES_MAX, STAGED_FILE_BYTES_MAX};
+use ministry_types::migration::BatchNumber;
+use ministry_types::{InodeId, mutant};
+
+use crate::frozen::{FrozenBatch, MigrationRecord};
+use crate::keys::Keys;
+use crate::records::{InodeRecord, Records, Ruled, Work, read_value};
+use crate::{Covered, Namespace, TransactionTable};
+
+/// Bytes of the records that one log entry imports or deletes.
+const PART_BYTES: usize = COMMAND_BYTES_MAX / 2;
+const _: () = assert!(STAGED_FILE_BYTES_MAX <= PART_BYTES, "the largest record fits into a part");
+
+/// Records of a batch.
+#[derive(Debug, Default)]
+pub struct ExportedPart {
+    /// Keys without the keyspace, and values.
+    pub records: Vec<(Bytes, Bytes)>,
+    /// Number of inodes among them.
+    pub inodes: u64,
+    /// The key at which the next part begins.
+    pub next: Option<Vec<u8>>,
+}
+
+impl Namespace {
+    /// Returns the part of a batch that begins at a key. An empty key gives the first part.
+    pub fn export_part(
+        &self,
+        state: &dyn KvRead,
+        numbers: &InodeSet,
+        from: &[u8],
+    ) -> Result<ExportedPart, KvError> {
+        self.records(state).part(numbers, from)
+    }
+}
+
+impl Records<'_> {
+    fn part(&self, numbers: &InodeSet, from: &[u8]) -> Result<ExportedPart, KvError> {
+        let (mut part, mut bytes) = (ExportedPart::default(), 0);
+        for (first, end) in self.keys.migrating(numbers) {
+            self.each(&(first.max(from.to_vec()), end), |key, value| {
+                bytes += key.len() + value.len();
+                if bytes > PART_BYTES && !part.records.is_empty() {
+                    part.next = Some(key.to_vec());
+                    return Ok(ControlFlow::Break(()));
+                }
+                part.inodes += u64::from(matches!(self.keys.covered(key), Some(Covered::Inode(_))));
+                part.records.push((Keys::portable(key), Bytes::copy_from_slice(value)));
+                Ok(ControlFlow::Continue(()))
+            })?;
+            if part.next.is_some() {
+                break;
+            }
+        }
+        Ok(part)
+    }
+
+    fn batch(&self, number: BatchNumber) -> Result<Option<FrozenBatch>, KvError> {
+        Ok(self.migration()?.and_then(|of| of.frozen).filter(|batch| batch.number == number))
+    }
+
+    fn may_leave(&self, numbers: &InodeSet) -> Result<bool, KvError> {
+        let fixed = self.fixed_numbers()?;
+        for of in numbers.intervals() {
+            let owned = self.owned_from(of.start)?;
+            let locks = (self.keys.locks(of.start), self.keys.locks(of.end));
+            if owned.is_none_or(|owned| owned.start > of.start || owned.end < of.end)
+                || fixed.overlaps(of)
+                || !self.numbers(&locks, 1)?.is_empty()
+            {
+                return Ok(false);
+            }
+        }
+        let table: TransactionTable = self.read(&self.keys.transactions())?.unwrap_or_default();
+        // Nobody knows the writes and rights of a late session.
+        let is_any_late = !self.numbers(&self.keys.late_sessions(), 1)?.is_empty();
+        Ok(!is_any_late && !table.locks_any(numbers) && self.reservations(numbers)?.is_empty())
+    }
+
+    fn may_arrive(&self, numbers: &InodeSet) -> Result<bool, KvError> {
+        for of in numbers.intervals() {
+            if self.owned_from(of.start)?.is_some_and(|owned| owned.start < of.end) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Work<'_> {
+    pub(super) fn freeze(&mut self, number: BatchNumber, numbers: &InodeSet) -> Ruled<bool> {
+        Ok(self.records().may_leave(numbers)? && self.begin_batch(number, numbers)?)
+    }
+
+    fn begin_batch(&mut self, number: BatchNumber, numbers: &InodeSet) -> Ruled<bool> {
+        match self.records().migration()? {
+            _ if numbers.is_empty() => return Ok(false),
+            Some(before) if before.frozen.is_some() || before.last >= number => return Ok(false),
+            Some(_) => {}
+            None => self.begin_owned_records()?,
+        }
+        let (numbers, deleted_until) = (numbers.clone(), Vec::new());
+        self.write_batch(number, Some(FrozenBatch { number, numbers, parts: 0, deleted_until }));
+        Ok(true)
+    }
+
+    fn write_batch(&mut self, last: BatchNumber, frozen: Option<FrozenBatch>) {
+        self.write(self.keys.migration(), &MigrationRecord { last, frozen });
+    }
+
+    pub(super) fn import_part(
+        &mut self,
+        number: BatchNumber,
+        numbers: &InodeSet,
+        part: u32,
+        records: &[(Bytes, Bytes)],
+    ) -> Ruled<bool> {
+        if part == 0
+            && !(self.records().may_arrive(numbers)? && self.begin_batch(number, numbers)?)
+        {
+            return Ok(false);
+        }
+        let is_next = |batch: &FrozenBatch| batch.parts == part && !batch.is_being_deleted();
+        let Some(batch) = self.records().batch(number)?.filter(is_next) else { return Ok(false) };
+        let mut inodes = 0;
+        for (key, value) in records {
+            let key = self.keys.local(key);
+            if let Some(Covered::Inode(_)) = self.keys.covered(&key) {
+                self.import_inode(read_value(&key, value)?);
+                inodes += 1;
+            } else {
+                self.state.put(key, value.to_vec());
+            }
+        }
+        self.count_objects(inodes)?;
+        self.write_batch(number, Some(FrozenBatch { parts: part + 1, ..batch }));
+        Ok(true)
+    }
+
+    fn import_inode(&mut self, mut record: InodeRecord) {
+        if !mutant!("changed-in-is-copied") {
+            // The source's epoch can be larger. A write that is unlogged here would then count as logged.
+            record.changed_in = self.epoch;
+        }
+        if let Some(directory) = &mut record.directory {
+            // A ministry numbers new inodes only from its own ranges.
+            (directory.numbers_next, directory.numbers_end) = (InodeId(0), InodeId(0));
+        }
+        self.write_inode(&record);
+    }
+
+    pub(super) fn keep_batch(&mut self, number: BatchNumber) -> Ruled<bool> {
+        let Some(batch) = self.records().batch(number)? else { return Ok(true) };
+        self.write_batch(number, None);
+        if batch.parts == 0 {
+            return Ok(true);
+        }
+        self.set_owned(&batch.numbers, true)?;
+        let mut orphans = Vec::new();
+        for interval in batch.numbers.intervals() {
+            self.records().each(&self.keys.inodes(interval), |key, value| {
+                orphans.extend(Some(read_value(key, value)?).filter(InodeRecord::is_orphan));
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        orphans.iter().try_for_each(|orphan| self.make_orphan(orphan))?;
+        Ok(true)
+    }
+
+    pub(super) fn discard_batch(&mut self, number: BatchNumber) -> Ruled<bool> {
+        let Some(batch) = self.records().batch(number)? else { return Ok(true) };
+        if !batch.is_being_deleted() {
+            batch.numbers.intervals().iter().try_for_each(|of| self.forget_orphans(of))?;
+        }
+        let part = self.records().part(&batch.numbers, &batch.deleted_until)?;
+        for (key, _) in &part.records {
+            self.state.delete(self.keys.local(key));
+        }
+        self.count_objects(-(part.inodes as i64))?;
+        if let Some(deleted_until) = part.next {
+            self.write_batch(number, Some(FrozenBatch { deleted_until, ..batch }));
+            return Ok(false);
+        }
+        self.set_owned(&batch.numbers, false)?;
+        self.write_batch(number, None);
+        Ok(true)
+    }
+}

@@ -1,0 +1,146 @@
+//! Turns the inodes that should migrate into intervals of numbers.
+//!
+//! An inode takes the unused numbers and the orphans behind it along, and those before it if they
+//! begin an owned interval. So the intervals of a tree join, in whatever order they move.
+
+use std::ops::{ControlFlow, Range};
+
+use ministry_types::inode_set::InodeSet;
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::limits::{BATCH_BYTES_MAX, BATCH_INTERVALS_MAX};
+use ministry_types::InodeId;
+
+use crate::Namespace;
+use crate::records::{InodeRecord, Records, read_value};
+
+/// Estimated bytes of an inode's own records, and of a dentry.
+const INODE_BYTES: u64 = 160;
+const DENTRY_BYTES: u64 = 64;
+
+/// What a batch may have.
+#[derive(Clone, Copy)]
+pub struct SelectionLimits<'a> {
+    /// Number of inodes.
+    pub inodes: usize,
+    /// Entries of a directory.
+    pub entries: u64,
+    /// Returns whether an inode must stay, for a reason that is not in the state.
+    pub is_in_use: &'a dyn Fn(InodeId) -> bool,
+}
+
+/// Numbers that can migrate together.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// The numbers.
+    pub numbers: InodeSet,
+    /// All inodes that have one of them, in order.
+    pub inodes: Vec<InodeId>,
+    /// Inodes that are left out because they have locks.
+    pub locked: Vec<InodeId>,
+}
+
+/// Inodes in order, each with its number of entries.
+pub type InodePage = Vec<(InodeId, u64)>;
+
+impl Namespace {
+    /// Selects the first batch of the wanted inodes, which are sorted. It is empty if none can move.
+    pub fn select(
+        &self,
+        state: &dyn KvRead,
+        wanted: &[InodeId],
+        limits: SelectionLimits<'_>,
+    ) -> Result<Selection, KvError> {
+        let records = self.records(state);
+        let mut selector =
+            Selector { records, wanted, limits, found: Selection::default(), bytes: 0, is_full: false };
+        let (fixed, mut runs, mut from) = (records.fixed_numbers()?, Vec::new(), InodeId(0));
+        while let Some(&first) = wanted.get(wanted.partition_point(|inode| *inode < from))
+            && !selector.is_full
+            && runs.len() < BATCH_INTERVALS_MAX
+            && let Some(owned) = records.owned_from(first)?
+        {
+            let movable = InodeSet::from_iter([owned.clone()]).without(&fixed);
+            let Some(region) = movable.intervals().iter().find(|of| of.contains(&first)) else {
+                from = owned.start.max(InodeId(first.0 + 1));
+                continue;
+            };
+            let before = selector.found.inodes.len();
+            let end = selector.take_run(first..region.end)?;
+            if selector.found.inodes.len() > before {
+                let gap = self.keys.inodes(&(region.start..first));
+                let is_first = records.numbers(&gap, 1)?.is_empty();
+                runs.push(if is_first { region.start } else { first }..end);
+            }
+            from = InodeId(end.0 + 1);
+        }
+        Ok(Selection { numbers: runs.into(), ..selector.found })
+    }
+
+    /// Returns at most `max` inodes of the ministry, from a number on.
+    pub fn inode_page(
+        &self,
+        state: &dyn KvRead,
+        from: InodeId,
+        max: usize,
+    ) -> Result<InodePage, KvError> {
+        let mut page = Vec::new();
+        self.records(state).each(&self.keys.inodes(&(from..InodeId(u64::MAX))), |key, value| {
+            let record: InodeRecord = read_value(key, value)?;
+            page.push((record.attributes.inode, record.entries()));
+            Ok(if page.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
+        Ok(page)
+    }
+
+    /// Returns the number of entries of an inode, if it is here.
+    pub fn entry_count(&self, state: &dyn KvRead, inode: InodeId) -> Result<Option<u64>, KvError> {
+        Ok(self.records(state).inode_here(inode)?.map(|record| record.entries()))
+    }
+}
+
+struct Selector<'a> {
+    records: Records<'a>,
+    wanted: &'a [InodeId],
+    limits: SelectionLimits<'a>,
+    found: Selection,
+    bytes: u64,
+    is_full: bool,
+}
+
+impl Selector<'_> {
+    /// Takes inodes until one must stay. Returns its number, or the end.
+    fn take_run(&mut self, numbers: Range<InodeId>) -> Result<InodeId, KvError> {
+        let (records, mut end) = (self.records, numbers.end);
+        records.each(&records.keys.inodes(&numbers), |key, value| {
+            let record: InodeRecord = read_value(key, value)?;
+            if self.take(&record)? {
+                return Ok(ControlFlow::Continue(()));
+            }
+            end = record.attributes.inode;
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(end)
+    }
+
+    fn take(&mut self, record: &InodeRecord) -> Result<bool, KvError> {
+        let (of, inode) = (&record.attributes, record.attributes.inode);
+        let is_wanted = record.is_orphan() || self.wanted.binary_search(&inode).is_ok();
+        if !is_wanted || record.entries() > self.limits.entries || (self.limits.is_in_use)(inode) {
+            return Ok(false);
+        }
+        if self.records.state.get(&self.records.keys.locks(inode))?.is_some() {
+            self.found.locked.push(inode);
+            return Ok(false);
+        }
+        let content = if of.layout.is_chunked() { 0 } else { of.size };
+        self.bytes +=
+            INODE_BYTES + content + u64::from(record.xattr_bytes) + record.entries() * DENTRY_BYTES;
+        let count = self.found.inodes.len();
+        self.is_full =
+            count > 0 && (count >= self.limits.inodes || self.bytes > BATCH_BYTES_MAX as u64);
+        if !self.is_full {
+            self.found.inodes.push(inode);
+        }
+        Ok(!self.is_full)
+    }
+}

@@ -1,0 +1,79 @@
+//! `--scale`: what more ministries and clerks gain, and what migrations cost.
+//!
+//! More processes on the same cores add no capacity. So for throughput each node gets a CPU quota, and their sum stays
+//! below the machine. Latencies are measured without quotas.
+
+mod automatic;
+mod callers;
+mod latency;
+mod plot;
+mod quotas;
+mod rig;
+mod throughput;
+mod validation;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use serde_json::{Map, Value, json};
+
+use crate::context;
+
+/// The options of `--scale`.
+pub struct Scale {
+    pub quick: bool,
+    /// Size of the tree that is split or removed.
+    pub files: usize,
+    pub plot: Option<PathBuf>,
+}
+
+impl Scale {
+    fn seconds(&self, full: u64, quick: u64) -> Duration {
+        Duration::from_secs(if self.quick { quick } else { full })
+    }
+}
+
+/// Returns rows of figures.
+type Part = fn(&Scale) -> Result<Vec<Value>>;
+
+const PARTS: [(&str, Part); 7] = [
+    ("writes", throughput::writes),
+    ("reads", throughput::reads),
+    ("validation", validation::run),
+    ("automatic", automatic::run),
+    ("split", latency::split),
+    ("remove", latency::remove),
+    ("rename", latency::rename),
+];
+
+/// Runs the parts whose name contains `only`.
+pub fn run(scale: &Scale, only: &str, as_json: bool) -> Result<()> {
+    let (before, mut parts) = (context::load(), Map::new());
+    for (name, part) in PARTS.iter().filter(|(name, _)| name.contains(only)) {
+        eprintln!("{name} ...");
+        let rows = part(scale)?;
+        if !as_json {
+            rows.iter().for_each(|row| print_row(name, row));
+        }
+        parts.insert((*name).to_owned(), rows.into());
+    }
+    ensure!(!parts.is_empty(), "--only '{only}': give {}", PARTS.map(|(name, _)| name).join(", "));
+    let context = context::collect(&std::env::temp_dir(), before);
+    match as_json {
+        true => println!("{:#}", json!({"quick": scale.quick, "context": context, "scale": parts})),
+        false => println!("{context}"),
+    }
+    Ok(())
+}
+
+fn print_row(part: &str, row: &Value) {
+    println!("{part}: {}", row["case"].as_str().unwrap_or_default());
+    for (name, value) in row.as_object().into_iter().flatten().filter(|(name, _)| *name != "case") {
+        let name = name.replace('_', " ");
+        match value.as_f64().filter(|_| value.is_f64()) {
+            Some(number) => println!("  {name:34}{number:.2}"),
+            None => println!("  {name:34}{value}"),
+        }
+    }
+}

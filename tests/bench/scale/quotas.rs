@@ -1,0 +1,128 @@
+//! CPU quotas for the nodes: cgroups of version 1 or 2, below that of this process.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use ministry_tests::process::Spawner;
+
+/// A throttled node stops for less than a period, which is far from being suspected.
+const PERIOD_US: u32 = 50_000;
+const QUOTA_US: u32 = 6_000;
+/// The quota of each node.
+pub const CORES: f64 = QUOTA_US as f64 / PERIOD_US as f64;
+/// The process id of the run follows.
+const PREFIX: &str = "ministry-bench-";
+
+/// The cgroups of a run. Drop this after their processes.
+pub struct Quotas {
+    own: PathBuf,
+    created: Vec<PathBuf>,
+    is_version_2: bool,
+    /// Version 2 has no controllers below a cgroup with processes, so this process has moved down.
+    has_moved: bool,
+}
+
+fn write(cgroup: &Path, name: &str, value: impl ToString) -> Result<()> {
+    let path = cgroup.join(name);
+    fs::write(&path, value.to_string()).with_context(|| format!("cannot write {}", path.display()))
+}
+
+impl Quotas {
+    /// Fails unless quotas work here.
+    pub fn new() -> Result<Quotas> {
+        let own = ministry_telemetry::cpu::own_cgroup().context("this system has no cgroups")?;
+        remove_leftovers(&own);
+        let enabled = fs::read_to_string(own.join("cgroup.subtree_control")).ok();
+        let mut quotas =
+            Quotas { own, created: Vec::new(), is_version_2: enabled.is_some(), has_moved: false };
+        if enabled.is_some_and(|names| names.split_whitespace().all(|name| name != "cpu")) {
+            write(&quotas.create(std::process::id())?, "cgroup.procs", std::process::id())?;
+            quotas.has_moved = true;
+            write(&quotas.own, "cgroup.subtree_control", "+cpu").context(
+                "it needs a cgroup of its own: systemd-run --scope -p Delegate=yes tests/bench/run --scale",
+            )?;
+        }
+        quotas.check()?;
+        Ok(quotas)
+    }
+
+    fn check(&mut self) -> Result<()> {
+        let (spawner, mut command) = (Spawner::new(), Command::new("sh"));
+        command.args(["-c", "while :; do :; done"]);
+        let busy = spawner.start(command, Path::new("/dev/null"));
+        self.limit(busy.id())?;
+        let (began, before) = (Instant::now(), cpu_seconds(busy.id())?);
+        sleep(Duration::from_secs(1));
+        let cores = (cpu_seconds(busy.id())? - before) / began.elapsed().as_secs_f64();
+        ensure!(
+            (cores / CORES - 1.0).abs() < 0.3,
+            "a busy loop gets {cores:.2} cores, not {CORES}"
+        );
+        Ok(())
+    }
+
+    fn folder(&self, process: u32) -> PathBuf {
+        self.own.join(format!("{PREFIX}{}-{process}", std::process::id()))
+    }
+
+    fn create(&mut self, process: u32) -> Result<PathBuf> {
+        let folder = self.folder(process);
+        fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+        self.created.push(folder.clone());
+        Ok(folder)
+    }
+
+    /// Gives a child of this process its quota.
+    pub fn limit(&mut self, process: u32) -> Result<()> {
+        let folder = self.create(process)?;
+        if self.is_version_2 {
+            write(&folder, "cpu.max", format!("{QUOTA_US} {PERIOD_US}"))?;
+        } else {
+            write(&folder, "cpu.cfs_period_us", PERIOD_US)?;
+            write(&folder, "cpu.cfs_quota_us", QUOTA_US)?;
+        }
+        write(&folder, "cgroup.procs", process)
+    }
+
+    /// Returns the length of all periods in which a process has used its quota up, from `cpu.stat`.
+    pub fn throttled_seconds(&self, process: u32) -> Result<f64> {
+        let text = fs::read_to_string(self.folder(process).join("cpu.stat"))?;
+        let periods = text.lines().find_map(|line| line.strip_prefix("nr_throttled "));
+        Ok(periods.context("no nr_throttled")?.parse::<f64>()? * f64::from(PERIOD_US) / 1e6)
+    }
+}
+
+impl Drop for Quotas {
+    fn drop(&mut self) {
+        if self.has_moved {
+            let _ = write(&self.own, "cgroup.subtree_control", "-cpu");
+            let _ = write(&self.own, "cgroup.procs", std::process::id());
+        }
+        for folder in &self.created {
+            if let Err(error) = fs::remove_dir(folder) {
+                eprintln!("cannot remove {}: {error}", folder.display());
+            }
+        }
+    }
+}
+
+/// Removes the empty cgroups of runs that were killed.
+fn remove_leftovers(own: &Path) {
+    for entry in fs::read_dir(own).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let run = name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.split_once('-'));
+        if run.is_some_and(|(run, _)| !Path::new("/proc").join(run).exists()) {
+            let _ = fs::remove_dir(entry.path());
+        }
+    }
+}
+
+/// Returns the CPU time of a process: fields 14 and 15 of proc_pid_stat(5).
+pub fn cpu_seconds(process: u32) -> Result<f64> {
+    let status = fs::read_to_string(format!("/proc/{process}/stat"))?;
+    status.split(' ').skip(13).take(2).map(|field| Ok(field.parse::<f64>()? / 100.0)).sum()
+}
