@@ -3,12 +3,17 @@
 use std::collections::BTreeMap;
 
 use ministry_types::format::FeatureLevel;
+use ministry_types::inode_set::InodeSet;
+use ministry_types::migration::BatchNumber;
 use ministry_types::operations::{ChangeResult, Operation, Outcome, RenameMode};
 use ministry_types::transactions::{Completion, LockSet, Prepared, TransactionId};
 use ministry_types::{Caller, Epoch, FileKind, InodeId, MinistryId, Timestamp};
 
 use crate::tests::world::{ROOT, SESSION, World, create};
-use crate::{Affected, Command, CommandReply, Commit, CommitRecord, Scope, TransactionStep};
+use crate::{
+    Affected, Command, CommandReply, Commit, CommitRecord, MigrationStep, Scope, SelectionLimits,
+    TransactionStep,
+};
 
 pub const MINISTRIES: [MinistryId; 3] = [MinistryId(1), MinistryId(2), MinistryId(3)];
 /// Inode numbers of each ministry.
@@ -16,8 +21,18 @@ const RANGE: u64 = 1 << 32;
 
 pub struct Cluster {
     pub worlds: BTreeMap<MinistryId, World>,
-    given: BTreeMap<InodeId, MinistryId>,
+    /// Changes of the owner, oldest first.
+    given: Vec<(InodeSet, MinistryId)>,
+    batches: u64,
     requests: u64,
+}
+
+/// A batch of a migration.
+pub struct Batch {
+    pub number: BatchNumber,
+    pub numbers: InodeSet,
+    from: MinistryId,
+    to: MinistryId,
 }
 
 /// A client's request with its resolved names.
@@ -33,7 +48,7 @@ pub struct Plan {
 
 impl Plan {
     /// Requests that overlap have different slots.
-    fn slot(&self) -> u32 {
+    pub fn slot(&self) -> u32 {
         (self.id.number % 32) as u32
     }
 
@@ -64,11 +79,12 @@ impl Cluster {
             world.open_session(SESSION);
             (ministry, world)
         });
-        Cluster { worlds: worlds.into(), given: BTreeMap::new(), requests: 0 }
+        Cluster { worlds: worlds.into(), given: Vec::new(), batches: 0, requests: 0 }
     }
 
     pub fn owner(&self, inode: InodeId) -> MinistryId {
-        self.given.get(&inode).copied().unwrap_or(MinistryId(inode.0 / RANGE + 1))
+        let given = self.given.iter().rfind(|(numbers, _)| numbers.contains(inode));
+        given.map_or(MinistryId(inode.0 / RANGE + 1), |(_, to)| *to)
     }
 
     /// Returns the owner of an inode.
@@ -111,8 +127,68 @@ impl Cluster {
         let CommandReply::GivenAway(Ok(record)) = from.apply(&give) else { return None };
         let adopt = Command::Adopt { epoch: self.at(to).epoch, record, generation };
         self.at(to).must(&adopt);
-        self.given.insert(inode, to);
+        self.given.push((InodeSet::of([inode]), to));
         Some(adopt)
+    }
+
+    /// Returns whether the step is done.
+    pub fn migration_step(&mut self, at: MinistryId, step: MigrationStep) -> bool {
+        let world = self.at(at);
+        match world.apply(&Command::Migration { epoch: world.epoch, step }) {
+            CommandReply::Done => true,
+            CommandReply::Retry => false,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Freezes sorted inodes of one owner. `None`: none of them can move.
+    pub fn freeze(&mut self, inodes: &[InodeId], to: MinistryId) -> Option<Batch> {
+        let from = self.owner(inodes[0]);
+        let World { rules, kv, .. } = &self.worlds[&from];
+        let limits =
+            SelectionLimits { inodes: usize::MAX, entries: u64::MAX, is_in_use: &|_| false };
+        let numbers = rules.select(kv, inodes, limits).unwrap().numbers;
+        if from == to || numbers.is_empty() {
+            return None;
+        }
+        self.batches += 1;
+        let number = BatchNumber(self.batches);
+        assert!(self.migration_step(from, MigrationStep::Freeze(number, numbers.clone())));
+        Some(Batch { number, numbers, from, to })
+    }
+
+    /// Returns the steps that import a batch.
+    pub fn export(&self, of: &Batch) -> Vec<MigrationStep> {
+        let World { rules, kv, .. } = &self.worlds[&of.from];
+        let (mut steps, mut next) = (Vec::new(), Some(Vec::new()));
+        while let Some(from) = next {
+            let exported = rules.export_part(kv, &of.numbers, &from).unwrap();
+            let (batch, numbers, part) = (of.number, of.numbers.clone(), steps.len() as u32);
+            steps.push(MigrationStep::Import { batch, numbers, part, records: exported.records });
+            next = exported.next;
+        }
+        steps
+    }
+
+    pub fn import(&mut self, batch: &Batch) {
+        for step in self.export(batch) {
+            assert!(self.migration_step(batch.to, step));
+        }
+    }
+
+    /// Commits or aborts a batch, and finishes it in both ministries.
+    pub fn decide(&mut self, batch: Batch, commits: bool) {
+        let Batch { number, numbers, from, to } = batch;
+        let (owner, other) = if commits { (to, from) } else { (from, to) };
+        assert!(self.migration_step(owner, MigrationStep::Keep(number)));
+        assert!((0..16).any(|_| self.migration_step(other, MigrationStep::Discard(number))));
+        self.given.push((numbers, owner));
+    }
+
+    pub fn migrate(&mut self, inode: InodeId, to: MinistryId) {
+        let batch = self.freeze(&[inode], to).unwrap();
+        self.import(&batch);
+        self.decide(batch, true);
     }
 
     pub fn close(&mut self, inode: InodeId) {

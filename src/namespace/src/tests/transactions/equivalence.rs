@@ -150,8 +150,8 @@ impl Side {
     }
 }
 
-/// Returns the results of the changes that were transactions.
-fn compare(changes: &[Dice]) -> BTreeSet<String> {
+/// Returns the results of the changes that were transactions, and those of the batches.
+fn compare(changes: &[Dice], migrates: bool) -> BTreeSet<String> {
     let (mut one, mut three, mut reached) = (Side::new(), Side::new(), BTreeSet::new());
     for rank in [1, 2] {
         three.cluster.hand_over(three.inodes[rank], MINISTRIES[rank]).unwrap();
@@ -174,6 +174,16 @@ fn compare(changes: &[Dice]) -> BTreeSet<String> {
         if event >= 224 {
             one.cluster.close(pick(&one.inodes, event));
             three.cluster.close(pick(&three.inodes, event));
+        } else if migrates {
+            // The die that picks the target must not pick the inode too.
+            let (inode, commits) = (pick(&three.inodes, who / 4), event >= 32);
+            if event < 128
+                && let Some(batch) = three.cluster.freeze(&[inode], to)
+            {
+                three.cluster.import(&batch);
+                three.cluster.decide(batch, commits);
+                reached.insert(if commits { "committed" } else { "aborted" }.to_owned());
+            }
         } else if event < 48 && three.cluster.owner(newest) != to {
             three.cluster.hand_over(newest, to);
         }
@@ -194,7 +204,7 @@ fn three_ministries_give_the_results_of_one() {
     let (changes, reached) =
         (prop::collection::vec(any::<Dice>(), 1..300), RefCell::new(BTreeSet::new()));
     let compared = TestRunner::new_with_rng(config, seeded).run(&changes, |changes| {
-        reached.borrow_mut().extend(compare(&changes));
+        reached.borrow_mut().extend(compare(&changes, false));
         Ok(())
     });
     compared.unwrap();
@@ -214,4 +224,20 @@ fn three_ministries_give_the_results_of_one() {
     }
     let missed = &wanted - &reached.into_inner();
     assert!(missed.is_empty(), "no transaction ended in {missed:?}");
+}
+
+#[test]
+fn migrations_change_no_result() {
+    let config = ProptestConfig { cases: 20, failure_persistence: None, ..Default::default() };
+    let seeded = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+    let (changes, reached) =
+        (prop::collection::vec(any::<Dice>(), 1..200), RefCell::new(BTreeSet::new()));
+    let compared = TestRunner::new_with_rng(config, seeded).run(&changes, |changes| {
+        reached.borrow_mut().extend(compare(&changes, true));
+        Ok(())
+    });
+    compared.unwrap();
+    for wanted in ["committed", "aborted", "Replace", "link None", "unlink None"] {
+        assert!(reached.borrow().contains(wanted), "never reached: {wanted}");
+    }
 }

@@ -1,5 +1,7 @@
-//! Changes of names across ministries.
+//! Changes of names, and migrations, across ministries.
 
 mod cluster;
 mod equivalence;
+mod migration;
+mod remove_tree;
 mod steps;
