@@ -12,10 +12,9 @@ use ministry_types::locks::LockProgress;
 use ministry_types::{
     ClientId, Epoch, FsError, InodeId, MapVersion, MinistryId, NodeId, SessionId,
 };
-use ministry_wire::clerks::ClerkRefusal;
 use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
-    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, FsUsage, JournalReply,
+    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
     JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, Ministry, NotPresident,
     ObjectLeases, OwnReply, OwnRequest, QueryReply, QueryRequest, RecallsReply, RecallsRequest,
     ReclaimReply, ReclaimRequest, Refusal, WriteRightsReply, WriteRightsRequest,

@@ -71,14 +71,3 @@ pub struct Validation {
     /// One for each read set.
     pub verdicts: Vec<Verdict>,
 }
-
-/// Why a clerk does not answer a query. The client asks the minister.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum ClerkRefusal {
-    /// It may answer other queries.
-    #[error("only the minister can answer this query")]
-    AskMinister,
-    /// It is no clerk, is overloaded, or does not reach the minister.
-    #[error("this node answers no queries of the ministry now")]
-    Unavailable,
-}

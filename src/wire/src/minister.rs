@@ -22,7 +22,6 @@ use ministry_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::clerks::ClerkRefusal;
 use crate::migration::MigrationNotice;
 
 /// Identifies a change. A retry with the same id gets the first reply.
@@ -373,6 +372,17 @@ pub enum Refusal {
         /// The reign of the minister.
         reign: ReignId,
     },
+}
+
+/// Why a clerk does not answer a query. The client asks the minister.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ClerkRefusal {
+    /// It may answer other queries.
+    #[error("only the minister can answer this query")]
+    AskMinister,
+    /// It is no clerk, is overloaded, or does not reach the minister.
+    #[error("this node answers no queries of the ministry now")]
+    Unavailable,
 }
 
 /// A client's keep-alive, with the removed files that it has closed.

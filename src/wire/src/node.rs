@@ -88,12 +88,12 @@ pub struct GroupReport {
     /// The members in its log that do not vote.
     pub learners: BTreeSet<NodeId>,
     /// Work that the ministry has begun. Only its minister reports this.
-    pub unfinished: Unfinished,
+    pub unfinished: UnfinishedWork,
 }
 
 /// Work of a ministry that takes several log entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unfinished {
+pub struct UnfinishedWork {
     /// How long a batch of a migration has been frozen.
     pub frozen: Option<Duration>,
     /// The oldest transaction lock.

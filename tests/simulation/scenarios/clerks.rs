@@ -113,6 +113,9 @@ async fn ask_many(client: &Client) -> Result<(), FsError> {
 
 /// Checks that clerks answer all queries but the first, or none.
 fn clerks_answer(run: &mut Run, are_used: bool) -> bool {
+    // The minister records its writes only from the first validation on.
+    call(run, |client| async move { ask_many(&client).await });
+    run.steps(NOTICES);
     let before = answers(run);
     let has_ended = call(run, |client| async move { ask_many(&client).await }).is_some();
     let count = answers(run) - before;

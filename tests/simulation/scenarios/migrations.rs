@@ -124,9 +124,10 @@ pub fn lost_reply(run: &mut Run) -> bool {
         Ok(client)
     });
     run.steps(MOMENT);
-    run.world.pause(bystander, 3 * MOMENT);
+    // A client without a cache learns of the migration with its next keep-alive.
+    run.world.pause(bystander, 7 * MOMENT);
     if !stage.begin_move(run)
-        || !run.steps(2 * MOMENT)
+        || !run.steps(6 * MOMENT)
         || !check_owner(run, &[stage.directory], SOURCE)
     {
         return false;
@@ -234,11 +235,15 @@ pub fn leases(run: &mut Run) -> bool {
 pub fn lagging_target(run: &mut Run) -> bool {
     let Some(stage) = Stage::new(run, 0) else { return false };
     let (from, to) = (president(run).expect("it has given an order"), minister(run, stage.target));
+    // Until it knows that the split has ended.
+    run.steps(3 * MOMENT);
     run.world.network.cut(from, to);
     let began = run.world.tick();
-    let is_sound = stage.begin_move(run) && run.steps(MOMENT);
+    let is_sound = stage.begin_move(run) && run.steps(MOMENT * 3 / 4);
     assert!(trace::has_since(began, "phase=imported"), "the target has the batch");
-    assert!(run.world.routing(to).is_some_and(|map| map.migrations.is_empty()), "its map lags");
+    if run.world.routing(to).is_none_or(|map| !map.migrations.is_empty()) {
+        trace::breach(format_args!("the map of the target does not lag"));
+    }
     run.world.network.heal(from, to);
     is_sound && stage.until_moved(run) && stage.end(run)
 }

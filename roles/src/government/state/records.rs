@@ -48,13 +48,19 @@ impl Government {
         &mut self,
         stored: &Government,
     ) -> Vec<(u8, Vec<u8>)> {
+        // All are written at once. Else it would depend on the batches whether an empty one exists.
+        let old = Some(stored).filter(|stored| stored.has_ownership_record || !self.can_migrate());
         let mut records = vec![
-            if_changed(LEVEL, &self.level, &stored.level),
-            if_changed(RANGES, &self.ranges_granted, &stored.ranges_granted),
-            if_changed(MIGRATIONS, &self.migrations, &stored.migrations),
-            if_changed(MIGRATION_HISTORY, &self.migration_history, &stored.migration_history),
-            if_changed(LEARNERS, &self.learners, &stored.learners),
-            if_changed(BALANCE, &self.balance, &stored.balance),
+            if_changed(LEVEL, &self.level, old.map(|old| &old.level)),
+            if_changed(RANGES, &self.ranges_granted, old.map(|old| &old.ranges_granted)),
+            if_changed(MIGRATIONS, &self.migrations, old.map(|old| &old.migrations)),
+            if_changed(
+                MIGRATION_HISTORY,
+                &self.migration_history,
+                old.map(|old| &old.migration_history),
+            ),
+            if_changed(LEARNERS, &self.learners, old.map(|old| &old.learners)),
+            if_changed(BALANCE, &self.balance, old.map(|old| &old.balance)),
         ];
         self.has_ownership_record = self.can_migrate();
         let ownership = self.ownership.clone();
@@ -73,6 +79,10 @@ fn or_default<T: DeserializeOwned + Default>(record: Option<Vec<u8>>) -> Result<
     Ok(record.map(|bytes| decode(&bytes)).transpose()?.unwrap_or_default())
 }
 
-fn if_changed<T: Serialize + PartialEq>(tag: u8, new: &T, old: &T) -> Option<(u8, Vec<u8>)> {
-    (new != old).then(|| (tag, encode(new)))
+fn if_changed<T: Serialize + PartialEq>(
+    tag: u8,
+    new: &T,
+    old: Option<&T>,
+) -> Option<(u8, Vec<u8>)> {
+    (Some(new) != old).then(|| (tag, encode(new)))
 }

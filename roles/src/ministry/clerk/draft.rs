@@ -6,8 +6,8 @@ use ministry_types::kv::{KvError, KvRead};
 use ministry_types::leases::LeasedRecords;
 use ministry_types::operations::{Answer, Query};
 use ministry_types::{ClientId, FileKind, FsError, InodeId, mutant};
-use ministry_wire::clerks::{ClerkRefusal, Grant, ReadSet};
-use ministry_wire::minister::{Leases, QueryReply, QueryRequest};
+use ministry_wire::clerks::{Grant, ReadSet};
+use ministry_wire::minister::{ClerkRefusal, Leases, QueryReply, QueryRequest};
 
 use super::validator::Accepted;
 use crate::ministry::member::Member;

@@ -9,8 +9,7 @@ mod draft;
 mod validator;
 
 use ministry_types::ClientId;
-use ministry_wire::clerks::ClerkRefusal;
-use ministry_wire::minister::{QueryReply, QueryRequest};
+use ministry_wire::minister::{ClerkRefusal, QueryReply, QueryRequest};
 
 use super::member::Member;
 use draft::Draft;

@@ -109,7 +109,8 @@ impl Minister {
     fn is_of_another_client(&self, read: &ReadSet, baseline: &Baseline) -> bool {
         let leases = &self.state.leases;
         if !leases.has_own() {
-            return false;
+            // It may have just migrated here.
+            return leases.was_taken_lately(read.session, read.subject);
         }
         let inodes = read.found.iter().chain(&read.absent).chain(&read.parents).copied().collect();
         !leases.own_of_others(read.session, &inodes).is_empty()

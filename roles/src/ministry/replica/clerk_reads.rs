@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use ministry_types::ClientId;
-use ministry_wire::clerks::ClerkRefusal;
-use ministry_wire::minister::{QueryReply, QueryRequest};
+use ministry_wire::minister::{ClerkRefusal, QueryReply, QueryRequest};
 
 use super::Replica;
 

@@ -17,7 +17,7 @@ use arc_swap::ArcSwapOption;
 use ministry_raft::Group;
 use ministry_types::government::NodeCondition;
 use ministry_types::{Epoch, LogIndex, MinistryId, NodeId};
-use ministry_wire::node::{GroupReport, LeaderReport, Unfinished};
+use ministry_wire::node::{GroupReport, LeaderReport, UnfinishedWork};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -39,7 +39,7 @@ pub struct Replica {
     inventory: Mutex<Option<Inventory>>,
     clerk_lag: Mutex<ClerkLag>,
     /// Kept current by the tasks that do this work.
-    unfinished: Mutex<Unfinished>,
+    unfinished: Mutex<UnfinishedWork>,
     clerk: Clerk,
     /// Held while the members are changed, which takes several log entries.
     membership: tokio::sync::Mutex<()>,

@@ -10,8 +10,7 @@ use ministry_transport::trace::{self, Stage};
 use ministry_transport::{Peers, Service, Target};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{MinistryId, NodeId, mutant};
-use ministry_wire::clerks::ClerkRefusal;
-use ministry_wire::minister::{MinistryClient, QueryReply, QueryRequest};
+use ministry_wire::minister::{ClerkRefusal, MinistryClient, QueryReply, QueryRequest};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 

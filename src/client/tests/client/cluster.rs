@@ -28,9 +28,8 @@ use ministry_types::{
     Caller, ClientId, ClusterId, Epoch, FsError, InodeId, LogIndex, MapVersion, MinistryId, NodeId,
     SessionId, Timestamp,
 };
-use ministry_wire::clerks::ClerkRefusal;
 use ministry_wire::minister::{
-    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, FsUsage, JournalReply,
+    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
     JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, Ministry, NotPresident,
     ObjectLeases, OwnReply, OwnRequest, Ownership, QueryReply, QueryRequest, RECLAIMED_WRITES,
     RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, UnloggedMark,

@@ -18,7 +18,7 @@ use ministry_types::government::ClusterMap;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::Kv;
 use ministry_types::migration::BatchNumber;
-use ministry_types::{GroupId, InodeId, LogPosition, MinistryId, mutant};
+use ministry_types::{GroupId, InodeId, LogPosition, MinistryId};
 
 use super::Source;
 
@@ -177,7 +177,7 @@ impl Metadata {
             return None;
         }
         let batch = &self.batches[&id];
-        let copy = if !batch.frozen.contains(inode) || mutant!("rescue-trusts-frozen-records") {
+        let copy = if !batch.frozen.contains(inode) {
             CopyState::Served
         } else if batch.is_being_deleted {
             CopyState::BeingDeleted

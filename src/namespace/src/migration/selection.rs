@@ -5,10 +5,10 @@
 
 use std::ops::{ControlFlow, Range};
 
+use ministry_types::InodeId;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::{BATCH_BYTES_MAX, BATCH_INTERVALS_MAX};
-use ministry_types::InodeId;
 
 use crate::Namespace;
 use crate::records::{InodeRecord, Records, read_value};
@@ -51,8 +51,14 @@ impl Namespace {
         limits: SelectionLimits<'_>,
     ) -> Result<Selection, KvError> {
         let records = self.records(state);
-        let mut selector =
-            Selector { records, wanted, limits, found: Selection::default(), bytes: 0, is_full: false };
+        let mut selector = Selector {
+            records,
+            wanted,
+            limits,
+            found: Selection::default(),
+            bytes: 0,
+            is_full: false,
+        };
         let (fixed, mut runs, mut from) = (records.fixed_numbers()?, Vec::new(), InodeId(0));
         while let Some(&first) = wanted.get(wanted.partition_point(|inode| *inode < from))
             && !selector.is_full
