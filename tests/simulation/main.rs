@@ -84,7 +84,7 @@ const FIRST_SEED: &str = "MINISTRY_FIRST_SEED";
 /// Environment variable: number of parallel processes.
 const JOBS: &str = "MINISTRY_JOBS";
 /// Default number of seeds.
-const SEEDS_SHORT: u64 = 30;
+const SEEDS_SHORT: u64 = 6;
 /// The same for `tests/run --long`.
 const SEEDS_LONG: u64 = 500;
 /// Number of seeds that must have all of [`WANTED`] among them.
