@@ -18,8 +18,8 @@ const STEP: Duration = Duration::from_secs(3);
 const LAST_STEPS: usize = 10;
 
 pub fn run(scale: &Scale) -> Result<Vec<Value>> {
-    let (off, without) = follow(scale, "off", scale.seconds(60, 6))?;
-    let (on, with) = follow(scale, "on", scale.seconds(180, 90))?;
+    let (off, without) = follow(scale, "off", scale.seconds(36, 6))?;
+    let (on, with) = follow(scale, "on", scale.seconds(90, 90))?;
     if let Some(path) = &scale.plot {
         let written = std::fs::write(path, plot::svg(&with, &without)?);
         written.with_context(|| format!("cannot write {}", path.display()))?;
@@ -35,6 +35,10 @@ fn follow(scale: &Scale, mode: &str, time: Duration) -> Result<(Value, Course)> 
     let (mut next_order, mut course, mut failovers) = (0, Course::default(), Vec::new());
     let founded = rig.orders(&mut next_order);
     let mut led: BTreeSet<_> = founded.iter().map(|order| order["subject"].to_string()).collect();
+    if mode == "on" {
+        // A node gets load only after a minute. All should be that old when the overload counts.
+        sleep(Duration::from_secs(30));
+    }
     rig.limit()?;
     let callers = Callers::create(rig.runtime.handle(), &clients, &trees);
     let (began, mut readings) = (Instant::now(), vec![rig.read(&callers)?]);

@@ -199,7 +199,9 @@ impl Minister {
             }
             .boxed()
         });
-        let done = done(cuts).await;
+        let mut done = done(cuts).await;
+        // The next owner repeats these.
+        done.retain(|(inode, _)| self.check_unblocked(&[*inode]).is_ok());
         if !done.is_empty() {
             self.member.command(&Command::TruncatesDone { epoch: self.epoch, done }).await?;
         }

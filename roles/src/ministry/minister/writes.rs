@@ -177,7 +177,10 @@ impl Minister {
         let read = self
             .member
             .due_access(query, answer, now, |inode| self.attributes(inode).ok().flatten())?;
-        self.state.unlogged.access(read, now);
+        // Else the query is repeated after the batch.
+        if self.check_unblocked(&[read]).is_ok() {
+            self.state.unlogged.access(read, now);
+        }
         Some(read)
     }
 
