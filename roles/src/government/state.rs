@@ -954,7 +954,7 @@ mod tests {
             (create(two), "s", 4),
             (Order::CompleteHandover { ministry: two }, "s", 6),
             (create(three), "s", 8),
-            (Order::SetLevel { level: FeatureLevel(2) }, "los", 5),
+            (Order::SetLevel { level: FeatureLevel(2) }, "lrmhcbos", 5),
             (Order::CompleteHandover { ministry: three }, "os", 1),
             (Order::GrantRange { ministry: three }, "ros", 1),
             (Order::BeginMigration(split), "rmos", 1),
