@@ -20,6 +20,16 @@ use std::sync::Arc;
 use ministry_tests::Cluster;
 use ministry_tests::migrator::Migrator;
 
+/// Its thread gets a descriptor table of its own. Else each program that it starts would have the
+/// files of a case open until `exec`, and keep their locks.
+fn start_migrator(cluster: &Cluster, directories: &[&str]) -> Migrator {
+    let start = || {
+        raw::unshare(libc::CLONE_FILES).expect("a thread may have its own descriptors");
+        Migrator::start(cluster, directories, 64)
+    };
+    std::thread::scope(|scope| scope.spawn(start).join()).expect("the migrator starts")
+}
+
 #[test]
 fn every_sentence_holds_on_a_local_disk_but_for_the_listed_differences() {
     raw::signals_interrupt();
@@ -39,7 +49,7 @@ fn every_sentence_holds_on_the_mounts() {
 fn every_sentence_holds_in_a_directory_that_migrates() {
     raw::signals_interrupt();
     let mut cluster = Cluster::with_two_mounts();
-    let migrator = Migrator::start(&cluster, &["cases"], 64);
+    let migrator = start_migrator(&cluster, &["cases"]);
     let [near, far] = [0, 1].map(|mount| cluster.mount(mount).join("cases"));
     migrator.repeat(|| run::run_all(run::Place::Mount, &near, &far, None));
     migrator.finish();
@@ -50,7 +60,7 @@ fn every_sentence_holds_in_a_directory_that_migrates() {
 fn the_sentences_about_names_hold_across_ministries() {
     let mut cluster = Cluster::with_two_mounts();
     let spread = Arc::new(spread::Spread::over(&cluster));
-    let migrator = Migrator::start(&cluster, &spread::HOMES, 64);
+    let migrator = start_migrator(&cluster, &spread::HOMES);
     let (near, far) = (cluster.mount(0), cluster.mount(1));
     migrator.repeat(|| run::run_all(run::Place::Mount, near, far, Some(&spread)));
     migrator.finish();
