@@ -58,12 +58,23 @@ fn every_sentence_holds_in_a_directory_that_migrates() {
 
 #[test]
 fn the_sentences_about_names_hold_across_ministries() {
+    across_ministries(|_, run| run());
+}
+
+#[test]
+fn the_sentences_about_names_hold_across_ministries_that_migrate() {
+    across_ministries(|cluster, run| {
+        let migrator = start_migrator(cluster, &spread::HOMES);
+        migrator.repeat(run);
+        migrator.finish();
+    });
+}
+
+fn across_ministries(drive: fn(&Cluster, &dyn Fn())) {
     let mut cluster = Cluster::with_two_mounts();
     let spread = Arc::new(spread::Spread::over(&cluster));
-    let migrator = start_migrator(&cluster, &spread::HOMES);
     let (near, far) = (cluster.mount(0), cluster.mount(1));
-    migrator.repeat(|| run::run_all(run::Place::Mount, near, far, Some(&spread)));
-    migrator.finish();
+    drive(&cluster, &|| run::run_all(run::Place::Mount, near, far, Some(&spread)));
     // Placing an object and removing it at the end take at most one transaction each.
     let (transactions, objects) = (cluster.transactions(), spread.made());
     println!("{transactions} transactions with {objects} objects");
