@@ -209,7 +209,8 @@ pub fn unlogged_writes(run: &mut Run) -> bool {
     stage.migrate(run) && stage.end(run)
 }
 
-/// The recall waits for a paused client, while another one asks again. The lease oracle checks the result.
+/// A client asks again while the recall waits for a paused one, and while the freeze waits for the disks.
+/// The lease oracle checks the result.
 pub fn leases(run: &mut Run) -> bool {
     let Some(stage) = Stage::new(run, 0) else { return false };
     let [paused, _] = [(); 2].map(|()| {
@@ -223,6 +224,8 @@ pub fn leases(run: &mut Run) -> bool {
         })
     });
     let is_sound = run.steps(MOMENT) && stage.begin_move(run);
+    // After the last recall, only a client's second query could get a lease.
+    (0..node_count()).for_each(|node| run.world.slow_disk(node, Some(MOMENT / 4)));
     // It runs now and then, so that it confirms the migration.
     for _ in 0..20 {
         run.world.pause(paused, MOMENT / 4);
