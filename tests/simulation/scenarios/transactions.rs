@@ -16,7 +16,7 @@ use crate::clients::{connect, me};
 use crate::episodes::{self, Change, Episode, Place, State};
 use crate::phases::Phase;
 use crate::run::Run;
-use crate::trace;
+use crate::{oracle, trace};
 
 /// Duration of a partition that delays a message. Too short for a change of minister.
 const DELAY: u64 = 200;
@@ -131,8 +131,21 @@ pub fn crashes(run: &mut Run) -> bool {
 pub fn delays(run: &mut Run) -> bool {
     let Some(exchanges) = Exchanges::begin(run) else { return false };
     let Exchanges { coordinator, participant, .. } = exchanges;
+    // A query for a locked name waits, but one for its directory is answered.
+    let directory = exchanges.places[1].0;
+    run.world.start_client("watcher", move |link, security, mut rng| async move {
+        let client = connect(link, security, &mut rng).await;
+        loop {
+            client.getattr(&me(), directory).await.expect("its minister serves");
+            sleep(Duration::from_millis(DELAY / 10)).await;
+        }
+    });
     // Only the coordinator has the new name.
-    let late_finish = |run: &mut Run| delay(run, coordinator, participant);
+    let late_finish = |run: &mut Run| {
+        let is_sound = delay(run, coordinator, participant);
+        oracle::check_locked(directory);
+        is_sound
+    };
     // The participant inquires about a transaction that no longer runs, and has no commit record yet.
     let late_commit = |run: &mut Run| stall_log(run, coordinator, participant);
     exchanges.survives(run, (coordinator, Phase::Committed), late_finish)
