@@ -45,13 +45,14 @@ impl Minister {
             return Ok(());
         };
         let mut map = self.member.context.map.clone();
-        map.mark_unchanged();
         let cleanup = self.cleanup();
+        // Not each new map, because every batch of a migration makes one.
+        let regrouped = async { map.wait_for(|map| map.pgs != cleanup.map.pgs).await.is_ok() };
         let is_cut = tokio::select! {
             biased;
             is_cut = cleanup.truncate(&pending) => is_cut,
             // A master may have been replaced.
-            _ = map.changed() => false,
+            _ = regrouped => false,
             // Without a reply, the client would report this node as unreachable.
             () = sleep(ATTEMPT_TIMEOUT / 2) => false,
         };

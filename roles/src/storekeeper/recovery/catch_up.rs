@@ -38,6 +38,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{Stream, StreamExt};
 use ministry_storage::{FOLDER_INODES, folder_number};
+use ministry_types::government::ClusterMap;
 use ministry_types::limits::DATA_FRAME_BYTES_MAX;
 use ministry_types::regions::join_ranges;
 use ministry_types::{
@@ -51,7 +52,7 @@ use super::Recovery;
 use super::levelling::{Failure, Levelling, Purpose};
 use crate::storekeeper::disk::local::{ALL_BYTES, Local};
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
-use crate::storekeeper::replication::loans::lend;
+use crate::storekeeper::replication::loans::{Lent, lend};
 use crate::storekeeper::replication::progress::Progress;
 use crate::storekeeper::replication::{Replication, effects};
 
@@ -75,7 +76,7 @@ pub(super) async fn bring_back(
 ) {
     let replication = &recovery.replication;
     let map = replication.view.map();
-    let incarnation = match lend(replication, node).await {
+    let incarnation = match await_map(replication, node, &map).await {
         Ok(lent) if lent.is_stalled => {
             tracing::debug!(node = node.short(), "the disk of a member that is not in sync hangs");
             return tokio::time::sleep(TRY_AGAIN).await;
@@ -111,6 +112,29 @@ pub(super) async fn bring_back(
             }
             tracing::info!(node = node.short(), reason, "a member is not up to date; retrying");
             tokio::time::sleep(begun.elapsed().clamp(TRY_AGAIN, TRY_AGAIN_MAX)).await;
+        }
+    }
+}
+
+/// Asks a member until it knows this map, for a limited time. While a migration changes the map with each batch, the
+/// member may never have the newest one.
+async fn await_map(
+    replication: &Replication,
+    node: NodeId,
+    map: &ClusterMap,
+) -> Result<Lent, String> {
+    let deadline = Instant::now() + TRY_AGAIN;
+    loop {
+        let lent = lend(replication, node).await?;
+        if lent.map >= map.version
+            || Instant::now() >= deadline
+            || mutant!("catch-up-chases-the-newest-map")
+        {
+            return Ok(lent);
+        }
+        tokio::time::sleep(MAP_PAUSE).await;
+        if replication.view.map().pgs != map.pgs {
+            return Ok(lent);
         }
     }
 }

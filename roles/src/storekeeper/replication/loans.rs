@@ -18,6 +18,8 @@
 //!
 //! # Failure modes
 //!
+//! While a migration changes the map with each batch, reads wait at a master whose map lags by more than [`USED`].
+//!
 //! If half of the members do not answer, reads wait. If a node forgot its loans in a restart, it
 //! takes part in no change of master until they must have expired. It gives no loan until it has
 //! applied its part of the cluster log again. Otherwise it could help a master that it helped to
@@ -65,6 +67,8 @@ pub struct Loans {
 #[derive(Debug, Default)]
 struct Held {
     loans: BTreeMap<NodeId, Loan>,
+    /// The loan before each of them. It serves until this node has the map of its successor.
+    previous: BTreeMap<NodeId, Loan>,
     /// Members that are being asked.
     asked: BTreeSet<NodeId>,
     /// Number of replies from each member.
@@ -175,10 +179,12 @@ pub(super) fn ask_for_loans(
     let mut held = replication.loans.held.lock();
     let mut valid = 0;
     for node in members {
-        let loan = held.loans.get(&node).filter(|loan| loan.map <= map);
-        let age = loan.map(|loan| loan.sent.elapsed()).filter(|age| *age < USED.min(awake));
-        valid += usize::from(age.is_some());
-        if age.is_none_or(|age| age > RENEWED_AFTER) {
+        let newest = held.loans.get(&node);
+        let is_valid = |loan: &Loan| loan.map <= map && loan.sent.elapsed() < USED.min(awake);
+        valid += usize::from(newest.into_iter().chain(held.previous.get(&node)).any(is_valid));
+        // A loan with a newer map is kept until that map is here. The next one could be ahead again.
+        let kept = newest.filter(|loan| loan.map <= map || !mutant!("loan-chases-the-newest-map"));
+        if kept.is_none_or(|loan| loan.sent.elapsed() >= RENEWED_AFTER.min(awake)) {
             begin_asking(replication, &mut held, node);
         }
     }
@@ -230,7 +236,9 @@ async fn ask(replication: &Replication, node: NodeId) {
         let mut held = replication.loans.held.lock();
         held.asked.remove(&node);
         if let Some((loan, is_stalled)) = loan {
-            held.loans.insert(node, loan);
+            if let Some(previous) = held.loans.insert(node, loan) {
+                held.previous.insert(node, previous);
+            }
             // Changes would wait for a stalled member, so it counts as silent.
             *held.answers.entry(node).or_default() += u64::from(!is_stalled);
         }

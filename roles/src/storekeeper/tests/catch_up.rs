@@ -261,3 +261,13 @@ async fn an_empty_member_gets_neither_filled_holes_nor_damaged_blocks() {
         absence.cluster.stores[&away].allocated(ObjectId { inode, pg: PgId(0) }, 0, CHUNK);
     assert_eq!(allocated, Ok(FILE_BYTES as u64 - 4096));
 }
+
+#[tokio::test]
+async fn a_member_that_never_has_the_newest_map_returns() {
+    let mut cluster = Cluster::new(3);
+    let [master, slave, behind]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
+    cluster.restart_lagging(behind);
+    cluster.order(0, master, &[master, slave]);
+    cluster.govern();
+    cluster.until_whole().await;
+}

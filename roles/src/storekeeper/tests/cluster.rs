@@ -1,6 +1,6 @@
 //! Several storekeepers in one process, with disks in memory and an unreliable network.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -294,6 +294,23 @@ impl Cluster {
             .give(Order::ChangeGroups { changes: vec![change], losses: Default::default() });
         assert!(matches!(reply, OrderReply::Epoch(_)), "{reply:?}");
         self.publish();
+    }
+
+    /// From now on, the map changes as often as in a migration, and a node is two versions behind.
+    pub(super) fn restart_lagging(&mut self, id: NodeId) {
+        let own = self.restart_without_news(id);
+        let (president, map) = (Arc::clone(&self.president), self.map.clone());
+        let mut delayed = VecDeque::from(vec![Arc::clone(&map.borrow()); 2]);
+        self.network.tasks.lock().push(tokio::spawn(async move {
+            for client in 0..u128::MAX {
+                let identity = ClientId(client.to_be_bytes());
+                president.give(Order::Revoke { identity: identity.to_string() });
+                map.send_replace(Arc::new(president.map()));
+                delayed.push_back(Arc::clone(&map.borrow()));
+                own.send_replace(delayed.pop_front().unwrap());
+                sleep(Duration::from_millis(20)).await;
+            }
+        }));
     }
 
     /// Kills a node, and declares it lost for good.

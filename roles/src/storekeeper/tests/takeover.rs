@@ -292,3 +292,23 @@ async fn a_member_that_cannot_open_an_object_leaves_the_in_sync_set_and_returns_
         cluster.assert_members_equal();
     }
 }
+
+#[tokio::test]
+async fn a_master_that_never_has_the_newest_map_answers_reads() {
+    let mut cluster = Cluster::new(3);
+    cluster.restart_lagging(cluster.members(0)[0]);
+    let (client, inode, data) = (cluster.client(1), cluster.inode_in(0), bytes(1, 100));
+    client.write(inode, 0, data.clone(), CHUNK, &[], soon()).await.unwrap();
+    // In a pause between reads, the master's map would catch up with its last loan.
+    let others = async {
+        loop {
+            let (other, pause) = (cluster.client(2), Duration::from_millis(200));
+            let read = timeout(pause, other.read(inode, 0, 100, CHUNK, &[], soon()));
+            let _either_way = tokio::join!(read, sleep(pause));
+        }
+    };
+    tokio::select! {
+        read = client.read(inode, 0, 100, CHUNK, &[], soon()) => assert_eq!(read, Ok(data)),
+        () = others => {}
+    }
+}
