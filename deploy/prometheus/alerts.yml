@@ -36,7 +36,7 @@ groups:
           summary: 'Ministry {{ $labels.group }} has no minister.'
           runbook_url: docs/operations/runbooks/without-minister.md
       - alert: MinistryManyAppointments
-        expr: 'sum(increase(ministry_president_orders_total{order="appoint"}[15m])) > 10'
+        expr: 'sum(increase(ministry_president_logged_orders_total{order="appoint"}[15m])) > 10'
         labels:
           severity: warning
         annotations:

@@ -87,7 +87,7 @@ tests:
   - name: MinistryManyAppointments
     interval: 15s
     input_series:
-      - series: 'ministry_president_orders_total{order="appoint",instance="a"}'
+      - series: 'ministry_president_logged_orders_total{order="appoint",instance="a"}'
         values: '0+1x60'
     alert_rule_test:
       - eval_time: 0s
@@ -481,9 +481,9 @@ tests:
   - name: planned appointments are no failovers
     interval: 1m
     input_series:
-      - series: 'ministry_president_orders_total{order="lead"}'
+      - series: 'ministry_president_logged_orders_total{order="lead"}'
         values: '0+2x20'
-      - series: 'ministry_president_orders_total{order="first-minister"}'
+      - series: 'ministry_president_logged_orders_total{order="first-minister"}'
         values: '0+2x20'
     alert_rule_test:
       - eval_time: 20m

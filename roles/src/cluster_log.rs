@@ -123,7 +123,8 @@ impl ClusterLog {
             })?;
             let reply = OrderReply::decode(&proposed.reply).map_err(|_| OrderError::Unknown)?;
             if let Some(label) = label.filter(|_| !matches!(reply, OrderReply::Refused(_))) {
-                metrics::counter!("ministry_president_orders_total", "order" => label).increment(1);
+                metrics::counter!("ministry_president_logged_orders_total", "order" => label)
+                    .increment(1);
             }
             Ok(reply)
         }

@@ -69,7 +69,7 @@ fn dashboard(dashboard: &Dashboard) -> Value {
             "enable": true,
             "iconColor": "orange",
             "datasource": source(),
-            "expr": "sum by (order) (increase(ministry_president_orders_total[30s])) > 0",
+            "expr": "sum by (order) (increase(ministry_president_logged_orders_total[30s])) > 0",
             "titleFormat": "{{order}}",
         }] },
         "panels": panels.collect::<Vec<Value>>(),

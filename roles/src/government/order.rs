@@ -334,7 +334,7 @@ impl Order {
         matches!(self, Order::CommitBatch { .. } | Order::AbortBatch { .. })
     }
 
-    /// Returns its label in the count of orders. Planned appointments are no sign of trouble, so they have their own.
+    /// Returns its label in the count of logged orders. Planned appointments are no sign of trouble, so they have their own.
     pub fn metric_label(&self) -> &'static str {
         match self {
             Order::Appoint { succeeds: Epoch(0), .. } => "first-minister",

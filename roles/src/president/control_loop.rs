@@ -156,7 +156,10 @@ impl President {
                 Ok(OrderReply::Refused(why)) => {
                     tracing::info!(order = word, why, "order rejected");
                 }
-                Ok(_) => {}
+                Ok(_) => {
+                    metrics::counter!("ministry_president_orders_total", "order" => word)
+                        .increment(1);
+                }
                 Err(error) => {
                     tracing::warn!(order = word, %error, "order could not be logged");
                     all_logged = false;

@@ -25,8 +25,10 @@ pub(super) struct Gauges {
 impl Gauges {
     pub fn new() -> Gauges {
         // Prometheus sees no increase in a series that appears with its first event.
+        metrics::counter!("ministry_president_orders_total", "order" => "appoint").increment(0);
         for order in ["appoint", "lead", "split", "move", "merge", "clerks"] {
-            metrics::counter!("ministry_president_orders_total", "order" => order).increment(0);
+            metrics::counter!("ministry_president_logged_orders_total", "order" => order)
+                .increment(0);
         }
         for outcome in ["committed", "aborted"] {
             metrics::counter!("ministry_president_batches_total", "outcome" => outcome)

@@ -131,7 +131,9 @@ metrics_table! {
     "ministry_raft_log_queue_depth" Gauge Count Stable []
         "Appends that wait for the log writer.";
     "ministry_president_orders_total" Counter Count Stable ["order"]
-        "Orders that this node issued as president; appointments are 'appoint', or 'lead' and 'first-minister' if planned.";
+        "Orders that this node issued as president; appointments are 'appoint'.";
+    "ministry_president_logged_orders_total" Counter Count Stable ["order"]
+        "Orders that this node logged as president, also for operators and nodes, except batches; appointments are 'appoint', or 'lead' and 'first-minister' if planned.";
     "ministry_president_placement_groups" Gauge Count Stable ["state"]
         "Placement groups with all replicas in sync ('whole'), with fewer ('degraded'), and with too few for writes ('waiting'); 0 on other nodes.";
     "ministry_president_catch_up_left_seconds" Gauge Seconds Stable []
