@@ -297,3 +297,29 @@ fn ministries_come_back_with_all_they_hold_after_everything_was_stopped() {
     assert_eq!(std::fs::read(cluster.mount(1).join("two/new")).unwrap(), b"new");
     healthy(&mut cluster);
 }
+
+#[test]
+fn create_waits_for_a_migration_and_is_no_order_of_the_president() {
+    let mut cluster = Cluster::start();
+    Program::script("mkdir tree other; touch tree/f; sync .").dir(cluster.mount(0)).ok();
+    // Takes the mount's own directories back, so that the commands find their paths at once.
+    for path in ["/other", "/tree/f"] {
+        cluster.json(&["where", "--fs-path", path]);
+    }
+    cluster.mount(0).join("tree/f").metadata().unwrap();
+    // The stopped mount holds the split up until its leases lapse.
+    cluster.mount_process(0).process().signal(libc::SIGSTOP);
+    let split = cluster.ctl(&["ministry", "split", "/tree", "--fs-path"]).run();
+    let made = cluster.create_ministry("/other");
+    cluster.mount_process(0).process().signal(libc::SIGCONT);
+    assert!(split.status.success() && made.status.success(), "{split}\n{made}");
+
+    let count = |metric: &str, order: &str| -> f64 {
+        let name = format!("ministry_president_{metric}_total{{order=\"{order}\"}}");
+        (0..cluster.nodes()).map(|node| cluster.metric(node, &name)).sum()
+    };
+    assert!(count("orders", "appoint") >= 3.0);
+    for order in ["split", "invite", "first-minister"] {
+        assert!(count("orders", order) == 0.0 && count("logged_orders", order) > 0.0, "{order}");
+    }
+}

@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_report::schema::MinistryCreatedOut;
 use ministry_report::status as report;
-use ministry_types::migration::Migration;
+use ministry_telemetry::progress::Progress;
 use ministry_types::pools::{COPIES_MIN, Replication};
 use ministry_types::{InodeId, LogIndex, MinistryId};
 use ministry_wire::admin::{MigrationGoal, MigrationRequest};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{migration, print, target};
 use crate::access::{Access, Repeat};
@@ -19,8 +19,10 @@ use crate::render;
 
 /// Pause between two polls while waiting.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
-/// How long the command waits for a migration that is in its way. That of an empty directory takes less.
-const TURN_WAIT: Duration = Duration::from_secs(3);
+/// Longest pause before a refused order is repeated. A refusal can cost an entry of the cluster log.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Parts of the refusals that pass when a migration or another creation ends.
+const TRANSIENT: [&str; 3] = ["is migrating", "at the same time", "belongs to ministry"];
 /// Orders read after the creation of the ministry; its own orders are among the first.
 const EVENTS_READ: u32 = 256;
 
@@ -42,7 +44,7 @@ pub async fn create(global: &Global, args: &MinistryCreateArgs) -> Result<(), Fa
             });
             created.await
         };
-        in_turn(&mut access, inode, create).await?
+        in_turn(global, &mut access, create).await?
     } else {
         split(global, &mut access, args, inode).await?
     };
@@ -70,7 +72,7 @@ async fn split(
     let request =
         MigrationRequest { goal, path: args.subtree.clone(), options: Default::default() };
     let split =
-        in_turn(access, inode, async |access| migration::begin(access, &request).await).await?;
+        in_turn(global, access, async |access| migration::begin(access, &request).await).await?;
     if args.wait {
         let out = migration::wait(global, access, &split).await?;
         if out.stayed.is_some() {
@@ -81,32 +83,27 @@ async fn split(
     Ok(split.target)
 }
 
-/// Repeats a refused order while the owner of the directory is briefly busy with another new
-/// ministry. Scripts create several in a row without `--wait`, or side by side.
+/// Repeats an order while the owner of the directory is migrating. Scripts create several ministries
+/// side by side, and cannot know when balancing begins a migration.
 async fn in_turn<T>(
+    global: &Global,
     access: &mut Access,
-    inode: InodeId,
     order: impl AsyncFn(&mut Access) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let (mut last, mut since) = (None, Instant::now());
+    let deadline = Instant::now() + global.long_timeout();
+    let is_transient = |failure: &Failure| {
+        failure.kind == Kind::Failed && TRANSIENT.iter().any(|it| failure.to_string().contains(it))
+    };
+    let (mut pause, mut progress) = (LOOK_PAUSE, None);
     loop {
-        let refusal = match order(access).await {
-            Err(failure) if failure.kind == Kind::Failed => failure,
+        match order(access).await {
+            Err(failure) if is_transient(&failure) && Instant::now() < deadline => {}
             answer => return answer,
-        };
-        let status = access.status().await?;
-        let owner = target::owner(&status.map, inode)?;
-        let is_in_the_way = |it: &&Migration| [it.source, it.target].contains(&owner);
-        let migrating = status.migrations.iter().find(is_in_the_way).map(|it| it.target.0);
-        let forming = report::ministries(&status).into_iter().find(|it| it.condition == "forming");
-        let other = migrating.or(forming.map(|it| it.ministry));
-        // Without another one, try once more: it may have ended since the refusal.
-        if last.replace(other) != Some(other) {
-            since = Instant::now();
-        } else if other.is_none() || Instant::now() >= access.deadline().min(since + TURN_WAIT) {
-            return Err(refusal);
         }
-        sleep(LOOK_PAUSE).await;
+        progress.get_or_insert_with(|| Progress::begin("waiting for another migration to end"));
+        sleep_until(deadline.min(Instant::now() + pause)).await;
+        pause = (2 * pause).min(RETRY_PAUSE_MAX);
+        access.renew(global);
     }
 }
 
