@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ministry_types::InodeId;
-use ministry_types::government::ClusterMap;
-use ministry_wire::admin::{ACTIVITY_SPAN, ClientActivity, Load};
+use ministry_types::government::MinistryEntry;
+use ministry_types::{InodeId, MinistryId};
+use ministry_wire::admin::{ACTIVITY_SPAN, ClientActivity, Load, Status};
 
 use crate::schema::{ClientLoadOut, LoadOut, RatesOut, SubtreeLoadOut, TopOut};
 
@@ -13,18 +13,30 @@ use crate::schema::{ClientLoadOut, LoadOut, RatesOut, SubtreeLoadOut, TopOut};
 const REQUEST_BYTES: u64 = 64 << 10;
 
 /// Returns the objects that were used, the busiest first.
-pub fn objects(activities: &[ClientActivity]) -> Vec<InodeId> {
+fn objects(activities: &[ClientActivity]) -> Vec<InodeId> {
     sum_by(activities, |_, inode| Some(inode)).map(|(inode, _)| inode).collect()
 }
 
-/// `top`. A subtree has `depth` names in its path. Objects that are not in `directories` count for `/`, because
-/// their ministry can have inodes anywhere.
+/// Returns the ministry's entry, if all that it has got is below the directory for which it was made.
+fn with_one_subtree(status: &Status, id: MinistryId) -> Option<&MinistryEntry> {
+    status.map.ministries.get(&id).filter(|_| !status.other_subtrees.contains_key(&id))
+}
+
+/// Returns the inodes whose paths [`top`] needs, the most important first.
+pub fn wanted_paths(status: &Status, activities: &[ClientActivity]) -> Vec<InodeId> {
+    let root = |_, inode| Some(with_one_subtree(status, status.map.ownership.owner(inode)?)?.root);
+    sum_by(activities, root).map(|(root, _)| root).chain(objects(activities)).collect()
+}
+
+/// `top`. A subtree has `depth` names in its path. Objects that are not in `directories` count for the root of
+/// their ministry, or for `/` if it has several subtrees.
 pub fn top(
-    map: &ClusterMap,
+    status: &Status,
     activities: &[ClientActivity],
     directories: &BTreeMap<InodeId, String>,
     depth: usize,
 ) -> TopOut {
+    let map = &status.map;
     let of_clients = activities.iter().flat_map(|activity| {
         // Idle clients are shown too.
         let loads = activity.loads.values().copied().chain([Load::default()]);
@@ -35,7 +47,11 @@ pub fn top(
         Some((owner, &map.ministries.get(&owner)?.path))
     };
     let subtree = |inode| {
-        let path = directories.get(&inode).map_or("/", String::as_str);
+        let path = directories.get(&inode).or_else(|| {
+            let entry = with_one_subtree(status, map.ownership.owner(inode)?)?;
+            Some(directories.get(&entry.root).unwrap_or(&entry.path))
+        });
+        let path = path.map_or("/", String::as_str);
         let names: Vec<&str> =
             path.split('/').filter(|name| !name.is_empty()).take(depth).collect();
         Some(format!("/{}", names.join("/")))
@@ -98,6 +114,25 @@ mod tests {
     use crate::sample::sample;
 
     #[test]
+    fn an_object_without_a_path_counts_for_the_root_of_its_ministry() {
+        let (mut status, id, root, file) = (sample(3), MinistryId(2), InodeId(50), InodeId(51));
+        let first = status.map.ministries[&MinistryId::ROOT].clone();
+        status.map.ministries.insert(id, MinistryEntry { root, path: "/old".into(), ..first });
+        status.map.ownership.assign(root, InodeId(60), id);
+        let all = [ClientActivity {
+            client: ClientId([1; 16]),
+            address: [10, 0, 0, 1].into(),
+            loads: [((0, file), Load::default())].into(),
+        }];
+        assert_eq!(wanted_paths(&status, &all), [root, file]);
+        let paths = [(root, "/new".to_owned())].into();
+        assert_eq!(top(&status, &all, &paths, 2).subtrees[0].path, "/new");
+        assert_eq!(top(&status, &all, &[].into(), 2).subtrees[0].path, "/old");
+        status.other_subtrees.insert(id, [(InodeId(55), "/other".to_owned())].into());
+        assert_eq!(top(&status, &all, &paths, 2).subtrees[0].path, "/");
+    }
+
+    #[test]
     fn loads_are_summed_over_the_nodes_and_the_busiest_are_first() {
         let activity = |client: u8, user, inode, changes, read_bytes| ClientActivity {
             client: ClientId([client; 16]),
@@ -110,7 +145,7 @@ mod tests {
         assert_eq!(objects(&all), [12, 11, 10].map(InodeId));
         let paths = [(10, "/home/a/src"), (11, "/home/a"), (12, "/")]
             .map(|(inode, path)| (InodeId(inode), path.to_owned()));
-        let out = top(&sample(3).map, &all, &paths.into(), 2);
+        let out = top(&sample(3), &all, &paths.into(), 2);
         assert!(
             out.clients
                 .iter()

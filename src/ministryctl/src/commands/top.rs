@@ -5,8 +5,7 @@ use std::io::IsTerminal;
 
 use ministry_report::schema::TopOut;
 use ministry_report::top as report;
-use ministry_types::government::ClusterMap;
-use ministry_wire::admin::ClientActivity;
+use ministry_wire::admin::{ClientActivity, Status};
 
 use super::{paths, print, watch};
 use crate::access::Access;
@@ -20,12 +19,13 @@ pub async fn run(global: &Global, args: &TopArgs) -> Result<(), Failure> {
     let page = |out: &TopOut| render::top(out, args.by);
     let mut look = async || {
         access.renew(global);
-        let (map, activities) = activity(&mut access).await?;
+        let (status, activities) = activity(&mut access).await?;
         let mut directories = BTreeMap::new();
         if global.json || matches!(args.by, TopBy::Subtree) {
-            directories = paths::of_directories(&access, &map, report::objects(&activities)).await;
+            let wanted = report::wanted_paths(&status, &activities);
+            directories = paths::of_directories(&access, &status.map, wanted).await;
         }
-        Ok::<_, Failure>(report::top(&map, &activities, &directories, args.depth))
+        Ok::<_, Failure>(report::top(&status, &activities, &directories, args.depth))
     };
     match global.json || !std::io::stdout().is_terminal() {
         true => print(global, &look().await?, page),
@@ -34,9 +34,10 @@ pub async fn run(global: &Global, args: &TopArgs) -> Result<(), Failure> {
 }
 
 /// Makes all nodes count the requests of their clients for a moment.
-pub async fn activity(access: &mut Access) -> Result<(ClusterMap, Vec<ClientActivity>), Failure> {
-    let map = access.status().await?.map;
-    let counted =
-        access.ask_all(&map, |client, context| async move { client.clients(context).await }).await;
-    Ok((map, counted.into_values().flatten().flatten().collect()))
+pub async fn activity(access: &mut Access) -> Result<(Status, Vec<ClientActivity>), Failure> {
+    let status = access.status().await?;
+    let counted = access
+        .ask_all(&status.map, |client, context| async move { client.clients(context).await })
+        .await;
+    Ok((status, counted.into_values().flatten().flatten().collect()))
 }
