@@ -52,7 +52,8 @@ impl Records<'_> {
         Ok(ranges)
     }
 
-    fn has_owned_records(&self) -> Result<bool, KvError> {
+    /// Returns whether the ministry has taken part in a migration, which needs feature level 2.
+    pub(crate) fn has_owned_records(&self) -> Result<bool, KvError> {
         Ok(self.state.get(&self.keys.migration())?.is_some())
     }
 

@@ -13,7 +13,7 @@
 use bytes::Bytes;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::operations::Name;
-use ministry_types::{FsError, InodeId, MinistryId};
+use ministry_types::{FsError, InodeId, MinistryId, mutant};
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Acl;
@@ -41,8 +41,16 @@ impl Work<'_> {
         generation: u64,
     ) -> Ruled<Vec<u8>> {
         let key = self.keys.given(inode);
+        let has_migrated =
+            self.records().has_owned_records()? && !mutant!("directory-is-handed-over-only-once");
         if let Some(given) = self.records().read::<GivenRecord>(&key)? {
-            return if given.to == to { Ok(given.record) } else { Err(FsError::Busy.into()) };
+            if given.to == to {
+                return Ok(given.record);
+            }
+            // A migration can bring it back. A lower number is from a late order.
+            if !has_migrated || to < given.to || !self.records().owns(inode)? {
+                return Err(FsError::Busy.into());
+            }
         }
         let mut record = self.records().inode(inode)?;
         let Some(directory) = record.directory.clone() else {
@@ -51,7 +59,8 @@ impl Work<'_> {
         if record.is_orphan() {
             return Err(FsError::NotFound.into());
         }
-        if directory.ministry_root || directory.parent == inode {
+        // The flag stays when the directory migrates. Then only the cluster log knows the roots.
+        if (directory.ministry_root && !has_migrated) || directory.parent == inode {
             return Err(FsError::Busy.into());
         }
         check_empty(&record)?;

@@ -127,3 +127,15 @@ fn a_redirect_keeps_a_late_copy_out() {
     assert_eq!(cluster.send(&misrouted), not_here);
     assert_eq!(["a", "b", "c"].map(|name| cluster.find(top, name).is_some()), [true, false, false]);
 }
+
+#[test]
+fn a_directory_that_has_migrated_back_is_handed_over_again() {
+    let mut cluster = Cluster::new();
+    let directory = cluster.make(ROOT, "d", Directory);
+    for heir in [TARGET, MINISTRIES[2]] {
+        cluster.hand_over(directory, heir).unwrap();
+        assert!(cluster.exists(directory) && cluster.objects() == 2);
+        cluster.migrate(directory, SOURCE);
+    }
+    assert!(cluster.hand_over(directory, TARGET).is_none(), "a late order");
+}
