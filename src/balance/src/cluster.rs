@@ -80,6 +80,11 @@ impl<'a> Cluster<'a> {
         self.state.settings.time(limit)
     }
 
+    /// Returns how long a node must have answered before it gets load.
+    pub fn probation(&self) -> Duration {
+        2 * self.time(Limit::OverloadedFor)
+    }
+
     pub fn name(&self, node: NodeIndex) -> String {
         self.nodes[node].id.short()
     }

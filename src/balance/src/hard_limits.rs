@@ -27,7 +27,7 @@ pub enum Objection {
     Node(NodeId, &'static str),
     Reverses(Rule, Duration),
     Retries(Duration),
-    Gain { gain: Permille, needed: Permille },
+    Gain { gain: Permille, needed: Permille, receiver: Option<(NodeId, Permille)> },
     NoRoom { node: NodeId, after: Permille, limit: Permille },
     Cluster(&'static str),
 }
@@ -50,8 +50,15 @@ impl fmt::Display for Objection {
                     time_text(left)
                 )
             }
-            Objection::Gain { gain, needed } => {
-                write!(f, "gains {} of the {} points needed", gain / 10, needed.div_ceil(10))
+            Objection::Gain { gain, needed, receiver } => {
+                write!(f, "gains {} of the {} points needed", gain / 10, needed.div_ceil(10))?;
+                let Some((node, after)) = receiver else { return Ok(()) };
+                write!(
+                    f,
+                    ", as the subtrees would bring node {} to {}",
+                    node.short(),
+                    percent(after)
+                )
             }
             Objection::NoRoom { node, after, limit } => {
                 write!(
@@ -182,7 +189,7 @@ impl<'a> HardLimits<'a> {
             Some(Unfit::Full) => "has a nearly full disk",
             Some(Unfit::SlowDisk) => "has a slow disk",
             Some(Unfit::Unreached) => "is not reached by clients",
-            None if node.answered_for < 2 * self.cluster.time(Limit::OverloadedFor) => {
+            None if node.answered_for < self.cluster.probation() => {
                 "has not answered for long enough"
             }
             None => return self.check_free(index, rule),
@@ -260,12 +267,16 @@ impl<'a> HardLimits<'a> {
         prediction: &Prediction,
     ) -> Result<(), Objection> {
         let cluster = self.cluster;
+        let receiver = prediction
+            .fullest
+            .filter(|(after, _)| proposal.rule == Rule::Split && *after == prediction.after)
+            .map(|(after, node)| (cluster.nodes[node].id, after));
         let gains = || {
             let gain = prediction.before.saturating_sub(prediction.after);
             let needed = cluster.ratio_of(Limit::Gain, prediction.before);
             require(
                 gain >= needed || mutant!("balancer-needs-no-gain"),
-                Objection::Gain { gain, needed },
+                Objection::Gain { gain, needed, receiver },
             )
         };
         let fits = |limit| match prediction.fullest {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use ministry_types::balance::{BalanceOrder, Limit, Mode, Rule, Step, Unrelieved, percent};
 use ministry_types::load::SplitCandidate;
-use ministry_types::{MinistryId, NodeId};
+use ministry_types::{MinistryId, NodeId, mutant};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
@@ -126,7 +126,7 @@ impl<'a> Round<'a> {
         unrelieved.collect()
     }
 
-    /// Takes the first rule that applies to an overloaded node, or returns why none does.
+    /// Takes the first rule that applies to an overloaded node, or returns why it lacks the relief that it needs.
     fn relieve(&mut self, node: NodeIndex) -> Result<(), String> {
         let (rules, cluster) = (&self.rules, self.rules.cluster);
         if cluster.state.settings.mode == Mode::Off {
@@ -184,6 +184,15 @@ impl<'a> Round<'a> {
                     Err(why) => rejections.add(rule, why),
                 }
             }
+        }
+        // Grow and shrink aim at clerks that are just below the limit for growing.
+        let only_answers =
+            busy.iter().all(|(it, member)| it.minister.node != node && member.read >= least);
+        if only_answers
+            && cluster.utilization(node) <= cluster.ratio(Limit::GrowAbove)
+            && !mutant!("busy-clerks-raise-the-alert")
+        {
+            return Ok(());
         }
         Err(rejections.texts().collect::<Vec<_>>().join("; "))
     }

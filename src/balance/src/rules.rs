@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use ministry_types::MinistryId;
 use ministry_types::balance::{Limit, Rule, percent, time_text};
 use ministry_types::limits::{LEARNERS_MAX, MINISTRY_MEMBERS};
 use ministry_types::load::{Permille, SplitCandidate};
+use ministry_types::{MinistryId, mutant};
 
 use crate::cluster::{Cluster, WHOLE, scale};
 use crate::hard_limits::HardLimits;
@@ -268,7 +268,27 @@ impl<'a> Rules<'a> {
             proposal.add(node, cost);
             proposal.voters.push(node);
         }
-        Ok(proposal)
+        match self.awaited_node(&proposal) {
+            Some(node) => {
+                Err(format!("waits until the new node {} may get load", cluster.name(node)))
+            }
+            None => Ok(proposal),
+        }
+    }
+
+    /// Returns a node that can soon take the seat which a split would give to the overloaded node.
+    fn awaited_node(&self, proposal: &Proposal<'_>) -> Option<NodeIndex> {
+        let (cluster, Goal::Relieve(busy)) = (self.cluster, proposal.goal) else { return None };
+        // A node that keeps restarting must not hold the split up.
+        let wait_max = cluster.time(Limit::OverloadedFor) + cluster.probation();
+        let has_waited = self.timer(Condition::NodeHigh(cluster.nodes[busy].id)) >= wait_max;
+        if has_waited || !proposal.voters.contains(&busy) || mutant!("split-awaits-no-new-node") {
+            return None;
+        }
+        self.placement.by_utilization().find(|index| {
+            let node = &cluster.nodes[*index];
+            node.unfit.is_none() && node.answered_for < cluster.probation() && self.has_room(*index)
+        })
     }
 
     /// Takes an added clerk from the ministry with the lowest R, if a split is possible afterwards.

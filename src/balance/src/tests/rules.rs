@@ -194,3 +194,33 @@ fn the_mode_decides_what_operators_see() {
         );
     }
 }
+
+#[test]
+fn a_split_waits_a_limited_time_for_new_nodes() {
+    let young = || {
+        let mut input = saturated(6);
+        input.nodes[3..].iter_mut().for_each(|node| node.answered_for /= 100);
+        input
+    };
+    let mut input = young();
+    input.refuses("waits until the new node 03030303 may get load");
+    input.nodes = saturated(6).nodes;
+    assert_eq!(input.decision(5).members, [3, 4, 5].map(id));
+    assert!(young().decision(90).members.contains(&id(0)));
+}
+
+#[test]
+fn clerks_below_the_limit_for_growing_need_no_relief() {
+    for (read, unrelieved) in [(900, 0), (910, 2)] {
+        let mut input = idle(3).with(&[0, 1, 2], 200, 50, read);
+        input.report(0).candidate = None;
+        assert_eq!(input.run(60).unrelieved.len(), unrelieved);
+    }
+}
+
+#[test]
+fn a_split_that_fits_nowhere_names_the_best_node() {
+    let mut input = saturated(6);
+    (1..6).for_each(|node| input.burden(node, 500));
+    input.refuses("the subtrees would bring node 03030303 to 96 %");
+}
