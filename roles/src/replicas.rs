@@ -14,7 +14,7 @@ use ministry_raft::{GroupKind, Groups, RaftError, StateError};
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::kv::Kv;
 use ministry_types::routing::Routing;
-use ministry_types::{InodeId, LogIndex, MinistryId, NodeId, Term};
+use ministry_types::{InodeId, LogIndex, MinistryId, NodeId, Term, mutant};
 use ministry_wire::node::{
     Appointment, DirectoryPage, GroupReport, Handover, MemberChange, NodeRefusal,
 };
@@ -144,10 +144,12 @@ impl Replicas {
             return std::future::pending().await;
         }
         *self.stored.lock().entry(id).or_default() += 1;
-        if self.context.map.borrow().is_removed(id) {
+        if self.context.map.borrow().is_removed(id) && !mutant!("removed-ministry-is-opened") {
             return Err(StartError::Removed(id));
         }
-        self.finish_deletion(id).await?;
+        if !mutant!("replica-opens-over-a-tombstone") {
+            self.finish_deletion(id).await?;
+        }
         let machine = Arc::new(NamespaceMachine::open(id, Arc::clone(&self.kv))?);
         let meter = self.context.load.ministry(id);
         let state = Arc::new(MeteredMachine::new(Arc::clone(&machine), meter));

@@ -1,5 +1,7 @@
 //! A cluster of one node in memory: what its president and its minister log before they serve.
 
+mod deletion;
+
 use std::future::pending;
 use std::io;
 use std::time::Duration;
@@ -50,6 +52,10 @@ impl Clock for Isolated {
 
 /// Starts the node with an empty state, so that it applies the whole log.
 async fn start(log: &MemoryLog) -> Node {
+    start_with(log, Arc::new(MemoryKv::default())).await
+}
+
+async fn start_with(log: &MemoryLog, kv: Arc<dyn Kv>) -> Node {
     let cluster = ClusterId([1; 16]);
     let peer = PeerIdentity { cluster, subject: Subject::Node(ME) };
     let options = ChunkStoreOptions::new(Incarnation(1));
@@ -70,7 +76,7 @@ async fn start(log: &MemoryLog) -> Node {
         listener: Box::new(Isolated),
         clock: Arc::new(Isolated),
         cpu: CpuSource::Modelled(Default::default()),
-        kv: Arc::new(MemoryKv::default()),
+        kv,
         log: NodeLog::Memory(log.clone()),
         spool: Arc::new(MemorySpool::default()),
         chunks: Arc::new(ChunkStore::open(Arc::new(MemoryDisk::default()), options).unwrap()),
