@@ -285,6 +285,14 @@ impl Command {
         bytes.len() <= 12 && matches!(decode(bytes), Ok(Command::CompareStates { .. }))
     }
 
+    /// Returns whether an encoded command can change thousands of records, however short it is.
+    pub fn is_bulk(bytes: &[u8]) -> bool {
+        // The variant follows the format. Positions are stored, so they never change.
+        const MIGRATION: u8 = 22;
+        const REMOVAL: u8 = 24;
+        matches!(bytes.get(1), Some(&(MIGRATION | REMOVAL)))
+    }
+
     /// Returns the epoch of the reign that proposed it; for [`Command::Reign`] the epoch of the new
     /// reign.
     pub fn epoch(&self) -> Epoch {

@@ -188,7 +188,8 @@ impl StateMachine for NamespaceMachine {
     }
 
     fn apply_at_once(&self, batch: &[Committed]) -> Result<Option<Vec<Bytes>>, StateError> {
-        if batch.iter().any(compares_states) {
+        // The runtime's thread must go on to answer pings.
+        if batch.iter().any(|entry| compares_states(entry) || is_bulk(entry)) {
             return Ok(None);
         }
         let view = self.kv.view();
@@ -222,6 +223,10 @@ impl StateMachine for NamespaceMachine {
 /// Returns whether the members compare their states after this entry.
 fn compares_states(entry: &Committed) -> bool {
     matches!(&entry.body, Body::Commands(commands) if commands.iter().any(|bytes| Command::compares_states(bytes)))
+}
+
+fn is_bulk(entry: &Committed) -> bool {
+    matches!(&entry.body, Body::Commands(commands) if commands.iter().any(|bytes| Command::is_bulk(bytes)))
 }
 
 /// Makes a blocking call while other tasks of the runtime continue. A single-threaded runtime is a
@@ -272,6 +277,11 @@ impl NamespaceMachine {
             }
             applied.position = Some(committed.position);
         }
+        if migrated && self.frozen.borrow().is_none() && !mutant!("import-is-shown-unfrozen") {
+            // Before the store shows imported records, or an unlogged write could change them.
+            let batch = self.namespace.frozen(&overlay).map_err(kv_failed)?;
+            self.frozen.send_replace(batch.map(Arc::new));
+        }
         let settled = overlay.settled().to_vec();
         let mut writes = overlay.into_batch();
         self.history.record(&self.namespace, applied.position.unwrap_or_default().index, &writes);
@@ -310,9 +320,12 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::sync::mpsc;
 
+    use ministry_namespace::MigrationStep;
     use ministry_types::format::FeatureLevel;
+    use ministry_types::inode_set::InodeSet;
     use ministry_types::kv::{MemoryKv, Visit};
-    use ministry_types::{LogPosition, SessionId, Term, Timestamp};
+    use ministry_types::migration::BatchNumber;
+    use ministry_types::{InodeId, LogPosition, SessionId, Term, Timestamp};
 
     use super::*;
 
@@ -409,6 +422,10 @@ mod tests {
     }
 
     impl Kv for Crashing {
+        fn write_at_once(&self, _batch: &Batch) -> Result<bool, KvError> {
+            Ok(true)
+        }
+
         fn write(&self, batch: Batch) -> Result<(), KvError> {
             let has_ended = self.has_written.swap(true, Ordering::Relaxed);
             if has_ended { Ok(()) } else { self.records.write(batch) }
@@ -452,6 +469,33 @@ mod tests {
 
     fn empty() -> NamespaceMachine {
         NamespaceMachine::open(MinistryId(1), Arc::new(MemoryKv::default())).unwrap()
+    }
+
+    #[test]
+    fn steps_of_migrations_and_removals_are_not_applied_on_the_thread_of_the_runtime() {
+        let (epoch, step) = (Epoch(0), ministry_namespace::RemovalStep::DropLinks(Vec::new()));
+        let at_once = |command| {
+            let machine =
+                NamespaceMachine::open(MinistryId(1), Arc::new(Crashing::default())).unwrap();
+            machine.apply_at_once(&[first_entry(&command)]).unwrap().is_some()
+        };
+        assert!(at_once(Command::barrier(epoch)));
+        assert!(!at_once(Command::Removal { epoch, time: Timestamp(1), step }));
+        assert!(!at_once(Command::Migration { epoch, step: MigrationStep::Keep(BatchNumber(1)) }));
+    }
+
+    #[test]
+    fn a_batch_counts_as_frozen_before_its_records_are_stored() {
+        let (machine, batch, numbers) = (empty(), BatchNumber(1), InodeSet::of([InodeId(5)]));
+        let step = MigrationStep::Import { batch, numbers, part: 0, records: Vec::new() };
+        let entry = first_entry(&Command::Migration { epoch: Epoch(0), step });
+        let mut frozen = None;
+        let write = |writes| {
+            frozen = machine.frozen.borrow().as_ref().map(|of| of.number);
+            machine.kv.write(writes).map(|()| true)
+        };
+        machine.carry_out(&[entry], machine.reader(), write).unwrap();
+        assert_eq!(frozen, Some(batch));
     }
 
     fn set_level(level: u32) -> Vec<Committed> {

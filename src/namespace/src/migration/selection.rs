@@ -8,7 +8,7 @@ use std::ops::{ControlFlow, Range};
 use ministry_types::InodeId;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{KvError, KvRead};
-use ministry_types::limits::{BATCH_BYTES_MAX, BATCH_INTERVALS_MAX};
+use ministry_types::limits::{BATCH_BYTES_MAX, BATCH_INTERVALS_MAX, BLOCK_BYTES, CHUNK_BYTES};
 
 use crate::Namespace;
 use crate::records::{InodeRecord, Records, read_value};
@@ -16,6 +16,8 @@ use crate::records::{InodeRecord, Records, read_value};
 /// Estimated bytes of an inode's own records, and of a dentry.
 const INODE_BYTES: u64 = 160;
 const DENTRY_BYTES: u64 = 64;
+/// The same for a backlink, and for the allocation record of a chunk.
+const SMALL_RECORD_BYTES: u64 = 40;
 
 /// What a batch may have.
 #[derive(Clone, Copy)]
@@ -138,7 +140,10 @@ impl Selector<'_> {
             self.found.locked.push(inode);
             return Ok(false);
         }
-        let content = if of.layout.is_chunked() { 0 } else { of.size };
+        let chunks = (of.size / CHUNK_BYTES).min(of.allocated_bytes / BLOCK_BYTES as u64);
+        let content = if of.layout.is_chunked() { chunks * SMALL_RECORD_BYTES } else { of.size };
+        let backlinks = if record.directory.is_some() { 0 } else { of.links.saturating_sub(1) };
+        self.bytes += u64::from(backlinks) * SMALL_RECORD_BYTES;
         self.bytes +=
             INODE_BYTES + content + u64::from(record.xattr_bytes) + record.entries() * DENTRY_BYTES;
         let count = self.found.inodes.len();

@@ -131,7 +131,12 @@ impl Freezer<'_> {
         if !self.has_all_sessions() {
             self.minister.state.leases.wake_all();
         }
-        self.until(2 * SESSION_TIMEOUT, || self.has_all_sessions()).await
+        let joined = self.until(2 * SESSION_TIMEOUT, || self.has_all_sessions()).await;
+        if joined.is_err() && self.minister.check_running(self.migration).is_ok() {
+            let Migration { source, target, .. } = self.migration;
+            tracing::warn!(%source, %target, "a migration waits for a mount that does not reach its target");
+        }
+        joined
     }
 
     /// The minister has no record of the new files that a client has for itself. They have reserved numbers.

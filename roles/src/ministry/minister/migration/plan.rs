@@ -125,11 +125,14 @@ impl Plan {
     async fn active_directories(&mut self, minister: &Minister) -> Result<Vec<InodeId>, Refusal> {
         let changed = minister.state.migration.active.take();
         let paths = minister.scan(move |namespace, state| {
-            changed.iter().map(|of| namespace.ancestors(state, *of)).collect::<Result<Vec<_>, _>>()
+            // The parents in a half imported batch can form a loop.
+            let path =
+                |of: &InodeId| namespace.unless_frozen(state, |at| namespace.ancestors(at, *of));
+            changed.iter().map(path).collect::<Result<Vec<_>, _>>()
         });
         let paths = paths.await?;
         let (is_merge, mut found) = (self.migration.kind == MigrationKind::Merge, BTreeSet::new());
-        for path in paths {
+        for path in paths.into_iter().flatten() {
             let top = path.iter().rposition(|of| is_merge || self.inside.contains(of));
             found.extend(&path[..top.map_or(0, |top| top + 1)]);
         }

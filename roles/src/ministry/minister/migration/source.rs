@@ -23,8 +23,8 @@ use crate::ministry::minister::state::leases::busy;
 
 /// After a longer pause of its inodes, the next batch has half the size.
 const PAUSE_GOAL: Duration = Duration::from_millis(200);
-/// Below this size, a pause consists of commits and does not shrink.
-const BATCH_INODES_MIN: usize = 256;
+/// Size of the first batch. Below it, a pause consists of commits and does not shrink.
+const BATCH_INODES_MIN: usize = 512;
 /// Pause after a step that could not be made.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Longest rest between two batches of an overloaded node.
@@ -52,7 +52,7 @@ impl Minister {
             minister: self,
             migration: &migration,
             plan: Plan::new(&migration),
-            inodes_max: BATCH_INODES_MAX,
+            inodes_max: BATCH_INODES_MIN,
             intervals_max: used.midpoint(OWNERSHIP_INTERVALS_MAX),
         };
         self.state.migration.active.take();
