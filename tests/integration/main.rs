@@ -36,6 +36,7 @@ mod prometheus;
 mod readme;
 mod recalls;
 mod regions;
+mod removed;
 mod rescue;
 mod rust_api;
 mod scripts;

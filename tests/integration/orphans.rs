@@ -154,9 +154,9 @@ fn a_folder_that_is_gone_takes_nothing_new() {
         rustix::fs::Mode::from_raw_mode(0o644),
     );
     assert_eq!(file.unwrap_err(), rustix::io::Errno::NOENT);
-    // A shell whose working directory is removed sees an empty directory, or none.
+    // A shell whose working directory is removed sees an empty directory.
     std::fs::create_dir(&here).unwrap();
-    let script = "rmdir \"$0\"; ls -a >/dev/null || true; fails touch late";
+    let script = "rmdir \"$0\"; [ -z \"$(ls -a 2>&1)\" ]; fails touch late";
     Program::script(script).dir(&here).arg(&there).ok();
     healthy(&mut cluster);
 }

@@ -24,9 +24,11 @@ use crate::convert::{self, Opening, SetFields, StatusFlags};
 use crate::directory::{self, Page, Position};
 use crate::failure::{Failure, MountFailure};
 use crate::handles::{Handles, OpenDirectory, OpenFile};
+use crate::known_inodes::KnownInodes;
 use crate::lookup_timeouts::LookupTimeouts;
 use crate::moved_directories::KnownDirectories;
 use crate::page_cache::PageCache;
+use crate::path_walks::PathWalks;
 use crate::requester::Requester;
 use crate::special_files::SpecialFiles;
 use crate::view::View;
@@ -62,6 +64,8 @@ pub(crate) struct Adapter {
     pub(crate) page_cache: PageCache,
     pub(crate) lookup_timeouts: LookupTimeouts,
     pub(crate) known_directories: KnownDirectories,
+    pub(crate) known_inodes: KnownInodes,
+    pub(crate) path_walks: PathWalks,
     /// FIFOs and device nodes that the kernel may have open.
     pub(crate) special_files: SpecialFiles,
     /// When a descriptor was last closed whose open file still had locks.
@@ -78,6 +82,8 @@ impl Adapter {
             page_cache: PageCache::default(),
             lookup_timeouts: LookupTimeouts::default(),
             known_directories: KnownDirectories::default(),
+            known_inodes: KnownInodes::default(),
+            path_walks: PathWalks::default(),
             special_files: SpecialFiles::default(),
             closed_with_locks: Mutex::default(),
         }
@@ -98,9 +104,10 @@ impl Adapter {
         }
     }
 
-    /// Returns the attributes for the kernel, and records them for the page cache.
+    /// Returns the attributes for the kernel, and records them.
     pub(crate) fn show(&self, attributes: &Attributes) -> FileAttr {
         self.page_cache.saw(attributes);
+        self.known_inodes.saw(attributes);
         self.view.attributes(attributes)
     }
 
@@ -150,7 +157,9 @@ impl Adapter {
             .create_and_open(&caller, parent, name, mode, flags, opening.exclusive)
             .await?;
         let shown = self.show(&attributes);
-        Ok((shown, self.register(file, opening.synchronous)?))
+        let opened = self.register(file, opening.synchronous)?;
+        self.known_inodes.replied(&attributes);
+        Ok((shown, opened))
     }
 
     /// Registers an open file, and decides how the kernel accesses it.
@@ -340,15 +349,8 @@ impl Adapter {
         }
     }
 
-    pub(crate) async fn open_directory(
-        &self,
-        caller: Caller,
-        inode: InodeId,
-    ) -> Result<Number, Failure> {
-        // Root has all permissions, so the request is not necessary.
-        if !caller.is_root() {
-            self.client.access(&caller, inode, libc::R_OK as u32).await?;
-        }
+    /// Opens a directory that the caller may read.
+    pub(crate) fn open_directory(&self, caller: Caller, inode: InodeId) -> Result<Number, Failure> {
         let directory = OpenDirectory {
             inode,
             opener: caller,

@@ -30,6 +30,8 @@ const CALLS_OF_32_BITS: (u64, [u64; 2]) = (143, [55, 221]);
 /// How often a thread is checked that does not sleep in its call yet, and the time between checks.
 const LOOKS: u32 = 50;
 const BETWEEN_LOOKS: Duration = Duration::from_millis(1);
+/// As [`LOOKS`], enough for a thread that waits for a core of a busy machine.
+const PATIENT_LOOKS: u32 = 2_000;
 /// Maximum number of threads of a process that are checked to find out which one handles a signal.
 const THREADS_MAX: usize = 256;
 
@@ -57,6 +59,28 @@ pub(crate) fn is_not_truncating(thread: u32) -> bool {
     call_number(thread).is_some_and(|number| !CALLS.contains(&number))
 }
 
+/// Returns whether a thread is known to be in a `stat`, `access`, `chdir` or `open` with a path. The kernel retries these
+/// after `ESTALE`. Blocks as [`lock_call`].
+pub(crate) fn is_in_call_with_path(thread: u32) -> bool {
+    system_call_within(thread, PATIENT_LOOKS).and_then(|call| has_path(&call)).unwrap_or(false)
+}
+
+fn has_path(call: &str) -> Option<bool> {
+    let mut words = call.split_ascii_whitespace();
+    let flags = match words.next()?.parse().ok()? {
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_stat | libc::SYS_lstat | libc::SYS_access | libc::SYS_open => return Some(true),
+        libc::SYS_faccessat | libc::SYS_chdir | libc::SYS_openat | libc::SYS_openat2 => {
+            return Some(true);
+        }
+        libc::SYS_statx => words.nth(2)?,
+        libc::SYS_newfstatat | libc::SYS_faccessat2 => words.nth(3)?,
+        _ => return Some(false),
+    };
+    let flags = u64::from_str_radix(flags.strip_prefix("0x")?, 16).ok()?;
+    Some(flags & libc::AT_EMPTY_PATH as u64 == 0)
+}
+
 /// Returns whether a thread is known to belong to umount(8).
 pub(crate) fn is_umount(thread: u32) -> bool {
     // `/proc` is served from memory: this does not block.
@@ -68,7 +92,11 @@ fn call_number(thread: u32) -> Option<libc::c_long> {
 }
 
 fn system_call(thread: u32) -> Option<String> {
-    for _ in 0..LOOKS {
+    system_call_within(thread, LOOKS)
+}
+
+fn system_call_within(thread: u32, looks: u32) -> Option<String> {
+    for _ in 0..looks {
         let text = std::fs::read_to_string(format!("/proc/{thread}/syscall")).ok()?;
         if text.trim() != "running" {
             return Some(text);

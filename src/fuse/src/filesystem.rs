@@ -86,6 +86,9 @@ impl Filesystem for MinistryFilesystem {
             {
                 known.drop_for_rename(who.thread(), former).await;
             }
+            if let Ok(of) = &found {
+                adapter.path_walks.found(who.thread(), of);
+            }
             if found == Err(FsError::TimedOut) {
                 adapter.lookup_timeouts.ended(who.thread(), parent, name);
             }
@@ -95,15 +98,17 @@ impl Filesystem for MinistryFilesystem {
 
     fn forget(&self, _req: &Request, ino: INodeNo, nlookup: u64) {
         self.adapter.known_directories.forget(self.inode(ino), nlookup);
+        self.adapter.known_inodes.forget(self.inode(ino), nlookup);
         self.adapter.special_files.forget(self.inode(ino), nlookup);
         self.adapter.page_cache.forget(self.inode(ino));
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
         let call = self.call("getattr", req, ino);
+        let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
-            let attributes = adapter.client.getattr(&who.caller(), inode).await?;
+            let attributes = adapter.attributes(who, inode, walk).await?;
             Ok(adapter.show(&attributes))
         };
         self.serve(call, reply, work, |reply, shown| {
@@ -411,9 +416,15 @@ impl Filesystem for MinistryFilesystem {
 
     fn opendir(&self, req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
         let call = self.call("opendir", req, ino);
+        let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
-            adapter.open_directory(who.caller(), inode).await
+            let caller = who.caller();
+            // Root has all permissions, so the request is not necessary.
+            if !caller.is_root() {
+                adapter.access(who, &caller, (inode, walk), libc::R_OK as u32).await?;
+            }
+            adapter.open_directory(caller, inode)
         };
         self.serve(call, reply, work, |reply, number| {
             reply.opened(number, fuser::FopenFlags::empty());
@@ -457,7 +468,9 @@ impl Filesystem for MinistryFilesystem {
                 let Some(attributes) = attributes else { return false };
                 let (shown, name) = (view.attributes(attributes), OsStr::from_bytes(name));
                 let is_full = reply.add(shown.ino, cookie, name, &TIME_TO_LIVE, &shown, GENERATION);
-                if !is_full {
+                // The kernel does not count `.` and `..`.
+                if !is_full && entry.is_some() {
+                    adapter.known_inodes.replied(attributes);
                     adapter.known_directories.replied(ino, name, attributes);
                 }
                 is_full
@@ -544,9 +557,15 @@ impl Filesystem for MinistryFilesystem {
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let call = self.call("getxattr", req, ino);
+        let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode, name) = (Requester::of(req), self.inode(ino), owned(name));
         let work = move |adapter: Arc<Adapter>| async move {
-            let value = adapter.client.getxattr(&who.caller(), inode, &name).await?;
+            let value = match adapter.client.getxattr(&who.caller(), inode, &name).await {
+                Err(FsError::Stale) if adapter.has_lost_xattrs(inode, &walk) => {
+                    Err(FsError::NoAttribute)
+                }
+                other => other,
+            }?;
             Ok(convert::xattr_reply(value, size)?)
         };
         self.serve(call, reply, work, answer_xattr);
@@ -554,9 +573,13 @@ impl Filesystem for MinistryFilesystem {
 
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
         let call = self.call("listxattr", req, ino);
+        let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
-            let names = adapter.client.listxattr(&who.caller(), inode).await?;
+            let names = match adapter.client.listxattr(&who.caller(), inode).await {
+                Err(FsError::Stale) if adapter.has_lost_xattrs(inode, &walk) => Vec::new(),
+                other => other?,
+            };
             Ok(convert::xattr_reply(convert::xattr_list(&names), size)?)
         };
         self.serve(call, reply, work, answer_xattr);
@@ -572,10 +595,11 @@ impl Filesystem for MinistryFilesystem {
 
     fn access(&self, req: &Request, ino: INodeNo, mask: AccessFlags, reply: ReplyEmpty) {
         let call = self.call("access", req, ino);
+        let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let mask = mask.bits() as u32;
         self.serve_empty(call, reply, move |adapter| async move {
-            adapter.client.access(&who.caller(), inode, mask).await
+            adapter.access(who, &who.caller(), (inode, walk), mask).await
         });
     }
 

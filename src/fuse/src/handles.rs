@@ -39,7 +39,7 @@ pub(crate) struct OpenDirectory {
     pub(crate) opener: Caller,
     /// Entries that were fetched and not yet listed.
     pub(crate) position: Position,
-    /// Lets `fstat` work after its removal.
+    /// Keeps it at the minister after its removal.
     pub(crate) _hold: Option<ministry_client::Hold>,
 }
 

@@ -10,8 +10,8 @@
 //! * **Mounts are coherent without leases.** The kernel does not cache names and attributes
 //!   (timeouts of 0). Reads and writes bypass the page cache, which only serves mappings. Its pages
 //!   are kept at open only if ctime has not changed ([`page_cache`]). Inode numbers are Ministry's
-//!   own and never reused, so the generation is always 0, and only the page cache needs state
-//!   between lookup and forget.
+//!   own and never reused, so the generation is always 0.
+//! * **A removed inode keeps its attributes** for as long as the kernel refers to it (`removed`).
 //! * **A mount never hangs for ever.** Each request has a deadline and ends with an errno. A
 //!   handler that panics answers `EIO`, and the mount continues. Only a wait for a lock has no
 //!   deadline: a signal ends it. fuser does not pass signals to other requests, so `Ctrl-C` waits
@@ -38,6 +38,7 @@ mod filesystem;
 mod fusermount;
 mod handles;
 mod ioctl;
+mod known_inodes;
 mod locks;
 mod lookup_timeouts;
 pub mod mount;
@@ -47,7 +48,9 @@ mod moved_directories;
 mod observer;
 pub mod options;
 mod page_cache;
+mod path_walks;
 pub mod profile;
+mod removed;
 mod requester;
 mod service;
 mod special_files;

@@ -159,6 +159,10 @@ impl MinistryFilesystem {
         T: Send + 'static,
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
+        // A path walk consists of these two.
+        if !matches!(call.operation, "lookup" | "readlink") {
+            self.adapter.path_walks.end(call.thread);
+        }
         let under_way = self.observer.begin(call);
         // Boxed, because a spawned future is moved, and may be large.
         let mut work = Box::pin(trace::scope(under_way.origin, work(Arc::clone(&self.adapter))));
@@ -212,6 +216,7 @@ impl MinistryFilesystem {
             show.page_cache.saw(&attributes);
             let shown = show.view.entry(&attributes).ok_or(FsError::NotFound)?;
             show.special_files.replied(&show.client, &attributes);
+            show.known_inodes.replied(&attributes);
             Ok(shown)
         };
         self.serve(call, reply, work, |reply, shown| {

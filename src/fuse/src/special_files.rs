@@ -1,7 +1,7 @@
 //! Keeps FIFOs and device nodes for as long as the kernel knows them.
 //!
-//! The kernel opens them without a request, so the client would take them for closed. After their removal, `fstat` of
-//! an open one would then fail. Shell scripts do that: `mkfifo p; exec 3<>p; rm p`.
+//! The kernel opens them without a request, so the client would take them for closed. After their removal, `fchmod` of
+//! an open one would then fail. Shell scripts remove them early: `mkfifo p; exec 3<>p; rm p`.
 
 use std::collections::VecDeque;
 

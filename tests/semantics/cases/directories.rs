@@ -190,4 +190,17 @@ const CASES: &[Case] = &[
             same("the old one", s.root.fstat(&open).ok().inode, before);
         },
     ),
+    case(
+        "rmdir-9",
+        "A removed working directory keeps its mode and owner, and shows a link count of 0. It can \
+         still be opened.",
+        |s| {
+            s.folder("d", ANN, 0o750);
+            s.ann.chdir("d").ok();
+            s.root.rmdir("d").ok();
+            let found = s.ann.stat(".").ok();
+            same("attributes", (found.links, found.permissions(), found.user), (0, 0o750, ANN.id));
+            s.ann.getdents(&s.ann.reader(".").ok(), 4096).fails(ENOENT);
+        },
+    ),
 ];

@@ -66,6 +66,18 @@ const CASES: &[Case] = &[
         s.ann.read(&two, 9).gives_bytes("abc");
     }),
     case(
+        "orphan-6",
+        "An `O_PATH` descriptor of a replaced file shows that file, with a link count of 0.",
+        |s| {
+            s.root.put("f", "abc");
+            s.root.put("g", "longer");
+            let old = s.ann.open("f", O_PATH, 0).ok();
+            s.root.rename("g", "f").ok();
+            let found = s.ann.fstat(&old).ok();
+            same("links and size", (found.links, found.size), (0, 3));
+        },
+    ),
+    case(
         "handle-1",
         "`open_by_handle_at` opens the file of a `name_to_handle_at`, also after a rename.",
         |s| {

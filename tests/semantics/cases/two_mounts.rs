@@ -434,13 +434,16 @@ const CASES: &[Case] = &[
     case(
         "two-26",
         "A directory that is the working directory on one mount and removed on the other accepts \
-         nothing new: `ENOENT`.",
+         nothing new: `ENOENT`. It has no entries, and a link count of 0.",
         |s| {
             s.root.mkdir("d", 0o777).ok();
             s.far.chdir("d").ok();
             s.root.rmdir("d").ok();
             s.far.create("f", 0o644).fails(ENOENT);
             s.far.mkdir("e", 0o755).fails(ENOENT);
+            s.far.lstat("f").fails(ENOENT);
+            same("links", s.far.stat(".").ok().links, 0);
+            s.far.getdents(&s.far.reader(".").ok(), 4096).fails(ENOENT);
         },
     ),
     case(

@@ -1,0 +1,138 @@
+//! Keeps the last attributes of each inode that the kernel knows, for [`crate::removed`].
+//!
+//! # Invariants
+//!
+//! An entry begins before the reply that gives the kernel the inode, and ends when the kernel has forgotten all such
+//! replies. So the kernel's cache bounds the table.
+
+use std::collections::BTreeMap;
+
+use ministry_types::{Attributes, FileKind, InodeId, Layout, Timestamp};
+use parking_lot::Mutex;
+
+/// The inodes that the kernel knows.
+#[derive(Debug, Default)]
+pub(crate) struct KnownInodes {
+    /// A tree, because it grows without pauses and shrinks with the kernel's cache.
+    table: Mutex<BTreeMap<InodeId, Known>>,
+}
+
+/// Only what `stat` shows, because there can be millions.
+#[derive(Debug)]
+struct Known {
+    /// Number of replies that the kernel has not forgotten.
+    lookups: u64,
+    size: u64,
+    allocated_bytes: u64,
+    atime: Timestamp,
+    mtime: Timestamp,
+    ctime: Timestamp,
+    uid: u32,
+    gid: u32,
+    device: u32,
+    permissions: u16,
+    kind: FileKind,
+}
+
+const _: () = assert!(size_of::<Known>() <= 64);
+
+impl Known {
+    fn new(of: &Attributes, lookups: u64) -> Known {
+        let &Attributes { size, allocated_bytes, atime, mtime, ctime, uid, gid, kind, .. } = of;
+        let (device, permissions) = (of.device as u32, of.permissions as u16);
+        Known {
+            lookups,
+            size,
+            allocated_bytes,
+            atime,
+            mtime,
+            ctime,
+            uid,
+            gid,
+            device,
+            permissions,
+            kind,
+        }
+    }
+}
+
+impl KnownInodes {
+    /// Records a reply that the kernel counts as a lookup.
+    pub(crate) fn replied(&self, of: &Attributes) {
+        let mut table = self.table.lock();
+        let known = table.entry(of.inode).or_insert_with(|| Known::new(of, 0));
+        *known = Known::new(of, known.lookups + 1);
+    }
+
+    /// Records the attributes of any other reply.
+    pub(crate) fn saw(&self, of: &Attributes) {
+        if let Some(known) = self.table.lock().get_mut(&of.inode) {
+            *known = Known::new(of, known.lookups);
+        }
+    }
+
+    /// Records that the kernel has forgotten replies.
+    pub(crate) fn forget(&self, inode: InodeId, lookups: u64) {
+        let mut table = self.table.lock();
+        let Some(known) = table.get_mut(&inode) else { return };
+        known.lookups = known.lookups.saturating_sub(lookups);
+        if known.lookups == 0 {
+            table.remove(&inode);
+        }
+    }
+
+    /// Returns the last attributes, with no links. The birth time and the layout are not kept.
+    pub(crate) fn as_removed(&self, inode: InodeId) -> Option<Attributes> {
+        self.table.lock().get(&inode).map(|known| Attributes {
+            inode,
+            kind: known.kind,
+            permissions: known.permissions.into(),
+            uid: known.uid,
+            gid: known.gid,
+            links: 0,
+            size: known.size,
+            allocated_bytes: known.allocated_bytes,
+            atime: known.atime,
+            mtime: known.mtime,
+            ctime: known.ctime,
+            btime: Timestamp(0),
+            device: known.device.into(),
+            layout: Layout::None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_attributes_stay_until_every_lookup_is_forgotten() {
+        let inode = InodeId(7);
+        let first = Attributes {
+            inode,
+            kind: FileKind::CharDevice,
+            permissions: 0o4751,
+            uid: 1,
+            gid: 2,
+            links: 3,
+            size: 4,
+            allocated_bytes: 5,
+            atime: Timestamp(6),
+            mtime: Timestamp(7),
+            ctime: Timestamp(8),
+            btime: Timestamp(0),
+            device: 9,
+            layout: Layout::None,
+        };
+        let last = Attributes { uid: 10, ..first.clone() };
+        let known = KnownInodes::default();
+        (0..3).for_each(|_| known.replied(&first));
+        known.saw(&last);
+        known.forget(inode, 2);
+        assert_eq!(known.as_removed(inode), Some(Attributes { links: 0, ..last }));
+        known.forget(inode, 1);
+        known.saw(&first);
+        assert_eq!(known.as_removed(inode), None);
+    }
+}
