@@ -13,13 +13,16 @@ use super::callers::Callers;
 use super::plot::{self, Course};
 use super::rig::{CLIENTS, Rig, with_gains};
 
+/// The quota of each node. Linux hands it to cores in slices of 5 ms. With less than two slices in a period, a flush of
+/// RocksDB starves the thread that answers pings, and this run is long enough for flushes.
+const CORES: f64 = 0.24;
 const STEP: Duration = Duration::from_secs(3);
 /// The result is the rate in so many last steps.
 const LAST_STEPS: usize = 10;
 
 pub fn run(scale: &Scale) -> Result<Vec<Value>> {
-    let (off, without) = follow(scale, "off", scale.seconds(36, 6))?;
-    let (on, with) = follow(scale, "on", scale.seconds(90, 90))?;
+    let (off, without) = follow(scale, "off", scale.seconds(120, 6))?;
+    let (on, with) = follow(scale, "on", scale.seconds(120, 90))?;
     if let Some(path) = &scale.plot {
         let written = std::fs::write(path, plot::svg(&with, &without)?);
         written.with_context(|| format!("cannot write {}", path.display()))?;
@@ -28,7 +31,7 @@ pub fn run(scale: &Scale) -> Result<Vec<Value>> {
 }
 
 fn follow(scale: &Scale, mode: &str, time: Duration) -> Result<(Value, Course)> {
-    let mut rig = Rig::for_throughput()?;
+    let mut rig = Rig::for_throughput(CORES)?;
     let trees = rig.fill(&[InodeId::ROOT], CLIENTS, if scale.quick { 10 } else { 1000 })?;
     let clients = rig.clients()?;
     rig.cluster.ctl(&["balance", mode]).ok();

@@ -11,14 +11,14 @@ use ministry_tests::process::Spawner;
 
 /// A throttled node stops for less than a period, which is far from being suspected.
 const PERIOD_US: u32 = 50_000;
-const QUOTA_US: u32 = 6_000;
-/// The quota of each node.
-pub const CORES: f64 = QUOTA_US as f64 / PERIOD_US as f64;
+
 /// The process id of the run follows.
 const PREFIX: &str = "ministry-bench-";
 
 /// The cgroups of a run. Drop this after their processes.
 pub struct Quotas {
+    /// The quota of each node.
+    pub cores: f64,
     own: PathBuf,
     created: Vec<PathBuf>,
     is_version_2: bool,
@@ -33,12 +33,17 @@ fn write(cgroup: &Path, name: &str, value: impl ToString) -> Result<()> {
 
 impl Quotas {
     /// Fails unless quotas work here.
-    pub fn new() -> Result<Quotas> {
+    pub fn new(cores: f64) -> Result<Quotas> {
         let own = ministry_telemetry::cpu::own_cgroup().context("this system has no cgroups")?;
         remove_leftovers(&own);
         let enabled = fs::read_to_string(own.join("cgroup.subtree_control")).ok();
-        let mut quotas =
-            Quotas { own, created: Vec::new(), is_version_2: enabled.is_some(), has_moved: false };
+        let mut quotas = Quotas {
+            cores,
+            own,
+            created: Vec::new(),
+            is_version_2: enabled.is_some(),
+            has_moved: false,
+        };
         if enabled.is_some_and(|names| names.split_whitespace().all(|name| name != "cpu")) {
             write(&quotas.create(std::process::id())?, "cgroup.procs", std::process::id())?;
             quotas.has_moved = true;
@@ -59,8 +64,9 @@ impl Quotas {
         sleep(Duration::from_secs(1));
         let cores = (cpu_seconds(busy.id())? - before) / began.elapsed().as_secs_f64();
         ensure!(
-            (cores / CORES - 1.0).abs() < 0.3,
-            "a busy loop gets {cores:.2} cores, not {CORES}"
+            (cores / self.cores - 1.0).abs() < 0.3,
+            "a busy loop gets {cores:.2} cores, not {}",
+            self.cores
         );
         Ok(())
     }
@@ -79,11 +85,12 @@ impl Quotas {
     /// Gives a child of this process its quota.
     pub fn limit(&mut self, process: u32) -> Result<()> {
         let folder = self.create(process)?;
+        let quota = (self.cores * f64::from(PERIOD_US)).round() as u32;
         if self.is_version_2 {
-            write(&folder, "cpu.max", format!("{QUOTA_US} {PERIOD_US}"))?;
+            write(&folder, "cpu.max", format!("{quota} {PERIOD_US}"))?;
         } else {
             write(&folder, "cpu.cfs_period_us", PERIOD_US)?;
-            write(&folder, "cpu.cfs_quota_us", QUOTA_US)?;
+            write(&folder, "cpu.cfs_quota_us", quota)?;
         }
         write(&folder, "cgroup.procs", process)
     }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::callers::{Callers, FILES_PER_DIRECTORY, mkdir, touch};
-use super::quotas::{CORES, Quotas, cpu_seconds};
+use super::quotas::{Quotas, cpu_seconds};
 use crate::library;
 
 /// Number of clients, and of trees for their creates.
@@ -36,6 +36,8 @@ pub struct Rig {
 pub struct Reading {
     time: Instant,
     calls: u64,
+    /// The quota of each node.
+    cores: f64,
     /// CPU time and throttled time of each node.
     nodes: Vec<[f64; 2]>,
     /// The first line of `/proc/stat`.
@@ -44,9 +46,9 @@ pub struct Reading {
 
 impl Rig {
     /// Starts nine nodes that can get quotas. Their data is in memory, because they would share one disk.
-    pub fn for_throughput() -> Result<Rig> {
+    pub fn for_throughput(cores: f64) -> Result<Rig> {
         let plan = Plan { nodes: 9, mounts: 0, disk_bytes: Some(16 << 30), ..Plan::default() };
-        Rig::start(plan, Some(Quotas::new()?))
+        Rig::start(plan, Some(Quotas::new(cores)?))
     }
 
     /// Starts six nodes on the disk.
@@ -148,6 +150,7 @@ impl Rig {
         Ok(Reading {
             time: Instant::now(),
             calls: callers.calls(),
+            cores: quotas.cores,
             nodes: self.processes.iter().map(node).collect::<Result<_>>()?,
             machine: machine.split_whitespace().skip(1).take(8).flat_map(str::parse).collect(),
         })
@@ -180,7 +183,7 @@ impl Reading {
             "case": case,
             "calls_per_second": self.rate_since(before),
             "machine_idle_percent": idle,
-            "nodes_percent_of_quota": percents(0, CORES),
+            "nodes_percent_of_quota": percents(0, self.cores),
             "nodes_throttled_percent": throttled,
             "valid": flaws.is_empty(),
             "flaws": flaws,

@@ -12,11 +12,14 @@ use super::Scale;
 use super::callers::Callers;
 use super::rig::{CLIENTS, Rig, with_gains};
 
+/// The quota of each node. Five saturated nodes and their clients must fit on two cores.
+const CORES: f64 = 0.12;
+
 /// Committed creates with one, two and three ministries on separate nodes.
 pub fn writes(scale: &Scale) -> Result<Vec<Value>> {
     let mut rows = Vec::new();
     for (ministries, case) in [(1, "1 ministry"), (2, "2 ministries"), (3, "3 ministries")] {
-        let mut rig = Rig::for_throughput()?;
+        let mut rig = Rig::for_throughput(CORES)?;
         let tops = rig.fill(&[InodeId::ROOT], ministries, 0)?;
         let trees = rig.fill(&tops, CLIENTS / ministries, if scale.quick { 10 } else { 1000 })?;
         for (top, nodes) in (1..ministries).zip(rig.spare_nodes().chunks(3)) {
@@ -39,7 +42,7 @@ pub fn writes(scale: &Scale) -> Result<Vec<Value>> {
 pub fn reads(scale: &Scale) -> Result<Vec<Value>> {
     let mut rows = Vec::new();
     for clerks in [0, 2, 4] {
-        let mut rig = Rig::for_throughput()?;
+        let mut rig = Rig::for_throughput(CORES)?;
         if clerks == 0 {
             rig.restart_with("clerk_reads", "false");
         }
