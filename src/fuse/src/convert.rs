@@ -48,23 +48,13 @@ pub(crate) fn system_time(time: Timestamp) -> SystemTime {
     if time.0 >= 0 { UNIX_EPOCH + distance } else { UNIX_EPOCH - distance }
 }
 
-/// Converts a time that a program sets.
-///
-/// The kernel sends -1.5 s as (-2 s, +0.5 s). fuser 0.18 converts that to 2.5 s before 1970,
-/// because its `system_time_from_time` subtracts the nanoseconds. This function restores the two
-/// numbers and corrects the error. A test checks that.
+/// Converts a time that a program sets. Saturates.
 pub(crate) fn timestamp(time: SystemTime) -> Timestamp {
-    match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => {
-            let seconds = i64::try_from(after.as_secs()).unwrap_or(i64::MAX);
-            Timestamp::new(seconds, after.subsec_nanos())
-        }
-        Err(error) => {
-            let before = error.duration();
-            let seconds = i64::try_from(before.as_secs()).unwrap_or(i64::MAX);
-            Timestamp::new(-seconds, before.subsec_nanos())
-        }
-    }
+    let nanoseconds = |distance: Duration| i64::try_from(distance.as_nanos());
+    Timestamp(match time.duration_since(UNIX_EPOCH) {
+        Ok(after) => nanoseconds(after).unwrap_or(i64::MAX),
+        Err(before) => nanoseconds(before.duration()).map_or(i64::MIN, |distance| -distance),
+    })
 }
 
 fn set_time(time: TimeOrNow) -> SetTime {
@@ -280,12 +270,12 @@ mod tests {
 
     use super::*;
 
-    /// Converts the kernel's two numbers as fuser 0.18 does.
+    /// Converts the kernel's two numbers as fuser does.
     fn as_fuser_reads(seconds: i64, nanoseconds: u32) -> SystemTime {
         if seconds >= 0 {
             UNIX_EPOCH + Duration::new(seconds as u64, nanoseconds)
         } else {
-            UNIX_EPOCH - Duration::new(seconds.unsigned_abs(), nanoseconds)
+            UNIX_EPOCH - Duration::from_secs(seconds.unsigned_abs()) + Duration::new(0, nanoseconds)
         }
     }
 

@@ -19,7 +19,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo,
-    IoctlFlags, KernelConfig, LockOwner, OpenFlags, PollEvents, PollFlags, PollNotifier,
+    IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier,
     RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
     ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyWrite,
     ReplyXattr, Request, TimeOrNow, WriteFlags,
@@ -132,6 +132,7 @@ impl Filesystem for MinistryFilesystem {
         _chgtime: Option<SystemTime>,
         _bkuptime: Option<SystemTime>,
         _flags: Option<BsdFileFlags>,
+        _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
         let call = self.call("setattr", req, ino);
@@ -163,6 +164,7 @@ impl Filesystem for MinistryFilesystem {
         mode: u32,
         umask: u32,
         rdev: u32,
+        _owner: Owner,
         reply: ReplyEntry,
     ) {
         let kind = FileKind::from_mode(mode)
@@ -181,6 +183,7 @@ impl Filesystem for MinistryFilesystem {
         name: &OsStr,
         mode: u32,
         umask: u32,
+        _owner: Owner,
         reply: ReplyEntry,
     ) {
         let NewMode { permissions, umask } = convert::new_mode(mode, umask);
@@ -194,6 +197,7 @@ impl Filesystem for MinistryFilesystem {
         parent: INodeNo,
         link_name: &OsStr,
         target: &Path,
+        _owner: Owner,
         reply: ReplyEntry,
     ) {
         let new = NewObject::symlink(target.as_os_str().as_bytes());
@@ -224,6 +228,7 @@ impl Filesystem for MinistryFilesystem {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let call = self.call("rename", req, parent);
@@ -255,7 +260,14 @@ impl Filesystem for MinistryFilesystem {
         });
     }
 
-    fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        flags: OpenFlags,
+        _kill_suid_gid: bool,
+        reply: ReplyOpen,
+    ) {
         let call = self.call("open", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let opening = convert::opening(flags.0);
@@ -273,6 +285,8 @@ impl Filesystem for MinistryFilesystem {
         mode: u32,
         umask: u32,
         flags: i32,
+        _kill_suid_gid: bool,
+        _owner: Owner,
         reply: ReplyCreate,
     ) {
         let call = self.call("create", req, parent);

@@ -24,7 +24,13 @@ pub(crate) struct Requester {
 impl Requester {
     /// Returns the identity from a request.
     pub(crate) fn of(request: &Request) -> Requester {
-        Requester { uid: request.uid(), gid: request.gid(), thread: request.pid() }
+        // Only a mount with mapped ids has none, and we do not permit that.
+        let [uid, gid] = [request.uid(), request.gid()].map(|id| id.unwrap_or(u32::MAX));
+        Requester { uid, gid, thread: request.pid() }
+    }
+
+    pub(crate) fn uid(self) -> u32 {
+        self.uid
     }
 
     /// Returns the thread that waits for the reply.

@@ -37,6 +37,7 @@ use crate::failure::Failure;
 use crate::locks::Asked;
 use crate::observer::Observer;
 use crate::profile::Call;
+use crate::requester::Requester;
 
 /// How long the kernel may cache names and attributes. The mount is not notified when another
 /// client changes them, so they are not cached at all. This makes mounts coherent.
@@ -144,7 +145,12 @@ impl MinistryFilesystem {
 
     /// Describes a request about an object.
     pub(crate) fn call(&self, operation: &'static str, req: &Request, number: INodeNo) -> Call {
-        Call { operation, inode: self.inode(number), thread: req.pid(), user: req.uid() }
+        Call {
+            operation,
+            inode: self.inode(number),
+            thread: req.pid(),
+            user: Requester::of(req).uid(),
+        }
     }
 
     /// Executes a request with its deadline and answers it. Spawns a task if it has to wait.
