@@ -10,7 +10,7 @@
 //! Requests keep their order. A request with entries never waits, nor does the first one of a
 //! stream, which finds out how long the member's log is. The reply to a request also answers the
 //! omitted one before it: openraft takes every reply as one to all requests up to its position, at
-//! the send time of the latest of them, which here is no earlier than the real send time.
+//! a time that is no later than the real send time.
 //!
 //! The cost: if the leader stops sending, followers apply the last entries later by `patience`.
 
@@ -25,7 +25,7 @@ use crate::type_config::{LogId, TypeConfig};
 type Request = AppendEntriesRequest<TypeConfig>;
 
 /// Returns the end of the member's log after it has accepted the request.
-fn last(request: &Request) -> Option<LogId> {
+pub(crate) fn last(request: &Request) -> Option<LogId> {
     request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 

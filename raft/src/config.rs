@@ -32,7 +32,7 @@ pub struct Timings {
     pub election_min: Duration,
     /// Longest election timeout, and length of the leader's lease.
     pub election_max: Duration,
-    /// Time limit of a call to another member. Heartbeats are limited to one heartbeat interval.
+    /// Time limit of a call to another member.
     pub call: Duration,
     /// How long a ministry's leader may delay a new commit index when it has no entries to send.
     /// Must be less than a heartbeat, which carries the commit index too.
@@ -114,7 +114,7 @@ fn millis(time: Duration) -> u64 {
 }
 
 /// Returns openraft's configuration of a group. Elections are disabled at the start for both kinds;
-/// an elected group enables them after its first lease (see `groups`).
+/// an elected group enables them after its first lease (see `heartbeats`).
 pub(crate) fn raft_config(settings: &Settings, kind: GroupKind) -> Result<Arc<Config>, RaftError> {
     let timings = &settings.timings;
     if timings.commit_patience >= timings.heartbeat {
@@ -141,12 +141,13 @@ pub(crate) fn raft_config(settings: &Settings, kind: GroupKind) -> Result<Arc<Co
         api_channel_size: Some(4096),
         notification_channel_size: Some(4096),
         state_machine_channel_size: Some(256),
+        enable_tick: false,
         enable_elect: false,
         enable_pre_vote: Some(true),
         // A restarted leader that resumed would serve without having been appointed.
         enable_leader_restore: Some(false),
         removed_leader_step_down: step_down,
-        backoff: "20ms 50ms 100ms ...500ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms ...500ms".to_owned()),
         ..Config::default()
     };
     let config = config.validate().map_err(|error| RaftError::NotAllowed(error.to_string()))?;

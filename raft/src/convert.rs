@@ -46,11 +46,14 @@ fn nodes(peers: &BTreeSet<Peer>) -> BTreeSet<NodeId> {
 pub(crate) fn membership(from: &RaftMembership) -> mirror::Membership {
     mirror::Membership {
         configs: from.get_joint_config().iter().map(nodes).collect(),
-        learners: from.learner_ids().map(|peer| peer.0).collect(),
+        learners: from.non_write_voter_ids().map(|peer| peer.0).collect(),
     }
 }
 
 pub(crate) fn raft_membership(from: &mirror::Membership) -> Result<RaftMembership, BadMembership> {
+    if from.configs.iter().any(BTreeSet::is_empty) {
+        return Err(BadMembership("a set of voters is empty".to_owned()));
+    }
     let configs: Vec<BTreeSet<Peer>> =
         from.configs.iter().map(|set| set.iter().copied().map(Peer).collect()).collect();
     let everyone: BTreeMap<Peer, EmptyNode> = configs

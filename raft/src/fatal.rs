@@ -1,4 +1,4 @@
-//! Requests the end of the process after a storage failure.
+//! Requests the end of the process after a storage failure, or after a group has ended by itself.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl Fatal {
             if first.is_some() {
                 return false;
             }
-            tracing::error!(reason, "storage failed: this process must end");
+            tracing::error!(reason, "fatal error: this process must end");
             *first = Some(reason);
             true
         });

@@ -117,9 +117,7 @@ impl Group {
         match self.shared.raft.initialize(members).await {
             Ok(()) => Ok(true),
             Err(Error::APIError(InitializeError::NotAllowed(_))) => Ok(false),
-            Err(Error::APIError(InitializeError::NotInMembers(error))) => {
-                Err(RaftError::NotAllowed(error.to_string()))
-            }
+            Err(Error::APIError(error)) => Err(RaftError::NotAllowed(error.to_string())),
             Err(Error::Fatal(error)) => Err(fatal(error)),
         }
     }
@@ -335,7 +333,7 @@ impl Group {
         let vote = Vote { term: Term(now.term.0 + 1), node: to, committed: false };
         let last = (self.shared.last)().as_ref().map(convert::log_id);
         let mut request = VoteRequest::new(convert::raft_vote(&vote), last);
-        request.leadership_transfer = true;
+        request.leadership_transfer_from = Some(self.shared.raft.metrics().borrow_watched().vote);
         let answer = self.shared.raft.vote(request).await.map_err(fatal)?;
         tracing::info!(group = %self.id(), to = %to.short(), given_up = answer.vote_granted,
             "leader transfer failed");
@@ -371,6 +369,17 @@ impl Group {
         }
     }
 
+    /// Runs a change of members. openraft refuses it until the leader has committed an entry of its own term.
+    async fn change(&self, change: impl Future<Output = MemberResult>) -> Result<(), RaftError> {
+        let is_ready = |_: &GroupStatus| {
+            !self.is_leader() || self.applied_under_lease(Duration::MAX).is_some()
+        };
+        // After a failure, openraft rejects the change with the reason.
+        let _ready = self.wait_for(self.shared.settings.timings.call, is_ready).await;
+        self.shared.heartbeats.before_write().await;
+        change_result(change.await)
+    }
+
     /// Adds a learner. With `caught_up`, waits until it has all present entries, and nearly all later ones.
     pub async fn add_learner(
         &self,
@@ -378,21 +387,20 @@ impl Group {
         caught_up: bool,
         timeout: Duration,
     ) -> Result<(), RaftError> {
-        self.shared.heartbeats.before_write().await;
         let added = self.shared.raft.add_learner(Peer(node), EmptyNode {}, caught_up);
         let end = self.status().last_log.index;
         // For openraft, a node that has never answered is close enough to the end of a short log.
         let has_log =
             |status: &GroupStatus| !caught_up || status.replication.get(&node) >= Some(&end);
         let joined = async {
-            change_result(added.await)?;
+            self.change(added).await?;
             self.wait_for(timeout, has_log).await
         };
         in_time(timeout, joined).await
     }
 
     /// Sets the voters, each of which must already be a member. Removed voters stay as learners or
-    /// are removed. The change has two steps, and a new leader does not finish it. After
+    /// are removed. It can have two steps, and a new leader does not finish it. After
     /// [`RaftError::Unknown`] or [`RaftError::TimedOut`], check [`GroupStatus::changing`] and
     /// retry.
     pub async fn change_members(
@@ -402,9 +410,8 @@ impl Group {
         timeout: Duration,
     ) -> Result<(), RaftError> {
         let voters: BTreeSet<Peer> = voters.into_iter().map(Peer).collect();
-        self.shared.heartbeats.before_write().await;
         let changed = self.shared.raft.change_membership(voters, keep_removed_as_learners);
-        in_time(timeout, async { change_result(changed.await) }).await
+        in_time(timeout, self.change(changed)).await
     }
 
     /// Removes learners.
@@ -414,9 +421,8 @@ impl Group {
         timeout: Duration,
     ) -> Result<(), RaftError> {
         let nodes = openraft::ChangeMembers::RemoveNodes(nodes.into_iter().map(Peer).collect());
-        self.shared.heartbeats.before_write().await;
         let changed = self.shared.raft.change_membership(nodes, true);
-        in_time(timeout, async { change_result(changed.await) }).await
+        in_time(timeout, self.change(changed)).await
     }
 
     /// Flushes the state and purges the log up to there, except for entries kept for members that

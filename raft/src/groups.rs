@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -83,6 +83,8 @@ struct Running {
     log: GroupLog,
     /// Closes when openraft no longer uses the state machine.
     machine_in_use: watch::Receiver<()>,
+    /// The group was told to stop, so its end is no failure.
+    is_stopping: Arc<AtomicBool>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -342,7 +344,8 @@ impl Groups {
     /// Ends the tasks of a group, without waiting for its disk.
     async fn halt(&self, group: GroupId) {
         let Some(running) = self.running(group) else { return };
-        if let Err(error) = running.group.shared.raft.shutdown().await {
+        running.is_stopping.store(true, Ordering::SeqCst);
+        if let Err(error) = running.group.shared.raft.try_shutdown().await {
             tracing::warn!(%group, %error, "the group did not stop cleanly");
         }
         let tasks = std::mem::take(&mut *running.tasks.lock());
@@ -443,29 +446,20 @@ impl Inner {
         let (publish_lead, leads) = watch::channel(false);
         let heartbeats = Heartbeats::new(raft.clone(), settings.timings);
         let beats = || Arc::clone(&heartbeats);
-        let fatal = self.fatal.clone();
-        let mut tasks = vec![
-            tokio::spawn(beats().run(kind, leads.clone())),
+        let is_stopping = Arc::new(AtomicBool::new(false));
+        let monitor = monitor::run(group, raft.clone(), last(), publish, publish_lead, beats());
+        let tasks = vec![
+            tokio::spawn(beats().run(kind, leads.clone(), votes_from)),
             tokio::spawn(proposer::run(raft.clone(), kind, beats(), queue)),
-            tokio::spawn(monitor::run(
+            tokio::spawn(monitor::report_end(
                 group,
-                raft.clone(),
-                last(),
-                publish,
-                publish_lead,
-                beats(),
-                fatal,
+                monitor,
+                Arc::clone(&is_stopping),
+                self.fatal.clone(),
             )),
             tokio::spawn(monitor::flush_in_time(raft.clone(), unflushed, settings.compaction)),
             tokio::spawn(Arc::clone(&source).expire()),
         ];
-        if kind == GroupKind::Elected {
-            let raft = raft.clone();
-            tasks.push(tokio::spawn(async move {
-                tokio::time::sleep_until(votes_from).await;
-                raft.runtime_config().elect(true);
-            }));
-        }
         let shared = Shared {
             id: group,
             raft,
@@ -488,6 +482,7 @@ impl Inner {
             source,
             log,
             machine_in_use: started.in_use(),
+            is_stopping,
             tasks: Mutex::new(tasks),
         })
     }

@@ -1,9 +1,9 @@
 //! Sends the heartbeats of a leader, and lets idle ministries rest.
 //!
-//! openraft's timer wakes every member of every group fifty times a second. This module switches it off, except at
-//! an elector that misses its leader. The members of a ministry start no elections, so only its leader needs
-//! heartbeats: for its lease. A leader that is not used *rests*: it sends one round each [`Timings::rest`], and one
-//! before a request. This follows the hibernating regions of TiKV.
+//! This module replaces openraft's heartbeat timer, and switches its election timer on only at an elector that does not
+//! lead. The members of a ministry start no elections, so only its leader needs heartbeats: for its lease. A leader that
+//! is not used *rests*: it sends one round each [`Timings::rest`], and one before a request. This follows the hibernating
+//! regions of TiKV.
 //!
 //! # Invariants
 //!
@@ -111,17 +111,23 @@ impl Heartbeats {
         *self.followed.lock() = Instant::now();
     }
 
-    /// Runs until the group ends. `leads`: whether this node is the leader.
-    pub async fn run(self: Arc<Self>, kind: GroupKind, mut leads: watch::Receiver<bool>) {
+    /// Runs until the group ends. `leads`: whether this node is the leader. It starts no election before `votes_from`.
+    pub async fn run(
+        self: Arc<Self>,
+        kind: GroupKind,
+        mut leads: watch::Receiver<bool>,
+        votes_from: Instant,
+    ) {
         loop {
             let is_leader = *leads.borrow_and_update();
-            self.raft.runtime_config().tick(false);
+            // Otherwise a leader would stand against a successor that is slow to take over.
+            self.raft.runtime_config().elect(false);
             self.wake();
             tokio::select! {
                 biased;
                 changed = leads.changed() => if changed.is_err() { return },
                 () = self.lead(kind), if is_leader => return,
-                () = self.watch_leader(), if !is_leader && kind == GroupKind::Elected => {}
+                () = self.watch_leader(votes_from), if !is_leader && kind == GroupKind::Elected => {}
             }
         }
     }
@@ -163,13 +169,14 @@ impl Heartbeats {
 
     /// Stands for election when the lease of a silent leader has expired. openraft's timer makes all further attempts.
     /// It would wait for a whole election timeout after the lease.
-    async fn watch_leader(&self) {
+    async fn watch_leader(&self, votes_from: Instant) {
         // An elector that has followed no leader since its start may have granted a lease before.
         let mut tried_after = *self.followed.lock();
+        sleep_until(votes_from).await;
+        self.raft.runtime_config().elect(true);
         loop {
             let (followed, now) = (*self.followed.lock(), Instant::now());
             let missed = followed + self.timings.election_min;
-            self.raft.runtime_config().tick(missed <= now);
             let mut next = missed.max(now + self.timings.heartbeat);
             if missed <= now && followed != tried_after && !mutant!("election-waits-for-the-timer")
             {

@@ -3,8 +3,8 @@
 //! # Invariants
 //!
 //! A member may act only in its own name: the vote in its request must be its own. A restarted node
-//! grants no vote before the lease that it may have granted earlier has expired, because openraft
-//! does not keep leases across a restart.
+//! grants no vote before the lease that it may have granted earlier has expired. openraft knows of
+//! that lease only if the stored vote is for an elected leader.
 
 use bytes::Bytes;
 use ministry_types::{NodeId, format::SNAPSHOT_FORMAT, limits};
@@ -14,7 +14,7 @@ use ministry_wire::raft::{
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use tokio::time::{Instant, timeout};
 
@@ -145,16 +145,15 @@ async fn append(
 ) -> Answer {
     group.shared.heartbeats.note_contact();
     let response = group.shared.raft.append_entries(request?).await.map_err(stopped)?;
-    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+    if !matches!(response, Err(AppendError::HigherVote(_))) {
         group.shared.heartbeats.note_leader();
     }
     Ok(RaftReply::Append(match response {
-        AppendEntriesResponse::Success => AppendOutcome::Done,
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            AppendOutcome::Partly(upto.as_ref().map(convert::position))
-        }
-        AppendEntriesResponse::Conflict => AppendOutcome::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => AppendOutcome::HigherVote(convert::vote(&vote)),
+        Ok(_) => AppendOutcome::Done,
+        Err(AppendError::Conflict { log_id: _, hint }) => AppendOutcome::Conflict(
+            hint.map(|hint| hint.log_ids.iter().map(convert::position).collect()),
+        ),
+        Err(AppendError::HigherVote(vote)) => AppendOutcome::HigherVote(convert::vote(&vote)),
     }))
 }
 
@@ -164,17 +163,17 @@ async fn ask_vote(
     from: NodeId,
     vote: Vote,
     last: Option<ministry_types::LogPosition>,
-    transfer: Option<bool>,
+    transfer: Option<Option<Vote>>,
 ) -> Answer {
     check_own(from, &vote)?;
-    if transfer != Some(true) && Instant::now() < group.shared.votes_from {
+    if transfer.flatten().is_none() && Instant::now() < group.shared.votes_from {
         return Err(RaftRefusal::JustStarted);
     }
     let mut request =
         VoteRequest::new(convert::raft_vote(&vote), last.as_ref().map(convert::log_id));
     let response: VoteResponse<TypeConfig> = match transfer {
         Some(transfer) => {
-            request.leadership_transfer = transfer;
+            request.leadership_transfer_from = transfer.as_ref().map(convert::raft_vote);
             group.shared.raft.vote(request).await
         }
         None => group.shared.raft.pre_vote(request).await,

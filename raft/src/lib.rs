@@ -24,6 +24,7 @@
 //!
 //! A storage error of the log or the state is reported once through [`Fatal`], and `ministryd` ends
 //! the process: the kernel may report a failed sync only once, so nothing after it can be trusted.
+//! So is a group that ends by itself, as after a panic.
 
 mod commit_coalescing;
 mod config;
@@ -71,11 +72,16 @@ pub use state_machine::{Blocks, Committed, Snapshot, StateMachine};
 pub use status::GroupStatus;
 pub use suspension::Suspensions;
 
-/// Internals for this crate's tests with openraft's storage suite. Not a public interface.
+/// Internals for this crate's tests. Not a public interface.
 #[doc(hidden)]
 pub mod suite {
     pub use crate::log_store::RocksGroupLog;
     pub use crate::log_store_memory::MemoryGroupLog;
     pub use crate::state_machine_adapter::Machine;
     pub use crate::type_config::{Commands, TypeConfig};
+
+    /// Runs `work` in openraft's main task, unless the group has stopped.
+    pub async fn run_in_main_task(group: &crate::Group, work: fn()) {
+        let _stopped = group.shared.raft.with_raft_state(move |_| work()).await;
+    }
 }

@@ -25,7 +25,8 @@ use ministry_wire::raft as mirror;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, IteratorMode, Options, ReadOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, Env, ErrorKind, IteratorMode, Options,
+    ReadOptions,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -92,6 +93,15 @@ fn options() -> Options {
     options
 }
 
+/// The log shares RocksDB's pools with the state. Each runs one flush and one compaction at a time, so with two threads
+/// in each pool, the log never waits for the state.
+fn size_thread_pools() -> Result<(), rocksdb::Error> {
+    let mut process = Env::new()?;
+    process.set_high_priority_background_threads(2);
+    process.set_low_priority_background_threads(2);
+    Ok(())
+}
+
 fn reading_options() -> Options {
     let mut options = options();
     options.create_if_missing(false);
@@ -121,6 +131,7 @@ impl RocksLog {
         if found < acknowledged {
             return Err(LogError::Shorter { found, acknowledged });
         }
+        size_thread_pools().map_err(|error| disk(error.to_string()))?;
         let db = DB::open(&options(), &database).map_err(|error| disk(error.to_string()))?;
         if db.latest_sequence_number() < acknowledged {
             return Err(LogError::Shorter { found: db.latest_sequence_number(), acknowledged });

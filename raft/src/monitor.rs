@@ -1,10 +1,10 @@
 //! Watches one group: publishes its status and gauges, triggers flushes, and reports failures.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ministry_types::limits::QUORUM_LOST_AFTER;
-use ministry_types::{GroupId, LogPosition};
+use ministry_types::{GroupId, LogPosition, mutant};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal as RaftFatal;
 use tokio::sync::watch;
@@ -13,12 +13,12 @@ use crate::config::Compaction;
 use crate::fatal::Fatal;
 use crate::heartbeats::Heartbeats;
 use crate::status::{GroupStatus, status};
-use crate::type_config::Raft;
+use crate::type_config::{Raft, TypeConfig};
 
 /// Reads the last position from the group's log.
 pub(crate) type LastPosition = Box<dyn Fn() -> Option<LogPosition> + Send + Sync>;
 
-/// Runs until the group ends.
+/// Runs until the group ends, and returns why.
 pub(crate) async fn run(
     group: GroupId,
     raft: Raft,
@@ -26,8 +26,7 @@ pub(crate) async fn run(
     publish: watch::Sender<GroupStatus>,
     publish_lead: watch::Sender<bool>,
     heartbeats: Arc<Heartbeats>,
-    fatal: Fatal,
-) {
+) -> RaftFatal<TypeConfig> {
     let label = group.to_string();
     let applied = metrics::gauge!("ministry_raft_applied_index", "group" => label.clone());
     let lag = metrics::gauge!("ministry_raft_apply_lag", "group" => label.clone());
@@ -51,17 +50,27 @@ pub(crate) async fn run(
             *before = now;
             changed
         });
-        match stopped {
-            None => {}
-            Some(RaftFatal::Stopped) => return,
-            Some(reason @ (RaftFatal::StorageError(_) | RaftFatal::Panicked)) => {
-                fatal.report(format!("group {group}: {reason}"));
-                return;
-            }
+        if let Some(reason) = stopped {
+            return reason;
         }
+        // A panic of openraft's main task only closes the channel.
         if changes.changed().await.is_err() {
-            return;
+            return RaftFatal::Panicked;
         }
+    }
+}
+
+/// Reports each end of a group that was not requested. After a panic of the state machine, openraft says only `Stopped`.
+pub(crate) async fn report_end(
+    group: GroupId,
+    ended: impl Future<Output = RaftFatal<TypeConfig>>,
+    is_stopping: Arc<AtomicBool>,
+    fatal: Fatal,
+) {
+    let reason = ended.await;
+    let is_requested = matches!(reason, RaftFatal::Stopped) && is_stopping.load(Ordering::SeqCst);
+    if !is_requested && !mutant!("end-of-a-group-is-not-reported") {
+        fatal.report(format!("group {group}: {reason}"));
     }
 }
 

@@ -29,7 +29,7 @@ use openraft::network::{
     RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
     TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, StorageError};
@@ -136,7 +136,7 @@ impl RaftNetworkFactory<TypeConfig> for Callers {
 }
 
 type CallError = RPCError<TypeConfig>;
-type AppendAnswer = Result<StreamAppendResult<TypeConfig>, CallError>;
+type AppendAnswer = Result<AppendResult<TypeConfig>, CallError>;
 type AppendAnswers<'s> = BoxFuture<'s, Result<BoxStream<'s, AppendAnswer>, CallError>>;
 
 fn unexpected(reply: &RaftReply) -> CallError {
@@ -184,12 +184,9 @@ impl Caller {
         }
     }
 
-    async fn ask_vote(
-        &self,
-        request: RaftRequest,
-        timeout: Duration,
-    ) -> Result<VoteResponse<TypeConfig>, CallError> {
-        match self.call(RPCTypes::Vote, request, timeout).await? {
+    async fn ask_vote(&self, request: RaftRequest) -> Result<VoteResponse<TypeConfig>, CallError> {
+        // A vote that comes after openraft's own limit still counts.
+        match self.call(RPCTypes::Vote, request, self.timings.call).await? {
             RaftReply::Vote { vote, granted, last } => {
                 let last = last.as_ref().map(convert::log_id);
                 Ok(VoteResponse::new(convert::raft_vote(&vote), last, granted))
@@ -278,7 +275,7 @@ impl RaftNetworkV2<TypeConfig> for Caller {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, CallError> {
+    ) -> AppendAnswer {
         let request = RaftRequest::Append {
             vote: convert::vote(&rpc.vote),
             previous: rpc.prev_log_id.as_ref().map(convert::position),
@@ -286,17 +283,19 @@ impl RaftNetworkV2<TypeConfig> for Caller {
             entries: rpc.entries.iter().map(convert::entry).collect(),
         };
         // openraft's own limit for this call is one heartbeat, too short for a large append with
-        // its sync. openraft itself applies that limit to heartbeats.
+        // its sync, or for a distant member.
         let reply = self.call(RPCTypes::AppendEntries, request, self.timings.call).await?;
-        let RaftReply::Append(outcome) = reply else { return Err(unexpected(&reply)) };
+        let RaftReply::Append(outcome) = &reply else { return Err(unexpected(&reply)) };
         Ok(match outcome {
-            AppendOutcome::Done => AppendEntriesResponse::Success,
-            AppendOutcome::Partly(upto) => {
-                AppendEntriesResponse::PartialSuccess(upto.as_ref().map(convert::log_id))
-            }
-            AppendOutcome::Conflict => AppendEntriesResponse::Conflict,
+            AppendOutcome::Done => Ok(commit_coalescing::last(&rpc)),
+            AppendOutcome::Conflict(hint) => Err(AppendError::Conflict {
+                log_id: rpc.prev_log_id.ok_or_else(|| unexpected(&reply))?,
+                hint: hint
+                    .as_ref()
+                    .map(|log| ConflictHint::new(log.iter().map(convert::log_id).collect())),
+            }),
             AppendOutcome::HigherVote(vote) => {
-                AppendEntriesResponse::HigherVote(convert::raft_vote(&vote))
+                Err(AppendError::HigherVote(convert::raft_vote(vote)))
             }
         })
     }
@@ -312,26 +311,26 @@ impl RaftNetworkV2<TypeConfig> for Caller {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, CallError> {
         let request = RaftRequest::Vote {
             vote: convert::vote(&rpc.vote),
             last: rpc.last_log_id.as_ref().map(convert::position),
-            transfer: rpc.leadership_transfer,
+            transfer: rpc.leadership_transfer_from.as_ref().map(convert::vote),
         };
-        self.ask_vote(request, option.hard_ttl()).await
+        self.ask_vote(request).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, CallError> {
         let request = RaftRequest::PreVote {
             vote: convert::vote(&rpc.vote),
             last: rpc.last_log_id.as_ref().map(convert::position),
         };
-        self.ask_vote(request, option.hard_ttl()).await
+        self.ask_vote(request).await
     }
 
     async fn full_snapshot(

@@ -79,7 +79,7 @@ pub(crate) fn status(
         applied: index(&metrics.last_applied),
         committed: index(&metrics.local_committed),
         voters: membership.voter_ids().map(|peer| peer.0).collect(),
-        learners: membership.learner_ids().map(|peer| peer.0).collect(),
+        learners: membership.non_write_voter_ids().map(|peer| peer.0).collect(),
         changing: is_changing(metrics),
         purged: index(&metrics.purged),
         snapshot: index(&metrics.snapshot),

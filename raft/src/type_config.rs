@@ -103,7 +103,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = impls::leader_id_adv::LeaderId<u64, Peer>;
     type Vote = impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Commands, Peer, EmptyNode>;
+    type Membership = RaftMembership;
+    type MembershipEdit = impls::ChangeMembers<Peer, EmptyNode>;
+    type Payload = EntryPayload<Commands, RaftMembership>;
     type Entry = openraft::Entry<Self::LeaderId, Self::Payload>;
     type AsyncRuntime = DeterministicRng<TokioRuntime>;
     type Responder<T>

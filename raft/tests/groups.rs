@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{List, Switch};
+use ministry_raft::suite::run_in_main_task;
 use ministry_raft::{
     Compaction, Fatal, Group, GroupKind, Groups, MemoryLog, MemorySpool, NodeLog, ProposeError,
     ReadError, Settings, StateMachine,
@@ -627,7 +628,7 @@ async fn a_request_for_another_or_an_unknown_group_is_refused() {
     let cluster = Cluster::appointed(Settings::simulation(1), &[1, 2, 3]).await;
     let groups = cluster.nodes[&2].groups.clone().unwrap();
     let vote = Vote { term: Term(99), node: id(1), committed: false };
-    let request = RaftRequest::Vote { vote, last: None, transfer: true };
+    let request = RaftRequest::Vote { vote, last: None, transfer: Some(vote) };
     let reply = groups.handle(id(3), GROUP, request.clone()).await;
     assert!(matches!(reply, RaftReply::Refused(RaftRefusal::NotAllowed(_))), "{reply:?}");
     let reply = groups.handle(id(1), GroupId(99), request).await;
@@ -648,7 +649,7 @@ async fn a_node_that_was_just_started_keeps_the_lease_it_may_have_granted() {
     let groups = cluster.nodes[&2].groups.clone().unwrap();
     let last = Some(cluster.group(1).status().last_log);
     let vote = Vote { term: Term(99), node: id(3), committed: false };
-    let request = RaftRequest::Vote { vote, last, transfer: false };
+    let request = RaftRequest::Vote { vote, last, transfer: None };
     let reply = groups.handle(id(3), GROUP, request).await;
     assert_eq!(reply, RaftReply::Refused(RaftRefusal::JustStarted));
 }
@@ -680,14 +681,16 @@ fn trace(seed: u64) -> Vec<String> {
             cluster.restart(leader).await;
             cluster.all_have(&numbers, commands).await;
         }
-        // Only an election without a previous leader has random timeouts.
+        // Only an election without a previous leader has random timeouts. A restarted leader would stand first.
+        let leader = cluster.leader(&numbers).await;
         for number in numbers {
             cluster.kill(number).await;
         }
-        for number in numbers {
-            cluster.restart(number).await;
+        let rest: Vec<u8> = numbers.into_iter().filter(|number| *number != leader).collect();
+        for number in &rest {
+            cluster.restart(*number).await;
         }
-        trace.push(format!("{} {:?}", cluster.leader(&numbers).await, started.elapsed()));
+        trace.push(format!("{} {:?}", cluster.leader(&rest).await, started.elapsed()));
         trace
     })
 }
@@ -710,4 +713,21 @@ async fn a_leader_is_elected_soon_after_the_lease_of_the_last_one() {
     cluster.leader(&Vec::from_iter(numbers.into_iter().filter(|number| *number != leader))).await;
     let limit = settings.timings.election_max + settings.timings.heartbeat;
     assert!(killed.elapsed() <= limit, "{:?}", killed.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_a_group_is_fatal_and_a_stop_is_not() {
+    let mut cluster = Cluster::appointed(Settings::simulation(1), &[1, 2, 3]).await;
+    cluster.propose(1, 0..10).await;
+    let [leader, stopped, member] = [1, 2, 3].map(|number| cluster.fatal(number));
+    cluster.nodes[&3].list.panics.store(true, Ordering::SeqCst);
+    cluster.propose(1, 10..20).await;
+    tokio::time::timeout(SOON, member.wait()).await.expect("a panic of the state machine");
+
+    cluster.kill(2).await;
+    assert_eq!((stopped.reason(), leader.reason()), (None, None));
+
+    run_in_main_task(&cluster.group(1), || panic!("this is the panic that the test wants")).await;
+    let reason = tokio::time::timeout(SOON, leader.wait()).await.expect("a panic of the main task");
+    assert!(reason.contains("panicked"), "{reason}");
 }

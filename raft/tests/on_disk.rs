@@ -156,3 +156,15 @@ async fn throughput_of_three_replicas_on_one_disk() {
         }
     }
 }
+
+#[test]
+fn the_log_and_the_state_have_a_thread_each_in_the_pools_of_rocksdb() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let _log = RocksLog::open(folder.path(), Fatal::new()).unwrap();
+    for pool in ["rocksdb:high", "rocksdb:low"] {
+        let threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+        let names =
+            threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
+        assert_eq!(names.filter(|name| name.starts_with(pool)).count(), 2, "{pool}");
+    }
+}

@@ -24,6 +24,8 @@ pub struct List {
     flushed: Mutex<State>,
     /// The next install stops halfway, as if the process had ended.
     pub fail_next_install: AtomicBool,
+    /// Each `apply` panics.
+    pub panics: AtomicBool,
     pub installs: AtomicUsize,
 }
 
@@ -54,6 +56,7 @@ impl StateMachine for List {
     }
 
     fn apply(&self, batch: Vec<Committed>) -> Result<Vec<Bytes>, StateError> {
+        assert!(!self.panics.load(Ordering::SeqCst), "this is the panic that the test wants");
         let mut state = self.state.lock();
         let mut replies = Vec::new();
         for Committed { position, body } in batch {

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 /// Voters and learners of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Membership {
-    /// The voters. During a membership change there are two sets, and a majority of each is needed.
+    /// The voters. A membership change can have several sets, and a majority of each is needed.
     pub configs: Vec<BTreeSet<NodeId>>,
     /// Members that follow the log and do not vote.
     pub learners: BTreeSet<NodeId>,
@@ -118,8 +118,8 @@ pub enum RaftRequest {
         vote: Vote,
         /// The last entry of its log.
         last: Option<LogPosition>,
-        /// The leader requested this election (leader transfer).
-        transfer: bool,
+        /// The vote of the leader that requested this election. Only that leader's lease is ignored.
+        transfer: Option<Vote>,
     },
     /// From a possible candidate: asks whether the member would vote for it. Changes nothing.
     PreVote {
@@ -184,10 +184,9 @@ pub enum RaftRequest {
 pub enum AppendOutcome {
     /// All entries are on this member's disk.
     Done,
-    /// Only the entries up to this one are on this member's disk.
-    Partly(Option<LogPosition>),
-    /// The log does not have the entry before the first one.
-    Conflict,
+    /// The log does not have the entry before the first one. Has a few of its positions, in order and up to its end,
+    /// from which the leader finds the last common entry.
+    Conflict(Option<Vec<LogPosition>>),
     /// This member knows a higher vote.
     HigherVote(Vote),
 }
