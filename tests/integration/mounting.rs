@@ -104,6 +104,10 @@ fn mount_and_umount_work_as_with_any_file_system() {
             shown
             umount -l \"$mnt\"
             fails shown
+            # Another file system may lie below, as autofs or the volume of a container does.
+            mount -t tmpfs none \"$mnt\"; mounted /; grep one \"$mnt/file\"
+            fails_with already mounted /
+            umount \"$mnt\"; shown | grep tmpfs; umount \"$mnt\"
             # A bind mount of a directory or a file is removed, and the original mount stays.
             mkdir \"$other/shown\"; echo in > \"$other/shown/file\"; touch \"$scratch/cover\"
             mount --bind \"$other/shown\" \"$mnt\"; grep in \"$mnt/file\"
@@ -204,6 +208,8 @@ fn what_makes_no_sense_is_refused_in_one_line_with_the_codes_of_mount() {
         ("mount -t fuse.ministry nowhere:/ \"$mnt\"", "client join TOKEN", 32),
         ("touch \"$mnt/x\"; trap 'rm \"$mnt/x\"' EXIT; mounted /", "is not empty", 32),
         ("mount.fuse.ministry home:/ \"$mnt/none\"", "mkdir -p", 32),
+        ("mount -N $$ -t fuse.ministry home:/ \"$mnt\"", "nsenter", 1),
+        ("umount.fuse.ministry \"$mnt\" -N /proc/$$/ns/mnt", "nsenter", 1),
         ("mount.fuse.ministry home:/", "the directory is missing", 1),
         ("umount.fuse.ministry \"$mnt\"", "nothing is mounted on", 32),
     ] {

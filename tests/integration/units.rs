@@ -30,6 +30,8 @@ fn lists(unit: &'static str, section: &str, key: &str, word: &str) -> bool {
 fn run(key: &str, directory: &Path) {
     for line in values(MOUNT, "Service", key) {
         let words = line.trim_start_matches('-').split(' ');
+        let ctl = binaries().join("ministryctl");
+        let words = words.map(|word| word.replace("/usr/bin/ministryctl", text(&ctl)));
         let words = words.map(|word| word.replace("%f", text(directory)));
         let ended = Program::new("env").args(words).run();
         assert!(ended.status.success() || line.starts_with('-'), "{ended}");
@@ -108,4 +110,22 @@ fn the_mount_unit_leaves_a_directory_with_files_writable() {
     fs::create_dir_all("/run/projects/mine").unwrap();
     run("ExecStartPre", Path::new("/run/projects"));
     fs::remove_dir("/run/projects/mine").unwrap();
+}
+
+#[test]
+fn the_mount_unit_leaves_another_file_system_mounted() {
+    sandbox::cover_system_folders();
+    Program::script("mount --mkdir -t tmpfs none /run/volume").ok();
+    for key in ["ExecStartPre", "ExecStopPost"] {
+        run(key, Path::new("/run/volume"));
+        assert_eq!(sandbox::mounted_kind(Path::new("/run/volume")).as_deref(), Some("tmpfs"));
+    }
+}
+
+#[test]
+fn the_node_unit_may_write_the_log_file_of_the_example() {
+    let mut example = include_str!("../../deploy/config/ministryd.toml").lines();
+    let file = example.find_map(|line| line.strip_prefix("# log_file = ")).unwrap();
+    let folder = Path::new(file.trim_matches('"')).parent().unwrap();
+    assert!(lists(NODE, "Service", "ReadWritePaths", text(folder)), "{file}");
 }

@@ -10,9 +10,11 @@
 //! No command here accesses a mount that may not answer. The kernel's mount table shows what is
 //! mounted, and paths are resolved only up to the mount point.
 
+mod addresses;
 mod background;
 mod helper;
 mod options;
+mod outcome;
 mod place;
 mod plan;
 mod presence;
@@ -21,13 +23,13 @@ mod serve;
 mod source;
 mod unmount;
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use ministry_types::Address;
 use ministry_types::settings::LogFormat;
 
-use crate::cli::{Global, address};
+use crate::cli::Global;
 use crate::failure::{Failure, Kind};
 use crate::mount::plan::Plan;
 
@@ -46,9 +48,10 @@ Options for -o (see docs/operations/mount.md):
   credentials=DIR         folder with the client's credentials
   timeout=30s             how long to wait for the cluster
   cache=full|read|none    what the mount caches
+  io=auto|direct|buffered whether reads and writes use the page cache; auto: before Linux 6.6
   slow=1s                 log calls that take this long, with what they waited for
   trace                   log every call with an id, here and on the nodes
-  log=FILE, log_format=json, metrics=IP:PORT, name=NAME, nonempty
+  log=FILE, log_format=json, metrics=HOST:PORT, name=NAME, nonempty
   max_background=N, read_ahead=KIB, readdirplus
 Options for mount(8) and systemd (defaults, noauto, nofail, _netdev, user, x-…) are ignored.
 
@@ -67,7 +70,7 @@ To use mount(8) and /etc/fstab: ln -s \"$(command -v ministryctl)\" /sbin/mount.
 #[command(allow_missing_positional = true, after_help = OPTIONS)]
 pub struct MountArgs {
     /// Source as CLUSTER:/PATH. CLUSTER is a folder with client credentials below /etc/ministry or
-    /// ~/.config/ministry, or a list of nodes as IP:PORT,IP:PORT [default: client:/].
+    /// ~/.config/ministry, or a list of nodes as HOST:PORT,HOST:PORT [default: client:/].
     #[arg(value_name = "SOURCE")]
     pub source: Option<String>,
     /// Mount point; must exist and be empty.
@@ -91,9 +94,9 @@ pub struct MountArgs {
     /// Format of the log [default: text].
     #[arg(long, value_name = "text|json")]
     pub log_format: Option<LogFormat>,
-    /// Address for /metrics and /health of this mount, IP:PORT [default: not served].
-    #[arg(long, value_name = "ADDR", value_parser = address)]
-    pub metrics: Option<SocketAddr>,
+    /// Address for /metrics and /health of this mount, HOST:PORT [default: not served].
+    #[arg(long, value_name = "ADDR")]
+    pub metrics: Option<Address>,
     /// Honour setuid and setgid bits.
     #[arg(long)]
     pub suid: bool,
@@ -105,7 +108,7 @@ pub struct MountArgs {
 /// `ministryctl umount`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
-When the command returns, every write is on the servers. A mount that is in use stays mounted, and
+When the command succeeds, every write is on the servers. A mount that is in use stays mounted, and
 the error lists the processes that use it. --timeout limits the wait for the last writes.")]
 pub struct UmountArgs {
     /// Mount point.

@@ -2,7 +2,7 @@
 //!
 //! The first process starts this program again with the same arguments and an environment variable
 //! that marks the second process. It waits for the second's report, one line on standard output,
-//! and exits. The second process leads its own session: it has no terminal and outlives the first.
+//! and exits. The second then leads its own session: it has no terminal and outlives the first.
 //!
 //! If the second process exits without a report, the first one prints the path of its log.
 
@@ -15,6 +15,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, anyhow};
 use ministry_telemetry::progress::Progress;
+use ministry_types::text::PathText;
 
 use crate::credentials::home;
 use crate::failure::{Failure, Kind};
@@ -65,7 +66,7 @@ pub fn start(plan: &Plan) -> Result<(), Failure> {
             let status = child.wait().context("cannot wait for the background process")?;
             let text = format!(
                 "the process that serves the mount ended ({status}): read its log {}",
-                log.display()
+                log.text()
             );
             Err(Failure::text(Kind::Failed, text))
         }
@@ -94,6 +95,11 @@ pub fn report_failure(failure: &Failure) {
 
 /// Reports to the first process that the mount is ready. The report pipe has no reader afterwards.
 pub fn report_mounted() {
+    // Not earlier: autofs stops all other process groups at the mount point until it is mounted.
+    // `setsid` fails only for a process group leader, and a newly started process is not one.
+    if let Err(error) = rustix::process::setsid() {
+        tracing::debug!(%error, "cannot create a session");
+    }
     report(MOUNTED);
     if let Ok(nowhere) = OpenOptions::new().write(true).open("/dev/null") {
         // Otherwise a later write to standard output would fail.
@@ -107,13 +113,8 @@ fn report(line: &str) {
     let _ = writeln!(output, "{line}").and_then(|()| output.flush());
 }
 
-/// Detaches the process from its terminal and working directory.
-pub fn detach() {
-    // `setsid` fails only for a process group leader, and a newly started process is not one.
-    if let Err(error) = rustix::process::setsid() {
-        tracing::debug!(%error, "cannot create a session");
-    }
-    // Otherwise the file system of the working directory could not be unmounted.
+/// Leaves the working directory, whose file system could not be unmounted otherwise.
+pub fn leave_working_directory() {
     if let Err(error) = std::env::set_current_dir("/") {
         tracing::debug!(%error, "cannot leave the working directory");
     }
@@ -145,7 +146,7 @@ fn open_log(path: &Path) -> Result<File, Failure> {
     made.and_then(|()| OpenOptions::new().create(true).append(true).open(path)).map_err(|error| {
         usage(format!(
             "cannot open the log file {}: {error}; choose another with --log",
-            path.display()
+            path.text()
         ))
     })
 }

@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ministry_types::text::PathText;
+
 use crate::failure::{Failure, Kind};
 use crate::mount::options::Options;
 use crate::mount::plan::Plan;
@@ -34,7 +36,7 @@ Usage: mount -t fuse.ministry CLUSTER:/PATH DIRECTORY [-o OPTIONS]
        umount.fuse.ministry DIRECTORY [-flnrv]
 
 CLUSTER is the name of a folder with client credentials below /etc/ministry or
-~/.config/ministry, or a list of nodes as IP:PORT,IP:PORT. 'ministryctl mount --help' lists the
+~/.config/ministry, or a list of nodes as HOST:PORT,HOST:PORT. 'ministryctl mount --help' lists the
 options.
 ";
 
@@ -105,12 +107,12 @@ fn mount(plan: &Plan, request: &Request) -> Result<(), Failure> {
 /// Changes the flags of an existing mount. All other options keep their values, although mount(8)
 /// may repeat them from `/etc/fstab`.
 fn remount(plan: &Plan) -> Result<(), Failure> {
-    let shown = plan.directory.display();
+    let shown = plan.directory.text();
     let place = place::resolve(&plan.directory)
         .map_err(|error| usage(format!("cannot use {shown}: {error}")))?;
     let entry = match place::mounted_at(&place)? {
         Some(entry) if entry.is_ministry() => entry,
-        _ => return Err(usage(format!("there is no Ministry mount on {}", place.display()))),
+        _ => return Err(usage(format!("there is no Ministry mount on {}", place.text()))),
     };
     if !rustix::process::geteuid().is_root() {
         return Err(usage("only the super-user may remount: unmount, then mount again"));
@@ -152,7 +154,7 @@ impl Request {
         request.target = places.next().ok_or_else(|| missing("the directory"))?.into();
         match places.next() {
             None => Ok(request),
-            Some(more) => Err(usage(format!("unexpected argument '{}'", more.display()))),
+            Some(more) => Err(usage(format!("unexpected argument '{}'", more.text()))),
         }
     }
 
@@ -172,7 +174,13 @@ impl Request {
                 ('f', Helper::Mount) => self.fake = true,
                 ('f', Helper::Unmount) => self.force = true,
                 ('l', Helper::Unmount) => self.lazy = true,
-                ('o' | 't' | 'N', _) => {
+                // The credentials and this program may not exist in that namespace.
+                ('N', _) => {
+                    return Err(usage(
+                        "-N is not supported: run the command with 'nsenter --mount --target PID'",
+                    ));
+                }
+                ('o' | 't', _) => {
                     let value = match rest {
                         "" => text(words.next().ok_or_else(|| missing("a value"))?)?,
                         value => value.to_owned(),
@@ -201,7 +209,7 @@ impl Request {
 }
 
 fn text(word: OsString) -> Result<String, Failure> {
-    word.into_string().map_err(|word| usage(format!("'{}' is not UTF-8", word.display())))
+    word.into_string().map_err(|word| usage(format!("'{}' is not UTF-8", word.text())))
 }
 
 fn missing(what: &str) -> Failure {
@@ -236,7 +244,7 @@ mod tests {
             "home:/a /mnt -o ro,uid=1",
             "home:/a /mnt -n -v -o ro,uid=1 -t fuse.ministry",
             "-nvo ro,uid=1 home:/a /mnt",
-            "home:/a /mnt -o ro -o uid=1 -N /proc/1/ns/mnt",
+            "home:/a /mnt -o ro -o uid=1",
         ] {
             assert_eq!(request(line, Helper::Mount).unwrap(), wanted, "{line}");
         }

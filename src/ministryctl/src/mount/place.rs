@@ -1,9 +1,10 @@
-//! Checks of a mount point that never touch a mount that may not answer.
+//! Checks of a mount point that never touch a Ministry mount, which may not answer.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use ministry_fuse::mount_table::{self, MountEntry};
+use ministry_types::text::{PathText, quoted};
 
 use crate::failure::Failure;
 use crate::mount::usage;
@@ -37,15 +38,15 @@ pub fn resolve(path: &Path) -> io::Result<PathBuf> {
 /// Checks that a file system can be mounted on `directory` and returns the resolved path.
 /// `non_empty` permits a directory with entries, which the mount hides.
 pub fn check(directory: &Path, non_empty: bool) -> Result<PathBuf, Failure> {
-    let shown = directory.display();
+    let shown = directory.text();
     let place = resolve(directory).map_err(|error| missing(directory, &error))?;
-    if let Some(entry) = mounted_at(&place)? {
-        return Err(already_mounted(&place, &entry));
-    }
+    refuse_second_mount(&place)?;
     let entries = std::fs::read_dir(&place).map_err(|error| match error.kind() {
         io::ErrorKind::NotADirectory => usage(format!("{shown} is not a directory")),
         _ => missing(directory, &error),
     });
+    // Opening the directory may have started an automount.
+    refuse_second_mount(&place)?;
     match entries?.next() {
         Some(_) if !non_empty => Err(usage(format!(
             "{shown} is not empty: the mount would hide its files; choose an empty directory, or \
@@ -56,10 +57,10 @@ pub fn check(directory: &Path, non_empty: bool) -> Result<PathBuf, Failure> {
 }
 
 fn missing(directory: &Path, error: &io::Error) -> Failure {
-    let shown = directory.display();
+    let shown = directory.text();
     match error.kind() {
         io::ErrorKind::NotFound => {
-            usage(format!("{shown} does not exist: create it with 'mkdir -p {shown}'"))
+            usage(format!("{shown} does not exist: create it with `mkdir -p {}`", quoted(&shown)))
         }
         _ => usage(format!("cannot use {shown}: {error}")),
     }
@@ -71,15 +72,17 @@ pub fn mounted_at(place: &Path) -> Result<Option<MountEntry>, Failure> {
         .map_err(|error| Failure::from(anyhow::anyhow!("cannot read the mount table: {error}")))
 }
 
-fn already_mounted(place: &Path, entry: &MountEntry) -> Failure {
-    let place = place.display();
-    if entry.is_ministry() {
-        return usage(format!(
-            "Ministry is mounted on {place} already; if it does not answer, unmount it first with \
-             'ministryctl umount {place}'"
-        ));
+/// Other file systems may lie below a mount, such as autofs or the volume of a container.
+fn refuse_second_mount(place: &Path) -> Result<(), Failure> {
+    if !mounted_at(place)?.is_some_and(|entry| entry.is_ministry()) {
+        return Ok(());
     }
-    usage(format!("a file system of type {} is mounted on {place} already", entry.file_system_type))
+    let place = place.text();
+    Err(usage(format!(
+        "Ministry is mounted on {place} already; if it does not answer, unmount it first with \
+         `ministryctl umount {}`",
+        quoted(&place)
+    )))
 }
 
 #[cfg(test)]
@@ -98,7 +101,7 @@ mod tests {
         assert!(full.contains("not empty"), "{full}");
         assert!(check(folder.path(), true).is_ok(), "it was asked for");
         let proc = check(Path::new("/proc"), false).unwrap_err().to_string();
-        assert!(proc.contains("is mounted on /proc already"), "{proc}");
+        assert!(proc.contains("/proc is not empty"), "{proc}");
     }
 
     #[test]

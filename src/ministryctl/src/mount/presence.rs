@@ -2,19 +2,22 @@
 //!
 //! The process that serves a mount holds the lock from before it reports "mounted" until it exits
 //! for any reason. So `ministryctl umount` can wait until the last write has reached the servers
-//! and the sessions are closed. Unlike a process id, a lock is never reused.
+//! and the sessions are closed. Unlike a process id, a lock is never reused. The file holds the
+//! [`Outcome`].
 //!
 //! If the lock folder is not usable, the mount works without the lock and `umount` does not wait.
 
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ministry_types::text::PathText;
 use rustix::fs::{FlockOperation, flock};
 use tokio::time::{Instant, sleep};
 
 use crate::credentials::{home, home_of};
+use crate::mount::outcome::Outcome;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -57,6 +60,13 @@ impl Presence {
         Presence::at(path_of(device)?)
     }
 
+    /// Leaves the outcome for `umount`.
+    pub fn record(&self, outcome: Outcome) {
+        if let Err(error) = self.locked.write_all_at(&[outcome as u8], 0) {
+            tracing::warn!(%error, path = %self.path.text(), "cannot write to the mount's lock");
+        }
+    }
+
     fn at(path: PathBuf) -> Option<Presence> {
         // The previous mount with this number may hold its lock until its sessions are closed.
         let _ = std::fs::remove_file(&path);
@@ -71,9 +81,13 @@ impl Presence {
                 Ok(file)
             });
         match taken {
-            Ok(locked) => Some(Presence { path, locked }),
+            Ok(locked) => {
+                let presence = Presence { path, locked };
+                presence.record(Outcome::Pending);
+                Some(presence)
+            }
             Err(error) => {
-                tracing::warn!(%error, path = %path.display(), "cannot take the mount's lock");
+                tracing::warn!(%error, path = %path.text(), "cannot take the mount's lock");
                 None
             }
         }
@@ -106,20 +120,34 @@ impl Watch {
         let mut options = OpenOptions::new();
         // Another user may have put a link or a named pipe there.
         options.read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
-        Watch(paths.into_iter().filter_map(|path| options.open(path).ok()).collect())
+        // Removing a mount whose process died earlier loses nothing more.
+        Watch(
+            paths.into_iter().filter_map(|path| options.open(path).ok()).filter(is_held).collect(),
+        )
     }
 
-    /// Waits until the process that served the mount has exited. Returns `false` on timeout.
-    pub async fn ended(self, timeout: Duration) -> bool {
+    /// Waits until the process that served the mount has exited, or for the timeout.
+    pub async fn outcome(self, timeout: Duration) -> Outcome {
         let deadline = Instant::now() + timeout;
-        while self.0.iter().any(|file| flock(file, FlockOperation::NonBlockingLockShared).is_err())
-        {
-            if Instant::now() >= deadline {
-                return false;
-            }
+        while self.0.iter().any(is_held) && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
-        true
+        self.0.iter().map(outcome_in).find(|each| *each != Outcome::Sent).unwrap_or(Outcome::Sent)
+    }
+}
+
+fn is_held(lock: &File) -> bool {
+    flock(lock, FlockOperation::NonBlockingLockShared).is_err()
+}
+
+fn outcome_in(lock: &File) -> Outcome {
+    let (runs, mut byte) = (is_held(lock), [0]);
+    match lock.read_exact_at(&mut byte, 0).map(|()| Outcome::from_byte(byte[0])) {
+        Ok(Outcome::Pending) if !runs => Outcome::Died,
+        Ok(outcome) => outcome,
+        // Older releases leave the file empty.
+        Err(_) if runs => Outcome::Pending,
+        Err(_) => Outcome::Sent,
     }
 }
 
@@ -131,13 +159,22 @@ mod tests {
     async fn the_end_of_a_mount_is_seen_when_its_process_lets_go() {
         let folder = tempfile::tempdir().unwrap();
         let path = lock_in(folder.path(), "0:50");
-        let presence = Presence::at(path.clone()).unwrap();
-        let still = Watch::at([path.clone()]).ended(Duration::from_millis(30)).await;
-        assert!(!still, "it is being served");
-        let watch = Watch::at([path.clone()]);
-        drop(presence);
-        assert!(watch.ended(Duration::from_secs(5)).await);
-        assert!(Watch::at([path.clone()]).ended(Duration::ZERO).await, "nobody knows of it");
+        for outcome in [Outcome::Sent, Outcome::Unreachable, Outcome::Lost, Outcome::Died] {
+            let presence = Presence::at(path.clone()).unwrap();
+            let still = Watch::at([path.clone()]).outcome(Duration::from_millis(30)).await;
+            assert_eq!(still, Outcome::Pending, "it is being served");
+            let watch = Watch::at([path.clone()]);
+            if outcome != Outcome::Died {
+                presence.record(outcome);
+            }
+            drop(presence);
+            assert_eq!(watch.outcome(Duration::from_secs(5)).await, outcome);
+        }
+        assert_eq!(
+            Watch::at([path]).outcome(Duration::ZERO).await,
+            Outcome::Sent,
+            "nobody knows of it"
+        );
     }
 
     #[tokio::test]
@@ -147,6 +184,6 @@ mod tests {
         let previous = Presence::at(path.clone()).unwrap();
         let _next = Presence::at(path.clone()).unwrap();
         drop(previous);
-        assert!(!Watch::at([path]).ended(Duration::ZERO).await);
+        assert_eq!(Watch::at([path]).outcome(Duration::ZERO).await, Outcome::Pending);
     }
 }

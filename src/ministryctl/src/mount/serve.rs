@@ -13,24 +13,26 @@ use ministry_fuse::{Mount, MountError, MountOptions, Unmount, mount_users};
 use ministry_telemetry::http::{Health, PageServer};
 use ministry_telemetry::logging::{self, LogTarget, LoggingError};
 use ministry_telemetry::{process, recorder};
-use ministry_transport::{Role, Security, TcpConnector};
-use ministry_types::government::ClusterMap;
+use ministry_transport::{Role, Security, TcpConnector, resolve};
+use ministry_types::format::FeatureLevel;
 use ministry_types::settings::LogFormat;
+use ministry_types::text::PathText;
 use ministry_types::{Caller, FileKind, FsError, InodeId, limits};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use crate::credentials::{Credentials, refresh_addresses};
+use crate::credentials::Credentials;
 use crate::failure::{Failure, Kind};
+use crate::mount::outcome::Outcome;
 use crate::mount::plan::Plan;
 use crate::mount::presence::Presence;
 use crate::mount::profile_socket::ProfileSocket;
-use crate::mount::{background, place, usage};
+use crate::mount::{addresses, background, place, usage};
+use crate::renewal;
 
 /// Pause between two attempts to connect.
 const CONNECT_PAUSE: Duration = Duration::from_millis(200);
@@ -45,7 +47,7 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
     let credentials = Credentials::load(&plan.credentials, Role::Client, &plan.addresses)?;
     let folder = std::path::absolute(&credentials.folder)?;
     if reporting {
-        background::detach();
+        background::leave_working_directory();
     }
     match logging::init(
         &LogTarget::Stderr,
@@ -61,18 +63,26 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
     let options = plan.mount_options(place);
     let serve = async {
         let mut tasks = JoinSet::new();
-        if let Some(address) = plan.options.metrics {
+        if let Some(address) = &plan.options.metrics {
+            let address = resolve::local(&TcpConnector, address).await?;
             serve_metrics(&mut tasks, address, &options).await?;
         }
+        let seeds = credentials.addresses.clone();
         let (path, cache) = (&plan.source.path, plan.options.caching());
-        let (client, root) = connect(credentials, path, cache, plan.timeout).await?;
+        let security = security(&credentials)?;
+        let (client, root) =
+            connect(credentials, Arc::clone(&security), path, cache, plan.timeout).await?;
         if let Some(mib) = plan.options.cache_mib {
             client.set_cache_size(usize::from(mib) << 20);
         }
-        tasks.spawn(keep_addresses(client.map(), folder));
+        tasks.spawn(renewal::keep_fresh(security, folder.clone(), client.clone()));
+        tasks.spawn(addresses::keep(client.clone(), folder, seeds));
         let options = MountOptions { root, ..options };
-        let result = mount_and_wait(client.clone(), options, reporting).await;
-        shut_down(&client).await;
+        let mut presence = None;
+        let result = mount_and_wait(&client, options, reporting, &mut presence).await;
+        // `umount` waits for the lock, so that no server waits for this client afterwards.
+        close_sessions(&client).await;
+        drop(presence);
         result
     };
     let result = runtime.block_on(serve);
@@ -80,39 +90,34 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
     result
 }
 
-/// Saves the addresses of the nodes, so that the next mount finds the cluster after all its nodes were replaced.
-async fn keep_addresses(mut map: watch::Receiver<Arc<ClusterMap>>, folder: std::path::PathBuf) {
-    map.mark_changed();
-    while map.changed().await.is_ok() {
-        let (map, folder) = (map.borrow_and_update().clone(), folder.clone());
-        let _best_effort =
-            spawn_blocking(move || refresh_addresses(&folder, &map.addresses())).await;
-    }
+fn security(credentials: &Credentials) -> Result<Arc<Security>, Failure> {
+    let security = Security::tls(credentials.identity.clone())
+        .map_err(|error| Failure::new(Kind::Credentials, error))?;
+    let level = FeatureLevel::of_process().map_err(|error| Failure::new(Kind::Usage, error))?;
+    Ok(Arc::new(security.with_level(level)))
 }
 
 /// Connects to the cluster and looks up the directory that becomes the root of the mount. Without
 /// this check, a mount of an unreachable directory would hang.
 async fn connect(
     credentials: Credentials,
+    security: Arc<Security>,
     path: &str,
     cache: Caching,
     patience: Duration,
 ) -> Result<(Client, InodeId), Failure> {
     let deadline = Instant::now() + patience;
-    let security = Security::tls(credentials.identity.clone())
-        .map_err(|error| Failure::new(Kind::Credentials, error))?;
-    let security = Arc::new(security);
     let mut last = "no node has answered yet".to_owned();
     let client = loop {
         let config = ClientConfig {
             security: Arc::clone(&security),
             connector: Arc::new(TcpConnector),
-            addresses: credentials.addresses.clone(),
+            addresses: Vec::new(),
             rng: SmallRng::from_os_rng(),
             clock: Arc::new(BootClock),
             cache,
         };
-        match timeout_at(deadline, Client::connect(config)).await {
+        match timeout_at(deadline, Client::connect_to(&credentials.addresses, config)).await {
             Ok(Ok(client)) => break client,
             Ok(Err(error)) => last = error.to_string(),
             Err(_) => return Err(Failure::text(Kind::Unreachable, last)),
@@ -161,19 +166,17 @@ fn no_root(path: &str, uid: u32, error: FsError) -> Failure {
     Failure::text(Kind::Failed, text)
 }
 
-/// Logs the unlogged writes of this mount and closes its sessions. A second call has no effect.
-async fn shut_down(client: &Client) {
+async fn close_sessions(client: &Client) {
     if timeout(SHUTDOWN_TIMEOUT, client.shutdown()).await.is_err() {
-        tracing::warn!(
-            "the sessions were not closed in time and will expire; unsynced writes may be lost"
-        );
+        tracing::warn!("the sessions were not closed in time and will expire");
     }
 }
 
 async fn mount_and_wait(
-    client: Client,
+    client: &Client,
     options: MountOptions,
     reporting: bool,
+    presence: &mut Option<Presence>,
 ) -> Result<(), Failure> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -184,9 +187,9 @@ async fn mount_and_wait(
         .await
         .context("cannot start the mount")?
         .map_err(explain)?;
-    let presence = Presence::announce(mount.device());
+    *presence = Presence::announce(mount.device());
     let profiles = ProfileSocket::serve(mount.device(), mount.profiler(), client.held_leases());
-    tracing::info!(path = %mount.path().display(), device = mount.device(), "mounted");
+    tracing::info!(path = %mount.path().text(), device = mount.device(), "mounted");
     if reporting {
         background::report_mounted();
     } else if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
@@ -198,11 +201,20 @@ async fn mount_and_wait(
         _ = interrupt.recv() => end(&mount).await,
         _ = hang_up.recv() => end(&mount).await,
     };
-    tracing::info!(path = %mount.path().display(), "unmounted");
+    tracing::info!(path = %mount.path().text(), "unmounted");
     drop(profiles);
-    // Hold the lock until the sessions are closed and every write is logged: `umount` waits for it.
-    shut_down(&client).await;
-    drop(presence);
+    let sent = client.flush_all().await;
+    let outcome = match sent {
+        Ok(()) => Outcome::Sent,
+        Err(error) => {
+            tracing::error!(%error, "not all changes have reached the cluster");
+            if error == FsError::TimedOut { Outcome::Unreachable } else { Outcome::Lost }
+        }
+    };
+    if let Some(presence) = presence {
+        presence.record(outcome);
+    }
+    outcome.check(mount.path())?;
     ended.map_err(|error| Failure::text(Kind::Failed, format!("the mount failed: {error}")))
 }
 
@@ -234,6 +246,7 @@ async fn end(mount: &Mount) -> Result<(), String> {
         Ok(ended) => ended,
         Err(_) => {
             tracing::warn!("programs still use the mount: their calls will fail from now on");
+            mount.abandon().await;
             Ok(())
         }
     }
@@ -246,7 +259,7 @@ async fn serve_metrics(
     options: &MountOptions,
 ) -> Result<(), Failure> {
     let metrics = recorder::install(recorder::Process::Mount)?;
-    let mount_point = options.mount_point.display().to_string();
+    let mount_point = options.mount_point.text();
     let health = Arc::new(move || Health {
         healthy: true,
         node: mount_point.clone(),

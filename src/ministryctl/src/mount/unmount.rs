@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_fuse::mount_table::instance_id;
 use ministry_fuse::{Unmount, mount_users, unmount_path};
+use ministry_types::text::PathText;
 
 use crate::cli::Global;
-use crate::failure::{Failure, Kind};
+use crate::failure::Failure;
 use crate::mount::presence::Watch;
 use crate::mount::{UmountArgs, place, usage};
 
@@ -17,24 +18,24 @@ pub fn run(args: UmountArgs, global: &Global) -> Result<(), Failure> {
     take_away(&args.directory, args.lazy, args.force, global.timeout())
 }
 
-/// Unmounts and waits until the process that served the mount has exited, so that every write is on
-/// the servers. Blocks.
+/// Unmounts and waits until the process that served the mount has exited. Fails unless every write is
+/// on the servers. Blocks.
 pub fn take_away(
     directory: &Path,
     lazy: bool,
     force: bool,
     timeout: Duration,
 ) -> Result<(), Failure> {
-    let shown = directory.display();
+    let shown = directory.text();
     let place =
         place::resolve(directory).map_err(|error| usage(format!("cannot use {shown}: {error}")))?;
     let Some(entry) = place::mounted_at(&place)? else {
-        return Err(usage(format!("nothing is mounted on {}", place.display())));
+        return Err(usage(format!("nothing is mounted on {}", place.text())));
     };
     if !entry.is_ministry() {
         return Err(usage(format!(
             "{} is not a Ministry mount but one of type {}: use 'umount'",
-            place.display(),
+            place.text(),
             entry.file_system_type
         )));
     }
@@ -56,21 +57,11 @@ pub fn take_away(
         return Ok(());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    if runtime.block_on(watch.ended(timeout)) {
-        return Ok(());
-    }
-    Err(Failure::text(
-        Kind::Unknown,
-        format!(
-            "{} is unmounted, but its process is still closing the sessions with the cluster; wait \
-             longer with --timeout",
-            place.display()
-        ),
-    ))
+    runtime.block_on(watch.outcome(timeout)).check(&place)
 }
 
 fn explain(place: &Path, error: std::io::Error) -> Failure {
-    let shown = place.display();
+    let shown = place.text();
     if error.kind() != std::io::ErrorKind::ResourceBusy {
         return Failure::from(anyhow!("cannot unmount {shown}: {error}"));
     }

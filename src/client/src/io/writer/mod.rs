@@ -32,6 +32,7 @@ mod deferred;
 mod direct;
 mod flush;
 mod flusher;
+mod merge;
 mod move_out;
 mod room;
 mod route;
@@ -51,6 +52,7 @@ use self::chunk_change::Chunks;
 use self::deferred::DeferredWriter;
 use self::direct::{DirectWriter, Write};
 use self::flusher::{Flusher, FlusherTask};
+use self::merge::{Merger, Patch};
 use self::move_out::Mover;
 use self::room::RoomProbe;
 use self::route::Route;
@@ -61,7 +63,7 @@ use super::reader::Reader;
 use crate::cluster::deadline::timed;
 use crate::cluster::retry::Backoff;
 use crate::cluster::usage::Usage;
-use crate::files::lock_book::LockBook;
+use crate::files::lock_book::{LockBook, LockScope};
 use crate::files::open_files::FileHandle;
 use crate::metadata::Metadata;
 use crate::pending::write_behind::WriteBehind;
@@ -81,6 +83,7 @@ pub(crate) struct Writer {
     locks: Arc<LockBook>,
     deferred: DeferredWriter,
     direct: Arc<DirectWriter>,
+    merger: Merger,
     space: Space,
     syncer: Syncer,
     _flusher: Option<FlusherTask>,
@@ -99,6 +102,12 @@ impl Writer {
             behind: sessions.pending.behind.clone(),
             locks: sessions.files.locks.clone(),
             deferred: DeferredWriter::new(sessions.clone(), RoomProbe::new(usage.clone())),
+            merger: Merger {
+                metadata: metadata.clone(),
+                chunks: chunks.clone(),
+                mover: mover.clone(),
+                data: data.clone(),
+            },
             space: Space::new(metadata.clone(), chunks, mover, usage, data.clone()),
             syncer: Syncer::new(metadata.clone(), data),
             direct,
@@ -181,12 +190,45 @@ impl Writer {
         Ok(written)
     }
 
+    /// Writes ascending ranges of `pages`, as far as they lie within the file.
+    pub async fn write_changes(
+        &self,
+        handle: &FileHandle,
+        offset: u64,
+        pages: Bytes,
+        runs: Vec<Range<usize>>,
+    ) -> Result<(), FsError> {
+        let (file, caller) = (handle.file(), &handle.caller);
+        // Pages of a mapping can come from any open file that can write.
+        let locks = LockScope { handle: None, ..handle.locks() };
+        let written: usize = runs.iter().map(Range::len).sum();
+        let _pause = self.behind.pause(file.inode).await;
+        let write = |deadline| {
+            let patch = Patch { file, caller, offset, pages, runs, locks, deadline };
+            self.locks.guard(locks, Box::pin(self.merger.write(patch)))
+        };
+        timed("write", write).await?;
+        metrics::counter!("ministry_client_bytes_total", "direction" => "write")
+            .increment(written as u64);
+        Ok(())
+    }
+
     pub fn fsync(
         &self,
         handle: &FileHandle,
         data_only: bool,
     ) -> impl Future<Output = Result<(), FsError>> {
         self.syncer.fsync(handle, data_only)
+    }
+
+    /// Makes all earlier changes durable.
+    pub async fn sync_all(&self) -> Result<(), FsError> {
+        self.syncer.send_all(true).await
+    }
+
+    /// Waits until the nodes have all changes of this client.
+    pub async fn flush_all(&self) -> Result<(), FsError> {
+        self.syncer.send_all(false).await
     }
 
     /// Writes the kept data of a file that a program closes, and reports lost writes.

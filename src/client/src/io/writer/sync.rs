@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use ministry_types::operations::{Operation, Outcome};
-use ministry_types::{Attributes, FsError, InodeId, Layout};
+use ministry_types::{Attributes, Caller, FsError, InodeId, Layout};
 use tokio::time::Instant;
 
 use crate::cluster::deadline::timed_with_progress;
@@ -19,7 +19,10 @@ use crate::storage::file_data::{FileData, Place, as_fs_error};
 /// Number of chunks up to which an `fsync` syncs only those with unsynced data.
 const SINGLE_SYNCS_MAX: usize = 16;
 
-/// Carries out `fsync` and `fdatasync`.
+/// Number of files that a sync of everything settles at once.
+const SETTLED_AT_ONCE: usize = 32;
+
+/// Carries out `fsync`, `fdatasync` and `syncfs`.
 pub(super) struct Syncer {
     metadata: Arc<Metadata>,
     behind: Arc<WriteBehind>,
@@ -38,6 +41,40 @@ impl Syncer {
         let sync = |deadline| self.sync(handle, data_only, kept, deadline, &progress);
         timed_with_progress("fsync", &progress, sync).await?;
         handle.check_losses()
+    }
+
+    /// The order matters: kept data adds to journals and unlogged writes, and journals store staged files.
+    /// Without `to_disk`, storage may keep file data unsynced.
+    pub async fn send_all(&self, to_disk: bool) -> Result<(), FsError> {
+        let (sessions, progress) = (&self.metadata.sessions, &Progress::default());
+        self.behind.settle_all().await;
+        let sync = |deadline| async move {
+            let all = sessions.all();
+            let logged = join_all(all.iter().map(|session| session.journal.flush())).await;
+            for files in sessions.pending.unlogged.files().chunks(SETTLED_AT_ONCE) {
+                try_join_all(files.iter().map(|inode| self.settle(*inode))).await?;
+                progress.note();
+            }
+            if to_disk {
+                let stored = self.data.sync_all(deadline, progress).await;
+                stored.map_err(|failure| as_fs_error(failure).unwrap_or(FsError::Damaged))?;
+            }
+            let losses = &sessions.pending.losses;
+            let has_lost = losses.take_loss() || logged.contains(&false);
+            losses.take_write_error().or(has_lost.then_some(FsError::Damaged)).map_or(Ok(()), Err)
+        };
+        timed_with_progress("sync_all", progress, sync).await
+    }
+
+    /// Waits until the writes to a file are logged, or the file is gone.
+    async fn settle(&self, inode: InodeId) -> Result<(), FsError> {
+        let settle = Operation::Settle { inode, data_only: false };
+        match self.metadata.change_in(&Caller::root(), settle).await {
+            Ok((owner, _)) => self.metadata.settle_former_owners(inode, owner).await,
+            Err(FsError::Stale | FsError::NotFound) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     /// Syncs the minister's log and the storage nodes at the same time, using the cached
