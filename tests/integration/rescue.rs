@@ -64,6 +64,8 @@ fn two_of_three_nodes_give_back_every_file() {
     let blocks = fs::metadata(target.join("large")).unwrap().blocks();
     assert!(blocks * 512 < (3 << 20) + 120_000, "holes are holes: {blocks} sectors");
     let single = cluster.scratch().join("single");
+    // As on a new file system.
+    fs::create_dir_all(single.join("lost+found")).unwrap();
     let outdated = rescue(&[1], &single);
     assert_eq!(outdated.status.code(), Some(1), "one node cannot know the newest state");
     assert!(outdated.out.contains("may be outdated"), "{outdated}");

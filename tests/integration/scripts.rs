@@ -114,3 +114,74 @@ fn up_refuses_in_one_line_what_cannot_work() {
     std::fs::write(&full, "").unwrap();
     refused("--port $port", 1, text(&full));
 }
+
+#[test]
+fn up_says_why_the_nodes_have_exited_instead_of_waiting_for_them() {
+    let story = r#"
+        broken="$state.bin"; mkdir "$broken"; ln -s "$bin/ministryctl" "$broken"
+        printf '#!/bin/sh\nexec "$bin/ministryd" "$@" --log-file /dev/null/log' > "$broken/ministryd"
+        chmod +x "$broken/ministryd"
+        refused() {
+            local said; said=$(fails up --bin "$broken" --nodes 3 --port $port 2>&1)
+            echo "$said"
+            grep -E 'node . has ended: .*/dev/null/log' <<< "$said"
+            # That would be its timeout.
+            fails grep '^ministryctl:' <<< "$said"
+        }
+        refused; up; down; refused"#;
+    Place::new().story(story).ok();
+}
+
+#[test]
+fn a_new_file_system_is_accepted_as_data_folder_and_closed_to_other_users() {
+    let story = r#"
+        mkdir -p "$state"/{first,second}/lost+found; cd "$state"; chmod 755 first second
+        ctl network create --data first --listen 127.0.0.1:$((port + 1)) --nodes 3
+        "$bin/ministryd" run --data first &
+        token=$(ctl --timeout 60s invite --node)
+        "$bin/ministryd" join "$token" --data second --listen 127.0.0.1:$((port + 2))
+        [ "$(stat -c %a first second | xargs)" = '700 700' ]
+        ls {first,second}/lost+found"#;
+    Place::new().story(story).ok();
+}
+
+/// A mount waits a minute for the cluster, and this test with it.
+#[test]
+fn umount_fails_if_the_cluster_stays_away() {
+    let story = r#"
+        fails_with 'does not answer' ctl umount "$mount" --timeout 150s
+        grep 'not all changes have reached' "$state/log/mount.log""#;
+    with_unsent_changes(story);
+}
+
+#[test]
+fn umount_fails_if_the_process_dies_with_unsent_changes() {
+    let story = r#"
+        fails_with 'has died' ctl umount "$mount" --timeout 150s &
+        while findmnt -n -t fuse.ministry -o TARGET | grep -Fx "$mount"; do sleep 0.02; done
+        kill -9 $(pgrep -f "ministryctl mount $mount")
+        wait $!
+        # This one has nothing to lose.
+        ctl umount "$state/idle" --timeout 150s"#;
+    with_unsent_changes(story);
+}
+
+/// Runs a script after all nodes were killed. Only `$mount` has unsent changes, `$state/idle` has none.
+fn with_unsent_changes(story: &str) {
+    sandbox::cover_system_folders();
+    let before = r#"
+        up --nodes 3 --port $port
+        mkdir "$state/idle"; ctl mount "$state/idle" --identity "$state/client"
+        nodes=$(cat "$state"/run/node-*.pid)
+        # The change needs no minister if the mount owns the directory at that moment.
+        for round in $(seq 20); do
+            mkdir "$mount/$round" "$mount/$round/first"
+            kill -STOP $nodes
+            { mkdir "$mount/$round/unsent"; touch "$state/$round"; } &
+            sleep 0.5
+            [ ! -e "$state/$round" ] || break
+            kill -CONT $nodes; wait
+        done
+        kill -9 $nodes"#;
+    Place::new().story(&format!("{before}{story}")).ok();
+}

@@ -34,7 +34,6 @@ impl LoopDisk {
         Program::new("mkfs.ext4").args(["-q", "-E", "lazy_journal_init=1"]).arg(disk.image()).ok();
         std::fs::create_dir(path).expect("a mount point");
         disk.mount();
-        std::fs::remove_dir(path.join("lost+found")).expect("mkfs has made it");
         disk
     }
 

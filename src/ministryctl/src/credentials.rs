@@ -2,13 +2,12 @@
 //!
 //! An operator has one (the admin folder), and so does every client that mounts. `network create`
 //! and the `join` commands create them; the other commands read them. The file `addresses` lists
-//! nodes, one IP:PORT per line. It is updated from the cluster map when a node answers.
+//! nodes, one HOST:PORT per line. It is updated from the cluster map when a node answers.
 //!
 //! If the credentials are not usable, the error names the folder and how to get new ones.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,9 +15,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, anyhow};
 use ministry_transport::identity::IdentityFileError;
 use ministry_transport::{Identity, Role};
+use ministry_types::Address;
+use ministry_types::address::parse_list;
 use ministry_types::settings::ADDRESSES_FILE;
+use ministry_types::text::{PathText, quoted};
 
 use crate::failure::{Failure, Kind};
+
+/// Folder in a data folder for the node's key and certificate.
+pub const IDENTITY_FOLDER: &str = "identity";
 
 /// The content of a credentials folder.
 #[derive(Debug, Clone)]
@@ -28,33 +33,57 @@ pub struct Credentials {
     /// Key, certificate, authority.
     pub identity: Identity,
     /// Addresses of nodes; not empty.
-    pub addresses: Vec<SocketAddr>,
+    pub addresses: Vec<Address>,
 }
 
 impl Credentials {
     /// Loads the credentials of this role. `instead`, if not empty, replaces the saved addresses.
-    pub fn load(folder: &Path, role: Role, instead: &[SocketAddr]) -> Result<Credentials, Failure> {
+    pub fn load(folder: &Path, role: Role, instead: &[Address]) -> Result<Credentials, Failure> {
         let identity =
             Identity::load(folder, role).map_err(|error| explain(folder, role, error))?;
-        let (_, until) = identity.validity();
-        if until <= now_seconds() {
-            return Err(expired(folder, role));
-        }
+        check_validity(&identity, folder)?;
         let addresses = if instead.is_empty() { read_addresses(folder)? } else { instead.to_vec() };
         Ok(Credentials { folder: folder.to_owned(), identity, addresses })
     }
+
+    /// Loads the credentials of the node in a data folder. Whoever can read it has the authority's key too.
+    pub fn of_node(data: &Path, instead: &[Address]) -> Result<Credentials, Failure> {
+        let folder = data.join(IDENTITY_FOLDER);
+        let identity = Identity::load(&folder, Role::Node)
+            .map_err(|error| explain(data, Role::Node, error))?;
+        check_validity(&identity, data)?;
+        let addresses = if instead.is_empty() { read_addresses(data)? } else { instead.to_vec() };
+        Ok(Credentials { folder, identity, addresses })
+    }
 }
 
-fn expired(folder: &Path, role: Role) -> Failure {
-    let flag = if role == Role::Operator { "--admin" } else { "--identity" };
+fn check_validity(identity: &Identity, folder: &Path) -> Result<(), Failure> {
+    if identity.validity().1 > now_seconds() {
+        return Ok(());
+    }
+    let folder = quoted(&folder.text());
+    let advice = match identity.peer().role() {
+        _ if identity.authority_until() <= now_seconds() => {
+            "the cluster's authority has expired too, so keep all data folders: \
+             `ministryctl rescue` copies the files out"
+                .to_owned()
+        }
+        Role::Node => "start the node, which renews it".to_owned(),
+        Role::Client => format!(
+            "get a token with `ministryctl invite --client`, and run \
+             `ministryctl client join TOKEN --identity {folder}`"
+        ),
+        Role::Operator => format!(
+            "start the nodes, get a token on one of them with \
+             `ministryctl invite --operator --data DATA_FOLDER`, and run \
+             `ministryctl operator join TOKEN --admin {folder}`"
+        ),
+    };
     let text = format!(
-        "the certificate in {} has expired: check the clock of this machine; if it is right, get a \
-         token from an operator with a valid certificate (`ministryctl invite --{role}`) and run \
-         `ministryctl {role} join TOKEN {flag} NEW_FOLDER`; if there is no such operator, or the \
-         nodes have expired too, keep their data folders: `ministryctl rescue` copies the files out",
-        folder.display()
+        "the certificate in {folder} has expired: check the clock of this machine; if it is right, \
+         {advice}"
     );
-    Failure::text(Kind::Credentials, text)
+    Err(Failure::text(Kind::Credentials, text))
 }
 
 fn explain(folder: &Path, role: Role, error: IdentityFileError) -> Failure {
@@ -62,12 +91,15 @@ fn explain(folder: &Path, role: Role, error: IdentityFileError) -> Failure {
         (IdentityFileError::NotJoined { .. }, Role::Operator) => format!(
             "there are no operator credentials in {}: give their folder with --admin or \
              MINISTRY_ADMIN, or create a cluster with `ministryctl network create`",
-            folder.display()
+            folder.text()
         ),
+        (IdentityFileError::NotJoined { .. }, Role::Node) => {
+            format!("{} is not the data folder of a node", folder.text())
+        }
         (IdentityFileError::NotJoined { .. }, _) => format!(
             "there are no {role} credentials in {}: create them with `ministryctl {role} join \
              TOKEN --identity {0}`",
-            folder.display()
+            quoted(&folder.text())
         ),
         (IdentityFileError::File { source, .. }, Role::Client)
             if source.kind() == io::ErrorKind::PermissionDenied =>
@@ -121,38 +153,35 @@ fn home_in(table: &str, user: u32) -> Option<PathBuf> {
     })
 }
 
-fn read_addresses(folder: &Path) -> Result<Vec<SocketAddr>, Failure> {
+/// Reads the file `addresses`.
+pub fn read_addresses(folder: &Path) -> Result<Vec<Address>, Failure> {
     let path = folder.join(ADDRESSES_FILE);
     let text = fs::read_to_string(&path)
-        .map_err(|error| anyhow!("{}: {error}; give a node with --address", path.display()))
+        .map_err(|error| anyhow!("{}: {error}; give a node with --address", path.text()))
         .map_err(|error| Failure::new(Kind::Credentials, error))?;
     let addresses = parse_addresses(&text)
-        .with_context(|| format!("{} is damaged; give a node with --address", path.display()))
+        .with_context(|| format!("{} is damaged; give a node with --address", path.text()))
         .map_err(|error| Failure::new(Kind::Credentials, error))?;
     if addresses.is_empty() {
-        let text = format!("{} lists no nodes: give one with --address", path.display());
+        let text = format!("{} lists no nodes: give one with --address", path.text());
         return Err(Failure::text(Kind::Credentials, text));
     }
     Ok(addresses)
 }
 
-fn parse_addresses(text: &str) -> anyhow::Result<Vec<SocketAddr>> {
-    let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
-    lines
-        .filter(|line| !line.is_empty())
-        .map(|line| line.parse().with_context(|| format!("'{line}' is not IP:PORT")))
-        .collect()
+fn parse_addresses(text: &str) -> anyhow::Result<Vec<Address>> {
+    parse_list(text).collect::<Result<_, _>>().map_err(anyhow::Error::msg)
 }
 
 /// Writes the file `addresses`.
-pub fn write_addresses(folder: &Path, addresses: &[SocketAddr]) -> anyhow::Result<()> {
+pub fn write_addresses(folder: &Path, addresses: &[Address]) -> anyhow::Result<()> {
     let mut text = "# Nodes of the cluster; updated when a node answers.\n".to_owned();
     addresses.iter().for_each(|address| text.push_str(&format!("{address}\n")));
     write_file(&folder.join(ADDRESSES_FILE), &text, 0o644)
 }
 
 /// Updates the file `addresses`. Ignores write errors: the old list still works.
-pub fn refresh_addresses(folder: &Path, addresses: &[SocketAddr]) {
+pub fn refresh_addresses(folder: &Path, addresses: &[Address]) {
     let kept = fs::read_to_string(folder.join(ADDRESSES_FILE)).unwrap_or_default();
     if !addresses.is_empty() && parse_addresses(&kept).ok().as_deref() != Some(addresses) {
         let _ = write_addresses(folder, addresses);
@@ -172,20 +201,25 @@ pub fn write_file(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
         fs::File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
     };
     write().inspect_err(|_| drop(fs::remove_file(&temporary))).with_context(|| {
-        format!("cannot write {}: check the permissions of the folder and the disk", path.display())
+        format!("cannot write {}: check the permissions of the folder and the disk", path.text())
     })
 }
 
-/// Creates a folder with mode 0700, or accepts an empty one. Refuses a folder that is not empty.
+/// Creates a folder, or accepts an empty one or a new file system. It gets mode 0700.
 pub fn make_empty_folder(folder: &Path) -> Result<(), Failure> {
-    use std::os::unix::fs::DirBuilderExt;
-    let cannot = |error: io::Error| anyhow!("cannot create {}: {error}", folder.display());
+    use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+    let cannot = |error: io::Error| anyhow!("cannot create {}: {error}", folder.text());
+    let is_from_mkfs = |entry: &fs::DirEntry| entry.file_name() == "lost+found";
     match fs::read_dir(folder) {
-        Ok(mut entries) => match entries.next() {
-            None => Ok(()),
+        Ok(mut entries) => match entries.find(|entry| !entry.as_ref().is_ok_and(is_from_mkfs)) {
+            None => {
+                // A volume of another owner keeps its mode.
+                let _ = fs::set_permissions(folder, fs::Permissions::from_mode(0o700));
+                Ok(())
+            }
             Some(_) => Err(anyhow!(
                 "the folder {} is not empty: choose another, or empty it",
-                folder.display()
+                folder.text()
             )
             .into()),
         },
@@ -209,7 +243,7 @@ mod tests {
     #[test]
     fn addresses_read_back_and_are_refreshed() {
         let folder = tempfile::tempdir().unwrap();
-        let first = vec![SocketAddr::from(([10, 0, 0, 1], 7400))];
+        let first = vec![Address::from(([10, 0, 0, 1], 7400))];
         write_addresses(folder.path(), &first).unwrap();
         assert_eq!(read_addresses(folder.path()).unwrap(), first);
         let second = vec!["[::1]:7401".parse().unwrap(), "10.0.0.2:7400".parse().unwrap()];

@@ -7,6 +7,7 @@
 //! log/ state/ chunks/ snapshots/   the stores; stores-made: the stores must exist from now on
 //! files/           hard links to the file data, by name
 //! failed           the last process ended with a storage failure   successor/  the next identity
+//! converting       the stores of release 880a9c3 are being converted
 //! damaged/         identity and stores from before the node joined again
 //! ```
 //!
@@ -16,9 +17,10 @@
 //! lost does not start with empty ones, because it would then deny writes that it acknowledged. If
 //! `stores-made` is lost too, it starts, and the cluster refuses it.
 
+pub mod legacy;
+
 use std::fs;
 use std::io;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -27,15 +29,19 @@ use ministry_roles::Founding;
 use ministry_storage::marker::MARKER_FILE;
 use ministry_storage::{FolderError, FolderLock, Marker};
 use ministry_transport::{Identity, Role};
+use ministry_types::address::parse_list;
+use ministry_types::format::FeatureLevel;
 use ministry_types::settings::{
     ADDRESSES_FILE, FOUNDING_FILE, FoundingFile, NodeSettings, SETTINGS_FILE,
 };
-use ministry_types::{NodeId, StoresId};
+use ministry_types::text::PathText;
+use ministry_types::{Address, NodeId, StoresId};
 
 use crate::failure::Failure;
 use crate::settings;
 
-const IDENTITY_FOLDER: &str = "identity";
+/// The folder for the key and the certificates.
+pub const IDENTITY_FOLDER: &str = "identity";
 const STORES_MADE_FILE: &str = "stores-made";
 const FAILED_FILE: &str = "failed";
 const SUCCESSOR_FOLDER: &str = "successor";
@@ -47,8 +53,9 @@ const SET_ASIDE: [&str; 7] =
 /// The stores, each with something that it always has.
 const STORES: [(&str, &str); 3] = [("log", "db"), ("state", "CURRENT"), ("chunks", "objects")];
 
-/// Files that an unfinished join leaves behind.
-const UNFINISHED: [&str; 4] = [IDENTITY_FOLDER, SETTINGS_FILE, ADDRESSES_FILE, "lock"];
+/// Files that an unfinished join or mkfs leaves behind.
+const UNFINISHED: [&str; 5] =
+    [IDENTITY_FOLDER, SETTINGS_FILE, ADDRESSES_FILE, "lock", "lost+found"];
 
 /// Result of a read-only check of a data folder.
 #[derive(Debug)]
@@ -63,6 +70,7 @@ pub struct Inspected {
 
 /// Checks that a folder is complete and belongs to its node. Changes nothing.
 pub fn inspect(path: &Path) -> Result<Inspected, Failure> {
+    let max_level = FeatureLevel::of_process().map_err(Failure::usage)?;
     let is_new = match Marker::read(path) {
         Ok(_) => false,
         // First start of the first node of a cluster.
@@ -71,17 +79,18 @@ pub fn inspect(path: &Path) -> Result<Inspected, Failure> {
             return Err(Failure::folder(anyhow!(
                 "joining with the data folder {} was not finished: run `ministryd join` again \
                  with the same token and folder",
-                path.display()
+                path.text()
             )));
         }
         Err(error) => return Err(Failure::folder(error)),
     };
     let identity =
         Identity::load(&path.join(IDENTITY_FOLDER), Role::Node).map_err(Failure::folder)?;
-    check_validity(&identity)?;
+    check_authority(&identity)?;
     let node = identity.node().ok_or_else(|| anyhow!("not a node certificate"))?;
     if !is_new {
-        Marker::check(path, identity.peer().cluster, node).map_err(Failure::folder)?;
+        let marker = Marker::check(path, identity.peer().cluster, node).map_err(Failure::folder)?;
+        marker.level.check(max_level).map_err(Failure::folder)?;
     }
     check_stores(path)?;
     Ok(Inspected { identity, node, is_new })
@@ -105,13 +114,14 @@ impl DataFolder {
         if path.join(SUCCESSOR_FOLDER).join(MARKER_FILE).exists() {
             let _lock = FolderLock::take(path).map_err(Failure::folder)?;
             install_successor(path)
-                .with_context(|| format!("cannot give {} its new identity", path.display()))?;
+                .with_context(|| format!("cannot give {} its new identity", path.text()))?;
         }
         let Inspected { identity, node, is_new } = inspect(path)?;
         let lock = FolderLock::take(path).map_err(Failure::folder)?;
         if is_new {
             Marker::new(identity.peer().cluster, node).create(path).map_err(Failure::folder)?;
         } else {
+            legacy::convert(path)?;
             Marker::upgrade(path).map_err(Failure::folder)?;
         }
         Ok(DataFolder { path: path.to_owned(), identity, node, _lock: lock })
@@ -125,7 +135,7 @@ impl DataFolder {
     /// Creates the folder of a store if it does not exist, and returns its path.
     pub fn make_store(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.store(name);
-        fs::create_dir_all(&path).with_context(|| format!("cannot make {}", path.display()))?;
+        fs::create_dir_all(&path).with_context(|| format!("cannot make {}", path.text()))?;
         Ok(path)
     }
 
@@ -146,11 +156,11 @@ impl DataFolder {
     }
 
     /// Saves the identity that the folder gets when it is opened the next time. The marker comes last and commits that.
-    pub fn save_successor(&self, identity: &Identity) -> anyhow::Result<()> {
+    pub fn save_successor(&self, identity: &Identity, level: FeatureLevel) -> anyhow::Result<()> {
         let successor = self.make_store(SUCCESSOR_FOLDER)?;
         let node = identity.node().context("not a node certificate")?;
         identity.save(&successor.join(IDENTITY_FOLDER))?;
-        Ok(Marker::new(identity.peer().cluster, node).create(&successor)?)
+        Ok(Marker { level, ..Marker::new(identity.peer().cluster, node) }.create(&successor)?)
     }
 
     /// Records that the stores exist, and returns their id. From now on, the node does not start
@@ -161,7 +171,7 @@ impl DataFolder {
             Ok(text) => {
                 let id = text.lines().find_map(|line| line.strip_prefix("id "));
                 let id = id.and_then(|id| id.trim().parse().ok());
-                id.with_context(|| format!("{} is damaged: restore it", path.display()))
+                id.with_context(|| format!("{} is damaged: restore it", path.text()))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let id = StoresId(rand::random());
@@ -169,7 +179,7 @@ impl DataFolder {
                 write_file(&path, &format!("{text}\nid {id}\n"))?;
                 Ok(id)
             }
-            Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+            Err(error) => Err(error).with_context(|| format!("cannot read {}", path.text())),
         }
     }
 
@@ -179,13 +189,13 @@ impl DataFolder {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(anyhow!("cannot read {}: {error}", path.display()).into()),
+            Err(error) => return Err(anyhow!("cannot read {}: {error}", path.text()).into()),
         };
         let file: FoundingFile = toml::from_str(&text).map_err(|error| {
             let reason = error.message().to_owned();
             Failure::folder(anyhow!(
                 "{} is damaged ({reason}): run `ministryctl network create` again",
-                path.display()
+                path.text()
             ))
         })?;
         Ok(Some(Founding {
@@ -198,17 +208,18 @@ impl DataFolder {
     /// Removes the founding file, after the cluster log has the authority's key.
     pub fn forget_founding(&self) -> anyhow::Result<()> {
         let path = self.path.join(FOUNDING_FILE);
-        fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+        fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.text()))?;
         fs::File::open(&self.path)
             .and_then(|folder| folder.sync_all())
-            .with_context(|| format!("cannot sync {}", self.path.display()))
+            .with_context(|| format!("cannot sync {}", self.path.text()))
     }
 
     /// Returns the nodes known at the last run, if any. The cluster map in the log has them too.
-    pub fn addresses(&self) -> Vec<SocketAddr> {
+    pub fn addresses(&self) -> Vec<Address> {
         let text = fs::read_to_string(self.path.join(ADDRESSES_FILE)).unwrap_or_default();
-        let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
-        lines.filter_map(|line| line.parse().ok()).collect()
+        let warn =
+            |error: &String| tracing::warn!(error, "a line of the file 'addresses' is ignored");
+        parse_list(&text).filter_map(|line| line.inspect_err(warn).ok()).collect()
     }
 }
 
@@ -243,22 +254,18 @@ fn check_stores(path: &Path) -> Result<(), Failure> {
         Err(Failure::folder(anyhow!(
             "the folder '{store}' in {} is missing or empty: restore it, or replace this node by a \
              new one; without '{store}' it would deny writes that it acknowledged",
-            path.display()
+            path.text()
         )))
     })
 }
 
-fn check_validity(identity: &Identity) -> Result<(), Failure> {
-    let (_, until) = identity.validity();
-    if until > now_seconds() {
+fn check_authority(identity: &Identity) -> Result<(), Failure> {
+    if identity.authority_until() > now_seconds() {
         return Ok(());
     }
     Err(Failure::folder(anyhow!(
-        "the certificate of this node has expired: check the clock of this machine; if it is \
-         right, keep this data folder, because the other nodes may have expired too: \
-         `ministryctl rescue` then copies the files out of their folders; certificates cannot be \
-         renewed, but a cluster that still serves can replace this node by a new one in another \
-         folder (`ministryctl invite --node`)"
+        "the authority of this cluster has expired: check the clock of this machine; if it is \
+         right, keep all data folders: `ministryctl rescue` copies the files out of them"
     )))
 }
 
@@ -287,19 +294,21 @@ pub struct NewFolder {
 impl NewFolder {
     /// Creates the folder, or uses one that is empty or contains an unfinished join.
     pub fn begin(path: &Path) -> Result<NewFolder, Failure> {
-        use std::os::unix::fs::DirBuilderExt;
+        use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-        made.with_context(|| format!("cannot create the data folder {}", path.display()))?;
+        made.with_context(|| format!("cannot create the data folder {}", path.text()))?;
         let usable = only_beginnings(path)
-            .with_context(|| format!("cannot read the data folder {}", path.display()))?;
+            .with_context(|| format!("cannot read the data folder {}", path.text()))?;
         if !usable {
             return Err(Failure::folder(anyhow!(
                 "the folder {} is not empty: to start the node in it, use `ministryd run`; to join \
                  a new node, choose another folder",
-                path.display()
+                path.text()
             )));
         }
         let lock = FolderLock::take(path).map_err(Failure::folder)?;
+        // Everybody may read the root of a new file system. A volume of another owner keeps its mode.
+        let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
         Ok(NewFolder { path: path.to_owned(), _lock: lock })
     }
 
@@ -313,18 +322,21 @@ impl NewFolder {
         self,
         identity: &Identity,
         settings: &NodeSettings,
-        addresses: &[SocketAddr],
+        addresses: &[Address],
+        level: FeatureLevel,
     ) -> Result<(), Failure> {
         let node = identity.node().ok_or_else(|| anyhow!("not a node certificate"))?;
         write_addresses(&self.path, addresses)?;
         write_file(&self.path.join(SETTINGS_FILE), &settings::write(settings)?)?;
         identity.save(&self.identity())?;
-        Marker::new(identity.peer().cluster, node).create(&self.path).map_err(Failure::folder)
+        Marker { level, ..Marker::new(identity.peer().cluster, node) }
+            .create(&self.path)
+            .map_err(Failure::folder)
     }
 }
 
 /// Writes the addresses of the other nodes.
-pub fn write_addresses(folder: &Path, addresses: &[SocketAddr]) -> anyhow::Result<()> {
+pub fn write_addresses(folder: &Path, addresses: &[Address]) -> anyhow::Result<()> {
     let mut text = "# Nodes of the cluster to contact before the cluster log is read.\n".to_owned();
     addresses.iter().for_each(|address| text.push_str(&format!("{address}\n")));
     write_file(&folder.join(ADDRESSES_FILE), &text)
@@ -340,7 +352,7 @@ fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
         fs::rename(&temporary, path)?;
         path.parent().map_or(Ok(()), |folder| fs::File::open(folder)?.sync_all())
     };
-    write().with_context(|| format!("cannot write {}", path.display()))
+    write().with_context(|| format!("cannot write {}", path.text()))
 }
 
 /// Seconds since 1970.
@@ -388,7 +400,9 @@ mod tests {
         let folder = NewFolder::begin(path).unwrap();
         let identity = identity(&folder, authority);
         let settings = NodeSettings::default();
-        folder.finish(&identity, &settings, &[([10, 0, 0, 1], 7400).into()]).unwrap();
+        folder
+            .finish(&identity, &settings, &[([10, 0, 0, 1], 7400).into()], FeatureLevel::BASELINE)
+            .unwrap();
     }
 
     fn refused(path: &Path) -> String {

@@ -24,16 +24,20 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use ministry_storage::{FolderError, FolderLock, LOCK_FILE, Marker};
+use ministry_types::text::{PathText, printable};
 use ministry_types::{ClusterId, NodeId};
 
 use crate::cli::RescueArgs;
 use crate::failure::Failure;
+use crate::folder::legacy;
 
 /// The data folder of a node that does not run.
 struct Source {
     path: PathBuf,
     cluster: ClusterId,
     node: NodeId,
+    /// Its stores may have the format of release 880a9c3.
+    is_legacy: bool,
     /// `None`: the folder is a copy, or cannot be written to.
     _lock: Option<FolderLock>,
 }
@@ -44,7 +48,7 @@ impl Source {
         let marker = match Marker::read(path) {
             Ok(marker) => marker,
             Err(error) => {
-                eprintln!("left out: {error}");
+                warn(&format!("left out: {error}"));
                 return Ok(None);
             }
         };
@@ -53,9 +57,14 @@ impl Source {
             Some(Ok(lock)) => Some(lock),
             Some(Err(_)) | None => None,
         };
+        let is_legacy = legacy::is_unconverted(path, &marker);
         let Marker { cluster, node, .. } = marker;
-        Ok(Some(Source { path: path.to_owned(), cluster, node, _lock: lock }))
+        Ok(Some(Source { path: path.to_owned(), cluster, node, is_legacy, _lock: lock }))
     }
+}
+
+fn warn(message: &str) {
+    eprintln!("{}", printable(message));
 }
 
 /// Rescues the files.
@@ -66,25 +75,29 @@ pub fn rescue(args: &RescueArgs) -> Result<(), Failure> {
         return Err(Failure::usage(anyhow!("the data folders belong to different clusters")));
     }
     let target = &args.to;
-    fs::create_dir_all(target).with_context(|| format!("cannot create {}", target.display()))?;
+    fs::create_dir_all(target).with_context(|| format!("cannot create {}", target.text()))?;
+    if fs::read_dir(target).is_ok_and(|entries| entries.take(2).count() == 1) {
+        // A rescued file may have this name, and fsck creates it again. One with files stays.
+        let _ = fs::remove_dir(target.join("lost+found"));
+    }
     let is_empty = fs::read_dir(target).map(|mut entries| entries.next().is_none());
-    if !is_empty.with_context(|| format!("cannot read {}", target.display()))? {
-        let target = target.display();
+    if !is_empty.with_context(|| format!("cannot read {}", target.text()))? {
+        let target = target.text();
         return Err(Failure::usage(anyhow!("{target} is not empty: choose another folder")));
     }
     // Beside the target, because any name in it may be one of the rescued.
     let work = target.with_added_extension("metadata");
-    fs::create_dir(&work).with_context(|| format!("cannot create {}", work.display()))?;
+    fs::create_dir(&work).with_context(|| format!("cannot create {}", work.text()))?;
     // Nobody else may read the files before they have their modes. The target gets its own mode last.
     for folder in [target, &work] {
         if let Err(error) = fs::set_permissions(folder, fs::Permissions::from_mode(0o700)) {
-            eprintln!("other users may read {} meanwhile: {error}", folder.display());
+            warn(&format!("other users may read {} meanwhile: {error}", folder.text()));
         }
     }
     let found = metadata::Metadata::read(&sources, &work);
     let rescued = found.and_then(|metadata| files::write_tree(&sources, &metadata, target));
     if let Err(error) = fs::remove_dir_all(&work) {
-        eprintln!("cannot remove {}: {error}", work.display());
+        warn(&format!("cannot remove {}: {error}", work.text()));
     }
     let report = rescued?;
     report.print();
