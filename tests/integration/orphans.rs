@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ministry_tests::{Cluster, Program, tree, wait};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{errno, healthy};
 
@@ -62,6 +63,27 @@ fn a_file_removed_there_lives_on_here_until_it_is_closed() {
         assert_eq!(std::fs::read(&here).unwrap(), b"another");
     }
     healthy(&mut cluster);
+}
+
+#[test]
+fn more_open_removed_files_than_a_keep_alive_names_keep_no_other_space() {
+    let cluster = Cluster::with_two_mounts();
+    let (here, there) = (cluster.mount(0).join("held"), cluster.mount(1).join("new"));
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    std::fs::create_dir(&here).unwrap();
+    let create = |number: u32| File::create(here.join(number.to_string())).unwrap();
+    let held: Vec<File> = (0..1100).map(create).collect();
+    (0..1100).for_each(|number| std::fs::remove_file(here.join(number.to_string())).unwrap());
+    File::open(&here).unwrap().sync_all().unwrap();
+    std::fs::create_dir(&there).unwrap();
+    std::fs::write(there.join("large"), tree::bytes(1, LENGTH)).unwrap();
+    open(&there.join("large")).sync_all().unwrap();
+    let inode = std::fs::metadata(there.join("large")).unwrap().ino();
+    assert!(!cluster.objects_of(inode).is_empty());
+    std::fs::remove_file(there.join("large")).unwrap();
+    cluster.wait_until_purged(inode, PURGED);
+    assert!(held.iter().all(|file| file.metadata().unwrap().ino() < inode));
 }
 
 #[test]

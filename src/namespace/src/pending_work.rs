@@ -118,28 +118,37 @@ impl Namespace {
         Ok(ranges)
     }
 
-    /// Returns at most `max` removed files whose data storage has to remove.
+    /// Returns at most `max` removed files whose data storage has to remove, from a number on.
     pub fn pending_purges(
         &self,
         state: &dyn KvRead,
+        from: InodeId,
         max: usize,
     ) -> Result<Vec<PendingPurge>, KvError> {
         let mut purges = Vec::new();
         if max == 0 {
             return Ok(purges);
         }
-        self.records(state).each(&self.keys.purges(), |key, value| {
-            let PurgeRecord { chunk_bytes, data_end } = read_value(key, value)?;
-            purges.push(PendingPurge { inode: InodeId(read_number(key)?), chunk_bytes, data_end });
-            Ok(until(purges.len() >= max))
-        })?;
+        self.records(state).each(
+            &(self.keys.purge(from), self.keys.purges().1),
+            |key, value| {
+                let PurgeRecord { chunk_bytes, data_end } = read_value(key, value)?;
+                purges.push(PendingPurge {
+                    inode: InodeId(read_number(key)?),
+                    chunk_bytes,
+                    data_end,
+                });
+                Ok(until(purges.len() >= max))
+            },
+        )?;
         Ok(purges)
     }
 
-    /// Returns at most `max` files with truncations that storage has not confirmed.
+    /// Returns at most `max` files with truncations that storage has not confirmed, from a number on.
     pub fn pending_truncates(
         &self,
         state: &dyn KvRead,
+        from: InodeId,
         max: usize,
     ) -> Result<Vec<PendingTruncate>, KvError> {
         let records = self.records(state);
@@ -147,7 +156,7 @@ impl Namespace {
         if max == 0 {
             return Ok(Vec::new());
         }
-        records.each(&self.keys.truncated_all(), |key, _| {
+        records.each(&(self.keys.truncated(from), self.keys.truncated_all().1), |key, _| {
             inodes.push(InodeId(read_number(key)?));
             Ok(until(inodes.len() >= max))
         })?;
@@ -177,18 +186,20 @@ impl Namespace {
         Ok(Some(PendingTruncate { inode, chunk_bytes, data_end: record.data_end, truncates }))
     }
 
-    /// Returns at most `max` orphans that wait for this session.
+    /// Returns at most `max` orphans that wait for this session, from a number on.
     pub fn orphans_awaiting(
         &self,
         state: &dyn KvRead,
         session: SessionId,
+        from: InodeId,
         max: usize,
     ) -> Result<Vec<InodeId>, KvError> {
         let mut orphans = Vec::new();
         if max == 0 {
             return Ok(orphans);
         }
-        self.records(state).each(&self.keys.awaited_all(session), |key, _| {
+        let range = (self.keys.awaited(session, from), self.keys.awaited_all(session).1);
+        self.records(state).each(&range, |key, _| {
             orphans.push(InodeId(read_number(key)?));
             Ok(until(orphans.len() >= max))
         })?;

@@ -221,7 +221,7 @@ impl Generator {
                 }
             }
             Command::PurgesDone { inodes, .. } => {
-                let pending = self.rules.pending_purges(&*self.log.kv, 1).unwrap();
+                let pending = self.rules.pending_purges(&*self.log.kv, InodeId(0), 1).unwrap();
                 inodes.extend(pending.iter().map(|purge| purge.inode));
             }
             Command::Settle { unlogged, then, .. } => {
@@ -242,7 +242,7 @@ impl Generator {
             }
             Command::WithoutRoom { change, .. } => **change = self.change(Operation::may_add),
             Command::Traced { command, .. } => **command = self.change(|_| true),
-            Command::Journal { steps, .. } => steps.clear(),
+            Command::Journal { steps, .. } | Command::JournalAt { steps, .. } => steps.clear(),
             // Batches need real records, see `migrate`.
             Command::Migration { step, .. } => {
                 *step = MigrationStep::ReleaseNumbers(self.source.any())

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use ministry_namespace::Command;
+use ministry_namespace::{Command, PendingPurge, PendingTruncate};
 use ministry_types::limits::{SESSION_TIMEOUT, SESSION_TIMEOUT_IN_OVERLOAD};
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::Refusal;
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::Minister;
 use super::accession::take_ranges;
 use super::chunk_cleanup::ChunkCleanup;
+use super::level::follow_cluster;
 use super::state::leases::{Recall, busy};
 use crate::disconnect;
 
@@ -45,6 +46,7 @@ impl Minister {
             return Ok(true);
         }
         self.measure_locks();
+        follow_cluster(&self.member, self.epoch).await?;
         take_ranges(&self.member, self.epoch).await?;
         Ok(self.purge().await? + self.truncate().await? == 0)
     }
@@ -169,7 +171,12 @@ impl Minister {
     /// Returns the number of files that were due.
     async fn purge(&self) -> Result<usize, Refusal> {
         let namespace = self.member.machine.namespace();
-        let pending = namespace.pending_purges(self.member.machine.reader(), FILES_PER_ROUND);
+        let read = |from, max| namespace.pending_purges(self.member.machine.reader(), from, max);
+        let pending = self.state.cleanup.purges.next_page(
+            FILES_PER_ROUND,
+            |of: &PendingPurge| of.inode,
+            read,
+        );
         let pending = pending.map_err(|_| Refusal::Unknown)?;
         let count = pending.len();
         let cleanup = self.cleanup();
@@ -187,7 +194,12 @@ impl Minister {
     /// Returns the number of files that were due.
     async fn truncate(&self) -> Result<usize, Refusal> {
         let namespace = self.member.machine.namespace();
-        let pending = namespace.pending_truncates(self.member.machine.reader(), FILES_PER_ROUND);
+        let read = |from, max| namespace.pending_truncates(self.member.machine.reader(), from, max);
+        let pending = self.state.cleanup.truncates.next_page(
+            FILES_PER_ROUND,
+            |of: &PendingTruncate| of.inode,
+            read,
+        );
         let pending = pending.map_err(|_| Refusal::Unknown)?;
         let count = pending.len();
         let cleanup = self.cleanup();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ministry_namespace::{Command, CommandReply};
 use ministry_types::limits::SESSION_TIMEOUT;
-use ministry_types::{ClientId, SessionId};
+use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, Refusal};
 use tokio::time::Instant;
 
@@ -106,24 +106,43 @@ impl Minister {
             self.member
                 .command(&Command::ConfirmClosed { epoch: self.epoch, session, inodes })
                 .await?;
-            self.state.leases.forget_objects(session, &request.closed);
+            self.state.leases.forget_objects(session, &self.without_names(&request.closed)?);
         }
         // The client relies on this reply, so a replaced minister must not send it.
         self.linearize().await?;
         self.alive(session)
     }
 
+    /// Selects the inodes that have no name. A file that was created without one may have been linked since.
+    fn without_names(&self, inodes: &[InodeId]) -> Result<Vec<InodeId>, Refusal> {
+        let namespace = self.member.machine.namespace();
+        self.read(|state| {
+            let mut selected = Vec::new();
+            for inode in inodes {
+                if namespace.attributes(state, *inode)?.is_none_or(|of| of.links == 0) {
+                    selected.push(*inode);
+                }
+            }
+            Ok(selected)
+        })
+    }
+
     fn alive(&self, session: SessionId) -> Result<KeepAliveReply, Refusal> {
         let logged_until = self.state.unlogged.logged_until();
         let namespace = self.member.machine.namespace();
-        let orphans = namespace
-            .orphans_awaiting(self.member.machine.reader(), session, ORPHANS_PER_KEEP_ALIVE)
+        let cursor = self.sessions.orphan_cursor(session).ok_or(Refusal::UnknownSession)?;
+        let read = |from, max| {
+            namespace.orphans_awaiting(self.member.machine.reader(), session, from, max)
+        };
+        let orphans = cursor
+            .next_page(ORPHANS_PER_KEEP_ALIVE, |inode| *inode, read)
             .map_err(|_| Refusal::Unknown)?;
         let reign = self.state.reign;
         if !self.sessions.renew(session, Instant::now()) {
             return Err(Refusal::UnknownSession);
         }
         Ok(KeepAliveReply {
+            level: self.level()?,
             epoch: self.epoch,
             orphans,
             lives_for: SESSION_TIMEOUT,

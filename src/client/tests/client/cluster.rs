@@ -16,6 +16,7 @@ use ministry_namespace::{Command, CommandReply, Namespace, Overlay, QueryRefusal
 use ministry_transport::{
     Incoming, PeerIdentity, Revocations, Security, Server, Service, Subject, serve,
 };
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{
     ClusterMap, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
 };
@@ -30,10 +31,10 @@ use ministry_types::{
 };
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
-    JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, Ministry, NotPresident,
-    ObjectLeases, OwnReply, OwnRequest, Ownership, QueryReply, QueryRequest, RECLAIMED_WRITES,
-    RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, UnloggedMark,
-    WriteRightsReply, WriteRightsRequest,
+    JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, MapUpdate, Ministry,
+    NotPresident, ObjectLeases, OwnReply, OwnRequest, Ownership, QueryReply, QueryRequest,
+    RECLAIMED_WRITES, RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId,
+    UnloggedMark, WriteRightsReply, WriteRightsRequest,
 };
 use parking_lot::Mutex;
 use rand::SeedableRng;
@@ -590,8 +591,10 @@ impl Node {
     fn reply(&self, ministry: MinistryId, session: SessionId) -> KeepAliveReply {
         let replicas = self.cluster.inner.replicas.lock();
         let replica = &replicas[&ministry];
-        let orphans = replica.rules.orphans_awaiting(&replica.state, session, 100).unwrap();
+        let orphans =
+            replica.rules.orphans_awaiting(&replica.state, session, InodeId(0), 100).unwrap();
         KeepAliveReply {
+            level: FeatureLevel::BASELINE,
             epoch: replica.epoch,
             orphans,
             lives_for: 5 * KEEP_ALIVE_INTERVAL,
@@ -705,25 +708,26 @@ fn since(known: MapVersion, map: &ClusterMap) -> ClusterMap {
 }
 
 impl Ministry for Node {
-    async fn map(self, _: Context, known: MapVersion, wait: Duration) -> Option<ClusterMap> {
+    async fn map(self, _: Context, known: MapVersion, wait: Duration) -> Option<MapUpdate> {
         let mut map = self.cluster.inner.map.subscribe();
         let newer = map.wait_for(|map| map.version > known);
         let newer = since(known, &*tokio::time::timeout(wait, newer).await.ok()?.ok()?);
         self.cluster.inner.delays_maps.subscribe().wait_for(|delays| !delays).await.ok()?;
-        Some(newer)
+        Some(MapUpdate { map: newer, host_names: Default::default() })
     }
 
     async fn confirm_map(
         self,
         _: Context,
         known: MapVersion,
-    ) -> Result<Option<ClusterMap>, NotPresident> {
+    ) -> Result<Option<MapUpdate>, NotPresident> {
         let president = *self.cluster.inner.president.lock();
         if president != Some(self.id) {
             return Err(NotPresident);
         }
         let map = self.cluster.inner.map.borrow().clone();
-        Ok((map.version > known).then(|| since(known, &map)))
+        Ok((map.version > known)
+            .then(|| MapUpdate { map: since(known, &map), host_names: Default::default() }))
     }
 
     async fn report_unreached(self, _: Context, _: BTreeSet<NodeId>) {}
@@ -957,7 +961,7 @@ impl Ministry for Node {
     }
 
     async fn journal(self, _: Context, request: JournalRequest) -> Result<JournalReply, Refusal> {
-        let JournalRequest { ministry, id, steps } = request;
+        let JournalRequest { ministry, id, steps, .. } = request;
         self.replica(ministry)?;
         let reply = self.cluster.command(ministry, |epoch| Command::Journal {
             epoch,
@@ -980,8 +984,8 @@ impl Ministry for Node {
         self,
         _: Context,
         request: AwaitLockRequest,
-    ) -> Result<LockProgress, Refusal> {
-        let AwaitLockRequest { ministry, session, inode, request, wait } = request;
+    ) -> Result<Vec<LockProgress>, Refusal> {
+        let AwaitLockRequest { ministry, session, requests, wait } = request;
         let until = tokio::time::Instant::now() + wait;
         loop {
             self.replica(ministry)?;
@@ -991,13 +995,13 @@ impl Ministry for Node {
                 let state = &replica.state;
                 (
                     replica.lives(session),
-                    replica.rules.lock_progress(state, session, inode, request).unwrap(),
+                    replica.rules.lock_progress(state, session, &requests).unwrap(),
                 )
             };
             if !lives {
                 return Err(Refusal::UnknownSession);
             }
-            if progress == LockProgress::Settled || tokio::time::Instant::now() >= until {
+            if progress.contains(&LockProgress::Settled) || tokio::time::Instant::now() >= until {
                 return self.cluster.reply(Call::AwaitLock, Ok(progress)).await;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;

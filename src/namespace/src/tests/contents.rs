@@ -122,7 +122,7 @@ fn an_empty_file_becomes_chunked_under_a_mark_that_beats_every_move_given_up() {
     assert_eq!(chunk_bytes, CHUNK_BYTES);
     assert_eq!((truncates.len(), truncates[0].size), (1, 0));
     assert!(truncates[0].sequence > given_up.sequence);
-    assert_eq!(world.rules.pending_truncates(&world.kv, 9).unwrap().len(), 1);
+    assert_eq!(world.rules.pending_truncates(&world.kv, InodeId(0), 9).unwrap().len(), 1);
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn each_change_of_size_makes_a_mark_at_the_smaller_size() {
         world.root(Operation::Extend { inode, size: 30 }),
         Ok(Outcome::Attributes(is)) if is == before
     ));
-    let pending = world.rules.pending_truncates(&world.kv, 9).unwrap();
+    let pending = world.rules.pending_truncates(&world.kv, InodeId(0), 9).unwrap();
     assert_eq!((pending.len(), pending[0].data_end), (1, 100));
     assert_eq!(pending[0].truncates, expected);
 
@@ -236,15 +236,15 @@ fn each_change_of_size_makes_a_mark_at_the_smaller_size() {
     let done = |sequence| Command::TruncatesDone { epoch, done: vec![(inode, sequence)] };
     world.must(&done(first.sequence + 1));
     assert_eq!(marks(&world, inode), expected[2..]);
-    assert_eq!(world.rules.pending_truncates(&world.kv, 9).unwrap().len(), 1);
+    assert_eq!(world.rules.pending_truncates(&world.kv, InodeId(0), 9).unwrap().len(), 1);
     world.must(&done(first.sequence + 2));
     world.must(&done(first.sequence + 9));
     assert_eq!(marks(&world, inode), expected[2..], "the newest stays");
-    assert!(world.rules.pending_truncates(&world.kv, 9).unwrap().is_empty());
+    assert!(world.rules.pending_truncates(&world.kv, InodeId(0), 9).unwrap().is_empty());
     world.set(inode, size(7)).unwrap();
     let last = TruncateMark { sequence: first.sequence + 3, size: 7 };
     assert_eq!(marks(&world, inode), [last], "what is confirmed goes with the next");
-    assert_eq!(world.rules.pending_truncates(&world.kv, 9).unwrap().len(), 1);
+    assert_eq!(world.rules.pending_truncates(&world.kv, InodeId(0), 9).unwrap().len(), 1);
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn unlink(world: &mut World, name: &str) -> InodeId {
 }
 
 fn awaiting(world: &World, session: SessionId) -> Vec<InodeId> {
-    world.rules.orphans_awaiting(&world.kv, session, 100).unwrap()
+    world.rules.orphans_awaiting(&world.kv, session, InodeId(0), 100).unwrap()
 }
 
 fn is_gone(world: &World, inode: InodeId) -> bool {
@@ -121,7 +121,10 @@ fn an_orphan_lives_until_every_session_has_closed_it() {
     assert!(!is_gone(&world, inode));
     world.must(&closed(OTHER));
     assert!(is_gone(&world, inode));
-    assert!(world.rules.pending_purges(&world.kv, 9).unwrap().is_empty(), "it was inline");
+    assert!(
+        world.rules.pending_purges(&world.kv, InodeId(0), 9).unwrap().is_empty(),
+        "it was inline"
+    );
 }
 
 #[test]
@@ -152,7 +155,7 @@ fn what_is_made_and_removed_leaves_no_record() {
     let everything = |world: &mut World| {
         let inodes = awaiting(world, SESSION);
         world.must(&Command::ConfirmClosed { epoch, session: SESSION, inodes });
-        let purges = world.rules.pending_purges(&world.kv, 100).unwrap();
+        let purges = world.rules.pending_purges(&world.kv, InodeId(0), 100).unwrap();
         let inodes = purges.iter().map(|purge| purge.inode).collect();
         world.must(&Command::PurgesDone { epoch, inodes });
         let keys: Vec<Vec<u8>> = world.dump().into_iter().map(|(key, _)| key).collect();
@@ -202,13 +205,13 @@ fn a_chunked_orphan_leaves_a_purge_until_storage_has_confirmed() {
     unlink(&mut world, "f");
     world.must(&Command::EndSession { epoch, session: SESSION });
     assert!(is_gone(&world, inode));
-    assert!(world.rules.pending_truncates(&world.kv, 9).unwrap().is_empty());
+    assert!(world.rules.pending_truncates(&world.kv, InodeId(0), 9).unwrap().is_empty());
     let chunk_bytes = ministry_types::limits::CHUNK_BYTES;
     let purge = PendingPurge { inode, chunk_bytes, data_end: 1 << 33 };
-    assert_eq!(world.rules.pending_purges(&world.kv, 9).unwrap(), [purge]);
-    assert_eq!(world.rules.pending_purges(&world.kv, 0).unwrap(), []);
+    assert_eq!(world.rules.pending_purges(&world.kv, InodeId(0), 9).unwrap(), [purge]);
+    assert_eq!(world.rules.pending_purges(&world.kv, InodeId(0), 0).unwrap(), []);
     world.must(&Command::PurgesDone { epoch, inodes: vec![inode] });
-    assert_eq!(world.rules.pending_purges(&world.kv, 9).unwrap(), []);
+    assert_eq!(world.rules.pending_purges(&world.kv, InodeId(0), 9).unwrap(), []);
 }
 
 #[test]
@@ -219,7 +222,7 @@ fn an_inline_file_is_purged_only_if_a_move_was_announced() {
     unlink(&mut world, "announced");
     unlink(&mut world, "other");
     world.must(&Command::EndSession { epoch: world.epoch, session: SESSION });
-    let purges = world.rules.pending_purges(&world.kv, 9).unwrap();
+    let purges = world.rules.pending_purges(&world.kv, InodeId(0), 9).unwrap();
     assert_eq!(Vec::from_iter(purges.iter().map(|purge| purge.inode)), [inode]);
 }
 

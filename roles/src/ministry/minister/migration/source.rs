@@ -234,7 +234,7 @@ impl Source<'_> {
         let is_idle = minister.session_count() == 0
             && minister.read(|state| {
                 Ok(namespace.sessions(state)?.is_empty()
-                    && namespace.pending_purges(state, 1)?.is_empty()
+                    && namespace.pending_purges(state, InodeId(0), 1)?.is_empty()
                     && namespace.transactions(state)?.is_empty())
             })?;
         if !is_idle {

@@ -1,6 +1,7 @@
 //! The tables that a minister keeps in memory. They send no messages and log nothing.
 
 pub mod append_turns;
+pub mod cursor;
 pub mod leases;
 pub mod migration;
 pub mod reclaim;
@@ -16,6 +17,7 @@ use ministry_types::{ClientId, SessionId};
 use ministry_wire::minister::ReignId;
 
 use append_turns::AppendTurns;
+use cursor::CleanupCursors;
 use leases::LeaseTable;
 use migration::MigrationState;
 use reclaim::Reclaim;
@@ -39,6 +41,8 @@ pub(super) struct ReignState {
     pub reclaim: Reclaim,
     /// The clerks to which clients are sent.
     pub referrals: Referrals,
+    /// The progress of purges and truncations.
+    pub cleanup: CleanupCursors,
     /// The reign.
     pub reign: ReignId,
 }
@@ -56,6 +60,7 @@ impl ReignState {
             append_turns: Arc::default(),
             leases: LeaseTable::new(leased_inodes_max),
             writers: Writers::default(),
+            cleanup: CleanupCursors::default(),
             migration: MigrationState::default(),
             referrals: Referrals::default(),
             reclaim: Reclaim::new(reign, sessions),

@@ -11,12 +11,15 @@
 //! learn that its locks are gone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::limits::{REPORTED_OPEN_FILES_MAX, SESSIONS_PER_MINISTRY_MAX};
 use ministry_types::{ClientId, InodeId, SessionId, mutant};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use super::cursor::Cursor;
 
 /// Number of ended sessions that are remembered.
 const ENDED_MAX: usize = 4096;
@@ -29,6 +32,14 @@ struct SessionState {
     renewed: Instant,
     /// The files that the client has reported as open.
     open: Vec<InodeId>,
+    /// The removed files about which it is asked next.
+    orphans: Arc<Cursor>,
+}
+
+impl SessionState {
+    fn new(client: ClientId, now: Instant) -> SessionState {
+        SessionState { client, heard: now, renewed: now, open: Vec::new(), orphans: Arc::default() }
+    }
 }
 
 /// The sessions of a reign.
@@ -58,9 +69,7 @@ impl Sessions {
         before: Option<&Sessions>,
         now: Instant,
     ) -> Sessions {
-        let fresh = known.into_iter().map(|(id, client)| {
-            (id, SessionState { client, heard: now, renewed: now, open: Vec::new() })
-        });
+        let fresh = known.into_iter().map(|(id, client)| (id, SessionState::new(client, now)));
         let ended = before.map(|before| before.inner.lock().ended.clone()).unwrap_or_default();
         Sessions { inner: Mutex::new(Inner { living: fresh.collect(), ended, ..Inner::default() }) }
     }
@@ -79,9 +88,7 @@ impl Sessions {
         if has_ended || inner.is_of_another(session, client) {
             return false;
         }
-        inner
-            .living
-            .insert(session, SessionState { client, heard: now, renewed: now, open: Vec::new() });
+        inner.living.insert(session, SessionState::new(client, now));
         true
     }
 
@@ -124,6 +131,11 @@ impl Sessions {
     /// Returns the client of a session that has not ended.
     pub fn client(&self, session: SessionId) -> Option<ClientId> {
         self.inner.lock().living.get(&session).map(|state| state.client)
+    }
+
+    /// Returns the position of a session among the removed files that wait for it.
+    pub fn orphan_cursor(&self, session: SessionId) -> Option<Arc<Cursor>> {
+        self.inner.lock().living.get(&session).map(|state| Arc::clone(&state.orphans))
     }
 
     /// Records the open files of a session.

@@ -38,7 +38,7 @@ impl Bench {
     }
 
     fn purges(&self) -> Vec<InodeId> {
-        let purges = self.rules.pending_purges(&self.kv, 10).unwrap();
+        let purges = self.rules.pending_purges(&self.kv, InodeId(0), 10).unwrap();
         purges.into_iter().map(|purge| purge.inode).collect()
     }
 }
@@ -73,7 +73,7 @@ async fn changes_after_a_staged_write_are_sent_when_storage_has_the_content() {
     assert_eq!(Attributes { layout: Layout::Inline, ..logged }, before, "programs see no change");
     let cached = bench.cache.data().read(file, uploads[0].mark.sequence, 0..9_200);
     assert_eq!(cached.as_ref(), Some(&uploads[0].data));
-    assert_eq!(bench.rules.pending_truncates(&bench.kv, 10).unwrap(), []);
+    assert_eq!(bench.rules.pending_truncates(&bench.kv, InodeId(0), 10).unwrap(), []);
     assert_eq!(bench.end_session(), []);
 }
 
