@@ -9,8 +9,8 @@ use ministry_wire::admin::MigrationGoal;
 use tokio::time::sleep;
 
 use super::programs::{
-    RECOVERS, Signal, begin_migration, call, check_owner, minister, mkdir, president, recover,
-    start, start_with, until_migrated, until_working,
+    RECOVERS, Signal, begin_migration, call, check_owner, minister, mkdir, operate, president,
+    recover, start, start_with, until_migrated, until_working,
 };
 use crate::clients::{list_all, me};
 use crate::network::HostId;
@@ -249,6 +249,29 @@ pub fn lagging_target(run: &mut Run) -> bool {
     }
     run.world.network.heal(from, to);
     is_sound && stage.until_moved(run) && stage.end(run)
+}
+
+/// The emptied ministry has given up its unused numbers, so a create there would answer `ENOSPC`.
+pub fn cancelled_merge(run: &mut Run) -> bool {
+    let Some(stage) = Stage::new(run, 0) else { return false };
+    stage.start(run, Caching::Read, |stage, client| async move {
+        while !stage.is_due.is_set() {
+            mkdir(&client, stage.directory, &trace::tick().to_string()).await?;
+            stage.is_ready.set();
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(client)
+    });
+    let source = stage.target;
+    begin_migration(run, MigrationGoal::Merge { source, target: Some(SOURCE) });
+    // The batch of its directory, and then that of its numbers, which must not arrive.
+    for phase in ["phase=finished", "phase=frozen"] {
+        let began = run.world.tick();
+        run.until(phase, RECOVERS, |_| trace::has_since(began, phase));
+    }
+    run.world.pause(minister(run, source), MOMENT / 2);
+    operate(run, move |operator| async move { operator.cancel_migration(source).await });
+    until_migrated(run) && stage.migrate(run) && stage.end(run)
 }
 
 /// No recall reaches the client, and it does not learn that its session has ended.

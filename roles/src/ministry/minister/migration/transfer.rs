@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use ministry_namespace::{FrozenBatch, MigrationStep};
-use ministry_types::MinistryId;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::migration::BatchNumber;
 use ministry_types::routing::Routing;
+use ministry_types::{MinistryId, mutant};
 use ministry_wire::migration::ImportRequest;
 use ministry_wire::minister::Refusal;
 
 use crate::ministry::minister::Minister;
+use crate::ministry::minister::accession::take_ranges;
 use crate::ministry::minister::state::leases::busy;
 
 impl Minister {
@@ -31,7 +32,8 @@ impl Minister {
             (exported, view) = self.member.context.threads.call(read).await.ok_or_else(busy)?;
             let exported = exported.map_err(|error| self.member.unreadable(&error))?;
             let (numbers, records) = (numbers.clone(), exported.records);
-            let request = ImportRequest { target, batch, numbers, part, records };
+            let request =
+                ImportRequest { target, batch, numbers, part, records, level: self.level()? };
             self.call_minister(target, |node, context| async move {
                 node.import(context, request).await
             })
@@ -43,16 +45,28 @@ impl Minister {
 
     /// Logs a part of a batch for this ministry. Cancel safe: the source then has the batch aborted.
     pub(in crate::ministry) async fn import(&self, request: ImportRequest) -> Result<(), Refusal> {
-        let ImportRequest { batch, numbers, part, records, .. } = request;
+        let ImportRequest { batch, numbers, part, records, level, .. } = request;
         // The clients of the batch would wait for the reclaim.
         if !self.is_open() || self.member.context.disk.is_short() {
             return Err(busy());
         }
+        self.reach_level(level).await?;
         if part == 0 {
             self.await_thaw().await?;
         }
         let step = MigrationStep::Import { batch, numbers, part, records };
-        self.log_migration(step).await?.then_some(()).ok_or_else(busy)
+        let is_stored = self.log_migration(step).await?;
+        (is_stored && self.has_numbers().await?).then_some(()).ok_or_else(busy)
+    }
+
+    /// Returns whether files can be created here. A merge that is cancelled in its last step leaves a ministry
+    /// without numbers, until the president grants new ones.
+    async fn has_numbers(&self) -> Result<bool, Refusal> {
+        if mutant!("target-needs-no-numbers") {
+            return Ok(true);
+        }
+        take_ranges(&self.member, self.epoch).await?;
+        Ok(self.read(|state| self.member.machine.namespace().ranges(state))?.left_unused > 0)
     }
 
     /// Keeps or deletes a batch, by a map that has the decision. Any later map gives the same answer,
