@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_transport::{PeerIdentity, TimeSlices};
-use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT};
 use ministry_types::locks::LockProgress;
 use ministry_types::{
@@ -15,9 +14,9 @@ use ministry_types::{
 use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
-    JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, Ministry, NotPresident,
-    ObjectLeases, OwnReply, OwnRequest, QueryReply, QueryRequest, RecallsReply, RecallsRequest,
-    ReclaimReply, ReclaimRequest, Refusal, WriteRightsReply, WriteRightsRequest,
+    JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, MapUpdate, Ministry,
+    NotPresident, ObjectLeases, OwnReply, OwnRequest, QueryReply, QueryRequest, RecallsReply,
+    RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, WriteRightsReply, WriteRightsRequest,
 };
 use tarpc::context::Context;
 use tokio::time::timeout;
@@ -123,7 +122,7 @@ async fn counted<T>(
 }
 
 impl Ministry for MinistryService {
-    async fn map(self, _: Context, known: MapVersion, wait: Duration) -> Option<ClusterMap> {
+    async fn map(self, _: Context, known: MapVersion, wait: Duration) -> Option<MapUpdate> {
         let mut map = self.shared.log.map();
         let newer = map.wait_for(|map| map.version > known);
         timeout(wait.min(OPERATION_TIMEOUT), newer).await.ok()?.ok()?;
@@ -134,7 +133,7 @@ impl Ministry for MinistryService {
         self,
         _: Context,
         known: MapVersion,
-    ) -> Result<Option<ClusterMap>, NotPresident> {
+    ) -> Result<Option<MapUpdate>, NotPresident> {
         let confirmed = self.shared.log.group.linearize(ATTEMPT_TIMEOUT).await;
         confirmed.map_err(|error| {
             tracing::debug!(%error, "cannot confirm the cluster map");
@@ -306,7 +305,7 @@ impl Ministry for MinistryService {
         self,
         _: Context,
         request: AwaitLockRequest,
-    ) -> Result<LockProgress, Refusal> {
+    ) -> Result<Vec<LockProgress>, Refusal> {
         self.minister(request.ministry).await?.await_lock(request, self.client()).await
     }
 }

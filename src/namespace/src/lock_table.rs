@@ -250,14 +250,6 @@ impl LockTable {
         self.waiting.iter().take(earlier).position(goes_first).unwrap_or(earlier)
     }
 
-    /// Returns the conflict of a waiting request.
-    pub(crate) fn conflict_of(&self, name: RequestName) -> Option<LockConflict> {
-        let at = self.waiting.iter().position(|one| one.name() == name)?;
-        let wanted = self.waiting.get(at)?.wanted;
-        // A waiting request has a conflict, or it would have been granted.
-        Some(self.conflict_before(&wanted, at).unwrap_or(LockConflict::Turn))
-    }
-
     /// Grants a request that only waits for its turn. Returns whether it is no longer waiting.
     pub(crate) fn insist(&mut self, name: RequestName) -> bool {
         let Some(at) = self.waiting.iter().position(|one| one.name() == name) else {

@@ -420,19 +420,26 @@ impl Namespace {
         self.records(state).lock_count()
     }
 
-    /// Returns the progress of a lock request that began to wait before this state.
+    /// Returns the progress of lock requests that began to wait before this state. Reads the locks of each file once.
     pub fn lock_progress(
         &self,
         state: &dyn KvRead,
         session: SessionId,
-        inode: InodeId,
-        request: u64,
-    ) -> Result<LockProgress, KvError> {
-        let conflict = self.records(state).locks(inode)?.conflict_of((session, request));
-        Ok(match conflict {
-            Some(LockConflict::Held) => LockProgress::Waiting,
-            Some(LockConflict::Turn) => LockProgress::WaitingForTurn,
-            None => LockProgress::Settled,
-        })
+        requests: &[(InodeId, u64)],
+    ) -> Result<Vec<LockProgress>, KvError> {
+        let mut progress: BTreeMap<_, _> =
+            requests.iter().map(|request| (*request, LockProgress::Settled)).collect();
+        for inode in BTreeSet::from_iter(requests.iter().map(|(inode, _)| *inode)) {
+            let table = self.records(state).locks(inode)?;
+            for one in table.waiting.iter().filter(|one| one.wanted.holder.session == session) {
+                let Some(progress) = progress.get_mut(&(inode, one.request)) else { continue };
+                // A waiting request has a conflict, or it would have been granted.
+                *progress = match table.conflict_now(&one.wanted) {
+                    Some(_) => LockProgress::Waiting,
+                    None => LockProgress::WaitingForTurn,
+                };
+            }
+        }
+        Ok(requests.iter().filter_map(|request| progress.get(request).copied()).collect())
     }
 }

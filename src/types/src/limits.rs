@@ -259,6 +259,10 @@ pub const LEASED_LOCKS_MAX: usize = 64;
 ///
 /// When met: the processes wait until one of them gives up; no error.
 pub const DEADLOCK_STEPS_MAX: usize = 256;
+/// Waiting lock requests that one call to the minister asks about.
+///
+/// When met: the client makes several calls; no error.
+pub const AWAITED_LOCKS_MAX: usize = 512;
 /// How long a lock request lets earlier requests go first, if no held lock conflicts with it.
 pub const LOCK_TURN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Entries in one reply to a directory listing.

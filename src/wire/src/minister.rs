@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::ClusterMap;
 use ministry_types::leases::{LeasedRecords, OwnRecords};
 use ministry_types::locks::{LockKind, LockMode, LockProgress, LockRange};
@@ -17,8 +18,8 @@ use ministry_types::operations::{
 };
 use ministry_types::regions::Regions;
 use ministry_types::{
-    Attributes, Caller, ChangeStamp, ClientId, Epoch, FsError, InodeId, LogIndex, MapVersion,
-    MinistryId, NodeId, SessionId, Timestamp,
+    Attributes, Caller, ChangeStamp, ClientId, Epoch, FsError, HostNames, InodeId, LogIndex,
+    MapVersion, MinistryId, NodeId, SessionId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +114,8 @@ pub struct JournalRequest {
     pub id: RequestId,
     /// The changes.
     pub steps: Vec<JournalStep>,
+    /// The feature level by whose rules the client has made them.
+    pub level: FeatureLevel,
 }
 
 /// The reply to a journal. All steps up to `done` are in the log.
@@ -487,6 +490,8 @@ pub struct KeepAliveReply {
     pub logged_until: u64,
     /// Set while the ministry is the source of a migration.
     pub migration: Option<MigrationNotice>,
+    /// The feature level of the ministry.
+    pub level: FeatureLevel,
 }
 
 /// A request for leases that the minister takes back.
@@ -605,17 +610,16 @@ pub enum LeaseKind {
     OwnName,
 }
 
-/// A request for the state of a waiting lock request.
+/// A request for the states of waiting lock requests.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct AwaitLockRequest {
-    /// The ministry that owns the file.
+    /// The ministry that owns the files.
     pub ministry: MinistryId,
-    /// The session of the request.
+    /// The session of the requests.
     pub session: SessionId,
-    /// The file.
-    pub inode: InodeId,
-    /// Number of the lock request in the session. Its reply was [`Outcome::LockWaiting`].
-    pub request: u64,
+    /// The file of each request, and its number in the session. Their replies were [`Outcome::LockWaiting`]. At most
+    /// [`ministry_types::limits::AWAITED_LOCKS_MAX`] are answered.
+    pub requests: Vec<(InodeId, u64)>,
     /// How long the reply may wait for a change of the state.
     pub wait: Duration,
 }
@@ -638,15 +642,24 @@ pub struct FsUsage {
 #[error("this node is not the president")]
 pub struct NotPresident;
 
+/// A cluster map for a client.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MapUpdate {
+    /// The map.
+    pub map: ClusterMap,
+    /// The host names of its nodes.
+    pub host_names: HostNames,
+}
+
 /// Requests of clients.
 #[tarpc::service]
 pub trait Ministry {
     /// Returns the map as soon as its version is larger than `known`, or after `wait`. Returns
     /// `None` if there is no newer one.
-    async fn map(known: MapVersion, wait: Duration) -> Option<ClusterMap>;
+    async fn map(known: MapVersion, wait: Duration) -> Option<MapUpdate>;
     /// Linearizable read of the map: contains every order that was acknowledged before the call.
     /// `None`: `known` is that version. Only the president answers.
-    async fn confirm_map(known: MapVersion) -> Result<Option<ClusterMap>, NotPresident>;
+    async fn confirm_map(known: MapVersion) -> Result<Option<MapUpdate>, NotPresident>;
     /// Reports nodes that this client does not reach. Any node passes that on to the president.
     async fn report_unreached(nodes: BTreeSet<NodeId>);
     /// Opens a session. Succeeds if it is open already.
@@ -693,8 +706,8 @@ pub trait Ministry {
     async fn recalls(request: RecallsRequest) -> Result<RecallsReply, Refusal>;
     /// Returns the leases on an object, without taking any back. `None`: there is no such object.
     async fn leases(request: LeasesRequest) -> Result<Option<ObjectLeases>, Refusal>;
-    /// Returns the state of a lock request when it no longer waits, or after the requested time.
-    async fn await_lock(request: AwaitLockRequest) -> Result<LockProgress, Refusal>;
+    /// Returns the states of lock requests, in their order, when one no longer waits, or after the requested time.
+    async fn await_lock(request: AwaitLockRequest) -> Result<Vec<LockProgress>, Refusal>;
     /// To one of [`QueryReply::clerks`]: answers a query as the minister would.
     async fn query_clerk(request: QueryRequest) -> Result<QueryReply, ClerkRefusal>;
 }

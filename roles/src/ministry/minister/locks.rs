@@ -12,8 +12,9 @@
 
 use std::time::Duration;
 
+use futures::future::select_all;
 use ministry_transport::trace::{self, Stage};
-use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, AWAITED_LOCKS_MAX};
 use ministry_types::locks::LockProgress;
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{AwaitLockRequest, Refusal};
@@ -27,31 +28,34 @@ use super::state::leases::busy;
 const RECALL_WAIT: Duration = Duration::from_millis(50);
 
 impl Minister {
-    /// Returns the progress of a lock request, once it is settled or the requested time is over.
+    /// Returns the progress of lock requests, once one is settled or the requested time is over.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe.
     pub async fn await_lock(
         &self,
-        request: AwaitLockRequest,
+        mut request: AwaitLockRequest,
         client: ClientId,
-    ) -> Result<LockProgress, Refusal> {
+    ) -> Result<Vec<LockProgress>, Refusal> {
         self.serving_for(request.session, client).await?;
         let started = Instant::now();
         let deadline = started + request.wait.min(ATTEMPT_TIMEOUT);
         self.linearize().await?;
-        let listening = self.member.machine.lock_waits.listen((request.session, request.request));
+        request.requests.truncate(AWAITED_LOCKS_MAX);
+        let waits = &self.member.machine.lock_waits;
+        let listening = Vec::from_iter(
+            request.requests.iter().map(|(_, number)| waits.listen((request.session, *number))),
+        );
         let progress = loop {
             // Subscribe before reading the state, so that no change is missed.
-            let settled = listening.settled.notified();
-            tokio::pin!(settled);
-            settled.as_mut().enable();
+            let settled =
+                Vec::from_iter(listening.iter().map(|one| Box::pin(one.settled.notified())));
             let progress = self.lock_progress(&request)?;
-            if progress == LockProgress::Settled {
+            if progress.is_empty() || progress.contains(&LockProgress::Settled) {
                 break progress;
             }
-            if timeout_at(deadline, settled).await.is_err() {
+            if timeout_at(deadline, select_all(settled)).await.is_err() {
                 break progress;
             }
         };
@@ -62,11 +66,13 @@ impl Minister {
         Ok(progress)
     }
 
-    fn lock_progress(&self, request: &AwaitLockRequest) -> Result<LockProgress, Refusal> {
-        let AwaitLockRequest { session, inode, request, .. } = *request;
+    fn lock_progress(&self, request: &AwaitLockRequest) -> Result<Vec<LockProgress>, Refusal> {
         let namespace = self.member.machine.namespace();
-        let progress =
-            namespace.lock_progress(self.member.machine.reader(), session, inode, request);
+        let progress = namespace.lock_progress(
+            self.member.machine.reader(),
+            request.session,
+            &request.requests,
+        );
         progress.map_err(|error| {
             tracing::error!(ministry = %self.member.ministry, %error, "the state could not be read");
             Refusal::Unknown

@@ -1,28 +1,23 @@
 //! One request for a lock, from its first message until it is granted or refused.
 
-use std::time::Duration;
-
-use ministry_types::limits::{ATTEMPT_TIMEOUT, LOCK_TURN_TIMEOUT};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::locks::LockProgress;
 use ministry_types::operations::{LockWait, Operation, Outcome};
 use ministry_types::{Caller, FsError, SessionId};
-use ministry_wire::minister::AwaitLockRequest;
 use tokio::time::{Instant, timeout_at};
 
 use super::lease::LockRouter;
+use super::polls::LockPolls;
 use super::request::{LockRequest, WaitFor};
 use crate::cluster::deadline::timed;
-use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::files::lock_book::UnderWay;
 use crate::metadata::{Metadata, unexpected};
-
-/// How long the minister may delay the reply that a request still waits: less than an attempt.
-const AWAIT_LOCK: Duration = Duration::from_millis(1500);
 
 /// A lock request in progress.
 pub(super) struct LockAcquisition<'a> {
     pub metadata: &'a Metadata,
     pub router: &'a LockRouter,
+    pub polls: &'a LockPolls,
     pub caller: &'a Caller,
     pub request: &'a LockRequest,
     pub number: u64,
@@ -80,46 +75,13 @@ impl LockAcquisition<'_> {
     /// Waits until a request is granted, without a deadline and across changes of the minister.
     /// Returns `false` if the session has ended, and the request with it.
     async fn await_lock(&self, session: SessionId) -> bool {
-        let (inode, number) = (self.request.inode, self.number);
-        let mut backoff = Backoff::new();
-        let ministries = &self.metadata.sessions.ministries;
-        let mut turn_since = None;
-        loop {
-            // The request waits where it was made, whatever the map says.
-            let sessions = &self.metadata.sessions;
-            let Some(ministry) = sessions.find_by_id(session).map(|of| of.ministry) else {
-                return false;
-            };
-            let wait = if turn_since.is_some() { LOCK_TURN_TIMEOUT } else { AWAIT_LOCK };
-            let request = AwaitLockRequest { ministry, session, inode, request: number, wait };
-            let attempt = ministries.attempt(ministry, |client, context| async move {
-                client.await_lock(context, request).await
-            });
-            match attempt.await {
-                Attempt::Done(LockProgress::Settled) => return true,
-                Attempt::Done(LockProgress::Waiting) => {
-                    turn_since = None;
-                    backoff = Backoff::new();
-                }
-                Attempt::Done(LockProgress::WaitingForTurn) => {
-                    let since = *turn_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() >= LOCK_TURN_TIMEOUT {
-                        self.insist(session).await;
-                        turn_since = None;
-                    }
-                }
-                Attempt::NotDone(refused) => {
-                    ministries.after_refusal(refused, &mut backoff).await;
-                    // A file moves only after its requests have ended.
-                    if ministries.is_end(ministry, refused)
-                        || matches!(refused, Refused::WrongMinistry(_))
-                    {
-                        return false;
-                    }
-                }
-                Attempt::Unknown(doubt) => ministries.after_doubt(doubt, &mut backoff).await,
+        while let Some(progress) = self.polls.wait(session, self.request.inode, self.number).await {
+            if progress == LockProgress::Settled {
+                return true;
             }
+            self.insist(session).await;
         }
+        false
     }
 
     /// Requests the lock out of turn, after the request has let others go first for long enough.

@@ -22,6 +22,7 @@
 
 mod acquisition;
 mod lease;
+mod polls;
 pub(crate) mod request;
 
 use std::sync::Arc;
@@ -40,7 +41,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::acquisition::LockAcquisition;
 use self::lease::{LockRouter, return_leases};
-use self::request::LockRequest;
+use self::polls::LockPolls;
+pub use self::request::{LockRequest, WaitFor};
 use crate::cluster::deadline::timed;
 use crate::files::lock_book::{Key, LockBook};
 use crate::files::open_files::FileHandle;
@@ -74,6 +76,7 @@ pub(crate) struct Locks {
     metadata: Arc<Metadata>,
     book: Arc<LockBook>,
     router: Arc<LockRouter>,
+    polls: LockPolls,
     tasks: LockTasks,
     _returning: AbortOnDropHandle<()>,
 }
@@ -86,6 +89,7 @@ impl Locks {
         let returning = return_leases(Arc::downgrade(&router), Arc::clone(&files.lock_leases));
         Locks {
             book: Arc::clone(&files.locks),
+            polls: LockPolls::new(Arc::clone(&metadata.sessions)),
             metadata,
             router,
             tasks: LockTasks::default(),
@@ -105,6 +109,7 @@ impl Locks {
             let acquisition = LockAcquisition {
                 metadata: &self.metadata,
                 router: &self.router,
+                polls: &self.polls,
                 caller,
                 request,
                 number,

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{Cluster, Fault, root};
+use crate::cluster::{Call, Cluster, Fault, root};
 
 const ROOT: InodeId = InodeId::ROOT;
 const WAIT: WaitFor = WaitFor::Lock { find_deadlock: true };
@@ -372,4 +372,40 @@ async fn no_data_is_kept_beside_an_open_file_whose_locks_are_lost() {
     assert_eq!(client.write(&locked, 0, large(20)).await, Err(FsError::LocksLost));
     assert_eq!(client.flush(&free).await, Ok(()));
     assert_eq!(cluster.storage().bytes(free.inode()), large(19));
+}
+
+#[tokio::test(start_paused = true)]
+async fn thousands_of_waiting_requests_do_not_delay_other_calls() {
+    let cluster = Cluster::start();
+    let (holder, _) = cluster.client().await;
+    let (client, _) = cluster.client_with(Caching::None).await;
+    let (mut files, mut waiters, flags) = (Vec::new(), JoinSet::new(), OpenFlags::READ_WRITE);
+    for name in (0..100).map(|number| number.to_string()) {
+        let open = async |client: &Client| {
+            client
+                .create_and_open(&root(), ROOT, name.as_bytes(), 0o644, flags, false)
+                .await
+                .unwrap()
+                .1
+        };
+        let (held, wanted) = (open(&holder).await, open(&client).await);
+        lock(&holder, &wish(&held, 1, WAIT)).await.unwrap();
+        files.push((held, wanted));
+    }
+    for (owner, (_, file)) in (0..2_500).zip(files.iter().cycle()) {
+        let (client, request) =
+            (client.clone(), LockRequest { mode: LockMode::Shared, ..wish(file, owner, WAIT) });
+        waiters.spawn(async move { lock(&client, &request).await });
+    }
+    sleep(Duration::from_secs(2)).await;
+    let began = Instant::now();
+    client.lookup(&root(), ROOT, b"0").await.unwrap();
+    assert!(began.elapsed() < Duration::from_millis(50), "{:?}", began.elapsed());
+    assert!((1..50).contains(&cluster.answered(Call::AwaitLock)));
+    assert!(waiters.try_join_next().is_none());
+    for (file, _) in &files {
+        holder.release_owner(&root(), file.inode(), 1).await.unwrap();
+    }
+    let granted = timeout(Duration::from_millis(200), waiters.join_all()).await.unwrap();
+    assert!(granted.iter().all(Result::is_ok));
 }

@@ -122,7 +122,7 @@ impl Locks {
 
     fn progress(&self, session: SessionId, request: u64) -> LockProgress {
         let state = self.world.kv.view();
-        self.world.rules.lock_progress(&*state, session, self.file, request).unwrap()
+        self.world.rules.lock_progress(&*state, session, &[(self.file, request)]).unwrap()[0]
     }
 
     fn count(&self) -> (u64, u64) {
