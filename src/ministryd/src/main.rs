@@ -8,6 +8,7 @@
 //! A user error produces one line on standard error (what failed and what to do next) and an exit
 //! code for its kind. Nothing on disk is changed before all checks have passed.
 
+mod certificate;
 mod check;
 mod cli;
 mod cpu;
@@ -18,6 +19,7 @@ mod generate;
 mod health;
 mod join;
 mod pages;
+mod panics;
 mod rejoin;
 mod rescue;
 mod run;
@@ -27,19 +29,27 @@ mod settings;
 use std::process::ExitCode;
 
 use clap::Parser;
+use ministry_report::text;
 use ministry_telemetry::process;
 
 use crate::cli::{Cli, Command, RunArgs, SettingFlags};
 use crate::failure::Failure;
 
 fn main() -> ExitCode {
-    match act(Cli::parse().command) {
+    match parse().and_then(|cli| act(cli.command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("ministryd: {failure}");
             ExitCode::from(failure.kind as u8)
         }
     }
+}
+
+fn parse() -> Result<Cli, Failure> {
+    Cli::try_parse().map_err(|error| match text::usage_error(&error, std::env::args_os()) {
+        Some(message) if error.use_stderr() => Failure::usage(anyhow::anyhow!(message)),
+        _ => error.exit(),
+    })
 }
 
 fn act(command: Command) -> Result<(), Failure> {
@@ -63,7 +73,12 @@ fn act(command: Command) -> Result<(), Failure> {
 fn run(args: RunArgs) -> Result<(), Failure> {
     ministry_telemetry::allocator::limit_unused_memory()?;
     let runtime = process::runtime().thread_name("ministryd").build()?;
-    let result = runtime.block_on(run::run(&args.data, args.config.as_deref(), &args.settings));
+    let mut node = Box::pin(run::run(&args.data, args.config.as_deref(), &args.settings));
+    let result = runtime.block_on(panics::until_panic(&mut node)).unwrap_or_else(|panic| {
+        // The state in memory may be half changed.
+        tracing::error!(panic, "internal error: exiting without flushing");
+        std::process::exit(1)
+    });
     // A blocking call that hangs on a failed disk must not keep the process alive.
     runtime.shutdown_background();
     result

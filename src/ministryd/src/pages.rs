@@ -10,17 +10,18 @@ mod prometheus;
 mod status;
 mod tree;
 
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use ministry_roles::node::NodeView;
 use ministry_telemetry::dashboards;
-use ministry_types::NodeId;
+use ministry_transport::panics::contained;
+use ministry_types::{Address, NodeId};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -53,7 +54,7 @@ pub struct Pages {
 
 impl Pages {
     /// Creates the pages. Without the address of a Prometheus server there are no dashboards.
-    pub fn new(prometheus: Option<SocketAddr>) -> Pages {
+    pub fn new(prometheus: Option<Address>) -> Pages {
         Pages {
             node: Arc::default(),
             history: Arc::default(),
@@ -85,13 +86,14 @@ impl Pages {
             .route("/graphs/{number}", get(graph))
             .route("/dashboards/{id}", get(dashboard_page))
             .route("/dashboards/{id}/{node}", get(dashboard_page))
+            .layer(from_fn(|request: Request, next: Next| contained(next.run(request))))
             .with_state(self)
     }
 }
 
 async fn status_page(State(pages): State<Pages>) -> Response {
-    let found = pages.node.get().and_then(|view| Some((view.clone(), view.cluster_status()?)));
-    let Some((view, cluster)) = found else {
+    let Some(view) = pages.node.get().cloned() else { return NOT_RUNNING.into_response() };
+    let Some(cluster) = view.probed_status().await else {
         return NOT_RUNNING.into_response();
     };
     let orders = spawn_blocking(move || view.newest_orders(ORDERS)).await;

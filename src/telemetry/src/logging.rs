@@ -3,14 +3,21 @@
 //! Both programs call [`init`] once. `MINISTRY_LOG` sets the log filter, in the syntax of `tracing`
 //! (`debug`, or `info,ministry_raft=debug`).
 
+use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use ministry_types::text::{PathText, printable, printable_json};
+use tracing::{Event, Subscriber};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::time::SystemTime;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::registry::LookupSpan;
 
 /// Name of the environment variable with the log filter.
 pub const FILTER_VARIABLE: &str = "MINISTRY_LOG";
@@ -38,7 +45,7 @@ pub enum LoggingError {
         reason: String,
     },
     /// The log file cannot be opened.
-    #[error("cannot open the log file {}: {source}", path.display())]
+    #[error("cannot open the log file {}: {source}", path.text())]
     Open {
         /// The file.
         path: PathBuf,
@@ -76,6 +83,38 @@ fn open(path: &Path) -> Result<File, LoggingError> {
         .map_err(|source| LoggingError::Open { path: path.to_owned(), source })
 }
 
+/// Escapes messages and fields, so that a name cannot forge a line or control a terminal.
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&printable(&text))
+    }
+}
+
+/// The same for lines of JSON.
+struct EscapedJson<F>(F);
+
+impl<S, N, F> FormatEvent<S, N> for EscapedJson<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let mut line = String::new();
+        self.0.format_event(context, Writer::new(&mut line), event)?;
+        writer.write_str(&printable_json(&line))
+    }
+}
+
 /// Sets up logging for this process. `default` is the filter if `MINISTRY_LOG` is not set.
 /// With `json`, each line is a JSON object.
 pub fn init(target: &LogTarget, default: &str, json: bool) -> Result<(), LoggingError> {
@@ -88,10 +127,12 @@ pub fn init(target: &LogTarget, default: &str, json: bool) -> Result<(), Logging
         .with_env_filter(filter(&chosen)?)
         .with_timer(SystemTime)
         .with_target(true)
+        // It would report a failed write with `eprintln!`, which panics on a full disk or a closed pipe.
+        .log_internal_errors(false)
         .with_writer(writer);
     let result = match json {
-        true => builder.json().flatten_event(true).try_init(),
-        false => builder.with_ansi(colours).try_init(),
+        true => builder.json().flatten_event(true).map_event_format(EscapedJson).try_init(),
+        false => builder.with_ansi(colours).fmt_fields(EscapedFields).try_init(),
     };
     result.map_err(|_| LoggingError::Twice)
 }

@@ -8,11 +8,13 @@
 //! |---|---|
 //! | [`stream`] | creates byte streams; a simulation replaces it with its own network |
 //! | [`name`], [`authority`], [`identity`], [`token`] | certificates, keys and join tokens |
+//! | [`resolve`], [`address_book`] | host names, and nodes that have moved |
 //! | [`security`] | TLS settings, replaceable while connections are open |
 //! | [`server`], [`dial`] | the two ends of a handshake |
 //! | [`serve`](mod@serve), [`peers`] | tarpc over connections: server and client |
 //! | [`TimeSlices`] | gives the requests of clients a low priority |
 //! | [`join`] | exchanges a join token for an identity |
+//! | [`renewal`] | replaces the certificate of this process before it expires |
 //! | [`revocations`] | closes the connections of revoked peers |
 //!
 //! # Invariants
@@ -20,6 +22,7 @@
 //! No identity is trusted without proof, except in a simulation. Every wait has a timeout. Queues,
 //! frames and the number of connections are bounded. Both ends report errors with what to do.
 
+pub mod address_book;
 pub mod authority;
 mod connection_limits;
 pub mod data_stream;
@@ -27,9 +30,12 @@ pub mod dial;
 pub mod identity;
 pub mod join;
 pub mod name;
+pub mod panics;
 pub mod peers;
 mod pem;
 mod refusals;
+pub mod renewal;
+pub mod resolve;
 pub mod revocations;
 pub mod security;
 pub mod serve;
@@ -43,8 +49,11 @@ pub mod trace;
 pub use authority::Authority;
 pub use dial::{ConnectError, Dialer};
 pub use identity::{Identity, PrivateKey};
+#[expect(deprecated)]
+pub use ministry_wire::hello::Door;
 pub use ministry_wire::hello::{PeerIdentity, Role, Service, Subject};
 pub use peers::{CallError, Peers, Target};
+pub use renewal::Renewal;
 pub use revocations::{Revocations, RevokedIds};
 pub use security::Security;
 pub use serve::{serve, serve_in_slices};

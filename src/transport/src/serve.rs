@@ -41,6 +41,7 @@ use tarpc::{ClientMessage, RequestName, Response, ServerError};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::panics::contained;
 use crate::stream::BoxedStream;
 use crate::time_slices::{SLICE, TimeSlices};
 use crate::trace::{self, TraceId};
@@ -126,7 +127,7 @@ async fn answer<S, Req, Resp, F, Fut>(
                     }
                     time.record(begun.elapsed());
                 };
-                let mut work = AssertUnwindSafe(work).catch_unwind().boxed();
+                let mut work = AssertUnwindSafe(contained(work)).catch_unwind().boxed();
                 // Most queries are answered from memory at once. These need no task and do not wake
                 // another thread.
                 match (futures::poll!(&mut work), slices) {

@@ -21,18 +21,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use ministry_types::format::{FEATURE_LEVEL, WIRE_VERSION};
+use ministry_types::format::{FeatureLevel, WIRE_VERSION};
 use ministry_types::limits::CONNECT_TIMEOUT;
 use ministry_types::{ClusterId, NodeId};
 use ministry_wire::hello::{
     self, Hello, HelloError, HelloReply, PeerIdentity, Refusal, RefusalKind, Service, Welcome,
 };
+use ministry_wire::versions::WireVersions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use crate::SOFTWARE;
 use crate::connection_limits::{ConnectionLimits, ConnectionPermit};
+use crate::panics::contained;
 use crate::refusals::Refusals;
 use crate::revocations::Revocations;
 use crate::security::{Accepted, Security, tls_reason};
@@ -55,6 +57,12 @@ pub struct Incoming {
     pub address: SocketAddr,
     /// The connection.
     pub stream: BoxedStream,
+    /// Its wire version. A reply must have nothing of a later one.
+    pub wire_version: u32,
+    /// The highest feature level of the peer.
+    pub level: FeatureLevel,
+    /// The program of the peer, in its own words.
+    pub software: String,
 }
 
 impl std::fmt::Debug for Incoming {
@@ -163,7 +171,7 @@ impl Server {
                 Ok((stream, address)) => {
                     let shared = self.shared.clone();
                     if shared.limits.has_room(address.ip(), connections.len()) {
-                        connections.spawn(shared.serve(stream, address));
+                        connections.spawn(contained(shared.serve(stream, address)));
                     } else {
                         let reason = "too many connections";
                         shared.refusals.refused(address, None, "overloaded", reason);
@@ -218,7 +226,8 @@ impl Shared {
             }
         };
         let service = incoming.service;
-        let gauge = metrics::gauge!("ministry_transport_connections", "service" => service.name());
+        let gauge = metrics::gauge!("ministry_transport_connections",
+            "service" => service.name(), "door" => service.name());
         let _open = Open::count(gauge);
         let Some(peer) = incoming.peer else {
             return self.handler.handle(incoming).await;
@@ -252,6 +261,10 @@ impl Shared {
             Err(error) => return Err(refuse(stream, None, refusal_of(error)?).await),
         };
         let service = hello.service;
+        let versions = self.security.versions();
+        let Some(wire_version) = versions.common(hello.versions) else {
+            return Err(refuse(stream, Some(service), mismatch(versions, hello.versions)).await);
+        };
         let checked = match certified {
             Ok(certified) => self.check(&hello, certified),
             Err(error) => Err(Refusal::new(RefusalKind::BadCertificate, error.to_string())),
@@ -268,11 +281,16 @@ impl Shared {
             cluster: self.cluster,
             node: self.node,
             software: SOFTWARE.to_owned(),
-            feature_level: FEATURE_LEVEL,
+            wire_version,
+            feature_level: self.security.level().0,
             stores: self.security.stores(),
         });
+        let Hello { level, software, .. } = hello;
         match hello::write_reply(&mut stream, &welcome).await {
-            Ok(()) => Ok((Incoming { peer, service, address, stream }, permit)),
+            Ok(()) => Ok((
+                Incoming { peer, service, address, stream, wire_version, level, software },
+                permit,
+            )),
             Err(error) => Err(broken(Some(service), &error)),
         }
     }
@@ -357,17 +375,16 @@ fn refusal_of(error: HelloError) -> Result<Refusal, Rejected> {
     match error {
         HelloError::Io(_) => Err(broken(None, &error)),
         HelloError::WireVersion { theirs } => {
-            let advice =
-                if theirs < WIRE_VERSION { "upgrade the caller" } else { "upgrade this node" };
-            Ok(Refusal::new(
-                RefusalKind::WireVersion,
-                format!(
-                    "this node speaks wire version {WIRE_VERSION}, the caller {theirs}: {advice}"
-                ),
-            ))
+            Ok(mismatch(WireVersions::SUPPORTED, WireVersions::only(theirs)))
         }
         other => Ok(Refusal::new(RefusalKind::Malformed, other.to_string())),
     }
+}
+
+fn mismatch(ours: WireVersions, theirs: WireVersions) -> Refusal {
+    let older = if theirs.max < ours.min { "the caller" } else { "this node" };
+    let text = format!("this node speaks {ours}, the caller {theirs}: upgrade {older}");
+    Refusal::new(RefusalKind::WireVersion, text)
 }
 
 fn broken(service: Option<Service>, error: &HelloError) -> Rejected {
