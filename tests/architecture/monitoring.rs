@@ -69,7 +69,8 @@ fn dashboard(dashboard: &Dashboard) -> Value {
             "enable": true,
             "iconColor": "orange",
             "datasource": source(),
-            "expr": "sum by (order) (increase(ministry_president_logged_orders_total[30s])) > 0",
+            // A step and a scrape, so that no order falls between two ranges.
+            "expr": "sum by (order) (increase(ministry_president_logged_orders_total[$__rate_interval])) > 0",
             "titleFormat": "{{order}}",
         }] },
         "panels": panels.collect::<Vec<Value>>(),
@@ -96,6 +97,15 @@ fn the_dashboards_are_made_from_their_description() {
         }
         let is_same = read(&path) == text;
         assert!(is_same, "{path} is outdated: MINISTRY_UPDATE_DOCS=1 tests/run unit writes it");
+    }
+}
+
+#[test]
+fn annotations_look_back_over_their_whole_step() {
+    for one in dashboards::all() {
+        for annotation in dashboard(one)["annotations"]["list"].as_array().expect("a list") {
+            assert!(annotation["expr"].to_string().contains("[$__rate_interval]"), "{annotation}");
+        }
     }
 }
 

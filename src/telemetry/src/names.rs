@@ -95,17 +95,21 @@ metrics_table! {
     "ministry_machine_cpu_ratio" Gauge Count Stable []
         "CPU usage of the whole machine since the last sample, 0 to 1.";
     "ministry_machine_memory_bytes" Gauge Bytes Stable []
-        "Memory of the machine.";
+        "Memory of the machine, or the limit of the node's control group if that runs out first.";
     "ministry_machine_memory_available_bytes" Gauge Bytes Stable []
-        "Memory of the machine that is available to programs.";
+        "The part of that memory which is available to programs.";
     "ministry_build_info" Gauge Count Stable ["version"]
         "Always 1; the label has the version of the program.";
-    "ministry_transport_call_seconds" Histogram Seconds Stable ["service"]
-        "Duration of a successful call to another node, including the time to connect.";
+    "ministry_certificate_remaining_seconds" Gauge Seconds Stable []
+        "Time until the saved certificate of this node or mount expires.";
+    "ministry_authority_remaining_seconds" Gauge Seconds Stable []
+        "Time until the cluster's authority expires, and with it all certificates.";
+    "ministry_transport_call_seconds" Histogram Seconds Stable ["service", "door"]
+        "Duration of a successful call to another node, including the time to connect. Both labels are equal.";
     "ministry_transport_request_seconds" Histogram Seconds Stable ["request"]
         "Duration of a request from another process, until this process answered.";
-    "ministry_transport_connections" Gauge Count Stable ["service"]
-        "Open connections from other processes to this node.";
+    "ministry_transport_connections" Gauge Count Stable ["service", "door"]
+        "Open connections from other processes to this node. Both labels are equal.";
     "ministry_transport_refused_total" Counter Count Stable ["reason"]
         "Connections from other processes that this process rejected.";
     "ministry_transport_was_refused_total" Counter Count Stable ["reason"]
@@ -324,6 +328,10 @@ metrics_table! {
         "Kernel requests that failed: with an ordinary answer such as ENOENT ('program'), or otherwise ('system').";
     "ministry_fuse_slow_calls_total" Counter Count Stable []
         "Kernel requests that took longer than the mount option 'slow'.";
+    "ministry_fuse_invalidations_total" Counter Count Stable []
+        "Times that the mount made the kernel drop the pages of an open file.";
+    "ministry_fuse_unmerged_pages_total" Counter Count Stable []
+        "Mapped pages that were written back whole, because there was no room for a copy to compare them with.";
     "ministry_fuse_inflight" Gauge Count Stable []
         "Kernel requests that are not answered yet.";
 }

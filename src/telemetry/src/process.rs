@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use metrics::gauge;
 use sysinfo::{
-    CpuRefreshKind, MemoryRefreshKind, Pid, ProcessRefreshKind, ProcessesToUpdate, System,
+    CGroupLimits, CpuRefreshKind, MemoryRefreshKind, Pid, ProcessRefreshKind, ProcessesToUpdate,
+    System,
 };
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
@@ -46,9 +47,9 @@ pub struct Sample {
     pub uptime_seconds: u64,
     /// CPU usage of the whole machine since the last sample, 0 to 1.
     pub machine_cpu_ratio: f64,
-    /// Memory of the machine.
+    /// Memory of the machine, or the limit of the process's control group.
     pub machine_memory_bytes: u64,
-    /// Memory of the machine that is available to programs.
+    /// The part of it that is available to programs.
     pub machine_available_bytes: u64,
 }
 
@@ -83,6 +84,8 @@ impl Sampler {
     pub fn sample(&mut self) -> Option<Sample> {
         self.refresh();
         let process = self.system.process(self.pid)?;
+        let host = (self.system.total_memory(), self.system.available_memory());
+        let (machine_memory_bytes, machine_available_bytes) = memory(host, process.cgroup_limits());
         Some(Sample {
             cpu_cores: f64::from(process.cpu_usage()) / 100.0,
             resident_bytes: process.memory(),
@@ -90,10 +93,18 @@ impl Sampler {
             open_files: open_files(),
             uptime_seconds: process.run_time(),
             machine_cpu_ratio: f64::from(self.system.global_cpu_usage()) / 100.0,
-            machine_memory_bytes: self.system.total_memory(),
-            machine_available_bytes: self.system.available_memory(),
+            machine_memory_bytes,
+            machine_available_bytes,
         })
     }
+}
+
+/// Returns the total and the available memory, of the host or of the control group: whichever runs out first.
+fn memory(host: (u64, u64), group: Option<CGroupLimits>) -> (u64, u64) {
+    // `free_memory` counts the page cache as used, and a storage node always fills that.
+    let group =
+        group.map(|group| (group.total_memory, group.total_memory.saturating_sub(group.rss)));
+    group.filter(|group| group.1 < host.1).unwrap_or(host)
 }
 
 /// Counts the entries of `/proc/self/fd`, without the one for the listing itself.
@@ -142,6 +153,16 @@ pub async fn run_sampler() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_limit_of_a_container_counts_and_its_page_cache_does_not() {
+        let group =
+            |rss| Some(CGroupLimits { total_memory: 100, free_memory: 0, free_swap: 0, rss });
+        assert_eq!(memory((1000, 900), None), (1000, 900));
+        assert_eq!(memory((1000, 900), group(98)), (100, 2));
+        assert_eq!(memory((1000, 900), group(10)), (100, 90));
+        assert_eq!(memory((1000, 20), group(10)), (1000, 20));
+    }
 
     #[test]
     fn a_look_sees_this_process() {
