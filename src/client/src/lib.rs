@@ -60,9 +60,11 @@
 mod api;
 mod cache;
 mod cluster;
-mod files;
+#[doc(hidden)]
+pub mod files;
 mod io;
-mod locks;
+#[doc(hidden)]
+pub mod locks;
 mod metadata;
 mod pending;
 mod sessions;
@@ -74,7 +76,13 @@ pub use files::open_files;
 pub use pending::journal;
 pub use storage::{data_path, file_data};
 
+// Names of release 880a9c3. `files` and `locks` are public for the same reason.
+#[doc(hidden)]
+pub use {data_path as data, whole_file as whole};
+
 pub use api::held_leases::{HeldLease, HeldLeases, LeaseCounts};
+pub use api::outer_cache::Coverage;
+pub use cache::outer_cache::OuterCache;
 pub use client::{Caching, Client, ClientConfig, ConnectError, DataSetup};
 pub use file_data::FileData;
 pub use locks::request::{LockRequest, WaitFor};
@@ -87,6 +95,7 @@ pub use session_lease::{BootClock, LeaseClock};
 
 // The types of other crates that a program needs to connect and to call the client.
 pub use ministry_transport::{BoxedStream, Connector, Identity, Role, Security, TcpConnector};
+pub use ministry_types::address::{Address, InvalidAddress};
 pub use ministry_types::government::{
     ClusterMap, Divergence, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
 };
@@ -99,8 +108,8 @@ pub use ministry_types::placement::{Absence, PgMap, PlacementGroup};
 pub use ministry_types::pools::{PoolId, Pools};
 pub use ministry_types::regions::Regions;
 pub use ministry_types::{
-    Attributes, Caller, ClientId, ClusterId, Epoch, Era, Errno, FileKind, FsError, Incarnation,
-    InodeId, Layout, LogIndex, MapVersion, MinistryId, NodeId, PgId, SessionId, SpaceChange,
-    StoresId, Timestamp, TruncateMark,
+    Attributes, Caller, Capabilities, ClientId, ClusterId, Epoch, Era, Errno, FileKind, FsError,
+    Incarnation, InodeId, Layout, LogIndex, MapVersion, MinistryId, NodeId, PgId, SessionId,
+    SpaceChange, StoresId, Timestamp, TruncateMark,
 };
 pub use ministry_wire::minister::{FsUsage, LeaseKind, LeaseReport, LockReport, ObjectLeases};

@@ -6,6 +6,7 @@ mod leases;
 mod locks;
 pub mod names;
 pub mod open;
+pub(crate) mod outer_cache;
 pub mod read;
 pub mod regions;
 pub mod space;

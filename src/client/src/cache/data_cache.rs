@@ -25,13 +25,15 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::{Bytes, BytesMut};
 use ministry_types::limits::CACHED_BYTES_MAX;
 use ministry_types::regions::Regions;
 use ministry_types::{Attributes, InodeId, MinistryId, mutant};
 use parking_lot::Mutex;
+
+use super::outer_cache::OuterCache;
 
 /// Size of a cached block. Storage is read in whole blocks.
 pub(crate) const CACHE_BLOCK: u64 = 64 << 10;
@@ -42,6 +44,8 @@ const RECENT_CHANGES_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct DataCache {
     inner: Mutex<Inner>,
+    /// Relies on the same leases.
+    pub outer: OnceLock<Weak<dyn OuterCache>>,
 }
 
 #[derive(Debug, Default)]
@@ -369,10 +373,18 @@ impl DataCache {
         }
     }
 
+    pub fn outer(&self) -> Option<Arc<dyn OuterCache>> {
+        self.outer.get()?.upgrade()
+    }
+
     /// Removes files, because their leases end.
     pub fn forbid(&self, inodes: &[InodeId]) {
         let mut inner = self.inner.lock();
         inodes.iter().for_each(|inode| inner.remove_file(*inode));
+        drop(inner);
+        if let Some(outer) = self.outer() {
+            inodes.iter().for_each(|inode| outer.lease_ended(Some(*inode)));
+        }
     }
 
     /// Removes all files of a ministry.
@@ -380,6 +392,10 @@ impl DataCache {
         let mut inner = self.inner.lock();
         let files: Vec<_> = inner.files.extract_if(|_, file| file.is_of(ministry)).collect();
         inner.count_removed(files.into_iter().flat_map(|(_, file)| file.blocks.into_values()));
+        drop(inner);
+        if let Some(outer) = self.outer() {
+            outer.lease_ended(None);
+        }
     }
 
     /// Returns bytes of a file, if all are cached. They are not copied if they came in one read of storage.

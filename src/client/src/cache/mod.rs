@@ -1,6 +1,7 @@
 //! Records and file data that the client may use under leases, and what to fetch for them.
 
 pub(crate) mod data_cache;
+pub(crate) mod outer_cache;
 pub(crate) mod read_ahead;
 pub(crate) mod read_pacing;
 pub(crate) mod record_cache;

@@ -10,13 +10,14 @@
 //! here", this client never opens it again. So a removed file is never purged while it is open, and
 //! never opened while it is being purged. Until that report it can still be opened, because a program may have looked
 //! its name up just before another file replaced it.
+//! The exception is a file that was created without a name and has one now.
 //!
 //! The reply to a creation can be delayed until another client has removed the new file. So removed
 //! files that are unknown here are not reported before all earlier creations have ended ([`Creation`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -188,8 +189,12 @@ pub(crate) struct OpenFile {
     pub inode: InodeId,
     /// Orders the writes of this client.
     pub write_lock: WriteLock,
+    /// Shared by the writes that rely on having the file alone between a read of storage and their end.
+    pub merging: tokio::sync::RwLock<()>,
     /// This client has created the file, and no `fsync` of it has begun here. `None`: neither is known.
     pub is_new: Mutex<Option<bool>>,
+    /// This client has created the file without a name, and has not linked it.
+    pub is_unnamed: AtomicBool,
     /// Where this client writes.
     pub pattern: Mutex<WritePattern>,
     /// When this client asks for read leases on regions.
@@ -365,7 +370,9 @@ impl OpenTable {
             file: Arc::new(OpenFile {
                 inode,
                 write_lock: WriteLock::default(),
+                merging: tokio::sync::RwLock::default(),
                 is_new: Mutex::default(),
+                is_unnamed: AtomicBool::new(false),
                 pattern: Mutex::default(),
                 read_pacing: Mutex::default(),
                 verifiers: Arc::default(),
@@ -464,6 +471,11 @@ impl OpenTable {
                 inner.given_up_order.retain(|other| other != inode);
             }
         }
+    }
+
+    /// Returns whether the confirmation for an inode is due or unanswered.
+    pub fn is_confirming(&self, inode: InodeId) -> bool {
+        self.inner.lock().to_confirm.contains(&inode)
     }
 
     /// Triggers a keep-alive with the pending confirmations at once, because they free disk space.

@@ -2,10 +2,10 @@
 //!
 //! # Invariants
 //!
-//! A recall never waits for the kernel. The kernel caches no names or attributes, so a recall sends it no
-//! invalidations. So a call that holds a lock on a directory, an inode or a page cannot delay a recall.
+//! A recall waits for the kernel only by the clock ([`crate::OuterCache`]). So a call that holds a lock on a
+//! directory, an inode or a page cannot block it.
 //!
-//! A recall waits only until this client's journal and kept data are written. Both concern only objects that the
+//! Otherwise it waits only until this client's journal and kept data are written. Both concern only objects that the
 //! client has for itself, so they need no recall at another client. `tests/integration/recalls.rs` tries all pairs of calls.
 
 use std::collections::BTreeSet;
@@ -15,17 +15,33 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use ministry_types::InodeId;
 use ministry_wire::minister::{RecallsRequest, ReignId};
+use tokio::time::{Instant, timeout_at};
 
 use super::Sessions;
 use super::session::Session;
-use crate::cluster::retry::{Attempt, Backoff};
+use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
 use crate::files::lock_leases::LockLeases;
 use crate::pending::write_behind::WriteBehind;
 
 /// How long the minister may delay the reply to a request for recalls: less than an attempt.
 const RECALLS_WAIT: Duration = Duration::from_millis(1500);
+
+/// How long a recall waits for merges. Their storage may be down, and a longer wait would endanger the session.
+const MERGES_WAIT: Duration = Duration::from_secs(2);
+
+/// Waits for the merges that rely on having these files alone.
+async fn await_merges(sessions: &Weak<Sessions>, lists: [&[InodeId]; 2]) {
+    let Some(open) = sessions.upgrade().map(|all| Arc::clone(&all.files.open)) else { return };
+    let deadline = Instant::now() + MERGES_WAIT;
+    for inode in lists.concat() {
+        if let Some(file) = open.find(inode) {
+            drop(timeout_at(deadline, file.merging.write()).await);
+        }
+    }
+}
 
 /// Receives the leases that the minister takes back, and confirms them. Ends with the session.
 pub(super) async fn receive_recalls(
@@ -96,7 +112,15 @@ pub(super) async fn receive_recalls(
                     }
                 }
                 // Others can use the other inodes when the recall is confirmed.
-                let mut given = pin!(here.give_back(&ministries, &reply.inodes));
+                let mut given = pin!(async {
+                    here.give_back(&ministries, &reply.inodes).await?;
+                    await_merges(&sessions, [&reply.inodes, &reply.shared]).await;
+                    let outer = here.cache.data().outer().map(|outer| outer.recall(&reply.inodes));
+                    if let Some(dropped) = outer {
+                        dropped.await;
+                    }
+                    Ok::<(), Refused>(())
+                });
                 let given = loop {
                     tokio::select! {
                         given = &mut given => break given,

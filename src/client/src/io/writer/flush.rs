@@ -240,7 +240,7 @@ fn range((offset, data): &Part) -> Range<u64> {
 }
 
 /// Groups ascending parts into lists, and returns their indices. A part stays alone if it is large or crosses a chunk.
-fn lists(parts: &[Part], chunk_bytes: u64) -> Vec<Range<usize>> {
+pub(super) fn lists(parts: &[Part], chunk_bytes: u64) -> Vec<Range<usize>> {
     let mut lists: Vec<Range<usize>> = Vec::new();
     let (mut chunk, mut size) = (0, 0);
     for (index, Range { start, end }) in parts.iter().map(range).enumerate() {

@@ -1,0 +1,51 @@
+//! What a program needs to keep an [`OuterCache`] coherent. No call here sends a message.
+
+use std::sync::Weak;
+
+use ministry_types::{Attributes, InodeId};
+
+use super::client::Client;
+use crate::cache::outer_cache::OuterCache;
+
+/// Whether a client is told before another one changes a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Coverage {
+    /// It is.
+    Leased,
+    /// It is not, and it writes the file or reads regions of it. A query would recall the regions of others.
+    Shared,
+    /// It is not. It gets a lease with the second query after the last change, at the latest.
+    Unleased,
+    /// It never is: the client caches nothing, or the file has no name.
+    Unleasable,
+}
+
+impl Client {
+    /// Sets the cache that is told when leases end. Only the first call has an effect.
+    pub fn set_outer_cache(&self, cache: Weak<dyn OuterCache>) {
+        self.core.sessions.data_cache.outer.get_or_init(|| cache);
+    }
+
+    /// Returns the newest attributes that this client has seen of an open file.
+    pub fn known(&self, inode: InodeId) -> Option<Attributes> {
+        self.core.sessions.files.open.find(inode)?.known()
+    }
+
+    /// Returns whether the next change of an open file by another client causes [`OuterCache::recall`].
+    pub fn coverage(&self, inode: InodeId) -> Coverage {
+        let sessions = &self.core.sessions;
+        let Some(session) = sessions.open_session_of(inode) else { return Coverage::Unleased };
+        let data = &sessions.data_cache;
+        let has_lease =
+            session.cache.has(inode) || session.journal.owns(inode) || data.allows_all(inode);
+        if has_lease && sessions.is_reliable(&session) {
+            Coverage::Leased
+        } else if !session.cache.is_on() || self.known(inode).is_some_and(|of| of.links == 0) {
+            Coverage::Unleasable
+        } else if session.write_rights.has(inode) || data.allows(inode) {
+            Coverage::Shared
+        } else {
+            Coverage::Unleased
+        }
+    }
+}

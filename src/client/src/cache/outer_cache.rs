@@ -1,0 +1,17 @@
+//! Tells a cache outside the client, such as the kernel's page cache, when leases end.
+
+use std::fmt::Debug;
+use std::pin::Pin;
+
+use ministry_types::InodeId;
+
+/// A cache of file data that a program keeps on top of the client.
+pub trait OuterCache: Debug + Send + Sync {
+    /// Another client is about to change these objects. It waits for the returned future, and so do later
+    /// recalls. So the future must end by the clock: calls of this client may wait for that change.
+    fn recall(&self, inodes: &[InodeId]) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+
+    /// Changes of an object are no longer announced. `None`: this may concern any object. The client holds
+    /// its locks during this call, so it must not be called back.
+    fn lease_ended(&self, inode: Option<InodeId>);
+}
