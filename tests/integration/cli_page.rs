@@ -18,6 +18,8 @@ later releases; tables and messages may change. In JSON, ids are hexadecimal, ti
 |---|---|
 | `MINISTRY_ADMIN`, `MINISTRY_IDENTITY` | defaults of `--admin`, and of a mount's `--identity` |
 | `MINISTRY_LOG` | log filter, such as `info,ministry_raft=debug` |
+| `MINISTRY_MAX_LEVEL` | highest feature level that a node or mount announces; holds off the end of an [upgrade](../operations/upgrade.md) |
+| `TMPDIR` | where a mount keeps copies of mapped pages; by default `/var/tmp` |
 | `TOKIO_WORKER_THREADS` | worker threads of a node or mount; by default one for every two cores |
 | `XDG_CONFIG_HOME`, `XDG_STATE_HOME` | replace `~/.config` and `~/.local/state` |
 ";

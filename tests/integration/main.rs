@@ -4,15 +4,18 @@
 //! packages that tests/run installs; see tests/README.md.
 
 mod acls;
+mod addresses;
 mod authentication;
 mod bit_flips;
 mod budgets;
+mod callers;
 mod cli_page;
 mod coherence;
 mod containers;
 mod content;
 mod damage;
 mod diverged;
+mod escaping;
 mod exerciser;
 mod expiry;
 mod file_handles;
@@ -29,6 +32,7 @@ mod orphans;
 mod overload;
 mod own_directories;
 mod package;
+mod pages;
 mod permissions;
 mod pools;
 mod programs;
@@ -44,6 +48,7 @@ mod scrub;
 mod space;
 mod tracing;
 mod units;
+mod upgrade;
 mod write_behind;
 
 use std::path::Path;

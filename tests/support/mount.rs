@@ -65,6 +65,11 @@ impl Mount {
     /// Kills the process with SIGKILL and unmounts.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
+            process.signal(libc::SIGKILL);
+            if process.wait(Duration::from_secs(5)).is_none() {
+                // It was dropping pages, and waits for its own reply.
+                let _ = rustix::mount::unmount(&self.path, rustix::mount::UnmountFlags::FORCE);
+            }
             process.kill();
         }
         self.detach();

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use fuser::{FileAttr, FileHandle as Number, FopenFlags, WriteFlags};
 use ministry_client::{Client, FileHandle, NewMode, OpenFlags};
 use ministry_types::operations::Entry;
-use ministry_types::{Attributes, Caller, FsError, InodeId, limits};
+use ministry_types::{Attributes, Caller, Capabilities, FsError, InodeId, limits};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -27,7 +27,7 @@ use crate::handles::{Handles, OpenDirectory, OpenFile};
 use crate::known_inodes::KnownInodes;
 use crate::lookup_timeouts::LookupTimeouts;
 use crate::moved_directories::KnownDirectories;
-use crate::page_cache::PageCache;
+use crate::pages::Pages;
 use crate::path_walks::PathWalks;
 use crate::requester::Requester;
 use crate::special_files::SpecialFiles;
@@ -61,7 +61,7 @@ pub(crate) struct Adapter {
     pub(crate) view: View,
     pub(crate) files: Handles<OpenFile>,
     pub(crate) directories: Handles<OpenDirectory>,
-    pub(crate) page_cache: PageCache,
+    pub(crate) pages: Arc<Pages>,
     pub(crate) lookup_timeouts: LookupTimeouts,
     pub(crate) known_directories: KnownDirectories,
     pub(crate) known_inodes: KnownInodes,
@@ -73,13 +73,13 @@ pub(crate) struct Adapter {
 }
 
 impl Adapter {
-    pub(crate) fn new(client: Client, view: View) -> Adapter {
+    pub(crate) fn new(client: Client, view: View, pages: Arc<Pages>) -> Adapter {
         Adapter {
             client,
             view,
             files: Handles::default(),
             directories: Handles::default(),
-            page_cache: PageCache::default(),
+            pages,
             lookup_timeouts: LookupTimeouts::default(),
             known_directories: KnownDirectories::default(),
             known_inodes: KnownInodes::default(),
@@ -106,7 +106,7 @@ impl Adapter {
 
     /// Returns the attributes for the kernel, and records them.
     pub(crate) fn show(&self, attributes: &Attributes) -> FileAttr {
-        self.page_cache.saw(attributes);
+        self.pages.saw(attributes);
         self.known_inodes.saw(attributes);
         self.view.attributes(attributes)
     }
@@ -118,7 +118,12 @@ impl Adapter {
         fields: SetFields,
         number: Option<Number>,
     ) -> Result<Attributes, Failure> {
-        let caller = &who.caller();
+        let mut caller = who.caller();
+        if fields.clears_set_ids && fields.size.is_some() {
+            let others = caller.capabilities().without(Capabilities::FSETID);
+            caller = caller.with_capabilities(others);
+        }
+        let caller = &caller;
         let open = number.and_then(|number| self.files.get(number).ok());
         if let Some(open) = open.as_ref().filter(|_| fields.size.is_some())
             && undoes_write(open, who).await
@@ -127,10 +132,15 @@ impl Adapter {
         }
         let writable = open.as_ref().is_some_and(|open| open.file.flags().write);
         let set = convert::set_attributes(fields, writable);
-        Ok(match open {
+        let resizes = set.size.is_some();
+        let attributes = match open {
             Some(open) => self.client.setattr_by(caller, &open.file, set).await?,
             None => self.client.setattr(caller, inode, set).await?,
-        })
+        };
+        if resizes {
+            self.pages.resized(inode, attributes.size).await;
+        }
+        Ok(attributes)
     }
 
     pub(crate) async fn open(
@@ -140,56 +150,43 @@ impl Adapter {
         opening: Opening,
     ) -> Result<Opened, Failure> {
         let file = self.client.open(&caller, inode, open_flags(opening)).await?;
-        self.register(file, opening.synchronous)
+        let opened = self.register(file, opening.synchronous)?;
+        // No lookup precedes an open by a file handle or through `/proc/self/fd`.
+        self.pages.grow(inode).await;
+        Ok(opened)
     }
 
+    /// Creates and opens a file, also without a name.
     pub(crate) async fn create(
         &self,
         caller: Caller,
         parent: InodeId,
-        name: &[u8],
+        name: Option<&[u8]>,
         mode: NewMode,
         opening: Opening,
     ) -> Result<(FileAttr, Opened), Failure> {
         let flags = open_flags(opening);
-        let (attributes, file) = self
-            .client
-            .create_and_open(&caller, parent, name, mode, flags, opening.exclusive)
-            .await?;
+        let (attributes, file) = match name {
+            Some(name) => {
+                self.client
+                    .create_and_open(&caller, parent, name, mode, flags, opening.exclusive)
+                    .await?
+            }
+            None => self.client.create_unnamed(&caller, parent, mode, flags).await?,
+        };
         let shown = self.show(&attributes);
         let opened = self.register(file, opening.synchronous)?;
         self.known_inodes.replied(&attributes);
         Ok((shown, opened))
     }
 
-    /// Registers an open file, and decides how the kernel accesses it.
-    ///
-    /// Reads and writes bypass the page cache (`FOPEN_DIRECT_IO`). The cache is coherent only when
-    /// the kernel revalidates mtime, and it skips that while a local write is in flight. A read
-    /// could then return old data although the write of another mount has returned, or new data of
-    /// a write that has not. For an append, the kernel does not know the offset. Without leases,
-    /// each read asks the minister in any case. Mappings use pages, which are kept at open if the
-    /// file has not changed ([`PageCache`]).
-    ///
-    /// The kernel sends concurrent writes within the size of a file
-    /// (`FOPEN_PARALLEL_DIRECT_WRITES`), and the client orders those that overlap. The kernel still
-    /// serializes calls that append or extend the file, and all writes while it has a shared
-    /// mapping.
     fn register(&self, file: FileHandle, synchronous: bool) -> Result<Opened, Failure> {
-        // From the reply to the open: if a file is opened by a file handle or by a name below
-        // `/proc/self/fd`, there was no lookup before.
-        if let Some(known) = file.known() {
-            self.page_cache.saw(&known);
-        }
-        let keep_pages = self.page_cache.keep_pages(file.inode());
-        let mut flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES;
-        if keep_pages {
-            flags |= FopenFlags::FOPEN_KEEP_CACHE;
-        }
+        let (inode, access) = (file.inode(), file.flags());
+        let size = self.known_inodes.size(inode).unwrap_or(0);
         let (has_failed_write, regions) = Default::default();
         let number =
             self.files.insert(OpenFile { file, synchronous, has_failed_write, regions })?;
-        Ok(Opened { number, flags })
+        Ok(Opened { number, flags: self.pages.open(inode, access, size) })
     }
 
     pub(crate) async fn read(
@@ -198,9 +195,14 @@ impl Adapter {
         number: Number,
         offset: u64,
         size: u32,
+        fills_pages: bool,
     ) -> Result<Bytes, Failure> {
         let open = self.open_file(inode, number, false)?;
-        Ok(self.client.read(&open.file, offset, size as usize).await?)
+        Ok(match fills_pages {
+            // Boxed, so that ordinary reads stay small.
+            true => Box::pin(self.pages.fill(&open.file, offset, size as usize)).await?,
+            false => self.pages.read(&open.file, offset, size as usize).await?,
+        })
     }
 
     /// Writes all of `data`. `FUSE_WRITE_CACHE` marks pages of a shared mapping that the kernel
@@ -224,17 +226,19 @@ impl Adapter {
         let kills = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = match (kills, open.file.may_have_set_ids()) {
             (false, _) => Caller::root(),
-            (true, true) => writer.caller(),
+            (true, true) => writer.caller().with_capabilities(Capabilities::NONE),
             // The groups only matter for those bits, and must be read from `/proc`.
-            (true, false) => writer.caller_without_groups(),
+            (true, false) => writer.caller_without_groups().with_capabilities(Capabilities::NONE),
         };
         let file = open.file.clone().on_behalf_of(caller).appending(status.append);
         let file = file.writing_through(status.synchronous || status.direct);
         let failed = |_: &FsError| open.has_failed_write.store(true, Ordering::Relaxed);
         let written = if flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            self.client.write_back(&file, offset, data).await?
+            self.pages.write_back(&file, offset, data).await?
         } else {
-            self.client.write(&file, offset, data).await.inspect_err(failed)?
+            // Only direct I/O names a lock owner.
+            let is_cached = !flags.contains(WriteFlags::FUSE_WRITE_LOCKOWNER);
+            self.pages.write(&file, offset, data, is_cached).await.inspect_err(failed)?
         };
         if status.synchronous {
             self.client.fsync(&file, false).await.inspect_err(failed)?;
@@ -255,6 +259,7 @@ impl Adapter {
         let open = self.open_file(inode, number, true)?;
         let file = open.file.clone().on_behalf_of(writer.caller());
         self.client.fallocate(&file, offset, length, change, keep_size).await?;
+        self.pages.replaced(inode, offset..offset.saturating_add(length), !keep_size).await;
         Ok(self.sync_if_wanted(&open).await?)
     }
 
@@ -287,6 +292,7 @@ impl Adapter {
         // The reply has 32 bits for the length.
         let length = length.min(u64::from(u32::MAX));
         let copied = self.client.copy_range((&source.file, from), (&file, to), length).await?;
+        self.pages.replaced(file.inode(), to..to + copied, true).await;
         self.sync_if_wanted(&target).await?;
         Ok(u32::try_from(copied).unwrap_or(u32::MAX))
     }
@@ -337,12 +343,14 @@ impl Adapter {
     pub(crate) async fn release(&self, number: Number) -> Result<(), Failure> {
         let open = self.files.remove(number)?;
         self.client.release_handle(&Caller::root(), &open.file).await;
+        self.pages.close(open.file.inode(), open.file.flags()).await;
         self.client.close(open.file.clone()).await;
         Ok(())
     }
 
     /// Closes the files that the kernel left open when the mount ended.
     pub(crate) async fn close_all(&self) {
+        self.pages.stop().await;
         self.directories.drain();
         for open in self.files.drain() {
             self.client.close(open.file.clone()).await;

@@ -26,8 +26,13 @@
 
 use fuser::{InitFlags, KernelConfig};
 
+use crate::options::IoMode;
+
 /// Maximum size of a write: one frame of the data path.
 const WRITE_BYTES_MAX: u32 = ministry_types::limits::DATA_FRAME_BYTES_MAX as u32;
+
+/// Asks for `FUSE_SYNCFS`. Kernels up to 7.3 do not offer it, and fuser has no name for it.
+const FUSE_HAS_SYNCFS: InitFlags = InitFlags::from_bits_retain(1 << 44);
 
 /// Capabilities that mount options can change.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +41,7 @@ pub(crate) struct Tuning {
     pub(crate) max_background: u16,
     /// Listings with attributes.
     pub(crate) readdirplus: bool,
+    pub(crate) io: IoMode,
 }
 
 fn wanted(tuning: &Tuning) -> InitFlags {
@@ -46,12 +52,13 @@ fn wanted(tuning: &Tuning) -> InitFlags {
         | InitFlags::FUSE_PARALLEL_DIROPS
         | InitFlags::FUSE_ASYNC_DIO
         | InitFlags::FUSE_CACHE_SYMLINKS
-        | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP
         | InitFlags::FUSE_POSIX_LOCKS
         | InitFlags::FUSE_FLOCK_LOCKS
         | InitFlags::FUSE_HANDLE_KILLPRIV_V2
         | InitFlags::FUSE_DONT_MASK
+        | FUSE_HAS_SYNCFS
         | InitFlags::FUSE_EXPORT_SUPPORT;
+    flags.set(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP, tuning.io != IoMode::Buffered);
     if tuning.readdirplus {
         flags |= InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_READDIRPLUS_AUTO;
     }
@@ -77,13 +84,37 @@ pub(crate) fn negotiate(config: &mut KernelConfig, tuning: &Tuning) {
     }
 }
 
+/// Returns whether reads and writes use the page cache, and logs what is weaker than usual.
+pub(crate) fn is_buffered(offered: InitFlags, io: IoMode) -> bool {
+    if offered.contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) && io != IoMode::Buffered {
+        return false;
+    }
+    if io == IoMode::Direct {
+        tracing::warn!("with io=direct, shared mappings fail on this kernel: they need Linux 6.6");
+        return false;
+    }
+    tracing::warn!(
+        "reads and writes use the page cache, as shared mappings need before Linux 6.6: a read \
+         during a write or truncation can return mixed bytes or zeros; io=direct avoids that"
+    );
+    true
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
+    fn a_kernel_that_cannot_map_direct_files_gets_buffered_ones() {
+        let modes = [IoMode::Auto, IoMode::Direct, IoMode::Buffered];
+        let new = InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
+        assert_eq!(modes.map(|io| is_buffered(new, io)), [false, false, true]);
+        assert_eq!(modes.map(|io| is_buffered(InitFlags::empty(), io)), [true, false, true]);
+    }
+
+    #[test]
     fn nothing_that_would_hide_the_changes_of_other_clients_is_chosen() {
-        let flags = wanted(&Tuning { max_background: 64, readdirplus: true });
+        let flags = wanted(&Tuning { max_background: 64, readdirplus: true, io: IoMode::Auto });
         assert!(flags.contains(InitFlags::FUSE_AUTO_INVAL_DATA));
         let never = InitFlags::FUSE_WRITEBACK_CACHE
             | InitFlags::FUSE_EXPLICIT_INVAL_DATA
@@ -96,20 +127,20 @@ mod tests {
 
     #[test]
     fn umask_and_lists_are_left_to_the_minister_and_handles_are_found_again() {
-        let flags = wanted(&Tuning { max_background: 64, readdirplus: true });
+        let flags = wanted(&Tuning { max_background: 64, readdirplus: true, io: IoMode::Auto });
         assert!(flags.contains(InitFlags::FUSE_DONT_MASK | InitFlags::FUSE_EXPORT_SUPPORT));
         assert!(!flags.contains(InitFlags::FUSE_POSIX_ACL), "the kernel would judge");
     }
 
     #[test]
     fn the_kernel_keeps_no_locks_to_itself() {
-        let flags = wanted(&Tuning { max_background: 64, readdirplus: true });
+        let flags = wanted(&Tuning { max_background: 64, readdirplus: true, io: IoMode::Auto });
         assert!(flags.contains(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS));
     }
 
     #[test]
     fn listings_with_attributes_are_asked_for_only_where_wanted() {
-        let flags = wanted(&Tuning { max_background: 64, readdirplus: false });
+        let flags = wanted(&Tuning { max_background: 64, readdirplus: false, io: IoMode::Auto });
         assert!(!flags.contains(InitFlags::FUSE_DO_READDIRPLUS));
     }
 }

@@ -18,16 +18,17 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo,
-    IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier,
-    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
-    ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyWrite,
-    ReplyXattr, Request, TimeOrNow, WriteFlags,
+    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileAttr, FileHandle, Filesystem,
+    INodeNo, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags,
+    PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr,
+    StatxMask, TimeOrNow, WriteFlags,
 };
 use ministry_client::{NewMode, NewObject};
-use ministry_types::locks::{HeldLock, LockRange};
+use ministry_types::locks::{HeldLock, LockKind, LockRange};
 use ministry_types::operations::{Entry, RenameMode};
-use ministry_types::{Caller, FileKind, FsError, InodeId, limits};
+use ministry_types::{Caller, Capabilities, FileKind, FsError, InodeId, limits};
 
 use crate::adapter::{Adapter, WriteRequest};
 use crate::caller_thread;
@@ -35,11 +36,25 @@ use crate::capabilities;
 use crate::convert::{self, SetFields, XattrReply};
 use crate::directory::{COOKIE_DOT, COOKIE_DOT_DOT, fill};
 use crate::failure::Failure;
+use crate::ioctl::SYNC_MOUNT;
 use crate::locks::{self, Asked};
 use crate::requester::Requester;
-use crate::service::{GENERATION, MinistryFilesystem, TIME_TO_LIVE};
+use crate::service::{GENERATION, MinistryFilesystem, Refuse, TIME_TO_LIVE};
+use crate::syncs::SYNCFS;
 
 impl MinistryFilesystem {
+    fn stat<R: Refuse>(&self, req: &Request, ino: INodeNo, reply: R, answer: fn(R, FileAttr)) {
+        let call = self.call("getattr", req, ino);
+        let walk = self.adapter.path_walks.end(req.pid());
+        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let work = move |adapter: Arc<Adapter>| async move {
+            let attributes = adapter.attributes(who, inode, walk).await?;
+            adapter.pages.revalidate(inode).await;
+            Ok(adapter.show(&attributes))
+        };
+        self.serve(call, reply, work, answer);
+    }
+
     fn make(
         &self,
         operation: &'static str,
@@ -65,6 +80,14 @@ fn owned(name: &OsStr) -> Vec<u8> {
 impl Filesystem for MinistryFilesystem {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
         capabilities::negotiate(config, &self.tuning);
+        self.adapter
+            .pages
+            .set_buffered(capabilities::is_buffered(config.capabilities(), self.tuning.io));
+        Ok(())
+    }
+
+    fn interrupt(&self, _req: &Request, request: RequestId) -> Result<(), Errno> {
+        self.interrupts.interrupt(request.0);
         Ok(())
     }
 
@@ -79,15 +102,20 @@ impl Filesystem for MinistryFilesystem {
                 return Err(FsError::TimedOut);
             }
             let found = adapter.client.lookup(&who.caller(), parent, &name).await;
+            let place = (parent, name.clone());
+            match &found {
+                Ok(of) => {
+                    adapter.check_rename_race(who, &place, of).await?;
+                    adapter.path_walks.found(who.thread(), place, of);
+                }
+                Err(_) => adapter.path_walks.missed(who.thread()),
+            }
             let known = &adapter.known_directories;
             known.await_blocked_drop(who.thread()).await;
             if let Ok(of) = &found
                 && let Some(former) = known.replied(number, OsStr::from_bytes(&name), of)
             {
                 known.drop_for_rename(who.thread(), former).await;
-            }
-            if let Ok(of) = &found {
-                adapter.path_walks.found(who.thread(), of);
             }
             if found == Err(FsError::TimedOut) {
                 adapter.lookup_timeouts.ended(who.thread(), parent, name);
@@ -100,19 +128,26 @@ impl Filesystem for MinistryFilesystem {
         self.adapter.known_directories.forget(self.inode(ino), nlookup);
         self.adapter.known_inodes.forget(self.inode(ino), nlookup);
         self.adapter.special_files.forget(self.inode(ino), nlookup);
-        self.adapter.page_cache.forget(self.inode(ino));
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
-        let call = self.call("getattr", req, ino);
-        let walk = self.adapter.path_walks.end(req.pid());
-        let (who, inode) = (Requester::of(req), self.inode(ino));
-        let work = move |adapter: Arc<Adapter>| async move {
-            let attributes = adapter.attributes(who, inode, walk).await?;
-            Ok(adapter.show(&attributes))
-        };
-        self.serve(call, reply, work, |reply, shown| {
-            reply.attr(&TIME_TO_LIVE, &shown);
+        self.stat(req, ino, reply, |reply, shown| reply.attr(&TIME_TO_LIVE, &shown));
+    }
+
+    /// The kernel sends this instead of `getattr` if a program wants the birth time.
+    fn statx(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        _fh: Option<FileHandle>,
+        _flags: u32,
+        _mask: StatxMask,
+        reply: ReplyStatx,
+    ) {
+        self.stat(req, ino, reply, |reply, shown| {
+            let mut extended = StatxAttr::from(shown);
+            extended.btime = Some(shown.crtime);
+            reply.statx(&TIME_TO_LIVE, &extended);
         });
     }
 
@@ -132,12 +167,12 @@ impl Filesystem for MinistryFilesystem {
         _chgtime: Option<SystemTime>,
         _bkuptime: Option<SystemTime>,
         _flags: Option<BsdFileFlags>,
-        _kill_suid_gid: bool,
+        clears_set_ids: bool,
         reply: ReplyAttr,
     ) {
         let call = self.call("setattr", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
-        let fields = SetFields { mode, uid, gid, size, atime, mtime };
+        let fields = SetFields { mode, uid, gid, size, atime, mtime, clears_set_ids };
         let work = move |adapter: Arc<Adapter>| async move {
             let attributes = adapter.set_attributes(who, inode, fields, fh).await?;
             Ok(adapter.show(&attributes))
@@ -268,10 +303,11 @@ impl Filesystem for MinistryFilesystem {
         _kill_suid_gid: bool,
         reply: ReplyOpen,
     ) {
-        let call = self.call("open", req, ino);
+        let call = self.opening_call("open", req, ino, flags);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let opening = convert::opening(flags.0);
         let work = move |adapter: Arc<Adapter>| async move {
+            adapter.sync_before_open(call, flags).await?;
             adapter.open(who.caller(), inode, opening).await
         };
         self.serve(call, reply, work, |reply, opened| reply.opened(opened.number, opened.flags));
@@ -294,7 +330,28 @@ impl Filesystem for MinistryFilesystem {
         let mode = convert::new_mode(mode, umask);
         let opening = convert::opening(flags);
         let work = move |adapter: Arc<Adapter>| async move {
-            adapter.create(who.caller(), parent, &name, mode, opening).await
+            adapter.create(who.caller(), parent, Some(&name), mode, opening).await
+        };
+        self.serve(call, reply, work, |reply, (shown, opened)| {
+            reply.created(&TIME_TO_LIVE, &shown, GENERATION, opened.number, opened.flags);
+        });
+    }
+
+    fn tmpfile(
+        &self,
+        req: &Request,
+        parent: INodeNo,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _kill_suid_gid: bool,
+        _owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (call, who) = (self.call("tmpfile", req, parent), Requester::of(req));
+        let (mode, opening) = (convert::new_mode(mode, umask), convert::opening(flags));
+        let work = move |adapter: Arc<Adapter>| async move {
+            adapter.create(who.caller(), call.inode, None, mode, opening).await
         };
         self.serve(call, reply, work, |reply, (shown, opened)| {
             reply.created(&TIME_TO_LIVE, &shown, GENERATION, opened.number, opened.flags);
@@ -309,13 +366,16 @@ impl Filesystem for MinistryFilesystem {
         offset: u64,
         size: u32,
         _flags: OpenFlags,
-        _lock_owner: Option<LockOwner>,
+        lock_owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
         let call = self.call("read", req, ino);
         let inode = self.inode(ino);
-        let work =
-            move |adapter: Arc<Adapter>| async move { adapter.read(inode, fh, offset, size).await };
+        // Only direct I/O names a lock owner.
+        let fills_pages = lock_owner.is_none();
+        let work = move |adapter: Arc<Adapter>| async move {
+            adapter.read(inode, fh, offset, size, fills_pages).await
+        };
         self.serve(call, reply, work, |reply, data: Bytes| reply.data(&data));
     }
 
@@ -395,7 +455,25 @@ impl Filesystem for MinistryFilesystem {
     ) {
         let asked =
             asked_lock(req, (self.inode(ino), fh, lock_owner), (start, end), (typ, pid, sleep));
-        self.serve_lock(asked, reply);
+        self.serve_lock(req, asked, reply);
+    }
+
+    fn flock(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        lock_owner: LockOwner,
+        typ: i32,
+        pid: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        let LockRange { first, last } = LockRange::WHOLE;
+        let mut asked =
+            asked_lock(req, (self.inode(ino), fh, lock_owner), (first, last), (typ, pid, sleep));
+        asked.owner.kind = LockKind::Flock;
+        self.serve_lock(req, asked, reply);
     }
 
     fn release(
@@ -428,16 +506,16 @@ impl Filesystem for MinistryFilesystem {
         );
     }
 
-    fn opendir(&self, req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        let call = self.call("opendir", req, ino);
+    fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        let call = self.opening_call("opendir", req, ino, flags);
         let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             let caller = who.caller();
-            // Root has all permissions, so the request is not necessary.
-            if !caller.is_root() {
+            if !caller.can(Capabilities::DAC_OVERRIDE) {
                 adapter.access(who, &caller, (inode, walk), libc::R_OK as u32).await?;
             }
+            adapter.sync_before_open(call, flags).await?;
             adapter.open_directory(caller, inode)
         };
         self.serve(call, reply, work, |reply, number| {
@@ -516,11 +594,19 @@ impl Filesystem for MinistryFilesystem {
         _datasync: bool,
         reply: ReplyEmpty,
     ) {
+        if ino == INodeNo::ROOT {
+            return self.syncfs(req, ino, reply);
+        }
         let call = self.call("fsyncdir", req, ino);
         let inode = self.inode(ino);
         self.serve_empty(call, reply, move |adapter| async move {
             adapter.client.fsync_directory(inode).await
         });
+    }
+
+    fn syncfs(&self, req: &Request, ino: INodeNo, reply: ReplyEmpty) {
+        let call = self.call(SYNCFS, req, ino);
+        self.serve_empty(call, reply, |adapter| async move { adapter.client.sync_all().await });
     }
 
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
@@ -619,8 +705,8 @@ impl Filesystem for MinistryFilesystem {
 
     fn ioctl(
         &self,
-        _req: &Request,
-        _ino: INodeNo,
+        req: &Request,
+        ino: INodeNo,
         fh: FileHandle,
         flags: IoctlFlags,
         cmd: u32,
@@ -628,6 +714,11 @@ impl Filesystem for MinistryFilesystem {
         _out_size: u32,
         reply: ReplyIoctl,
     ) {
+        if cmd == SYNC_MOUNT {
+            let work = |adapter: Arc<Adapter>| async move { Ok(adapter.client.sync_all().await?) };
+            return self
+                .serve(self.call(SYNCFS, req, ino), reply, work, |reply, ()| reply.ioctl(0, &[]));
+        }
         if flags.contains(IoctlFlags::FUSE_IOCTL_DIR) {
             return reply.error(Errno::ENOTTY);
         }
@@ -726,7 +817,7 @@ fn asked_lock(
         thread: who.thread(),
         inode,
         handle,
-        owner: owner.0,
+        owner: ministry_types::locks::LockOwner { number: owner.0, kind: LockKind::Posix },
         range: LockRange { first, last },
         word,
         pid,

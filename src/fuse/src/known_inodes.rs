@@ -27,6 +27,7 @@ struct Known {
     atime: Timestamp,
     mtime: Timestamp,
     ctime: Timestamp,
+    btime: Timestamp,
     uid: u32,
     gid: u32,
     device: u32,
@@ -34,7 +35,7 @@ struct Known {
     kind: FileKind,
 }
 
-const _: () = assert!(size_of::<Known>() <= 64);
+const _: () = assert!(size_of::<Known>() <= 72);
 
 impl Known {
     fn new(of: &Attributes, lookups: u64) -> Known {
@@ -47,6 +48,7 @@ impl Known {
             atime,
             mtime,
             ctime,
+            btime: of.btime,
             uid,
             gid,
             device,
@@ -81,7 +83,12 @@ impl KnownInodes {
         }
     }
 
-    /// Returns the last attributes, with no links. The birth time and the layout are not kept.
+    /// Returns the size in the last reply.
+    pub(crate) fn size(&self, inode: InodeId) -> Option<u64> {
+        self.table.lock().get(&inode).map(|known| known.size)
+    }
+
+    /// Returns the last attributes, with no links. The layout is not kept.
     pub(crate) fn as_removed(&self, inode: InodeId) -> Option<Attributes> {
         self.table.lock().get(&inode).map(|known| Attributes {
             inode,
@@ -95,7 +102,7 @@ impl KnownInodes {
             atime: known.atime,
             mtime: known.mtime,
             ctime: known.ctime,
-            btime: Timestamp(0),
+            btime: known.btime,
             device: known.device.into(),
             layout: Layout::None,
         })
@@ -121,7 +128,7 @@ mod tests {
             atime: Timestamp(6),
             mtime: Timestamp(7),
             ctime: Timestamp(8),
-            btime: Timestamp(0),
+            btime: Timestamp(1),
             device: 9,
             layout: Layout::None,
         };

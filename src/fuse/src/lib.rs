@@ -6,16 +6,16 @@
 //! # Invariants
 //!
 //! * **Only the minister checks permissions.** The kernel checks none (`default_permissions` is
-//!   never set). Each request carries the user, group and supplementary groups of the process.
+//!   never set). Each request carries the user, groups and capabilities of the process.
 //! * **Mounts are coherent without leases.** The kernel does not cache names and attributes
-//!   (timeouts of 0). Reads and writes bypass the page cache, which only serves mappings. Its pages
-//!   are kept at open only if ctime has not changed ([`page_cache`]). Inode numbers are Ministry's
+//!   (timeouts of 0). Reads and writes bypass the page cache, except on old kernels.
+//!   `pages` keeps that cache coherent. Inode numbers are Ministry's
 //!   own and never reused, so the generation is always 0.
 //! * **A removed inode keeps its attributes** for as long as the kernel refers to it (`removed`).
 //! * **A mount never hangs for ever.** Each request has a deadline and ends with an errno. A
 //!   handler that panics answers `EIO`, and the mount continues. Only a wait for a lock has no
-//!   deadline: a signal ends it. fuser does not pass signals to other requests, so `Ctrl-C` waits
-//!   for their reply or deadline.
+//!   deadline: a signal ends it. Requests that change nothing end when their process dies
+//!   (`interrupts`).
 //! * **Locks hold across all mounts** (`locks`). They are released at close, and when a process, a
 //!   mount or the session of a failed machine ends.
 //! * **The process that serves a mount never accesses it** ([`mount_table`], [`mount`]).
@@ -23,9 +23,7 @@
 //! Known limits: locks on directories hold within one machine only, because the kernel keeps them.
 //! `fallocate` does not move bytes (`COLLAPSE_RANGE`, `INSERT_RANGE`: `EOPNOTSUPP`) and keeps no
 //! space beyond the end of a file. `SEEK_DATA` and `SEEK_HOLE` ignore pages of a mapping that were
-//! not written back. There is no `O_TMPFILE`, and no birth time in `statx`. If another client
-//! changes an open file in place *and* sets mtime back, pages that were read before can stay
-//! visible until the next open.
+//! not written back.
 
 mod access_times;
 mod adapter;
@@ -37,6 +35,7 @@ mod failure;
 mod filesystem;
 mod fusermount;
 mod handles;
+mod interrupts;
 mod ioctl;
 mod known_inodes;
 mod locks;
@@ -47,14 +46,17 @@ pub mod mount_users;
 mod moved_directories;
 mod observer;
 pub mod options;
-mod page_cache;
+mod pages;
 mod path_walks;
 pub mod profile;
 mod removed;
+mod rename_races;
 mod requester;
 mod service;
 mod special_files;
+mod syncs;
 mod view;
 
+pub use ioctl::sync_mount;
 pub use mount::{Mount, MountError, Unmount, remount, unmount_path};
-pub use options::MountOptions;
+pub use options::{IoMode, MountOptions};

@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use fuser::{Config, Session, SessionACL};
 use ministry_client::Client;
+use ministry_types::text::PathText;
 use rustix::mount::UnmountFlags;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -36,6 +37,7 @@ use crate::fusermount;
 use crate::mount_table::{self, FILE_SYSTEM_TYPE, MountEntry};
 use crate::observer::Observer;
 use crate::options::MountOptions;
+use crate::pages::{Kernel, Pages};
 use crate::profile::Profiler;
 use crate::service::MinistryFilesystem;
 
@@ -82,7 +84,7 @@ pub enum MountError {
     #[error("cannot open {FUSE_DEVICE}: {0}")]
     Device(io::Error),
     /// The mount point does not exist, is not a directory, or is not accessible.
-    #[error("cannot mount on {}: {source}", path.display())]
+    #[error("cannot mount on {}: {source}", path.text())]
     MountPoint {
         /// The mount point.
         path: PathBuf,
@@ -90,7 +92,7 @@ pub enum MountError {
         source: io::Error,
     },
     /// The kernel refuses the mount.
-    #[error("the kernel refuses to mount on {}: {source}", path.display())]
+    #[error("the kernel refuses to mount on {}: {source}", path.text())]
     Refused {
         /// The mount point.
         path: PathBuf,
@@ -140,9 +142,13 @@ impl Mount {
         runtime: &Handle,
     ) -> Result<Mount, MountError> {
         let path = check_mount_point(&options.mount_point)?;
-        let tuning =
-            Tuning { max_background: options.max_background, readdirplus: options.readdirplus };
-        let adapter = Arc::new(Adapter::new(client, options.view()));
+        let tuning = Tuning {
+            max_background: options.max_background,
+            readdirplus: options.readdirplus,
+            io: options.io,
+        };
+        let pages = Pages::new(&client, runtime);
+        let adapter = Arc::new(Adapter::new(client, options.view(), pages));
         let profiler = Arc::new(Profiler::default());
         let observer = Observer::new(options, Arc::clone(&profiler));
         let filesystem =
@@ -206,6 +212,11 @@ impl Mount {
         result
     }
 
+    /// Must be called before the process exits while programs still use the mount.
+    pub async fn abandon(&self) {
+        self.adapter.pages.stop().await;
+    }
+
     /// Unmounts. The kernel first writes dirty pages back, which may take as long as an operation.
     pub async fn unmount(&self, how: Unmount) -> io::Result<()> {
         let place = self.place.clone();
@@ -239,7 +250,7 @@ impl Place {
 
     fn take_out_of_sight(&self) {
         if let Err(error) = self.unmount(Unmount::Lazily) {
-            tracing::warn!(%error, path = %self.path.display(), "cannot unmount");
+            tracing::warn!(%error, path = %self.path.text(), "cannot unmount");
         }
     }
 }
@@ -293,7 +304,13 @@ fn begin_session(
     options: &MountOptions,
 ) -> Result<Session<MinistryFilesystem>, MountError> {
     let config = session_config(options);
-    Session::from_fd(filesystem, device, config.acl, config).map_err(|source| {
+    let pages = Arc::clone(&filesystem.adapter.pages);
+    let begun = device.try_clone().and_then(|copy| {
+        let session = Session::from_fd(filesystem, device, config.acl, config)?;
+        pages.connect(Kernel { notifier: session.notifier(), device: copy });
+        Ok(session)
+    });
+    begun.map_err(|source| {
         // No process serves the mount, so every access would fail.
         let _ = unmount_path(path, Unmount::Lazily);
         MountError::Refused { path: path.to_owned(), source }

@@ -17,6 +17,18 @@ use rustix::mount::MountFlags;
 
 use crate::view::View;
 
+/// Whether `read` and `write` use the kernel's page cache.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum IoMode {
+    /// Only if shared mappings need that: before Linux 6.6.
+    #[default]
+    Auto,
+    /// Never.
+    Direct,
+    /// As before Linux 6.6, on any kernel.
+    Buffered,
+}
+
 /// Options of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountOptions {
@@ -55,6 +67,8 @@ pub struct MountOptions {
     pub read_ahead_kib: u32,
     /// Whether listings contain attributes. Only useful with leases: see the module `capabilities`.
     pub readdirplus: bool,
+    /// Use of the page cache.
+    pub io: IoMode,
     /// Whether every request is logged with an id, also by the nodes that work on it.
     pub trace: bool,
     /// Requests that take this long are logged.
@@ -82,6 +96,7 @@ impl MountOptions {
             max_background: 128,
             read_ahead_kib: 1024,
             readdirplus: false,
+            io: IoMode::Auto,
             trace: false,
             slow: Duration::from_secs(1),
         }

@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use fuser::{
     Errno, FileHandle, Generation, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs,
-    ReplyWrite, ReplyXattr, Request,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
 };
 use ministry_client::trace;
 use ministry_types::operations::Entry;
@@ -34,6 +34,7 @@ use crate::adapter::Adapter;
 use crate::capabilities::Tuning;
 use crate::convert;
 use crate::failure::Failure;
+use crate::interrupts::{self, Interruptible, Interrupts};
 use crate::locks::Asked;
 use crate::observer::Observer;
 use crate::profile::Call;
@@ -53,9 +54,21 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 fn timeout_of(operation: &str) -> Duration {
     match operation {
-        "fsync" | "write" | "fallocate" | "copy_file_range" => SYNC_TIMEOUT,
+        "fsync" | "syncfs" | "write" | "fallocate" | "copy_file_range" => SYNC_TIMEOUT,
         _ => REQUEST_TIMEOUT,
     }
+}
+
+/// Completes with the failure of a request that has waited too long, or whose process has died.
+async fn given_up(call: Call, request: Option<Interruptible>) -> Failure {
+    let killed = async {
+        match &request {
+            Some(request) => request.killed(call.thread).await,
+            None => std::future::pending().await,
+        }
+    };
+    let waited = timeout(timeout_of(call.operation), killed).await;
+    Failure::Fs(waited.map_or(FsError::TimedOut, |()| FsError::Interrupted))
 }
 
 /// Answers a request with an error.
@@ -81,10 +94,12 @@ refuse!(
     ReplyDirectoryPlus,
     ReplyEmpty,
     ReplyEntry,
+    ReplyIoctl,
     ReplyLock,
     ReplyLseek,
     ReplyOpen,
     ReplyStatfs,
+    ReplyStatx,
     ReplyWrite,
     ReplyXattr
 );
@@ -126,6 +141,7 @@ pub(crate) struct MinistryFilesystem {
     runtime: Handle,
     observer: Arc<Observer>,
     pub(crate) tuning: Tuning,
+    pub(crate) interrupts: Interrupts,
 }
 
 impl MinistryFilesystem {
@@ -135,7 +151,7 @@ impl MinistryFilesystem {
         observer: Arc<Observer>,
         tuning: Tuning,
     ) -> Self {
-        MinistryFilesystem { adapter, runtime, observer, tuning }
+        MinistryFilesystem { adapter, runtime, observer, tuning, interrupts: Interrupts::default() }
     }
 
     /// Returns the inode for a number of the kernel.
@@ -150,6 +166,7 @@ impl MinistryFilesystem {
             inode: self.inode(number),
             thread: req.pid(),
             user: Requester::of(req).uid(),
+            request: req.request_id().0,
         }
     }
 
@@ -178,14 +195,24 @@ impl MinistryFilesystem {
                 drop(work);
                 under_way.end(waits, reply_with(reply, result, answer));
             }
-            Poll::Pending => self.spawn(Box::pin(async move {
-                let result = timeout(timeout_of(call.operation), work.as_mut()).await;
-                let waits = trace::end(work.as_mut());
-                drop(work);
-                let result = result.unwrap_or(Err(Failure::Fs(FsError::TimedOut)));
-                under_way.end(waits, reply_with(reply, result, answer));
-            })),
+            Poll::Pending => {
+                let given_up = given_up(call, self.killable(call));
+                self.spawn(Box::pin(async move {
+                    let result = tokio::select! {
+                        biased;
+                        result = work.as_mut() => result,
+                        failure = given_up => Err(failure),
+                    };
+                    let waits = trace::end(work.as_mut());
+                    drop(work);
+                    under_way.end(waits, reply_with(reply, result, answer));
+                }));
+            }
         }
+    }
+
+    fn killable(&self, call: Call) -> Option<Interruptible> {
+        interrupts::is_killable(call.operation).then(|| self.interrupts.register(call.request))
     }
 
     /// Takes a box, so that the code of a task is not compiled again for each operation.
@@ -219,7 +246,7 @@ impl MinistryFilesystem {
         let show = Arc::clone(&self.adapter);
         let work = |adapter| async move {
             let attributes = work(adapter).await?;
-            show.page_cache.saw(&attributes);
+            show.pages.saw(&attributes);
             let shown = show.view.entry(&attributes).ok_or(FsError::NotFound)?;
             show.special_files.replied(&show.client, &attributes);
             show.known_inodes.replied(&attributes);
@@ -246,17 +273,21 @@ impl MinistryFilesystem {
 
     /// Executes a lock request. It has no deadline here, because a wait for a lock may take hours,
     /// and the client has a deadline for everything else.
-    pub(crate) fn serve_lock(&self, asked: Asked, reply: ReplyEmpty) {
+    pub(crate) fn serve_lock(&self, req: &Request, asked: Asked, reply: ReplyEmpty) {
         let operation = if asked.sleeps { "setlkw" } else { "setlk" };
         let adapter = Arc::clone(&self.adapter);
+        let request = req.request_id().0;
+        let waiting = self.interrupts.register(request);
         let under_way = self.observer.begin(Call {
+            request,
             operation,
             inode: asked.inode,
             thread: asked.thread,
             user: asked.caller.uid,
         });
         self.start(Box::pin(async move {
-            let mut work = pin!(trace::scope(under_way.origin, adapter.set_lock(asked)));
+            let mut work =
+                pin!(trace::scope(under_way.origin, adapter.set_lock(asked, &waiting.interrupted)));
             let failure = reply_with(reply, work.as_mut().await, |reply, ()| reply.ok());
             under_way.end(trace::end(work), failure);
         }));
@@ -271,6 +302,7 @@ impl MinistryFilesystem {
         mut reply: ReplyDirectory,
     ) {
         let (adapter, under_way) = (Arc::clone(&self.adapter), self.observer.begin(call));
+        let given_up = given_up(call, self.killable(call));
         self.start(Box::pin(async move {
             let put = |inode, cookie, name: &[u8], entry: Option<&Entry>| {
                 let kind = entry.map_or(FileKind::Directory, |entry| entry.kind);
@@ -280,9 +312,13 @@ impl MinistryFilesystem {
             let (result, waits) = {
                 let mut work =
                     pin!(trace::scope(under_way.origin, adapter.list(number, offset, put)));
-                (timeout(REQUEST_TIMEOUT, work.as_mut()).await, trace::end(work))
+                let result = tokio::select! {
+                    biased;
+                    result = work.as_mut() => result,
+                    failure = given_up => Err(failure),
+                };
+                (result, trace::end(work))
             };
-            let result = result.unwrap_or(Err(Failure::Fs(FsError::TimedOut)));
             under_way.end(waits, reply_with(reply, result, |reply, ()| reply.ok()));
         }));
     }

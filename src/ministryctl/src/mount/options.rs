@@ -8,24 +8,25 @@
 //! An unknown option is refused by name, together with the list of known ones. Only options for
 //! mount(8) and systemd are ignored silently.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 use ministry_client::Caching;
-use ministry_fuse::MountOptions;
+use ministry_fuse::{IoMode, MountOptions};
+use ministry_types::Address;
 use ministry_types::operations::AccessTimes;
 use ministry_types::settings::LogFormat;
+use ministry_types::units::{self, KIB, MIB};
 
-use crate::cli::{address, time};
+use crate::cli::time;
 use crate::failure::Failure;
 use crate::mount::usage;
 
 /// Every option that has an effect, listed in the error for an unknown option.
 const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev nodev relatime \
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
-    timeout= log= log_format= trace slow= metrics= cache= cache_size= \
+    timeout= log= log_format= trace slow= metrics= cache= cache_size= io= \
     max_background= read_ahead= readdirplus noreaddirplus nonempty remount allow_suid allow_dev";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.
@@ -130,11 +131,13 @@ pub struct Options {
     /// `slow=`.
     pub slow: Option<Duration>,
     /// `metrics=`.
-    pub metrics: Option<SocketAddr>,
+    pub metrics: Option<Address>,
     /// `cache=`.
     pub caching: Option<Caching>,
     /// `cache_size=`.
     pub cache_mib: Option<u16>,
+    /// `io=`.
+    pub io: IoMode,
     /// `max_background=`.
     pub max_background: Option<u16>,
     /// `read_ahead=`.
@@ -228,7 +231,8 @@ impl Options {
             "nonempty" => self.non_empty = true,
             "remount" => self.remount = true,
             "uid" | "gid" | "subdir" | "name" | "credentials" | "timeout" | "log" | "metrics"
-            | "log_format" | "slow" | "cache" | "cache_size" | "max_background" | "read_ahead" => {
+            | "log_format" | "slow" | "cache" | "cache_size" | "max_background" | "read_ahead"
+            | "io" => {
                 return Err(usage(format!("the option '{name}' needs a value: {name}=…")));
             }
             _ => return Ok(false),
@@ -250,7 +254,9 @@ impl Options {
             }
             "slow" => self.slow = Some(time(value).map_err(|why| wrong(name, value, &why))?),
             "metrics" => {
-                self.metrics = Some(address(value).map_err(|why| wrong(name, value, &why))?);
+                self.metrics = Some(
+                    value.parse::<Address>().map_err(|why| wrong(name, value, &why.to_string()))?,
+                );
             }
             "cache" => match value {
                 "none" => self.caching = Some(Caching::None),
@@ -259,10 +265,19 @@ impl Options {
                 _ => return Err(wrong(name, value, "give 'read', 'full' or 'none'")),
             },
             "cache_size" => {
-                let why = "give a number of MiB from 16 to 65535";
-                let mib = value.parse().ok().filter(|mib| *mib >= 16);
+                let why = "give a size from 16M to 65535M, such as 1G; a number alone is MiB";
+                let mib = units::size(value, MIB)
+                    .ok()
+                    .and_then(|bytes| u16::try_from(bytes / MIB).ok())
+                    .filter(|mib| *mib >= 16);
                 self.cache_mib = Some(mib.ok_or_else(|| wrong(name, value, why))?);
             }
+            "io" => match value {
+                "auto" => self.io = IoMode::Auto,
+                "direct" => self.io = IoMode::Direct,
+                "buffered" => self.io = IoMode::Buffered,
+                _ => return Err(wrong(name, value, "give 'auto', 'direct' or 'buffered'")),
+            },
             "max_background" => {
                 let most = number(name, value, "give a number from 1 to 65535")?;
                 if most == 0 {
@@ -270,7 +285,10 @@ impl Options {
                 }
                 self.max_background = Some(most);
             }
-            "read_ahead" => self.read_ahead_kib = Some(number(name, value, "give a size in KiB")?),
+            "read_ahead" => {
+                self.read_ahead_kib =
+                    Some(units::size_in(value, KIB).map_err(|why| wrong(name, value, &why))?)
+            }
             _ => return Ok(false),
         }
         Ok(true)
@@ -296,6 +314,7 @@ impl Options {
             max_background: self.max_background.unwrap_or(plain.max_background),
             read_ahead_kib: self.read_ahead_kib.unwrap_or(plain.read_ahead_kib),
             readdirplus: self.readdirplus,
+            io: self.io,
             trace: self.trace,
             slow: self.slow.unwrap_or(plain.slow),
             ..plain
@@ -421,14 +440,15 @@ mod tests {
             "uid",
             "subdir=a",
             "subdir=/a/../b",
+            "io=fast",
             "max_background=0",
             "max_background=65536",
-            "read_ahead=1M",
+            "read_ahead=1X",
             "timeout=5",
             "metrics=here",
             "cache=most",
             "cache_size=15",
-            "cache_size=1G",
+            "cache_size=1T",
             "name=",
             "credentials=",
         ] {
@@ -436,6 +456,13 @@ mod tests {
             let name = text.split('=').next().unwrap();
             assert!(said.contains(name) || said.contains("path"), "{text}: {said}");
         }
+    }
+
+    #[test]
+    fn sizes_and_times_take_units() {
+        let options = parse("cache_size=1G,read_ahead=1M,timeout=1m30s,slow=2min");
+        assert_eq!(options, parse("cache_size=1024,read_ahead=1024,timeout=90s,slow=2m"));
+        assert_eq!(options.cache_mib, Some(1024));
     }
 
     #[test]

@@ -1,0 +1,370 @@
+//! Tracks the pages and the size that the kernel has of one open file, and corrects them.
+//!
+//! # Invariants
+//!
+//! * Stale pages are dropped before the size grows. Else the zeros behind the old end would become data.
+//! * A file has at most one task that corrects, and one that polls.
+//! * The client is never called under the lock of the state, because it takes that lock under its own.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use ministry_client::{Client, Coverage};
+use ministry_types::{Attributes, Caller, FsError, InodeId, Timestamp};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, timeout};
+
+use super::kernel::Kernel;
+
+/// Number of notifications, and of polls, that a mount has under way.
+pub(super) const CONCURRENCY: u32 = 16;
+/// The pause between polls doubles from the first to the second.
+pub(super) const POLL_SOON: Duration = Duration::from_millis(20);
+pub(super) const POLL_LATE: Duration = Duration::from_secs(1);
+/// Pause after a poll has found a change of a file that nobody here uses. With a shorter one, the writer would stop
+/// keeping its data.
+const POLL_UNUSED: Duration = Duration::from_secs(3);
+/// A correction counts as blocked if it sleeps beside an open request for pages, at both ends of this time.
+const BLOCKED_AFTER: Duration = Duration::from_millis(10);
+/// Longest wait of a caller that a correction may itself be waiting for.
+pub(super) const PATIENCE: Duration = Duration::from_millis(500);
+
+/// What the files of a mount share.
+#[derive(Debug)]
+pub(super) struct Context {
+    pub client: Client,
+    pub runtime: Handle,
+    pub kernel: OnceLock<Kernel>,
+    pub notifications: Arc<Semaphore>,
+    pub polls: Semaphore,
+}
+
+/// The kernel's view of an open file.
+#[derive(Debug)]
+pub(super) struct KernelFile {
+    inode: InodeId,
+    context: Arc<Context>,
+    state: Mutex<State>,
+    corrected: Notify,
+    /// Ends the pause before a poll.
+    wake: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Set if the kernel may have pages. None is older than this ctime.
+    pages: Option<Timestamp>,
+    /// The kernel's size is at least this.
+    least_size: u64,
+    /// The kernel's size, unless it has ignored a reply.
+    told_size: u64,
+    /// Reads and writes of pages that are not answered.
+    transfers: u32,
+    /// Numbers of the last correction that was requested, has begun, and has ended.
+    requested: u64,
+    begun: u64,
+    ended: u64,
+    /// The thread of the last one that has begun.
+    thread: i32,
+    /// The next correction drops the pages, whatever their age.
+    must_drop: bool,
+    /// Set while a change may have gone unnoticed: the pause before the next poll.
+    poll: Option<Duration>,
+    /// A lease has ended since the last poll began.
+    has_lapsed: bool,
+    /// A program has read or written since then.
+    was_used: bool,
+    is_closed: bool,
+}
+
+impl State {
+    /// Under an unbroken lease, all changes have passed through this kernel.
+    fn is_stale(&self, now: &Attributes, coverage: Coverage) -> bool {
+        (self.poll.is_some() || coverage != Coverage::Leased)
+            && self.pages.is_some_and(|ctime| ctime != now.ctime)
+    }
+
+    fn extend(&mut self, size: u64) {
+        (self.least_size, self.told_size) = (self.least_size.max(size), self.told_size.max(size));
+    }
+}
+
+/// A request that holds pages, until it is dropped.
+pub(super) struct Transfer<'a>(&'a KernelFile);
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().transfers -= 1;
+    }
+}
+
+impl KernelFile {
+    pub fn new(context: Arc<Context>, inode: InodeId, size: u64) -> KernelFile {
+        let state = Mutex::new(State { least_size: size, told_size: size, ..State::default() });
+        KernelFile { inode, context, state, corrected: Notify::new(), wake: Notify::new() }
+    }
+
+    pub fn close(&self) {
+        self.state.lock().is_closed = true;
+        self.wake.notify_one();
+    }
+
+    pub fn has_pages(&self) -> bool {
+        let state = self.state.lock();
+        state.pages.is_some() || state.ended < state.requested
+    }
+
+    /// Returns whether there are pages, and all are current.
+    pub fn has_current_pages(&self) -> bool {
+        self.has_pages()
+            && self.look().is_some_and(|(now, coverage)| {
+                let state = self.state.lock();
+                state.ended == state.requested && !state.is_stale(&now, coverage)
+            })
+    }
+
+    /// Records a size in a reply.
+    pub fn told(&self, size: u64) {
+        let mut state = self.state.lock();
+        (state.least_size, state.told_size) = (state.least_size.min(size), size);
+    }
+
+    /// Records a short read of pages, which can lower the kernel's size.
+    pub fn ends_by(&self, end: u64) {
+        let mut state = self.state.lock();
+        state.least_size = state.least_size.min(end);
+    }
+
+    /// Records a change of this machine, after which the kernel's size is at least `end`.
+    pub fn extended(&self, end: u64) {
+        let mut state = self.state.lock();
+        state.extend(end);
+        state.was_used = true;
+    }
+
+    /// Records a read up to `end`. Returns whether that reaches the kernel's size.
+    pub fn reads_to(&self, end: u64) -> bool {
+        let mut state = self.state.lock();
+        state.was_used = true;
+        end >= state.least_size
+    }
+
+    pub fn begin_transfer(&self) -> Transfer<'_> {
+        self.state.lock().transfers += 1;
+        Transfer(self)
+    }
+
+    /// Records that the kernel gets pages. Must be called before their data is read.
+    pub fn gets_pages(self: &Arc<Self>) {
+        let ctime = self.context.client.known(self.inode).map_or(Timestamp(0), |of| of.ctime);
+        let is_first = {
+            let pages = &mut self.state.lock().pages;
+            pages.replace(pages.map_or(ctime, |oldest| oldest.min(ctime))).is_none()
+        };
+        if self.context.client.coverage(self.inode) != Coverage::Leased {
+            self.doubt(if is_first { POLL_SOON } else { POLL_LATE });
+        }
+    }
+
+    /// Begins to drop all pages.
+    pub fn drop_pages(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        if state.pages.is_some() {
+            state.must_drop = true;
+            self.request(&mut state);
+        }
+    }
+
+    /// Drops the pages of a range.
+    pub async fn drop_range(self: &Arc<Self>, bytes: Range<u64>) {
+        if self.has_pages() {
+            self.notify(move |file, kernel| kernel.invalidate(file.inode, bytes)).await;
+        }
+    }
+
+    /// Raises the kernel's size to the newest known one.
+    pub async fn grow(self: &Arc<Self>) {
+        let Some(now) = self.context.client.known(self.inode) else { return };
+        {
+            let mut state = self.state.lock();
+            if now.size > state.least_size {
+                self.request(&mut state);
+            }
+        }
+        self.settle_unless_blocked(Instant::now() + PATIENCE).await;
+    }
+
+    /// Makes pages and size match the newest known attributes. `in_reply`: the kernel is about to get these.
+    pub async fn revalidate(self: &Arc<Self>, in_reply: bool) {
+        if let Some((now, coverage)) = self.look() {
+            let mut state = self.state.lock();
+            // Only a reply lowers the size, and a notification would void it. The kernel then drops the pages itself.
+            let shrinks = in_reply && now.size < state.told_size;
+            if !shrinks && (now.size > state.least_size || state.is_stale(&now, coverage)) {
+                self.request(&mut state);
+            }
+        }
+        let number = self.state.lock().requested;
+        self.settle(number).await;
+    }
+
+    /// Waits for the requested corrections, but not if they wait for a request in turn.
+    pub async fn settle_unless_blocked(&self, deadline: Instant) {
+        let (number, mut was_blocked) = (self.state.lock().requested, false);
+        while timeout(BLOCKED_AFTER, self.settle(number)).await.is_err() {
+            let suspect = {
+                let state = self.state.lock();
+                (state.begun > state.ended && state.transfers > 0).then_some(state.thread)
+            };
+            let is_blocked = suspect.is_some_and(|thread| !is_runnable(thread));
+            if (is_blocked && was_blocked) || Instant::now() >= deadline {
+                return;
+            }
+            was_blocked = is_blocked;
+        }
+    }
+
+    /// Polls the attributes, first after `pause`, until there is a lease again.
+    pub fn doubt(self: &Arc<Self>, pause: Duration) {
+        let mut state = self.state.lock();
+        state.has_lapsed = true;
+        match state.poll {
+            None => drop(self.context.runtime.spawn(Arc::clone(self).poll())),
+            Some(longer) if longer > pause => self.wake.notify_one(),
+            Some(_) => return,
+        }
+        state.poll = Some(pause);
+    }
+
+    fn look(&self) -> Option<(Attributes, Coverage)> {
+        let client = &self.context.client;
+        Some((client.known(self.inode)?, client.coverage(self.inode)))
+    }
+
+    async fn settle(&self, number: u64) {
+        loop {
+            let corrected = self.corrected.notified();
+            if self.state.lock().ended >= number {
+                return;
+            }
+            corrected.await;
+        }
+    }
+
+    fn request(self: &Arc<Self>, state: &mut State) {
+        if state.requested == state.ended {
+            self.context.runtime.spawn(Arc::clone(self).run_corrections());
+        }
+        state.requested += 1;
+    }
+
+    async fn run_corrections(self: Arc<Self>) {
+        loop {
+            let number = self.state.lock().requested;
+            self.notify(Self::correct).await;
+            let mut state = self.state.lock();
+            state.ended = number.max(state.begun);
+            self.corrected.notify_waiters();
+            if state.ended == state.requested {
+                return;
+            }
+        }
+    }
+
+    fn correct(&self, kernel: &Kernel) {
+        let must_drop = {
+            let mut state = self.state.lock();
+            state.begun = state.requested;
+            // SAFETY: the call has no arguments and cannot fail.
+            state.thread = unsafe { libc::gettid() };
+            std::mem::take(&mut state.must_drop)
+        };
+        let Some((now, coverage)) = self.look() else { return };
+        let mut state = self.state.lock();
+        let drops = must_drop || state.is_stale(&now, coverage);
+        state.pages.take_if(|_| drops);
+        drop(state);
+        if drops {
+            metrics::counter!("ministry_fuse_invalidations_total").increment(1);
+            kernel.invalidate(self.inode, 0..u64::MAX);
+        }
+        // The file may have been truncated meanwhile.
+        let size = self.context.client.known(self.inode).map_or(0, |of| of.size.min(now.size));
+        let mut state = self.state.lock();
+        if size > state.least_size {
+            state.extend(size);
+            drop(state);
+            kernel.grow(self.inode, size);
+        }
+    }
+
+    /// Sends notifications from a thread that may block. Does nothing after the mount has ended.
+    async fn notify(self: &Arc<Self>, send: impl FnOnce(&Self, &Kernel) + Send + 'static) {
+        let Ok(permit) = Arc::clone(&self.context.notifications).acquire_owned().await else {
+            return;
+        };
+        let file = Arc::clone(self);
+        let sent = self.context.runtime.spawn_blocking(move || {
+            if let Some(kernel) = file.context.kernel.get() {
+                send(&file, kernel);
+            }
+            drop(permit);
+        });
+        drop(sent.await);
+    }
+
+    async fn poll(self: Arc<Self>) {
+        let client = &self.context.client;
+        let mut spares_until = None;
+        loop {
+            let pause = self.state.lock().poll.unwrap_or(POLL_LATE);
+            let is_woken = timeout(pause, self.wake.notified()).await.is_ok();
+            let (has_pages, was_used) = {
+                let mut state = self.state.lock();
+                if state.is_closed {
+                    return;
+                } else if is_woken {
+                    continue;
+                }
+                (state.poll, state.has_lapsed) = (Some(POLL_LATE.min(2 * pause)), false);
+                (state.pages.is_some(), std::mem::take(&mut state.was_used))
+            };
+            let coverage = client.coverage(self.inode);
+            spares_until.take_if(|until| was_used || Instant::now() >= *until);
+            // A query disturbs the writers, and a file in use learns its size anyway.
+            let needs_size = !was_used && spares_until.is_none();
+            let (asks, mut is_last) = match coverage {
+                Coverage::Leased => (has_pages || !was_used, true),
+                Coverage::Unleased => (has_pages || needs_size, false),
+                Coverage::Shared => (has_pages || (needs_size && pause == POLL_LATE), false),
+                Coverage::Unleasable => (has_pages, !has_pages),
+            };
+            if asks {
+                let _permit = self.context.polls.acquire().await;
+                let before = client.known(self.inode).map(|of| of.ctime);
+                match client.getattr(&Caller::root(), self.inode).await {
+                    Ok(now) if Some(now.ctime) == before => {}
+                    Ok(_) => spares_until = Some(Instant::now() + POLL_UNUSED),
+                    Err(FsError::Stale) => is_last = true,
+                    Err(_) => continue,
+                }
+            }
+            self.revalidate(false).await;
+            let mut state = self.state.lock();
+            if is_last && !state.has_lapsed {
+                state.poll = None;
+                return;
+            }
+        }
+    }
+}
+
+/// Returns whether a thread of this process waits for nothing but a CPU.
+fn is_runnable(thread: i32) -> bool {
+    let stat =
+        std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
+    stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('R'))
+}

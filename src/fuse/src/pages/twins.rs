@@ -1,0 +1,241 @@
+//! Keeps a *twin* of each page that a mapping may change: its bytes as the kernel got or last sent them.
+//!
+//! The kernel writes back whole pages. Comparing one with its twin shows what this machine has stored there.
+//!
+//! # Invariants
+//!
+//! The kernel does not say which pages it drops. So a twin stays until no open file allows a writable mapping.
+//!
+//! # Failure modes
+//!
+//! A page gets no twin if memory and the spill file are full. All its bytes then count as changed.
+
+use std::collections::BTreeMap;
+use std::fs::{File, OpenOptions};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+
+use ministry_types::InodeId;
+
+/// Size of a twin. The kernel's pages are multiples of it.
+const PAGE: usize = 4096;
+/// Maximum number of twins in memory: 32 MiB.
+const IN_MEMORY_MAX: usize = 1 << 13;
+/// Maximum number of all twins: 2 GiB. Each takes about 60 bytes in the index.
+const TWINS_MAX: usize = 1 << 19;
+/// The spill file leaves this much of its file system free.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+
+type Page = [u8; PAGE];
+type Key = (InodeId, u64);
+
+#[derive(Debug)]
+enum Twin {
+    Zeros,
+    InMemory(Box<Page>),
+    /// At this offset of the spill file.
+    Spilled(u64),
+}
+
+/// The twins of one mount. Calls can wait for the local disk.
+#[derive(Debug, Default)]
+pub(super) struct Twins {
+    index: BTreeMap<Key, Twin>,
+    in_memory: usize,
+    spill: Option<Spill>,
+}
+
+/// A local file without a name.
+#[derive(Debug)]
+struct Spill {
+    file: File,
+    end: u64,
+    free: Vec<u64>,
+}
+
+impl Spill {
+    fn put(&mut self, page: &Page) -> Option<u64> {
+        if self.free.is_empty() {
+            if self.end.is_multiple_of(1 << 20) {
+                let disk = rustix::fs::fstatvfs(&self.file).ok()?;
+                (disk.f_bavail * disk.f_frsize).checked_sub(FREE_BYTES_MIN)?;
+            }
+            self.free.push(self.end);
+            self.end += PAGE as u64;
+        }
+        self.file.write_all_at(page, *self.free.last()?).ok()?;
+        self.free.pop()
+    }
+
+    fn shrink_if_unused(&mut self) {
+        let is_unused = self.end > 0 && (self.free.len() * PAGE) as u64 == self.end;
+        if is_unused && self.file.set_len(0).is_ok() {
+            (self.end, self.free) = (0, Vec::new());
+        }
+    }
+}
+
+impl Twins {
+    /// Must be called before mounting, so that the spill file cannot lie in the mount.
+    pub(super) fn new() -> Twins {
+        let folder = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE);
+        let file = options.open(&folder).inspect_err(|error| {
+            tracing::info!(%error, ?folder, "copies of mapped pages are kept only in memory");
+        });
+        let spill = file.ok().map(|file| Spill { file, end: 0, free: Vec::new() });
+        Twins { spill, ..Twins::default() }
+    }
+
+    /// Records the reply to a read of `length` bytes. The kernel fills a short one with zeros.
+    pub(super) fn filled(&mut self, inode: InodeId, offset: u64, length: usize, data: &[u8]) {
+        for (number, at, part) in pages(offset, length) {
+            let old = if part.len() < PAGE { self.get((inode, number)) } else { None };
+            let mut page = old.unwrap_or([0; PAGE]);
+            page[at..at + part.len()].fill(0);
+            let read = &data[part.start.min(data.len())..part.end.min(data.len())];
+            page[at..at + read.len()].copy_from_slice(read);
+            self.put((inode, number), &page);
+        }
+    }
+
+    /// Records bytes that the kernel has sent from its pages. Returns `false` if a whole page is left without a twin:
+    /// new ones are not spilled, or each large `write` would go to the local disk too.
+    pub(super) fn written(&mut self, inode: InodeId, offset: u64, data: &[u8]) -> bool {
+        let mut is_complete = true;
+        for (number, at, part) in pages(offset, data.len()) {
+            let is_new = part.len() == PAGE && self.in_memory < IN_MEMORY_MAX;
+            match self.get((inode, number)).or(is_new.then_some([0; PAGE])) {
+                Some(mut page) => {
+                    page[at..at + part.len()].copy_from_slice(&data[part]);
+                    self.put((inode, number), &page);
+                }
+                None => is_complete &= part.len() < PAGE,
+            }
+        }
+        is_complete
+    }
+
+    /// Returns the ranges of `data` that differ from the twins, and the number of pages without a twin.
+    pub(super) fn changes(
+        &self,
+        inode: InodeId,
+        offset: u64,
+        data: &[u8],
+    ) -> (Vec<Range<usize>>, u64) {
+        let (mut runs, mut missing) = (Vec::<Range<usize>>::new(), 0);
+        let mut add = |run: Range<usize>| match runs.last_mut() {
+            Some(last) if last.end == run.start => last.end = run.end,
+            _ => runs.push(run),
+        };
+        for (number, at, part) in pages(offset, data.len()) {
+            let Some(twin) = self.get((inode, number)) else {
+                missing += 1;
+                add(part);
+                continue;
+            };
+            let (old, new) = (&twin[at..at + part.len()], &data[part.clone()]);
+            let mut end = 0;
+            while end < new.len() {
+                let (start, differs) = (end, old[end] != new[end]);
+                while end < new.len() && (old[end] != new[end]) == differs {
+                    end += 1;
+                }
+                if differs {
+                    add(part.start + start..part.start + end);
+                }
+            }
+        }
+        (runs, missing)
+    }
+
+    /// Removes the twins of a file.
+    pub(super) fn forget(&mut self, inode: InodeId) {
+        while let Some((&key, _)) = self.index.range((inode, 0)..=(inode, u64::MAX)).next() {
+            self.remove(key);
+        }
+        if let Some(spill) = &mut self.spill {
+            spill.shrink_if_unused();
+        }
+    }
+
+    fn get(&self, key: Key) -> Option<Page> {
+        let mut page = [0; PAGE];
+        match self.index.get(&key)? {
+            Twin::Zeros => {}
+            Twin::InMemory(twin) => page = **twin,
+            Twin::Spilled(at) => self.spill.as_ref()?.file.read_exact_at(&mut page, *at).ok()?,
+        }
+        Some(page)
+    }
+
+    fn put(&mut self, key: Key, page: &Page) {
+        self.remove(key);
+        let twin = if self.index.len() >= TWINS_MAX {
+            None
+        } else if *page == [0; PAGE] {
+            Some(Twin::Zeros)
+        } else if self.in_memory < IN_MEMORY_MAX {
+            self.in_memory += 1;
+            Some(Twin::InMemory(Box::new(*page)))
+        } else {
+            self.spill.as_mut().and_then(|spill| spill.put(page)).map(Twin::Spilled)
+        };
+        self.index.extend(twin.map(|twin| (key, twin)));
+    }
+
+    fn remove(&mut self, key: Key) {
+        match (self.index.remove(&key), &mut self.spill) {
+            (Some(Twin::InMemory(_)), _) => self.in_memory -= 1,
+            (Some(Twin::Spilled(at)), Some(spill)) => spill.free.push(at),
+            _ => {}
+        }
+    }
+}
+
+/// Splits `length` bytes at the borders of pages: the page's number, the offset in it, and the range of the bytes.
+fn pages(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, Range<usize>)> {
+    let mut done = 0;
+    std::iter::from_fn(move || {
+        let (start, position) = (done, offset + done as u64);
+        let at = (position % PAGE as u64) as usize;
+        done = length.min(start + PAGE - at);
+        (start < done).then_some((position / PAGE as u64, at, start..done))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: InodeId = InodeId(5);
+
+    #[test]
+    fn only_bytes_that_differ_from_the_last_exchange_are_changes() {
+        let (mut twins, mut data) = (Twins::default(), vec![7; 5000]);
+        twins.filled(FILE, 0, 2 * PAGE, &data);
+        data.resize(2 * PAGE + 10, 0);
+        data[4090..4100].fill(1);
+        let expected = (vec![4090..4100, 8192..8202], 1);
+        assert_eq!(twins.changes(FILE, 0, &data), expected);
+        assert!(twins.written(FILE, 4090, &data[4090..4100]));
+        data[4090..4100].fill(7);
+        assert_eq!(twins.changes(FILE, 0, &data), expected, "the first bytes are stored again");
+    }
+
+    #[test]
+    fn twins_beyond_the_memory_are_spilled_or_missing() {
+        for (mut twins, missing) in [(Twins::new(), 0), (Twins::default(), 1)] {
+            let offsets = (0..=IN_MEMORY_MAX).map(|number| (number * PAGE) as u64);
+            offsets.for_each(|offset| twins.filled(FILE, offset, PAGE, &[1; PAGE]));
+            assert_eq!(twins.in_memory, IN_MEMORY_MAX);
+            let (runs, whole) = twins.changes(FILE, (IN_MEMORY_MAX * PAGE) as u64, &[1; PAGE]);
+            assert_eq!((runs.len() as u64, whole), (missing, missing));
+            assert!(!twins.written(InodeId(6), 0, &[1; PAGE]));
+            twins.forget(FILE);
+            assert_eq!((twins.in_memory, twins.index.len()), (0, 0));
+            assert!(twins.spill.is_none_or(|spill| spill.file.metadata().unwrap().len() == 0));
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! What the kernel answers from its own pages and sizes follows the changes of another mount.
+
+use std::path::Path;
+
+use ministry_tests::program::Program;
+use ministry_tests::{Cluster, Plan};
+
+use crate::{MINUTE, healthy};
+
+/// Runs checks of `pages.py`. The first mount writes, and the second one reads.
+fn check(mounts: [&Path; 2], names: &str) {
+    let python = Program::new("python3").args(["-c", include_str!("pages.py")]);
+    python.args(mounts).args(names.split(' ')).within(2 * MINUTE).ok();
+}
+
+fn cluster() -> Cluster {
+    Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() })
+}
+
+#[test]
+fn pages_and_sizes_follow_another_mount_in_each_mode() {
+    let mut cluster = cluster();
+    let (always, leased) = ("rewritten rows dense punched polled", "extended tailed mapped");
+    check([cluster.mount(0), cluster.mount(1)], &format!("{always} {leased}"));
+
+    let uncached = cluster.add_mount_with("cache=none");
+    check([cluster.mount(0), cluster.mount(uncached)], &format!("{always} after_fstat"));
+
+    // Withholds the capability that kernels before 6.6 lack.
+    let old = cluster.add_mount_with("io=buffered");
+    check([cluster.mount(0), cluster.mount(old)], &format!("{always} {leased} plain wal"));
+    let log = std::fs::read_to_string(cluster.mount_process(old).process().log()).unwrap();
+    assert!(log.contains("reads and writes use the page cache"), "{log}");
+    healthy(&mut cluster);
+}
+
+#[test]
+fn pages_stay_right_under_races_and_beyond_the_memory_for_twins() {
+    let mut cluster = cluster();
+    let old = cluster.add_mount_with("io=buffered");
+    for reader in [1, old] {
+        check([cluster.mount(0), cluster.mount(reader)], "racing_stores racing_reads");
+    }
+    check([cluster.mount(0), cluster.mount(1)], "large");
+    cluster.assert_all_run();
+}
