@@ -3,8 +3,8 @@
 //! The president and the services for operators and joining nodes propose orders. All roles read the
 //! government and the cluster map.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_raft::{Group, ProposeError};
@@ -13,13 +13,17 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::routing::Routing;
-use ministry_types::{MapVersion, NodeId};
+use ministry_types::{Address, MapVersion, NodeId};
+use ministry_wire::minister::MapUpdate;
 use ministry_wire::node::NodeRefusal;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::clock::Clock;
 use crate::government::{Government, GovernmentMachine, Order, OrderReply, Proposal};
+
+/// Several heartbeats of the cluster log.
+const PRESIDENT_SILENT_AFTER: Duration = Duration::from_millis(500);
 
 /// An order was not committed, or its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -62,8 +66,9 @@ impl ClusterLog {
     }
 
     /// See [`Government::map_since`].
-    pub fn map_since(&self, known: MapVersion) -> Option<ClusterMap> {
-        self.machine.map_since(known)
+    pub fn map_since(&self, known: MapVersion) -> Option<MapUpdate> {
+        let government = self.government();
+        Some(MapUpdate { map: government.map_since(known)?, host_names: government.host_names() })
     }
 
     /// Returns whether this node leads the cluster log.
@@ -71,10 +76,10 @@ impl ClusterLog {
         self.group.status().is_leader
     }
 
-    /// Returns whether the cluster is founded and has the feature level of this version. Until then,
+    /// Returns whether the cluster is founded and has a feature level that serves. Until then,
     /// the president gives no other orders.
     pub fn is_at_level(&self) -> bool {
-        self.government().level() >= FeatureLevel::SUPPORTED
+        self.government().level() >= FeatureLevel::BASELINE
     }
 
     /// Waits a moment for that, and for the registration of this node. A new or upgraded cluster has
@@ -90,10 +95,16 @@ impl ClusterLog {
         self.group.status().leader
     }
 
+    /// Returns whether this node is the president or has heard from one lately. Raft remembers a leader until the next
+    /// one is elected, also across restarts.
+    pub fn hears_president(&self) -> bool {
+        self.is_president()
+            || self.president().is_some() && self.group.leader_silence() < PRESIDENT_SILENT_AFTER
+    }
+
     /// Returns the president's address, if known here.
-    pub fn president_address(&self) -> Option<SocketAddr> {
-        let president = self.president()?;
-        self.map().borrow().address(president)
+    pub fn president_address(&self) -> Option<Address> {
+        self.government().address(self.president()?)
     }
 
     /// Proposes an order to the cluster log. Orders are logged in the order of the calls, whenever
@@ -131,13 +142,22 @@ impl ClusterLog {
     }
 
     /// Registers a node, if this node is the president.
-    pub async fn register(&self, node: NodeId, profile: NodeProfile) -> Result<(), NodeRefusal> {
+    pub async fn register(
+        &self,
+        node: NodeId,
+        profile: NodeProfile,
+        address: &Address,
+    ) -> Result<(), NodeRefusal> {
         let hint = self.president();
         if !self.is_president() || !self.is_at_level() {
             return Err(NodeRefusal::NotPresident { hint });
         }
         let reason = "the node registered".to_owned();
-        match self.order(Order::Register { node, profile }, reason).await {
+        let order = match address.host_name() {
+            Some(_) => Order::RegisterNamed { node, profile, name: address.to_string() },
+            None => Order::Register { node, profile },
+        };
+        match self.order(order, reason).await {
             Ok(OrderReply::Refused(why)) => Err(NodeRefusal::Failed(why)),
             Ok(_) => Ok(()),
             Err(_) => Err(NodeRefusal::NotPresident { hint: None }),

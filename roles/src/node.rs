@@ -15,7 +15,6 @@
 //! [`Node::failed`] reports disk errors. The program must then end: the disk cannot be trusted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -26,20 +25,23 @@ use ministry_transport::data_stream::DataStreams;
 use ministry_transport::{
     Connector, Dialer, Listener, Peers, Revocations, Security, Server, TimeSlices,
 };
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::kv::Kv;
 use ministry_types::load::NodeLoad;
 use ministry_types::routing::Routing;
 use ministry_types::settings::RecoverySettings;
-use ministry_types::{GroupId, InodeId, MinistryId, NodeId};
+use ministry_types::{Address, GroupId, InodeId, MinistryId, NodeId};
 use ministry_wire::node::DirectoryPage;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::clock::Clock;
 use crate::cluster_log::ClusterLog;
+use crate::discovery::Discovery;
 use crate::disk_space::DiskSpace;
-use crate::government::GovernmentMachine;
+use crate::folder_level::RaiseMarker;
+use crate::government::{Government, GovernmentMachine};
 use crate::load::{CpuSource, NodeMeter};
 use crate::ministry::ReplicaContext;
 use crate::network::PeerNetwork;
@@ -92,12 +94,16 @@ pub struct Parts {
     pub clerk_reads: bool,
     /// Set if this node founds a cluster.
     pub founding: Option<Founding>,
-    /// Addresses known from the last run, used until the cluster map is available.
-    pub seeds: Vec<SocketAddr>,
+    /// Addresses of other nodes, from the last run or from the operator.
+    pub seeds: Vec<Address>,
+    /// The address that it advertises, if that is not the one in its profile but a host name.
+    pub host_name: Option<Address>,
     /// Identifies the disk that holds the data, so that a disk shared by several nodes counts once.
     pub device: String,
     /// Receives fatal storage errors.
     pub fatal: Fatal,
+    /// Writes a feature level into the data folder.
+    pub marker: RaiseMarker,
 }
 
 /// Status of a node, for its health page.
@@ -145,7 +151,8 @@ impl Node {
         let incarnation = chunks.process();
         let data = Arc::new(DataStreams::new(dialer, incarnation.0));
 
-        let machine = Arc::new(GovernmentMachine::open(Arc::clone(&kv))?);
+        let max_level = FeatureLevel(parts.profile.feature_level);
+        let machine = Arc::new(GovernmentMachine::open_up_to(Arc::clone(&kv), max_level)?);
         let network = Arc::new(PeerNetwork::new(peers.clone(), machine.map()));
         let groups = Groups::new(me, parts.log, network, parts.spool, parts.raft, fatal.clone());
         let state = Arc::clone(&machine);
@@ -171,6 +178,7 @@ impl Node {
         let client_slices = Arc::new(TimeSlices::of_current_runtime());
         let load = Arc::new(NodeMeter::new(parts.cpu));
         let context = ReplicaContext {
+            max_level,
             me,
             incarnation: incarnation.0,
             clock,
@@ -195,6 +203,7 @@ impl Node {
             storekeeper: Arc::clone(&storekeeper),
             usage: usage.clone(),
             client_reports: Arc::default(),
+            folder_level: Arc::default(),
             meter: load,
         });
         let calls = Arc::new(NodeCalls {
@@ -204,7 +213,10 @@ impl Node {
             replicas: Arc::clone(&replicas),
             reporter,
         });
+        let own = parts.host_name.unwrap_or(parts.profile.address.into());
+        let discovery = Arc::new(Discovery::new(log.clone(), peers.clone(), own, parts.seeds));
         let status = Arc::new(StatusSource {
+            discovery: Arc::clone(&discovery),
             recovery: parts.recovery,
             log: log.clone(),
             failure_detector: Arc::default(),
@@ -221,7 +233,7 @@ impl Node {
             recovery: parts.recovery,
         };
         let registration =
-            Arc::new(Registration::new(log.clone(), peers, parts.profile, parts.seeds));
+            Arc::new(Registration::new(log.clone(), peers, parts.profile, Arc::clone(&discovery)));
         let services = Arc::new(ServiceRouter::new(
             groups.clone(),
             Arc::clone(&calls),
@@ -233,12 +245,16 @@ impl Node {
         let mut tasks = JoinSet::new();
         tasks.spawn(Server::new(parts.listener, security, revocations.clone(), services).run());
         tasks.spawn(Arc::clone(&registration).run());
+        tasks.spawn(Arc::clone(&discovery).follow_map());
+        tasks.spawn(discovery.run());
         tasks.spawn(Arc::clone(&replicas).follow_map(log.clone()));
         tasks.spawn(Arc::clone(&replicas).refill_diverged());
         tasks.spawn(log.clone().follow_revocations(revocations));
         tasks.spawn(president::run_when_elected(Arc::new(president)));
         tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads));
         tasks.spawn(Arc::clone(&calls.reporter).measure_load(threads));
+        let folder_level = Arc::clone(&calls.reporter.folder_level);
+        tasks.spawn(folder_level.follow(log.clone(), parts.marker, threads));
         tasks.spawn(support_masters(log.clone(), Arc::clone(&storekeeper)));
         Ok(Node {
             log,
@@ -282,6 +298,20 @@ impl Node {
     /// Returns whether the cluster is founded, so that the authority's key needs no other copy.
     pub fn is_founded(&self) -> bool {
         self.log.government().is_founded()
+    }
+
+    /// Returns the government, as far as this node has applied the cluster log.
+    pub fn government(&self) -> Arc<Government> {
+        self.log.government()
+    }
+
+    /// Returns the addresses of the other nodes, to save as seeds. Empty while the saved ones may be newer.
+    pub fn seeds(&self) -> BTreeSet<Address> {
+        let is_current = self.log.hears_president() && self.registration.is_registered();
+        let all = self.calls.peers.dialer().book().all().into_iter();
+        all.filter(|(node, _)| is_current && *node != self.log.me)
+            .map(|(_, address)| address)
+            .collect()
     }
 
     /// Subscribes to the cluster map.

@@ -150,7 +150,11 @@ impl Replicas {
         if !mutant!("replica-opens-over-a-tombstone") {
             self.finish_deletion(id).await?;
         }
-        let machine = Arc::new(NamespaceMachine::open(id, Arc::clone(&self.kv))?);
+        let machine = Arc::new(NamespaceMachine::open_up_to(
+            id,
+            Arc::clone(&self.kv),
+            self.context.max_level,
+        )?);
         let meter = self.context.load.ministry(id);
         let state = Arc::new(MeteredMachine::new(Arc::clone(&machine), meter));
         let group = self.groups.start(id.group(), GroupKind::Appointed, state).await?;

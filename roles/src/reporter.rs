@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use crate::client_reports::ClientReports;
 use crate::cluster_log::ClusterLog;
 use crate::disk_space::DiskSpace;
+use crate::folder_level::FolderLevel;
 use crate::load::NodeMeter;
 use crate::replicas::Replicas;
 use crate::storekeeper::{Storekeeper, Threads};
@@ -40,6 +41,7 @@ pub struct Reporter {
     pub usage: KnownUsage,
     pub client_reports: Arc<ClientReports>,
     pub meter: Arc<NodeMeter>,
+    pub folder_level: Arc<FolderLevel>,
 }
 
 impl Reporter {
@@ -58,6 +60,7 @@ impl Reporter {
             cluster_applied: self.log.machine.applied_index(),
             groups: self.replicas.report(),
             disk: self.disk.report(),
+            folder_level: self.folder_level.get(),
             storage: self.storekeeper.report(),
             unreached: self.client_reports.count(),
             load: ping.wants_load.then(|| self.load()).flatten(),

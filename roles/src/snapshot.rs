@@ -11,7 +11,7 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
 use ministry_types::limits::SNAPSHOT_BLOCK_BYTES;
 
-type Record = (Vec<u8>, Vec<u8>);
+pub(crate) type Record = (Vec<u8>, Vec<u8>);
 
 /// Upper bound of the encoded lengths of a record.
 const RECORD_OVERHEAD: usize = 16;
@@ -22,8 +22,8 @@ pub(crate) fn kv_failed(error: KvError) -> StateError {
 }
 
 /// Fails if this version does not have the rules of the level.
-pub(crate) fn check_level(level: FeatureLevel) -> Result<(), StateError> {
-    level.check().map_err(|error| StateError(error.to_string()))
+pub(crate) fn check_level(level: FeatureLevel, max: FeatureLevel) -> Result<(), StateError> {
+    level.check(max).map_err(|error| StateError(error.to_string()))
 }
 
 /// Reads the records from `from` to `to` of a fixed view, block by block.

@@ -1,4 +1,4 @@
-//! The declarations of stored types and of JSON documents.
+//! The declarations of stored types, of messages and of JSON documents.
 //!
 //! Many records are private, and bytes show neither a wider integer nor a swap of equal values.
 //! So this reads the source, as rustfmt lays it out. A type may move within its crate. Its name
@@ -111,10 +111,31 @@ fn parse(code: &str) -> BTreeMap<String, Declaration> {
 }
 
 fn stored() -> BTreeSet<String> {
+    reachable(&STORING, &ROOTS)
+}
+
+/// Returns the types on the wire, and the methods of the services. tarpc numbers these like variants.
+fn sent() -> BTreeSet<String> {
+    let (mut lines, code) = (reachable(&SHARED[1..], &[]), source::code("src/wire"));
+    let types = parse(&source::code("src/types"));
+    let mut roots = Vec::new();
+    for service in code.split("#[tarpc::service]\npub trait ").skip(1) {
+        let (name, body) = service.split_once("\n}").unwrap().0.split_once(" {").unwrap();
+        let methods = members(&body.replace("async fn ", "").replace("->", "=").replace(';', ","));
+        lines.extend(methods.iter().enumerate().map(|(at, one)| format!("{name} {at:02}: {one}")));
+        roots.extend(
+            words(body).filter(|word| types.contains_key(*word)).map(|word| ("src/types", word)),
+        );
+    }
+    &lines | &reachable(&[], &roots)
+}
+
+/// Returns all serialized types of some crates, some other types, and whatever they contain.
+fn reachable(whole: &[&str], roots: &[(&str, &str)]) -> BTreeSet<String> {
     let folders = STORING.into_iter().chain(SHARED).chain(["raft"]);
     let crates: BTreeMap<_, _> = folders.map(|one| (one, parse(&source::code(one)))).collect();
-    let mut todo = ROOTS.to_vec();
-    for folder in STORING {
+    let mut todo = roots.to_vec();
+    for &folder in whole {
         let types = crates[folder].iter().filter(|(_, declaration)| !declaration.is_alias);
         todo.extend(types.map(|(name, _)| (folder, name.as_str())));
     }
@@ -151,6 +172,17 @@ fn json() -> BTreeSet<String> {
 #[test]
 fn stored_types_only_gain_variants_at_their_end() {
     Release::all().for_each(|release| release.assert_kept("stored-types.txt", &stored()));
+}
+
+#[test]
+fn messages_only_gain_variants_and_methods_at_their_end() {
+    let sent = sent();
+    for line in ["Admin 00: status()=Status", "src/wire WireVersions: min:u32, max:u32"] {
+        assert!(sent.contains(line), "{line}");
+    }
+    // Releases without the file do not negotiate.
+    let rolling = Release::all().filter(|release| release.path("messages.txt").exists());
+    rolling.for_each(|release| release.assert_kept("messages.txt", &sent));
 }
 
 #[test]
@@ -192,5 +224,6 @@ fn edits_are_noticed_if_they_change_an_encoding() {
 #[ignore = "for a new release"]
 fn write_fixture() {
     Release::next().write_lines("stored-types.txt", &stored());
+    Release::next().write_lines("messages.txt", &sent());
     Release::next().write_lines("json-fields.txt", &json());
 }

@@ -443,6 +443,11 @@ fn the_failure_and_the_return_of_a_node_cost_short_pauses() {
 }
 
 #[test]
+fn distant_nodes_form_a_cluster_serve_after_a_rest_and_fail_over() {
+    play(Scenario::DistantNodes);
+}
+
+#[test]
 fn an_append_from_before_a_failover_does_not_overwrite_a_later_write() {
     play(Scenario::InterruptedAppend);
 }
@@ -520,6 +525,11 @@ fn a_target_with_an_old_map_keeps_its_batch() {
 }
 
 #[test]
+fn files_can_be_created_after_a_cancelled_merge() {
+    play_seeds(Scenario::CancelledMerge, 4);
+}
+
+#[test]
 fn cached_data_is_not_used_under_the_lease_of_another_ministry() {
     play(Scenario::CutOffCache);
 }
@@ -537,6 +547,12 @@ fn the_answers_of_clerks_are_never_stale() {
 #[test]
 fn clerks_come_go_and_pause_under_load() {
     play(Scenario::ChangingClerks);
+}
+
+#[test]
+fn an_upgrade_rolls_forth_and_back_and_is_finalized_under_faults() {
+    let is_long = ministry_tests::sizes::is_long();
+    play_seeds(if is_long { Scenario::BusyUpgrade } else { Scenario::RollingUpgrade }, 2);
 }
 
 #[test]

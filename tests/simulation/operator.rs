@@ -8,6 +8,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ministry_transport::{Dialer, Peers, Revocations, Security, Service, Target};
 use ministry_types::balance::BalanceOrder;
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::Event;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::migration::{Migration, MigrationOptions};
@@ -266,5 +267,11 @@ impl Operator {
             }
             sleep(AGAIN).await;
         }
+    }
+
+    /// Orders the finalization of an upgrade. Returns its level, unless it is refused.
+    pub async fn finalize(&self) -> Option<FeatureLevel> {
+        self.order_at_once(|admin, context| async move { admin.finalize_upgrade(context).await })
+            .await
     }
 }

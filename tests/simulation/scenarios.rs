@@ -14,6 +14,7 @@ mod recoveries;
 mod slow_read;
 mod stray_orders;
 mod transactions;
+mod upgrade;
 
 use std::collections::BTreeSet;
 
@@ -60,6 +61,8 @@ pub enum Scenario {
     UnreachableLearner,
     /// One node after the other fails and returns. The pauses of a client are limited.
     Pauses,
+    /// A round trip between nodes takes longer than the interval of heartbeats.
+    DistantNodes,
     /// The minister fails during an append. Another client then writes to the end of the file.
     InterruptedAppend,
     /// The minister is drained, and a client with unlogged writes stops at that moment.
@@ -90,6 +93,8 @@ pub enum Scenario {
     MigratingLeases,
     /// The target of a migration gets a batch that its map does not have yet.
     LaggingTarget,
+    /// A merge is cancelled in its last step. A directory moves to its source at once.
+    CancelledMerge,
     /// A client that caches a file is cut from its ministry. The file migrates, and is overwritten.
     CutOffCache,
     /// A modelled load comes and goes. The president fails after its first split.
@@ -98,10 +103,14 @@ pub enum Scenario {
     Clerks,
     /// Clerks are added, dismissed, promoted, and paused under load.
     ChangingClerks,
+    /// The nodes are upgraded one by one and rolled back. Faults interrupt the finalization.
+    RollingUpgrade,
+    /// The same under load.
+    BusyUpgrade,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 30] = [
+    const ALL: [Scenario; 34] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -113,6 +122,7 @@ impl Scenario {
         Scenario::BothLeaders,
         Scenario::UnreachableLearner,
         Scenario::Pauses,
+        Scenario::DistantNodes,
         Scenario::InterruptedAppend,
         Scenario::PlannedSuccession,
         Scenario::CrowdedReclaim,
@@ -128,10 +138,13 @@ impl Scenario {
         Scenario::MigratingWrites,
         Scenario::MigratingLeases,
         Scenario::LaggingTarget,
+        Scenario::CancelledMerge,
         Scenario::CutOffCache,
         Scenario::Balancing,
         Scenario::Clerks,
         Scenario::ChangingClerks,
+        Scenario::RollingUpgrade,
+        Scenario::BusyUpgrade,
     ];
 
     /// Returns its name for the environment variable.
@@ -148,6 +161,7 @@ impl Scenario {
             Scenario::BothLeaders => "both-leaders",
             Scenario::UnreachableLearner => "unreachable-learner",
             Scenario::Pauses => "pauses",
+            Scenario::DistantNodes => "distant-nodes",
             Scenario::InterruptedAppend => "interrupted-append",
             Scenario::PlannedSuccession => "planned-succession",
             Scenario::CrowdedReclaim => "crowded-reclaim",
@@ -163,10 +177,13 @@ impl Scenario {
             Scenario::MigratingWrites => "migrating-writes",
             Scenario::MigratingLeases => "migrating-leases",
             Scenario::LaggingTarget => "lagging-target",
+            Scenario::CancelledMerge => "cancelled-merge",
             Scenario::CutOffCache => "cut-off-cache",
             Scenario::Balancing => "balancing",
             Scenario::Clerks => "clerks",
             Scenario::ChangingClerks => "changing-clerks",
+            Scenario::RollingUpgrade => "rolling-upgrade",
+            Scenario::BusyUpgrade => "busy-upgrade",
         }
     }
 
@@ -189,6 +206,7 @@ impl Scenario {
             Scenario::BothLeaders => both_leaders(run),
             Scenario::UnreachableLearner => recoveries::unreachable_learner(run),
             Scenario::Pauses => pauses::play(run),
+            Scenario::DistantNodes => pauses::distant_nodes(run),
             Scenario::InterruptedAppend => interrupted_append::play(run),
             Scenario::PlannedSuccession => new_minister::planned_succession(run),
             Scenario::CrowdedReclaim => new_minister::crowded_reclaim(run),
@@ -204,10 +222,13 @@ impl Scenario {
             Scenario::MigratingWrites => migrations::unlogged_writes(run),
             Scenario::MigratingLeases => migrations::leases(run),
             Scenario::LaggingTarget => migrations::lagging_target(run),
+            Scenario::CancelledMerge => migrations::cancelled_merge(run),
             Scenario::CutOffCache => migrations::cached_data(run),
             Scenario::Balancing => balancing::play(run),
             Scenario::Clerks => clerks::play(run),
             Scenario::ChangingClerks => clerks::changes(run),
+            Scenario::RollingUpgrade => upgrade::idle(run, seed),
+            Scenario::BusyUpgrade => upgrade::busy(run, seed),
         }
     }
 }

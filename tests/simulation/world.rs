@@ -25,6 +25,7 @@ use ministry_roles::storekeeper::Threads;
 use ministry_roles::{Founding, Parts};
 use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, Disk, MemoryDisk};
 use ministry_transport::{PeerIdentity, Security, Subject};
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::kv::MemoryKv;
 use ministry_types::limits::{DISK_RESERVE_PART, LEASED_INODES_MAX};
@@ -104,6 +105,8 @@ struct Machine {
     incarnation: Option<Incarnation>,
     /// Whether the cluster log has the authority's key, so that the founding file is removed.
     founded: bool,
+    /// The level in the marker of its data folder.
+    marker: Arc<Mutex<FeatureLevel>>,
 }
 
 /// All hosts and the network. Node `i` is host `i`.
@@ -114,6 +117,8 @@ pub struct World {
     pub replicas: Replicas,
     /// The load that work puts on the nodes that start from now on. It takes no time.
     pub costs: CostModel,
+    /// The highest feature level of the nodes and clients that start from now on.
+    pub level: FeatureLevel,
     hosts: Vec<Host>,
     machines: Vec<Machine>,
     cluster: ClusterId,
@@ -157,6 +162,7 @@ impl World {
             network,
             replicas: Replicas::default(),
             costs: CostModel::default(),
+            level: FeatureLevel::SUPPORTED,
             hosts: Vec::new(),
             machines: Vec::new(),
             cluster,
@@ -187,6 +193,7 @@ impl World {
                 newest_map: 0,
                 incarnation: None,
                 founded: false,
+                marker: Arc::new(Mutex::new(FeatureLevel::BASELINE)),
             });
         }
         world
@@ -347,7 +354,7 @@ impl World {
             offers_metadata: true,
             storage_weight: 1.0,
             version: "simulated".to_owned(),
-            feature_level: ministry_types::format::FEATURE_LEVEL,
+            feature_level: self.level.0,
             stores: None,
         };
         let founding = (number == 0 && !machine.founded).then(|| Founding {
@@ -355,10 +362,12 @@ impl World {
             authority: "no certificates in here".to_owned(),
             initial_nodes: node_count() as u32,
         });
+        let marker = Arc::clone(&machine.marker);
+        assert!(*marker.lock() <= self.level, "the program would refuse the data folder");
         Ok(Parts {
             me: machine.id,
             profile,
-            security: Arc::new(Security::plain_for_simulation(peer)),
+            security: Arc::new(Security::plain_for_simulation(peer).with_level(self.level)),
             connector: Arc::new(link.clone()),
             listener: Box::new(link.listen()),
             clock: Arc::clone(&machine.clock) as Arc<dyn Clock>,
@@ -372,12 +381,20 @@ impl World {
             // So that some ministers evict leases.
             leased_inodes_max: if seed.is_multiple_of(5) { 64 } else { LEASED_INODES_MAX },
             founding,
-            seeds: (0..node_count()).filter(|other| *other != number).map(address).collect(),
+            seeds: (0..node_count())
+                .filter(|other| *other != number)
+                .map(|other| address(other).into())
+                .collect(),
+            host_name: None,
             device: name,
             clerk_reads: true,
             cpu: CpuSource::Modelled(self.costs),
             history: Arc::new(MemoryDisk::default()),
             fatal: machine.fatal.clone(),
+            marker: Arc::new(move |level| {
+                *marker.lock() = level;
+                Ok(())
+            }),
         })
     }
 
@@ -470,7 +487,7 @@ impl World {
         let mut id = ClientId::default();
         self.rng.fill_bytes(&mut id.0);
         let peer = PeerIdentity { cluster: self.cluster, subject: subject(id) };
-        let security = Arc::new(Security::plain_for_simulation(peer));
+        let security = Arc::new(Security::plain_for_simulation(peer).with_level(self.level));
         let rng = SmallRng::seed_from_u64(self.rng.next_u64());
         runtime.spawn(program(link, security, rng));
         self.hosts[number].runtime = Some(runtime);
@@ -557,6 +574,11 @@ impl World {
     pub fn is_running(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let machine = self.machines.iter().find(|machine| machine.id == node);
         machine.is_some_and(|machine| machine.incarnation == Some(incarnation))
+    }
+
+    /// Returns the feature level that a node's data folder demands.
+    pub fn folder_level(&self, number: usize) -> FeatureLevel {
+        *self.machines[number].marker.lock()
     }
 
     /// The id of a node.

@@ -243,6 +243,20 @@ pub enum Order {
     },
     /// Changes the settings or the records of balancing.
     Balance(BalanceOrder),
+    /// As [`Order::Register`], for a node that advertises a host name.
+    RegisterNamed {
+        /// The node.
+        node: NodeId,
+        /// Its profile, with the address that the name has on its own machine.
+        profile: NodeProfile,
+        /// `HOST:PORT`.
+        name: String,
+    },
+    /// Makes all nodes write a level into their data folders, which ends the rollback. [`Order::SetLevel`] follows.
+    PrepareLevel {
+        /// The level.
+        level: FeatureLevel,
+    },
 }
 
 /// A migration that is to begin.
@@ -291,7 +305,7 @@ impl Order {
             Order::Found { .. } => "found",
             Order::Invite { .. } => "invite",
             Order::Enrol { .. } => "enrol",
-            Order::Register { .. } => "register",
+            Order::Register { .. } | Order::RegisterNamed { .. } => "register",
             Order::SetNodeCondition { .. } => "node-condition",
             Order::SetElectors { .. } => "electors",
             Order::CreateMinistry { .. } | Order::CreateMinistryWithPool { .. } => {
@@ -314,6 +328,7 @@ impl Order {
             Order::SetReplication { .. } => "pool",
             Order::Retire { .. } => "retire",
             Order::SetLevel { .. } => "level",
+            Order::PrepareLevel { .. } => "finalize",
             Order::BeginMigration(new) => match new.kind {
                 MigrationKind::Split => "split",
                 MigrationKind::Move => "move",

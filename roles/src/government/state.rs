@@ -4,6 +4,8 @@ mod balance;
 mod groups;
 mod history;
 mod learners;
+mod legacy;
+mod levels;
 mod maps;
 mod migrations;
 mod ministries;
@@ -23,6 +25,7 @@ use ministry_types::government::{Divergence, Event};
 use ministry_types::ownership::OwnershipMap;
 use ministry_types::placement::PgMap;
 use ministry_types::pools::Pools;
+use ministry_types::upgrade::Upgrade;
 use ministry_types::{
     ClusterId, Epoch, Era, LogIndex, MapVersion, MinistryId, NodeId, PgId, Timestamp,
 };
@@ -76,6 +79,10 @@ pub struct Government {
     learners: BTreeMap<MinistryId, BTreeSet<NodeId>>,
     #[serde(skip)]
     balance: BalanceState,
+    #[serde(skip)]
+    host_names: BTreeMap<NodeId, String>,
+    #[serde(skip)]
+    upgrade: Upgrade,
 }
 
 impl Government {
@@ -122,6 +129,7 @@ impl Government {
             self.map_version = version_before;
             return (reply, None);
         }
+        self.follow_profiles(proposal.time);
         let Some((subject, text)) = self.describe(&proposal.order) else { return (reply, None) };
         self.follow_steps(proposal.time);
         let event = Event {
@@ -147,14 +155,7 @@ impl Government {
                 self.initial_nodes = *initial_nodes;
                 OrderReply::Done
             }
-            Order::SetLevel { level } if *level <= self.level => {
-                refused("the cluster already has this feature level or a higher one")
-            }
-            Order::SetLevel { level } => {
-                self.level = *level;
-                self.ownership.restamp(self.map_version.0);
-                OrderReply::Done
-            }
+            Order::SetLevel { level } => reply(self.set_level(*level)),
             Order::Invite { id, secret_hash, role, expires } => {
                 self.invite(id, secret_hash, *role, *expires, time)
             }
@@ -200,6 +201,10 @@ impl Government {
             Order::RemoveMinistry { ministry } => reply(self.remove_ministry(*ministry, time)),
             Order::SetLearners { ministry, learners } => {
                 reply(self.set_learners(*ministry, learners))
+            }
+            Order::PrepareLevel { level } => reply(self.prepare_level(*level)),
+            Order::RegisterNamed { node, profile, name } => {
+                self.register_named(*node, profile, name)
             }
             Order::Balanced { order, step } => self.take_step(order, step, time),
             Order::Balance(order) => reply(self.set_balance(order)),

@@ -9,15 +9,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
+use ministry_types::LogIndex;
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, Event};
 use ministry_types::kv::{Batch, Kv};
 use ministry_types::limits::HISTORY_MAX;
 use ministry_types::routing::Routing;
-use ministry_types::{LogIndex, MapVersion};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use super::order::{DecodeError, Proposal, decode, encode};
+use super::order::{DecodeError, decode, encode};
 use super::state::Government;
 use crate::snapshot::{self, check_level, kv_failed};
 
@@ -58,12 +59,22 @@ pub struct GovernmentMachine {
     events: Mutex<VecDeque<u64>>,
     map: watch::Sender<Arc<ClusterMap>>,
     routing: watch::Sender<Arc<Routing>>,
+    max_level: FeatureLevel,
 }
 
 impl GovernmentMachine {
     /// Loads the state from the store.
     pub fn open(kv: Arc<dyn Kv>) -> Result<GovernmentMachine, StateError> {
+        GovernmentMachine::open_up_to(kv, FeatureLevel::SUPPORTED)
+    }
+
+    /// Loads the state for a program whose highest feature level is `max_level`.
+    pub fn open_up_to(
+        kv: Arc<dyn Kv>,
+        max_level: FeatureLevel,
+    ) -> Result<GovernmentMachine, StateError> {
         let machine = GovernmentMachine {
+            max_level,
             kv,
             state: RwLock::default(),
             applied: Mutex::default(),
@@ -76,7 +87,9 @@ impl GovernmentMachine {
     }
 
     fn load(&self) -> Result<(), StateError> {
-        let state = Government::from_records(|tag| self.kv.get(&key(tag, 0)).map_err(kv_failed))?;
+        let state = Government::from_records(self.max_level, |tag| {
+            self.kv.get(&key(tag, 0)).map_err(kv_failed)
+        })?;
         let applied: Applied = self.read(&applied_key())?.unwrap_or_default();
         let mut events = VecDeque::new();
         self.kv
@@ -109,6 +122,11 @@ impl GovernmentMachine {
         }
     }
 
+    /// Returns the highest feature level of this node.
+    pub fn max_level(&self) -> FeatureLevel {
+        self.max_level
+    }
+
     /// Returns the current government.
     pub fn government(&self) -> Arc<Government> {
         Arc::clone(&self.state.read())
@@ -122,11 +140,6 @@ impl GovernmentMachine {
     /// Subscribes to the cluster map with what only nodes need.
     pub fn routing(&self) -> watch::Receiver<Arc<Routing>> {
         self.routing.subscribe()
-    }
-
-    /// See [`Government::map_since`].
-    pub fn map_since(&self, known: MapVersion) -> Option<ClusterMap> {
-        self.government().map_since(known)
     }
 
     /// Returns the index of the last applied order.
@@ -178,9 +191,9 @@ impl StateMachine for GovernmentMachine {
                 // There is one command per entry: orders are identified by their log positions.
                 Body::Commands(commands) => {
                     for bytes in commands {
-                        let proposal = Proposal::decode(&bytes)?;
-                        let (answer, event) = state.apply(committed.position.index, &proposal);
-                        check_level(state.level)?;
+                        let (answer, event) =
+                            state.apply_logged(committed.position.index, &bytes)?;
+                        check_level(state.level, self.max_level)?;
                         if let Some(event) = event {
                             events.push_back(event.index);
                             writes.put(event_key(event.index), encode(&event));
@@ -236,13 +249,13 @@ impl StateMachine for GovernmentMachine {
 
 #[cfg(test)]
 mod tests {
-    use ministry_types::format::FeatureLevel;
+
     use ministry_types::kv::MemoryKv;
     use ministry_types::{LogPosition, NodeId, Term, Timestamp};
 
     use super::*;
     use crate::government::state::records;
-    use crate::government::{Order, OrderReply};
+    use crate::government::{Order, OrderReply, Proposal};
 
     fn state_key() -> Vec<u8> {
         key(records::MAIN, 0)

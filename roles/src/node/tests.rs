@@ -1,16 +1,18 @@
 //! A cluster of one node in memory: what its president and its minister log before they serve.
 
 mod deletion;
+mod upgrade;
 
 use std::future::pending;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use ministry_namespace::Namespace;
 use ministry_raft::{MemoryLog, MemorySpool};
 use ministry_storage::{ChunkStoreOptions, MemoryDisk};
 use ministry_transport::{BoxedStream, PeerIdentity, Subject};
-use ministry_types::format::{FEATURE_LEVEL, FeatureLevel};
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::MemoryKv;
 use ministry_types::{ClientId, ClusterId, Epoch, Incarnation, LogIndex, SessionId, Timestamp};
 use ministry_wire::minister::Refusal;
@@ -56,6 +58,10 @@ async fn start(log: &MemoryLog) -> Node {
 }
 
 async fn start_with(log: &MemoryLog, kv: Arc<dyn Kv>) -> Node {
+    start_at(log, kv, FeatureLevel::SUPPORTED).await
+}
+
+async fn start_at(log: &MemoryLog, kv: Arc<dyn Kv>, level: FeatureLevel) -> Node {
     let cluster = ClusterId([1; 16]);
     let peer = PeerIdentity { cluster, subject: Subject::Node(ME) };
     let options = ChunkStoreOptions::new(Incarnation(1));
@@ -68,7 +74,7 @@ async fn start_with(log: &MemoryLog, kv: Arc<dyn Kv>) -> Node {
             offers_metadata: true,
             storage_weight: 1.0,
             version: String::new(),
-            feature_level: FEATURE_LEVEL,
+            feature_level: level.0,
             stores: None,
         },
         security: Arc::new(Security::plain_for_simulation(peer)),
@@ -88,8 +94,10 @@ async fn start_with(log: &MemoryLog, kv: Arc<dyn Kv>) -> Node {
         clerk_reads: true,
         founding: Some(Founding { cluster, authority: "none".to_owned(), initial_nodes: 1 }),
         seeds: Vec::new(),
+        host_name: None,
         device: String::new(),
         fatal: Fatal::new(),
+        marker: Arc::new(|_| Ok(())),
     };
     let node = Node::start(parts).await.unwrap();
     sleep(SETTLED).await;

@@ -106,13 +106,15 @@ impl President {
         }
     }
 
-    /// Logs the feature level of this version, if the cluster has a lower one.
+    /// Logs the first feature level that serves. A new cluster begins at this node's highest.
     async fn raise_level(&self) {
         let log = &self.node.log;
         let is_due = || log.government().is_founded() && !log.is_at_level();
         // After a restart, the order may be in the part of the log that is not applied yet.
         if is_due() && log.group.linearize(ATTEMPT_TIMEOUT).await.is_ok() && is_due() {
-            let order = Order::SetLevel { level: FeatureLevel::SUPPORTED };
+            let is_new = log.government().nodes().next().is_none();
+            let level = if is_new { log.machine.max_level() } else { FeatureLevel::BASELINE };
+            let order = Order::SetLevel { level };
             let reason = "this version of ministryd needs it".to_owned();
             self.give(vec![Decision { order, reason }]).await;
         }

@@ -94,6 +94,7 @@ mod tests {
             let (cluster_applied, groups) = (LogIndex(1), Vec::new());
             let (incarnation, storage) = (Incarnation(1), StorageReport::default());
             let report = NodeReport {
+                folder_level: Default::default(),
                 node,
                 incarnation,
                 cluster_applied,

@@ -40,6 +40,7 @@ pub mod retirement;
 mod succession;
 #[cfg(test)]
 mod tests;
+pub mod upgrade;
 pub mod vacancies;
 mod view;
 

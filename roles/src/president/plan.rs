@@ -3,7 +3,7 @@
 use super::view::{Decision, View};
 use super::{
     appointments, disks, divergence, electors, group_members, learners, ministry_members,
-    node_conditions, placement, replicas, retirement,
+    node_conditions, placement, replicas, retirement, upgrade,
 };
 
 /// Returns all decisions that are due, in the order in which they should be proposed.
@@ -18,5 +18,6 @@ pub fn plan(view: &View<'_>) -> Vec<Decision> {
     decisions.extend(learners::plan(view));
     decisions.extend(appointments::plan(view));
     decisions.extend(retirement::plan(view));
+    decisions.extend(upgrade::plan(view));
     decisions
 }

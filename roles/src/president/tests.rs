@@ -7,6 +7,7 @@ mod learners;
 mod members;
 mod migrations;
 mod states;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -179,6 +180,7 @@ impl LastReport {
 
 fn report(i: u8, groups: Vec<GroupReport>) -> NodeReport {
     NodeReport {
+        folder_level: Default::default(),
         node: node(i),
         incarnation: Incarnation(1),
         cluster_applied: LogIndex(0),

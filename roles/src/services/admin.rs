@@ -3,33 +3,37 @@
 mod migrations;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_transport::token::JoinToken;
 use ministry_transport::{Authority, Role};
 use ministry_types::balance::{BalanceOrder, HistoryCursor, HistoryPage};
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::Event;
 use ministry_types::limits::{HISTORY_MAX, JOIN_TOKENS_MAX};
 use ministry_types::migration::Migration;
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::routing::EndedMigration;
-use ministry_types::{ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, Timestamp};
+use ministry_types::{
+    Address, ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, Timestamp,
+};
 use ministry_wire::admin::{
     Admin, AdminError, ClientActivity, Invitation, MigrationGoal, MigrationPreview,
     MigrationProgress, MigrationRequest, OBJECTS_PER_REQUEST_MAX, ScrubPart, ScrubReport, Status,
     WantedClerks,
 };
+use ministry_wire::levels::LevelReport;
 use tarpc::context::Context;
 
 use crate::activity::Activities;
 use crate::cluster_log::{ClusterLog, OrderError};
 use crate::government::{Order, OrderReply};
 use crate::node_calls::NodeCalls;
-use crate::president::{View, learners, placement, retirement};
+use crate::president::{View, learners, placement, retirement, upgrade};
 use crate::replicas::Replicas;
+use crate::services::client_versions::ClientVersions;
 use crate::status::StatusSource;
 use crate::storekeeper::Storekeeper;
 
@@ -48,6 +52,7 @@ pub(super) struct AdminService {
     pub status: Arc<StatusSource>,
     pub storekeeper: Arc<Storekeeper>,
     pub activities: Arc<Activities>,
+    pub versions: Arc<ClientVersions>,
 }
 
 fn refused(why: impl ToString) -> AdminError {
@@ -107,11 +112,11 @@ impl AdminService {
     }
 
     /// Returns the addresses for a join token, the president's first.
-    fn addresses(&self) -> Vec<SocketAddr> {
+    fn addresses(&self) -> Vec<Address> {
         let government = self.log.government();
         let mut nodes: Vec<_> = government
             .nodes()
-            .map(|(node, profile, _)| (node != self.log.me, profile.address))
+            .filter_map(|(node, ..)| Some((node != self.log.me, government.address(node)?)))
             .collect();
         nodes.sort();
         nodes.into_iter().take(TOKEN_ADDRESSES_MAX).map(|(_, address)| address).collect()
@@ -120,7 +125,11 @@ impl AdminService {
 
 impl Admin for AdminService {
     async fn status(self, _: Context) -> Status {
-        self.status.status()
+        self.status.probed_status().await
+    }
+
+    async fn introduce(self, _: Context, addresses: Vec<Address>) {
+        self.status.discovery.add_seeds(addresses);
     }
 
     async fn events(self, _: Context, from: LogIndex, max: u32) -> Vec<Event> {
@@ -322,5 +331,25 @@ impl Admin for AdminService {
         from: HistoryCursor,
     ) -> Result<HistoryPage, AdminError> {
         self.status.balancer.history(from).await.map_err(refused)
+    }
+
+    async fn levels(self, _: Context) -> LevelReport {
+        let (government, replicas) = (self.log.government(), self.replicas.all());
+        let served = replicas.iter().filter_map(|of| Some((of.id(), of.minister()?.level().ok()?)));
+        LevelReport {
+            cluster: government.level(),
+            upgrade: government.upgrade(),
+            folder: self.calls.reporter.folder_level.get(),
+            ministries: served.collect(),
+            clients: self.versions.list(),
+        }
+    }
+
+    async fn finalize_upgrade(self, _: Context) -> Result<FeatureLevel, AdminError> {
+        let level = self.decide(upgrade::target).await?;
+        if level > self.log.government().folder_level() {
+            self.order(Order::PrepareLevel { level }, "an operator asked for it").await?;
+        }
+        Ok(level)
     }
 }

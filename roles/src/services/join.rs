@@ -1,27 +1,33 @@
-//! RPC service for callers without a certificate: joining the cluster.
-
-use std::time::Duration;
+//! RPC service that signs certificates: for a token, or for a certificate that is still valid.
 
 use ministry_transport::Authority;
+use ministry_transport::authority::CERTIFICATE_LIFETIME;
 use ministry_transport::token::hash_secret;
-use ministry_wire::hello::Role;
+use ministry_types::format::FeatureLevel;
+use ministry_wire::hello::{Role, Subject};
 use ministry_wire::join::{EnrollRequest, Enrolled, Join, JoinError, NodeAddress};
 use tarpc::context::Context;
 
 use crate::cluster_log::ClusterLog;
-use crate::government::{Enrolment, Order, OrderReply, TokenState};
-
-/// Validity of a certificate. There is no rotation yet, so this is as long as a cluster may run
-/// unattended.
-const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(2 * 365 * 24 * 3600);
+use crate::government::{Enrolment, Government, Order, OrderReply, TokenState};
 
 #[derive(Clone)]
 pub(super) struct JoinService {
     pub log: ClusterLog,
+    /// The caller, if it has shown a certificate.
+    pub caller: Option<Subject>,
 }
 
 fn bad_request(reason: impl ToString) -> JoinError {
     JoinError::BadRequest { reason: reason.to_string() }
+}
+
+fn check_revocation(government: &Government, subject: Subject) -> Result<(), JoinError> {
+    let id = match subject {
+        Subject::Node(id) => id.to_string(),
+        Subject::Client(id) | Subject::Operator(id) => id.to_string(),
+    };
+    if government.revoked().contains(&id) { Err(JoinError::Revoked { subject }) } else { Ok(()) }
 }
 
 impl Join for JoinService {
@@ -34,6 +40,17 @@ impl Join for JoinService {
             Err(reason) => tracing::warn!(%role, token, %reason, "join request refused"),
         }
         answer
+    }
+
+    async fn renew(self, _: Context, signing_request: String) -> Result<String, JoinError> {
+        let caller = self.caller.ok_or_else(|| bad_request("a renewal needs a certificate"))?;
+        // After a restart, a revocation may be only in the log.
+        self.log.group.replayed().await;
+        let government = self.log.government();
+        check_revocation(&government, caller)?;
+        let authority = Authority::from_pem(government.authority()).map_err(bad_request)?;
+        let now = u64::try_from(self.log.clock.now().seconds()).unwrap_or(0);
+        authority.renew(&signing_request, caller, now).map_err(bad_request)
     }
 }
 
@@ -58,6 +75,12 @@ impl JoinService {
         if token.role != request.role {
             return Err(JoinError::WrongRole { granted: token.role, asked: request.role });
         }
+        if let Some(profile) = &request.profile {
+            government
+                .folder_level()
+                .check(FeatureLevel(profile.feature_level))
+                .map_err(bad_request)?;
+        }
         let authority = Authority::from_pem(government.authority()).map_err(bad_request)?;
         let seconds = u64::try_from(now.seconds()).unwrap_or(0);
         let signed = authority
@@ -72,6 +95,7 @@ impl JoinService {
         if !log.await_ready().await {
             return Err(unavailable("the president is still starting".to_owned()));
         }
+        check_revocation(&log.government(), subject)?;
         match log.order(Order::Enrol { id, subject }, reason).await {
             Ok(OrderReply::Enrolment(Enrolment::Accepted)) => {}
             Ok(OrderReply::Enrolment(Enrolment::Used(by))) => {
@@ -81,10 +105,11 @@ impl JoinService {
             Ok(other) => return Err(unavailable(format!("unexpected reply {other:?}"))),
             Err(error) => return Err(unavailable(error.to_string())),
         }
-        let nodes = government
-            .nodes()
-            .map(|(node, profile, _)| NodeAddress { node, address: profile.address });
+        let nodes = government.nodes().filter_map(|(node, ..)| {
+            Some(NodeAddress { node, address: government.address(node)? })
+        });
         Ok(Enrolled {
+            level: government.folder_level(),
             certificate: signed.pem,
             authority: authority.certificate_pem(),
             cluster: government.cluster(),

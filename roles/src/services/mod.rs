@@ -5,6 +5,7 @@
 
 mod admin;
 mod admission;
+mod client_versions;
 mod join;
 mod ministry;
 mod node;
@@ -37,6 +38,7 @@ pub(crate) struct ServiceRouter {
     storekeeper: Arc<Storekeeper>,
     ministries: Arc<ministry::Ministries>,
     activities: Arc<Activities>,
+    versions: Arc<client_versions::ClientVersions>,
 }
 
 impl ServiceRouter {
@@ -56,7 +58,15 @@ impl ServiceRouter {
             admission: admission::Admission::default(),
             waiting: admission::Admission::default(),
         });
-        ServiceRouter { groups, calls, status, storekeeper, ministries, activities: Arc::default() }
+        ServiceRouter {
+            groups,
+            calls,
+            status,
+            storekeeper,
+            ministries,
+            activities: Arc::default(),
+            versions: Arc::default(),
+        }
     }
 
     /// Returns the task that serves a connection. `None`: the service is only for nodes.
@@ -64,7 +74,9 @@ impl ServiceRouter {
         let log = self.status.log.clone();
         Some(match incoming.service {
             Service::Join => {
-                serve(incoming.stream, join::JoinService { log }.serve(), Serve::serve).boxed()
+                let caller = incoming.peer.map(|peer| peer.subject);
+                serve(incoming.stream, join::JoinService { log, caller }.serve(), Serve::serve)
+                    .boxed()
             }
             Service::Raft => {
                 let from = incoming.known_peer().node()?;
@@ -74,6 +86,7 @@ impl ServiceRouter {
             Service::Node => {
                 let service = node::NodeService {
                     log,
+                    discovery: Arc::clone(&self.status.discovery),
                     replicas: Arc::clone(&self.calls.replicas),
                     reporter: Arc::clone(&self.calls.reporter),
                     calls: Arc::clone(&self.calls),
@@ -92,7 +105,10 @@ impl ServiceRouter {
                     activity,
                 };
                 let slices = Arc::clone(&self.ministries.slices);
-                serve_in_slices(incoming.stream, service.serve(), Serve::serve, slices).boxed()
+                let listed = self.versions.add(&incoming);
+                serve_in_slices(incoming.stream, service.serve(), Serve::serve, slices)
+                    .map(|()| drop(listed))
+                    .boxed()
             }
             Service::Admin => {
                 let service = admin::AdminService {
@@ -102,6 +118,7 @@ impl ServiceRouter {
                     status: Arc::clone(&self.status),
                     storekeeper: Arc::clone(&self.storekeeper),
                     activities: Arc::clone(&self.activities),
+                    versions: Arc::clone(&self.versions),
                 };
                 serve(incoming.stream, service.serve(), Serve::serve).boxed()
             }

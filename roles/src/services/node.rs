@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::migration::Survey;
 use ministry_types::paths::{PathCursor, PathSuffix};
-use ministry_types::{Attributes, ClientId, InodeId, MinistryId, NodeId};
+use ministry_types::{Address, Attributes, ClientId, InodeId, MinistryId, NodeId};
 use ministry_wire::clerks::{Validation, ValidationRequest};
+use ministry_wire::join::NodeAddress;
 use ministry_wire::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
 use ministry_wire::minister::Refusal;
 use ministry_wire::node::{
@@ -19,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::cluster_log::ClusterLog;
 use crate::disconnect;
+use crate::discovery::Discovery;
 use crate::load::Work;
 use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
@@ -34,6 +37,7 @@ pub(super) struct NodeService {
     pub calls: Arc<NodeCalls>,
     pub failure_detector: Arc<FailureDetector>,
     pub storekeeper: Arc<Storekeeper>,
+    pub discovery: Arc<Discovery>,
     pub from: NodeId,
 }
 
@@ -109,10 +113,12 @@ impl Node for NodeService {
         _: Context,
         ministry: MinistryId,
         request: TransactionRequest,
-    ) -> Result<TransactionReply, Refusal> {
+        level: FeatureLevel,
+    ) -> Result<(TransactionReply, FeatureLevel), Refusal> {
         let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
         // Boxed, because the future of each ping would be as large.
-        let step = Box::pin(async { replica.await_minister().await?.take_part(request).await });
+        let step =
+            Box::pin(async { replica.await_minister().await?.transact(request, level).await });
         replica.meter().time(Work::Write, step).await
     }
 
@@ -174,10 +180,15 @@ impl Node for NodeService {
         _: Context,
         node: NodeId,
         profile: NodeProfile,
+        address: Address,
     ) -> Result<(), NodeRefusal> {
         if node != self.from {
             return Err(NodeRefusal::Failed("a node can register only itself".to_owned()));
         }
-        self.log.register(node, profile).await
+        self.log.register(node, profile, &address).await
+    }
+
+    async fn introduce(self, _: Context, address: Address) -> (NodeAddress, Vec<Address>) {
+        self.discovery.answer(self.from, address)
     }
 }

@@ -3,12 +3,14 @@
 pub mod balance;
 pub mod migration;
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
+use ministry_types::Address;
 use ministry_types::settings::NodeSettings;
+pub use ministry_types::units::timeout as time;
 
 use crate::mount::{MountArgs, UmountArgs};
 use balance::{BalanceArgs, PinArgs};
@@ -46,9 +48,9 @@ pub struct Global {
     /// Folder with the operator's credentials [default: ~/.config/ministry].
     #[arg(long, global = true, value_name = "DIR", env = "MINISTRY_ADMIN")]
     pub admin: Option<PathBuf>,
-    /// Node to contact, IP:PORT; can be repeated [default: the addresses in the admin folder].
-    #[arg(long, global = true, value_name = "ADDR", value_parser = address)]
-    pub address: Vec<SocketAddr>,
+    /// Node to contact, HOST:PORT; can be repeated [default: the addresses in the admin folder].
+    #[arg(long, global = true, value_name = "ADDR")]
+    pub address: Vec<Address>,
     /// Print JSON with a stable schema instead of tables.
     #[arg(long, global = true)]
     pub json: bool,
@@ -121,6 +123,9 @@ pub enum Command {
     /// Show the nodes, and take nodes out of the cluster.
     #[command(subcommand)]
     Node(NodeCommand),
+    /// Follow and finalize a rolling upgrade.
+    #[command(subcommand)]
+    Upgrade(UpgradeCommand),
     /// Connect Prometheus with the cluster.
     #[command(subcommand)]
     Monitoring(MonitoringCommand),
@@ -139,6 +144,24 @@ pub enum Command {
     /// Unmount the file system.
     #[command(visible_alias = "unmount")]
     Umount(UmountArgs),
+    /// Make all changes of a mount durable, as fsync does for one file.
+    ///
+    /// Needs no credentials. Waits while the cluster makes progress, unless --timeout is given.
+    Sync {
+        /// A file or directory in the mount [default: all mounts that this user can access].
+        path: Option<PathBuf>,
+    },
+}
+
+/// `ministryctl upgrade`.
+#[derive(Debug, Subcommand)]
+pub enum UpgradeCommand {
+    /// Show the feature levels of nodes, ministries and mounts, and whether a rollback is possible.
+    #[command(after_help = "Examples:\n  ministryctl upgrade status")]
+    Status,
+    /// Raise the cluster to the level that all nodes support. There is no rollback afterwards.
+    #[command(after_help = "Examples:\n  ministryctl upgrade finalize")]
+    Finalize,
 }
 
 /// `ministryctl top`.
@@ -219,15 +242,15 @@ pub struct CreateArgs {
     /// Data folder to create for the first node; must be empty or not exist.
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
-    /// Address on which the first node listens, IP:PORT.
-    #[arg(long, value_name = "ADDR", value_parser = address)]
-    pub listen: SocketAddr,
-    /// Address at which other machines reach the node, IP:PORT [default: the listen address].
-    #[arg(long, value_name = "ADDR", value_parser = address)]
-    pub advertise: Option<SocketAddr>,
-    /// Address for /metrics and /health, IP:PORT [default: not served].
-    #[arg(long, value_name = "ADDR", value_parser = address)]
-    pub metrics: Option<SocketAddr>,
+    /// Address on which the first node listens, HOST:PORT.
+    #[arg(long, value_name = "ADDR")]
+    pub listen: Address,
+    /// Address at which other machines reach the node, HOST:PORT [default: the listen address].
+    #[arg(long, value_name = "ADDR")]
+    pub advertise: Option<Address>,
+    /// Address for /metrics and /health, HOST:PORT [default: not served].
+    #[arg(long, value_name = "ADDR")]
+    pub metrics: Option<Address>,
     /// Failure domain of the node, for example rack1/host3 [default: the host name].
     #[arg(long, value_name = "LABEL", value_parser = label)]
     pub failure_domain: Option<String>,
@@ -245,7 +268,8 @@ pub struct CreateArgs {
 #[command(after_help = "\
 Examples:
   ministryctl invite --node
-  ministryctl invite --client --for 1d --count 10")]
+  ministryctl invite --client --for 1d --count 10
+  ministryctl invite --operator --data /var/lib/ministry")]
 pub struct InviteArgs {
     /// Role that the tokens admit.
     #[command(flatten)]
@@ -257,6 +281,9 @@ pub struct InviteArgs {
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub count: u32,
+    /// Use the credentials of the node with this data folder, if no operator has valid ones.
+    #[arg(long, value_name = "DIR")]
+    pub data: Option<PathBuf>,
 }
 
 /// The role that a token admits; exactly one flag must be given.
@@ -279,6 +306,12 @@ pub struct InviteRoleFlags {
 pub enum ClientCommand {
     /// Create a key, get a certificate with a token, and save both for `ministryctl mount`.
     Join(ClientJoinArgs),
+    /// Renew the certificate of a client now. A mount does that by itself.
+    Renew {
+        /// Folder with its credentials.
+        #[arg(long, value_name = "DIR")]
+        identity: PathBuf,
+    },
     /// Revoke the certificate of a client for ever. Its mounts end.
     Revoke(RevokeArgs),
 }
@@ -305,6 +338,8 @@ pub struct RevokeArgs {
 pub enum OperatorCommand {
     /// Create a key, get a certificate with a token, and save both in the admin folder.
     Join(OperatorJoinArgs),
+    /// Renew the certificate in the admin folder now. Other commands do that every 30 days.
+    Renew,
     /// Revoke the certificate of an operator for ever.
     Revoke(RevokeArgs),
 }
@@ -374,8 +409,8 @@ Example:
   mkdir /mnt/ministry/builds && ministryctl ministry create --subtree /builds --wait")]
 pub struct MinistryCreateArgs {
     /// Path of the directory, from the root of the file system.
-    #[arg(long, value_name = "PATH", value_parser = fs_path)]
-    pub subtree: String,
+    #[arg(long, value_name = "PATH", value_parser = PathBufValueParser::new().try_map(fs_path))]
+    pub subtree: PathBuf,
     /// Store its files in a new pool with this many replicas, 3 to 7; the directory must be empty [default: the pool of its parent].
     #[arg(long, value_name = "N")]
     pub replicas: Option<usize>,
@@ -505,6 +540,22 @@ pub enum NodeCommand {
     Remove(NodeRemoveArgs),
     /// Replace a node with a new one that has joined: drain it, wait, remove it.
     Replace(NodeReplaceArgs),
+    /// Tell running nodes one another's addresses, after most of them have changed.
+    Introduce(NodeIntroduceArgs),
+}
+
+/// `ministryctl node introduce`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Needs no president. Waits until the cluster has logged the new addresses, and saves them in the
+admin folder.
+
+Example:
+  ministryctl node introduce node1:7410 node2:7410 node3:7410")]
+pub struct NodeIntroduceArgs {
+    /// Present addresses of the nodes, HOST:PORT.
+    #[arg(value_name = "ADDR", required = true, value_delimiter = ',')]
+    pub nodes: Vec<Address>,
 }
 
 /// `ministryctl node drain`.
@@ -585,11 +636,6 @@ pub struct ScrubArgs {
     pub progress: bool,
 }
 
-/// Parses `IP:PORT`.
-pub fn address(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| "write it as IP:PORT, for example 10.0.0.5:7400".to_owned())
-}
-
 fn label(text: &str) -> Result<String, String> {
     if text.is_empty() {
         return Err("give a label, for example rack1/host3".to_owned());
@@ -607,40 +653,20 @@ fn weight(text: &str) -> Result<f64, String> {
     weight.ok_or_else(|| "give a number from 0 to 1000000".to_owned())
 }
 
-fn fs_path(text: &str) -> Result<String, String> {
+fn fs_path(path: PathBuf) -> Result<PathBuf, String> {
+    let text = path.to_string_lossy();
     if !text.starts_with('/') {
         return Err("give a path from the root '/' of the file system".to_owned());
     }
     if text.split('/').any(|part| part == "." || part == "..") {
         return Err("give a path without '.' and '..'".to_owned());
     }
-    let parts: Vec<&str> = text.split('/').filter(|part| !part.is_empty()).collect();
-    match parts.is_empty() {
+    match path.parent().is_none() {
         true => {
             Err("the root always belongs to the root ministry: give a directory below it".into())
         }
-        false => Ok(format!("/{}", parts.join("/"))),
+        false => Ok(path.components().collect()),
     }
-}
-
-/// Parses a duration: a whole number followed by `ms`, `s`, `m`, `h` or `d`.
-pub fn time(text: &str) -> Result<Duration, String> {
-    let wrong = || "write a number and a unit: 500ms, 30s, 5m, 2h, 1d".to_owned();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    let factor_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(wrong()),
-    };
-    // At most a year: a longer time is a mistake and could overflow `Instant`.
-    let year_ms = 366 * 86_400_000;
-    let milliseconds = number.checked_mul(factor_ms).filter(|ms| (1..=year_ms).contains(ms));
-    milliseconds.map(Duration::from_millis).ok_or_else(wrong)
 }
 
 #[cfg(test)]
@@ -673,7 +699,7 @@ mod tests {
             "status --timeout 99999999999999999999s",
             "status --timeout 400d",
             "status --address 10.0.0.1",
-            "status --address host:7400",
+            "status --address host",
             "status --admin",
             "status --unknown",
             "network create --data d --listen 10.0.0.1",
@@ -690,7 +716,7 @@ mod tests {
             "invite --node --client",
             "invite --node --count 0",
             "invite --node --count 1001",
-            "invite --node --for 1w",
+            "invite --node --for 1M",
             "client join",
             "client join token",
             "operator join",
@@ -726,8 +752,9 @@ mod tests {
     #[test]
     fn times_and_paths_read_as_people_write_them() {
         assert_eq!(time("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(parse("status --timeout 1m30s").unwrap().global.timeout().as_secs(), 90);
         assert_eq!(time("2h"), Ok(Duration::from_secs(7200)));
-        assert_eq!(fs_path("//a///b/"), Ok("/a/b".to_owned()));
+        assert_eq!(fs_path("//a///b/".into()).unwrap().as_os_str(), "/a/b");
     }
 
     #[test]

@@ -1,16 +1,15 @@
 //! `ministryd join`: creates the data folder of a new node with a join token.
 
-use std::net::SocketAddr;
-
 use anyhow::anyhow;
 use ministry_telemetry::progress::Progress;
 use ministry_transport::join::{EnrollError, enroll};
 use ministry_transport::token::TokenError;
-use ministry_transport::{JoinToken, PrivateKey, Role, TcpConnector};
-use ministry_types::StoresId;
-use ministry_types::format::FEATURE_LEVEL;
+use ministry_transport::{JoinToken, PrivateKey, Role, TcpConnector, resolve};
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::settings::NodeSettings;
+use ministry_types::text::{PathText, quoted};
+use ministry_types::{Address, StoresId};
 use tokio::time::timeout;
 
 use crate::cli::JoinArgs;
@@ -19,9 +18,16 @@ use crate::folder::NewFolder;
 use crate::settings;
 
 /// Returns the profile that the node sends to the president.
-pub fn profile(settings: &NodeSettings, stores: Option<StoresId>) -> Result<NodeProfile, Failure> {
+pub async fn profile(
+    settings: &NodeSettings,
+    stores: Option<StoresId>,
+) -> Result<NodeProfile, Failure> {
     let address = settings.address().map_err(Failure::usage)?;
-    let mut metrics_address = settings.metrics;
+    let address = resolve::local(&TcpConnector, &address).await?;
+    let mut metrics_address = match &settings.metrics {
+        Some(metrics) => Some(resolve::local(&TcpConnector, metrics).await?),
+        None => None,
+    };
     // Prometheus and browsers cannot connect to 0.0.0.0.
     if let Some(metrics) = metrics_address.as_mut().filter(|at| at.ip().is_unspecified()) {
         metrics.set_ip(address.ip());
@@ -33,7 +39,7 @@ pub fn profile(settings: &NodeSettings, stores: Option<StoresId>) -> Result<Node
         offers_metadata: settings.offers_metadata,
         storage_weight: settings.storage_weight,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        feature_level: FEATURE_LEVEL,
+        feature_level: FeatureLevel::of_process().map_err(Failure::usage)?.0,
         stores,
     })
 }
@@ -44,7 +50,7 @@ pub async fn join(args: &JoinArgs) -> Result<(), Failure> {
     let mut settings = NodeSettings::default();
     args.settings.apply(&mut settings);
     settings::check(&settings)?;
-    let profile = profile(&settings, None)?;
+    let profile = profile(&settings, None).await?;
     let folder = NewFolder::begin(&args.data)?;
     // Saved before it is certified, so that a retry with the same token uses the same key.
     let key = PrivateKey::load_or_create(&folder.identity(), Role::Node)?;
@@ -61,15 +67,16 @@ pub async fn join(args: &JoinArgs) -> Result<(), Failure> {
         }
     };
     drop(progress);
-    let mut addresses: Vec<SocketAddr> = joined.nodes.iter().map(|node| node.address).collect();
+    let mut addresses: Vec<Address> =
+        joined.nodes.iter().map(|node| node.address.clone()).collect();
     if addresses.is_empty() {
         addresses = token.addresses;
     }
-    folder.finish(&joined.identity, &settings, &addresses)?;
+    folder.finish(&joined.identity, &settings, &addresses, joined.level)?;
     let peer = joined.identity.peer();
     println!("joined cluster {} as {}", peer.cluster, peer.subject);
     if !args.run {
-        println!("next: ministryd run --data {}", args.data.display());
+        println!("next: ministryd run --data {}", quoted(&args.data.text()));
     }
     Ok(())
 }
@@ -85,10 +92,10 @@ fn explain(error: EnrollError) -> Failure {
 mod tests {
     use super::*;
 
-    #[test]
-    fn metrics_on_all_addresses_are_announced_with_the_address_of_the_node() {
+    #[tokio::test]
+    async fn metrics_on_all_addresses_are_announced_with_the_address_of_the_node() {
         let settings = "listen = '10.0.0.1:7400'\nmetrics = '0.0.0.0:7500'";
-        let profile = profile(&toml::from_str(settings).unwrap(), None).ok().unwrap();
+        let profile = profile(&toml::from_str(settings).unwrap(), None).await.ok().unwrap();
         assert_eq!(profile.metrics_address, Some(([10, 0, 0, 1], 7500).into()));
     }
 }

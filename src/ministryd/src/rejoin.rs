@@ -21,10 +21,10 @@ use ministry_raft::{FileSpool, RocksLog};
 use ministry_storage::RocksKv;
 use ministry_transport::join::enroll;
 use ministry_transport::{
-    Dialer, JoinToken, Peers, PrivateKey, Revocations, Role, Security, Service, Target,
-    TcpConnector,
+    Dialer, JoinToken, Peers, PrivateKey, Revocations, Role, Security, Service, TcpConnector,
 };
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::text::PathText;
 use ministry_wire::admin::{AdminClient, AdminError};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -66,13 +66,13 @@ fn find_damage(folder: &DataFolder) -> Option<String> {
 async fn rejoin(folder: &Arc<DataFolder>, damage: &str) -> anyhow::Result<()> {
     let earlier = folder.store(DAMAGED_FOLDER);
     if earlier.exists() {
-        bail!("it was damaged before; check its disk, then remove {}", earlier.display());
+        bail!("it was damaged before; check its disk, then remove {}", earlier.text());
     }
     let token = retire(folder, damage).await?;
     let joining = enroll(&TcpConnector, &token, PrivateKey::generate()?, Role::Node, None);
     let joined = timeout(PATIENCE, joining).await.context("the president does not answer")??;
     let folder = Arc::clone(folder);
-    spawn_blocking(move || folder.save_successor(&joined.identity)).await?
+    spawn_blocking(move || folder.save_successor(&joined.identity, joined.level)).await?
 }
 
 /// Asks the president to retire this node. Returns the token for the new identity.
@@ -86,7 +86,7 @@ async fn retire(folder: &DataFolder, damage: &str) -> anyhow::Result<JoinToken> 
             let request = async |client: AdminClient, context| {
                 client.retire(context, folder.node, damage.to_owned()).await
             };
-            match peers.call(Target::any(address), Service::Admin, ATTEMPT_TIMEOUT, request).await {
+            match peers.call_at(&address, Service::Admin, ATTEMPT_TIMEOUT, request).await {
                 Ok(Ok(invitation)) => return Ok(invitation.token.parse()?),
                 Ok(Err(AdminError::NotPresident { address, .. })) => {
                     addresses.extend(address.filter(|new| !addresses.contains(new)));

@@ -8,7 +8,6 @@
 //! shuts the node down in order, a second one at once.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -20,13 +19,15 @@ use ministry_roles::clock::Clock;
 use ministry_roles::load::CpuSource;
 use ministry_roles::node::{Node, Parts};
 use ministry_roles::storekeeper::Threads;
-use ministry_storage::{ChunkStore, ChunkStoreOptions, RealDisk, RocksKv};
+use ministry_storage::{ChunkStore, ChunkStoreOptions, Marker, RealDisk, RocksKv};
 use ministry_telemetry::http::{Health, HealthSource, PageServer};
 use ministry_telemetry::logging::{self, LogTarget};
 use ministry_telemetry::{process, recorder};
-use ministry_transport::{Security, TcpAccept, TcpConnector};
+use ministry_transport::{Renewal, Security, TcpAccept, TcpConnector, resolve};
+use ministry_types::format::FeatureLevel;
 use ministry_types::settings::{LogFormat, NodeSettings};
-use ministry_types::{Incarnation, StoresId, Timestamp};
+use ministry_types::text::PathText;
+use ministry_types::{Address, Incarnation, StoresId, Timestamp};
 use parking_lot::Mutex;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -38,7 +39,7 @@ use crate::failure::Failure;
 use crate::folder::{DataFolder, write_addresses};
 use crate::pages::Pages;
 use crate::service_manager::ServiceManager;
-use crate::{file_tree, health, join, rejoin, settings};
+use crate::{certificate, file_tree, health, join, rejoin, settings};
 
 /// Interval between updates of the health page.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -70,22 +71,26 @@ pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Re
     let health = Arc::new(Mutex::new(health::starting(folder.node)));
     let mut tasks = JoinSet::new();
     let (stop_pages, pages_stopped) = tokio::sync::oneshot::channel::<()>();
-    let pages = Pages::new(settings.prometheus);
+    let pages = Pages::new(settings.prometheus.clone());
     serve_pages(&settings, &health, &pages, pages_stopped, &mut tasks).await?;
 
-    let (folder, node) = start_or_rejoin(folder, &settings).await?;
+    let (folder, (node, renewal)) = start_or_rejoin(folder, &settings).await?;
     // The node starts once.
     let _ = pages.node.set(node.view());
     tracing::info!(node = %folder.node, address = %settings.address().map_err(Failure::usage)?,
         version = env!("CARGO_PKG_VERSION"), "node started");
     let ended = tokio::select! {
         ended = watch(&node, &folder, &health, &mut signals) => ended,
+        never = certificate::keep_fresh(renewal, &node, &folder) => match never {},
         never = file_tree::run(&node, &folder, &settings) => match never {},
     };
     if let Ended::Failed(reason) = &ended {
         // Flush nothing: after a disk error, the state in memory cannot be trusted.
         tracing::error!(reason, "the disk failed: exiting without flushing");
-        eprintln!("ministryd: the disk of {} failed: {reason}", data.display());
+        eprintln!(
+            "ministryd: {}",
+            Failure::from(anyhow!("the disk of {} failed: {reason}", data.text()))
+        );
         let _ =
             timeout(FAILURE_NOTE_TIMEOUT, spawn_blocking(move || folder.set_failed(true))).await;
         std::process::exit(1);
@@ -115,7 +120,8 @@ async fn serve_pages(
     stopped: tokio::sync::oneshot::Receiver<()>,
     tasks: &mut JoinSet<()>,
 ) -> Result<(), Failure> {
-    let Some(address) = settings.metrics else { return Ok(()) };
+    let Some(address) = &settings.metrics else { return Ok(()) };
+    let address = resolve::local(&TcpConnector, address).await?;
     let metrics = recorder::install(recorder::Process::Node)?;
     gauge!("ministry_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     tasks.spawn(process::run_sampler());
@@ -143,7 +149,7 @@ async fn serve_pages(
 async fn start_or_rejoin(
     folder: Arc<DataFolder>,
     settings: &NodeSettings,
-) -> Result<(Arc<DataFolder>, Node), Failure> {
+) -> Result<(Arc<DataFolder>, (Node, Renewal)), Failure> {
     let rejoins = async || {
         anyhow::Ok(settings.recovery.rejoin_when_damaged && rejoin::if_damaged(&folder).await?)
     };
@@ -165,9 +171,20 @@ async fn start_or_rejoin(
 }
 
 /// Opens the stores and starts the node.
-async fn start(folder: &Arc<DataFolder>, settings: &NodeSettings) -> Result<Node, Failure> {
+async fn start(
+    folder: &Arc<DataFolder>,
+    settings: &NodeSettings,
+) -> Result<(Node, Renewal), Failure> {
     let fatal = Fatal::new();
-    let listener = TcpAccept::bind(settings.listen).await.map_err(|error| {
+    let address = settings.address().map_err(Failure::usage)?;
+    let listen = resolve::local(&TcpConnector, &settings.listen).await?;
+    if listen.ip().is_loopback()
+        && settings.listen.host_name().is_some_and(|name| name != "localhost")
+    {
+        tracing::warn!(name = %settings.listen, address = %listen,
+            "other machines cannot reach this address: listen on 0.0.0.0, and advertise the name");
+    }
+    let listener = TcpAccept::bind(listen).await.map_err(|error| {
         anyhow!(
             "cannot listen on {}: {error}; stop the program that uses this address, or choose \
              another with --listen",
@@ -181,16 +198,20 @@ async fn start(folder: &Arc<DataFolder>, settings: &NodeSettings) -> Result<Node
             .context("opening the stores")??
     };
     let security = Security::tls(folder.identity.clone()).map_err(Failure::folder)?;
-    let security = security.with_stores(stores.id);
+    let security = security.with_stores(stores.id).with_level(FeatureLevel::of_process()?);
+    let path = folder.path.clone();
+    let (security, state) = (Arc::new(security), Arc::new(stores.state));
+    let renewal =
+        certificate::at_start(folder, &security, state.clone(), &stores.log, &stores.spool).await?;
     let parts = Parts {
         me: folder.node,
-        profile: join::profile(settings, Some(stores.id))?,
-        security: Arc::new(security),
+        profile: join::profile(settings, Some(stores.id)).await?,
+        security,
         connector: Arc::new(TcpConnector),
         listener: Box::new(listener),
         clock: Arc::new(WallClock),
         cpu: CpuSource::Measured(Arc::new(ProcessCpu::new(settings.cpu_budget))),
-        kv: Arc::new(stores.state),
+        kv: state,
         log: NodeLog::Rocks(stores.log),
         spool: Arc::new(stores.spool),
         chunks: Arc::new(stores.chunks),
@@ -202,10 +223,14 @@ async fn start(folder: &Arc<DataFolder>, settings: &NodeSettings) -> Result<Node
         clerk_reads: settings.clerk_reads,
         founding: folder.founding()?,
         seeds: folder.addresses(),
+        host_name: address.host_name().is_some().then_some(address),
         device: stores.device,
+        marker: Arc::new(move |level| {
+            Marker::raise_level(&path, level).map_err(std::io::Error::other)
+        }),
         fatal,
     };
-    Ok(Node::start(parts).await?)
+    Ok((Node::start(parts).await?, renewal))
 }
 
 /// The stores on the node's disk.
@@ -227,7 +252,7 @@ impl Stores {
         let disk = RealDisk::new(&folder.make_store("chunks")?);
         let chunks = ChunkStore::open(Arc::new(disk), ChunkStoreOptions::new(process))?;
         let spool = FileSpool::open(&folder.make_store("snapshots")?)
-            .with_context(|| format!("cannot use {}", folder.store("snapshots").display()))?;
+            .with_context(|| format!("cannot use {}", folder.store("snapshots").text()))?;
         let id = folder.stores_are_made()?;
         let device = device(&folder.path)?;
         Ok(Stores { id, log, state, chunks, spool, device })
@@ -237,7 +262,7 @@ impl Stores {
 /// Identifies the file system of the data folder. Nodes that share a disk return the same value.
 fn device(folder: &Path) -> anyhow::Result<String> {
     let stat =
-        rustix::fs::stat(folder).with_context(|| format!("cannot access {}", folder.display()))?;
+        rustix::fs::stat(folder).with_context(|| format!("cannot access {}", folder.text()))?;
     let machine = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     Ok(format!("{}:{}", machine.trim(), stat.st_dev))
 }
@@ -262,7 +287,7 @@ async fn watch(
     let mut looks = interval(LOOK_INTERVAL);
     let mut map = node.map();
     let mut founding = folder.founding().is_ok_and(|founding| founding.is_some());
-    let mut written: BTreeSet<SocketAddr> = folder.addresses().into_iter().collect();
+    let mut written: BTreeSet<Address> = folder.addresses().into_iter().collect();
     loop {
         tokio::select! {
             reason = node.failed() => return Ended::Failed(reason),
@@ -280,16 +305,12 @@ async fn watch(
                 if changed.is_err() {
                     continue;
                 }
-                let others = {
-                    let map = map.borrow_and_update();
-                    let others = map.nodes.iter().filter(|(node, _)| **node != folder.node);
-                    others.map(|(_, entry)| entry.profile.address).collect::<BTreeSet<_>>()
-                };
-                if !others.is_empty() && others != written {
-                    written = others.clone();
-                    keep_addresses(Arc::clone(folder), others).await;
-                }
             }
+        }
+        let others = node.seeds();
+        if !others.is_empty() && others != written {
+            written = others.clone();
+            keep_addresses(Arc::clone(folder), others).await;
         }
     }
 }
@@ -302,8 +323,8 @@ async fn forget_founding(folder: Arc<DataFolder>) {
     }
 }
 
-async fn keep_addresses(folder: Arc<DataFolder>, others: BTreeSet<SocketAddr>) {
-    let addresses: Vec<SocketAddr> = others.into_iter().collect();
+async fn keep_addresses(folder: Arc<DataFolder>, others: BTreeSet<Address>) {
+    let addresses: Vec<Address> = others.into_iter().collect();
     let write = spawn_blocking(move || write_addresses(&folder.path, &addresses));
     if let Ok(Err(error)) = write.await {
         tracing::warn!(%error, "cannot save the addresses of the other nodes");

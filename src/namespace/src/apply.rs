@@ -103,8 +103,17 @@ impl Namespace {
             let change = Change { session, slot, sequence, caller, stamp, operation, has_room };
             return self.change(state, &change);
         }
+        if let Command::SetLevel { level, .. } | Command::JournalAt { level, .. } = command {
+            self.check_level(*level)?;
+        }
         if let Command::Journal { session, slot, sequence, steps, .. } = command {
-            return self.journal(state, current, (*session, *slot, *sequence), steps);
+            return self.at_level(state, FeatureLevel::BASELINE, |state| {
+                self.journal(state, current, (*session, *slot, *sequence), steps)
+            });
+        }
+        if let Command::JournalAt { level, request, steps, .. } = command {
+            return self
+                .at_level(state, *level, |state| self.journal(state, current, *request, steps));
         }
         if let Command::WriteAgain { caller, stamp, operation, session, .. } = command {
             let again =
@@ -153,7 +162,8 @@ impl Namespace {
             state: state_after,
             caller,
             time,
-            epoch,
+            epoch: self.rules.recorded_epoch(epoch),
+            rules: self.rules,
             number: None,
             remote: Remote::default(),
         };
@@ -244,6 +254,7 @@ impl Work<'_> {
             | Command::WriteAgain { .. }
             | Command::Transaction { .. }
             | Command::Redirect { .. }
+            | Command::JournalAt { .. }
             | Command::Journal { .. } => {
                 unreachable!("`Namespace::apply` handles these")
             }
@@ -366,6 +377,8 @@ impl Work<'_> {
             Operation::Create { .. }
             | Operation::Put { .. }
             | Operation::Link { .. }
+            | Operation::CreateUnnamed { .. }
+            | Operation::LinkUnnamed { .. }
             | Operation::Rename { .. } => true,
             _ => self.held(operation.routing_inode())? > before,
         };
@@ -396,7 +409,13 @@ impl Work<'_> {
             Operation::Put { parent, name, permissions, umask, data } => {
                 self.put(*parent, name, (*permissions, *umask), data)
             }
-            Operation::Link { inode, parent, name } => self.link(*inode, *parent, name),
+            Operation::Link { inode, parent, name } => self.link(*inode, *parent, name, false),
+            Operation::CreateUnnamed { parent, permissions, umask } => {
+                self.create_unnamed(session, *parent, (*permissions, *umask))
+            }
+            Operation::LinkUnnamed { inode, parent, name } => {
+                self.link(*inode, *parent, name, true)
+            }
             Operation::Unlink { parent, name } => self.unlink(*parent, name),
             Operation::RemoveDirectory { parent, name } => self.remove_directory(*parent, name),
             Operation::RemoveTree { parent, name } => self.remove_tree(*parent, name),

@@ -253,6 +253,18 @@ pub enum Command {
         /// The step.
         step: RemovalStep,
     },
+    /// As [`Command::Journal`], whose steps have the rules of [`FeatureLevel::BASELINE`] at most, for a
+    /// session with a higher level.
+    JournalAt {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The level of the session. The ministry has at least this one.
+        level: FeatureLevel,
+        /// The request of the changes.
+        request: RequestKey,
+        /// The changes.
+        steps: Vec<JournalStep>,
+    },
 }
 
 impl Command {
@@ -320,6 +332,7 @@ impl Command {
             | Command::Redirect { epoch, .. }
             | Command::Removal { epoch, .. }
             | Command::CompareStates { epoch }
+            | Command::JournalAt { epoch, .. }
             | Command::Journal { epoch, .. } => *epoch,
             Command::Traced { command, .. } => command.epoch(),
         }

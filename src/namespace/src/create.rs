@@ -13,14 +13,18 @@
 
 use std::ops::ControlFlow;
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{
     INLINE_BYTES_MAX, INODE_BLOCK, LINKS_MAX, NAME_BYTES_MAX, SYMLINK_BYTES_MAX,
 };
 use ministry_types::operations::Outcome;
-use ministry_types::{Attributes, FileKind, FsError, InodeId, Layout, Timestamp, mutant};
+use ministry_types::{
+    Attributes, Capabilities, FileKind, FsError, InodeId, Layout, SessionId, Timestamp, mutant,
+};
 
 use crate::acl_attributes::{AclKind, AclsKept, Inherited};
 use crate::keys;
+use crate::legacy_rules::Rules;
 use crate::permissions::{EXECUTE, GROUP_EXECUTE, PERMISSION_BITS, SET_GID, WRITE, in_group};
 use crate::records::{
     DentryRecord, DirectoryRecord, InodeRecord, RangeRecord, Ruled, Work, read_number, read_value,
@@ -55,11 +59,42 @@ impl Work<'_> {
     pub(crate) fn create(&mut self, parent: InodeId, name: &[u8], new: &New<'_>) -> Ruled<Outcome> {
         let (directory, _) = self.records().directory(parent)?;
         self.check_new_name(&directory, name)?;
+        let links = if new.kind == FileKind::Directory { 2 } else { 1 };
+        let made = self.make_inode(&directory, new, links)?;
+        self.put_name(parent, name, made.inode, new.kind)?;
+        Ok(Outcome::Attributes(made))
+    }
+
+    /// Creates a regular file without a name. Only this session can have it open.
+    pub(crate) fn create_unnamed(
+        &mut self,
+        session: SessionId,
+        parent: InodeId,
+        (permissions, umask): (u32, u32),
+    ) -> Ruled<Outcome> {
+        let (directory, _) = self.records().directory(parent)?;
+        self.check_may_add(&directory)?;
+        let new = New { kind: FileKind::Regular, permissions, umask, device: 0, target: &[] };
+        let made = self.make_inode(&directory, &new, 0)?;
+        self.await_sessions(made.inode, &[session]);
+        Ok(Outcome::Attributes(made))
+    }
+
+    fn make_inode(
+        &mut self,
+        directory: &InodeRecord,
+        new: &New<'_>,
+        links: u32,
+    ) -> Ruled<Attributes> {
+        let parent = directory.attributes.inode;
         self.check_new_object(new)?;
         let (gid, permissions) = self.inherit(&directory.attributes, new);
-        let inherited =
-            self.records().inherit_acls(&directory, new.kind, permissions, new.umask)?;
-        let Inherited { permissions, access, default } = inherited;
+        let inherited = self.records().inherit_acls(directory, new.kind, permissions, new.umask)?;
+        let Inherited { mut permissions, access, default } = inherited;
+        // The changed rule with which upgrades are tested.
+        if new.kind == FileKind::Symlink && self.records().level()? == FeatureLevel::TRIAL {
+            permissions &= 0o755;
+        }
         let inode = self.take_number(parent)?;
         let is_directory = new.kind == FileKind::Directory;
         let size = new.target.len() as u64;
@@ -70,7 +105,7 @@ impl Work<'_> {
                 permissions,
                 uid: self.caller.uid,
                 gid,
-                links: if is_directory { 2 } else { 1 },
+                links,
                 size,
                 allocated_bytes: 0,
                 atime: self.time,
@@ -92,16 +127,15 @@ impl Work<'_> {
         };
         self.keep_acl(&mut record, AclKind::Access, access);
         self.keep_acl(&mut record, AclKind::Default, default);
-        if is_directory {
-            self.inherit_dirsync(&directory, &mut record)?;
+        if is_directory && self.rules != Rules::Legacy {
+            self.inherit_dirsync(directory, &mut record)?;
         }
         self.write_inode(&record);
         if new.kind == FileKind::Symlink {
             self.write_content(inode, new.target.to_vec());
         }
-        self.put_name(parent, name, inode, new.kind)?;
         self.count_objects(1)?;
-        Ok(Outcome::Attributes(record.attributes))
+        Ok(record.attributes)
     }
 
     /// Creates a regular file with its content.
@@ -129,7 +163,13 @@ impl Work<'_> {
     }
 
     /// Creates a hard link.
-    pub(crate) fn link(&mut self, inode: InodeId, parent: InodeId, name: &[u8]) -> Ruled<Outcome> {
+    pub(crate) fn link(
+        &mut self,
+        inode: InodeId,
+        parent: InodeId,
+        name: &[u8],
+        accepts_orphan: bool,
+    ) -> Ruled<Outcome> {
         let (directory, _) = self.records().directory(parent)?;
         self.check_new_name(&directory, name)?;
         let Some(record) = self.records().inode_here(inode)? else {
@@ -139,8 +179,11 @@ impl Work<'_> {
         if record.is_directory() {
             return Err(FsError::NotPermitted.into());
         }
-        if record.is_orphan() {
+        if record.is_orphan() && !accepts_orphan {
             return Err(FsError::NotFound.into());
+        }
+        if record.is_orphan() && !self.remote.inodes.contains(&inode) {
+            self.keep_orphan(inode)?;
         }
         if record.attributes.links >= LINKS_MAX {
             return Err(FsError::TooManyLinks.into());
@@ -191,7 +234,7 @@ impl Work<'_> {
         }
         // Character device 0:0 is the whiteout of overlayfs. Every user may create it.
         let is_whiteout = new.kind == FileKind::CharDevice && new.device == 0;
-        if is_device && !is_whiteout && !self.caller.is_root() {
+        if is_device && !is_whiteout && !self.caller.can(Capabilities::MKNOD) {
             return Err(FsError::NotPermitted.into());
         }
         Ok(())
@@ -278,11 +321,12 @@ impl Work<'_> {
         let dentry = DentryRecord { name: name.to_vec(), inode, kind };
         self.write(self.keys.dentry(parent, cookie), &dentry);
         self.put_way_back(inode, kind, parent, cookie)?;
+        let rules = self.rules;
         self.edit_directory(parent, |record, directory, time| {
             directory.entries += 1;
             directory.collided |= cookie != keys::first_cookie(name);
             record.attributes.links += u32::from(kind == FileKind::Directory);
-            record.touch_content(time);
+            record.touch_content(time, rules);
         })
     }
 

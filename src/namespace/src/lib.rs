@@ -31,6 +31,8 @@ mod data;
 mod frozen;
 mod journal;
 mod keys;
+mod legacy;
+mod legacy_rules;
 mod level;
 mod lock_lease;
 mod lock_table;
@@ -76,20 +78,30 @@ pub use unlogged::{
 };
 
 use ministry_types::MinistryId;
+use ministry_types::format::FeatureLevel;
 
 use keys::Keys;
+use legacy_rules::Rules;
 
-/// The rules of one ministry. Contains only the location of the ministry's records.
+/// The rules of one ministry. Contains no records, only their location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Namespace {
     keys: Keys,
     ministry: MinistryId,
+    rules: Rules,
+    /// The highest feature level that it applies.
+    max_level: FeatureLevel,
 }
 
 impl Namespace {
     /// Returns the rules of `ministry`, whose records are in `keyspace`.
     pub fn new(keyspace: u64, ministry: MinistryId) -> Namespace {
-        Namespace { keys: Keys { keyspace }, ministry }
+        Namespace {
+            keys: Keys { keyspace },
+            ministry,
+            max_level: FeatureLevel::SUPPORTED,
+            rules: Rules::Current,
+        }
     }
 
     /// Returns the id of the ministry.

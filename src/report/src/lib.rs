@@ -12,3 +12,4 @@ pub mod schema;
 pub mod status;
 pub mod text;
 pub mod top;
+pub mod upgrade;

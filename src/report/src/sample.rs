@@ -80,6 +80,7 @@ fn received(number: u8) -> ReceivedReport {
         available_bytes: 1 << 38,
     };
     let report = NodeReport {
+        folder_level: Default::default(),
         node: id(number),
         incarnation: Incarnation(7),
         cluster_applied: LogIndex(9),
@@ -154,6 +155,8 @@ pub fn sample(nodes: u8) -> Status {
         migrations: Vec::new(),
         learners: Default::default(),
         ended_migrations: Vec::new(),
+        host_names: Default::default(),
+        moved: Default::default(),
         other_subtrees: Default::default(),
         balance: balance(nodes),
         term: Term(2),

@@ -5,11 +5,14 @@
 //! RFC 3339 in UTC, sizes bytes. An absent value is `null`, never missing.
 
 mod migration;
+mod upgrade;
 
+use ministry_types::text::printable_json;
 use serde::Serialize;
 
 use crate::text::short;
 pub use migration::{ClerksOut, MigrationOut, MigrationState, PreviewOut, RemovedOut, StayedOut};
+pub use upgrade::{MinistryLevelOut, MountLevelOut, NodeLevelOut, UpgradeOut, UpgradeState};
 
 /// Version of the schema, in the field `schema` of every document.
 pub const SCHEMA: u32 = 1;
@@ -599,6 +602,12 @@ pub struct ScrubbedOut {
 /// Formats a JSON document.
 pub fn json<T: Serialize>(content: T) -> Result<String, serde_json::Error> {
     serde_json::to_string_pretty(&Document { schema: SCHEMA, content })
+        .map(|it| printable_json(&it))
+}
+
+/// As [`json`], in one line.
+pub fn json_line<T: Serialize>(content: T) -> Result<String, serde_json::Error> {
+    serde_json::to_string(&Document { schema: SCHEMA, content }).map(|it| printable_json(&it))
 }
 
 #[cfg(test)]
@@ -743,7 +752,7 @@ mod tests {
 
     #[test]
     fn the_form_of_doctor_and_top_is_stable() {
-        let doctor = report::doctor(&sample(3), &[].into());
+        let doctor = report::doctor(&sample(3), &[].into(), Vec::new());
         let fields = below("findings", "command next paths text urgency");
         assert_eq!(schema(doctor), format!("{fields} needs_you"));
         let rates = RatesOut::default();

@@ -6,14 +6,18 @@
 //!
 //! # Invariants
 //!
-//! A check changes nothing in the folder. The marker is written atomically, and only its format
-//! ever changes. Each problem has its own error, which says what is wrong, where, and what to do.
+//! A check changes nothing in the folder. The marker is written atomically, and its ids
+//! never change. Each problem has its own error, which says what is wrong, where, and what to do.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use ministry_types::format::{DATA_FOLDER_FORMAT, DATA_FOLDER_FORMAT_MIN};
+use ministry_types::format::{
+    DATA_FOLDER_FORMAT, DATA_FOLDER_FORMAT_LEGACY, DATA_FOLDER_FORMAT_MIN, FeatureLevel,
+    UnsupportedLevel,
+};
+use ministry_types::text::PathText;
 use ministry_types::{ClusterId, NodeId};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
@@ -36,12 +40,15 @@ pub struct Marker {
     pub node: NodeId,
     /// Version of the program that created the folder.
     pub created_by: String,
+    /// Programs below this feature level refuse the folder.
+    pub level: FeatureLevel,
 }
 
 /// The marker as text. Its fields are parsed separately, so that each has its own error.
 #[derive(Debug, Serialize, Deserialize)]
 struct MarkerText {
     format: u32,
+    level: Option<u32>,
     cluster: String,
     node: String,
     created_by: String,
@@ -49,10 +56,11 @@ struct MarkerText {
     checksum: String,
 }
 
-/// The format field, which newer markers have too.
+/// The fields that newer markers have too.
 #[derive(Debug, Deserialize)]
 struct FormatOnly {
     format: u32,
+    level: Option<u32>,
 }
 
 /// Why a data folder cannot be used. Nothing in it was changed.
@@ -61,7 +69,7 @@ pub enum FolderError {
     /// The folder does not exist.
     #[error(
         "the data folder {} does not exist: mount its disk, or create it if this node is new",
-        folder.display()
+        folder.text()
     )]
     NoFolder {
         /// The folder.
@@ -71,7 +79,7 @@ pub enum FolderError {
     #[error(
         "the data folder {} is empty: if this node is new, join it to a cluster with a join token; \
          if it had data, its disk is not mounted or was wiped: mount it, or replace the node",
-        folder.display()
+        folder.text()
     )]
     Empty {
         /// The folder.
@@ -81,7 +89,7 @@ pub enum FolderError {
     #[error(
         "the folder {} has other files ({example} ...) but no {MARKER_FILE}: it is not a data \
          folder of Ministry; choose another folder",
-        folder.display()
+        folder.text()
     )]
     NotOurs {
         /// The folder.
@@ -93,7 +101,7 @@ pub enum FolderError {
     #[error(
         "the data folder {} belongs to cluster {found}, but this node is of cluster {expected}: \
          the disks of two nodes were mixed up, or the settings name the wrong folder",
-        folder.display()
+        folder.text()
     )]
     OtherCluster {
         /// The folder.
@@ -108,7 +116,7 @@ pub enum FolderError {
         "the data folder {} belongs to node {found}, but this node is {expected}: the disks of two \
          nodes were mixed up, or the node's key was replaced; a node with a new key joins as a new \
          node, with an empty folder",
-        folder.display()
+        folder.text()
     )]
     OtherNode {
         /// The folder.
@@ -122,7 +130,7 @@ pub enum FolderError {
     #[error(
         "the data folder {} has format {found}; this version of ministryd knows formats up to \
          {DATA_FOLDER_FORMAT}: start the newer version again",
-        folder.display()
+        folder.text()
     )]
     NewerFormat {
         /// The folder.
@@ -132,10 +140,9 @@ pub enum FolderError {
     },
     /// The folder was created by an older version.
     #[error(
-        "the data folder {} has format {found} of an older version; this version of ministryd \
-         needs at least format {DATA_FOLDER_FORMAT_MIN} and cannot convert it: start the older \
-         version again, or create a new cluster",
-        folder.display()
+        "the data folder {} has format {found} of an older version that was no release, and \
+         cannot be converted: start that version again, or create a new cluster",
+        folder.text()
     )]
     OlderFormat {
         /// The folder.
@@ -143,11 +150,19 @@ pub enum FolderError {
         /// Its format.
         found: u32,
     },
+    /// An upgrade to a newer version was finalized.
+    #[error("the data folder {} cannot be rolled back: {reason}", folder.text())]
+    NewerLevel {
+        /// The folder.
+        folder: PathBuf,
+        /// Both levels.
+        reason: UnsupportedLevel,
+    },
     /// The marker is damaged.
     #[error(
         "{} is damaged ({reason}): check the disk; if it is sound, restore the file from a copy, \
          else replace the node",
-        path.display()
+        path.text()
     )]
     Corrupt {
         /// The marker.
@@ -158,7 +173,7 @@ pub enum FolderError {
     /// The folder already has a marker.
     #[error(
         "the data folder {} already belongs to a node: a node joins with an empty folder",
-        folder.display()
+        folder.text()
     )]
     Taken {
         /// The folder.
@@ -167,14 +182,14 @@ pub enum FolderError {
     /// Another process has the lock.
     #[error(
         "the data folder {} is in use by another process: two nodes cannot share one",
-        folder.display()
+        folder.text()
     )]
     InUse {
         /// The folder.
         folder: PathBuf,
     },
     /// An operation on the file system failed.
-    #[error("cannot {action} {}: {source}", path.display())]
+    #[error("cannot {action} {}: {source}", path.text())]
     Io {
         /// The operation.
         action: &'static str,
@@ -198,11 +213,19 @@ impl Marker {
             cluster,
             node,
             created_by: env!("CARGO_PKG_VERSION").to_owned(),
+            level: FeatureLevel::BASELINE,
         }
+    }
+
+    /// The format implies the baseline, so only a higher level is written.
+    fn stored_level(&self) -> Option<u32> {
+        (self.level > FeatureLevel::BASELINE).then_some(self.level.0)
     }
 
     fn checksum(&self) -> String {
         let text = format!("{} {} {} {}", self.format, self.cluster, self.node, self.created_by);
+        let text =
+            self.stored_level().into_iter().fold(text, |text, level| format!("{text} {level}"));
         format!("{:08x}", crc32c::crc32c(text.as_bytes()))
     }
 
@@ -230,10 +253,21 @@ impl Marker {
         Marker { format: DATA_FOLDER_FORMAT, ..marker }.write(folder)
     }
 
+    /// Makes programs below this level refuse the folder. Durable on return. The caller holds the
+    /// [`FolderLock`].
+    pub fn raise_level(folder: &Path, level: FeatureLevel) -> Result<(), FolderError> {
+        let marker = Marker::read(folder)?;
+        if marker.level >= level {
+            return sync_folder(folder);
+        }
+        Marker { level, ..marker }.write(folder)
+    }
+
     fn write(&self, folder: &Path) -> Result<(), FolderError> {
         let path = folder.join(MARKER_FILE);
         let text = MarkerText {
             format: self.format,
+            level: self.stored_level(),
             cluster: self.cluster.to_string(),
             node: self.node.to_string(),
             created_by: self.created_by.clone(),
@@ -265,19 +299,24 @@ impl Marker {
         let corrupt = |reason: String| FolderError::Corrupt { path: path.clone(), reason };
         let text = String::from_utf8(text).map_err(|_| corrupt("it is not text".to_owned()))?;
         let reason = |error: toml::de::Error| corrupt(error.message().to_owned());
-        let FormatOnly { format } = toml::from_str(&text).map_err(reason)?;
+        let FormatOnly { format, level } = toml::from_str(&text).map_err(reason)?;
         if format > DATA_FOLDER_FORMAT {
             return Err(FolderError::NewerFormat { folder: folder.to_owned(), found: format });
         }
-        if format < DATA_FOLDER_FORMAT_MIN {
+        if format < DATA_FOLDER_FORMAT_MIN && format != DATA_FOLDER_FORMAT_LEGACY {
             return Err(FolderError::OlderFormat { folder: folder.to_owned(), found: format });
         }
+        let level = level.map_or(FeatureLevel::BASELINE, FeatureLevel);
+        level
+            .check(FeatureLevel::SUPPORTED)
+            .map_err(|reason| FolderError::NewerLevel { folder: folder.to_owned(), reason })?;
         let text: MarkerText = toml::from_str(&text).map_err(reason)?;
         let marker = Marker {
             format,
             cluster: text.cluster.parse().map_err(|error| corrupt(format!("{error}")))?,
             node: text.node.parse().map_err(|error| corrupt(format!("{error}")))?,
             created_by: text.created_by,
+            level,
         };
         if marker.checksum() != text.checksum {
             return Err(corrupt("its checksum does not match".to_owned()));
@@ -317,7 +356,7 @@ fn missing(folder: &Path) -> FolderError {
     };
     // Ignore what an interrupted join, a lock or a new file system leaves.
     let nothing = [LOCK_FILE, NEW_MARKER_FILE, "lost+found"];
-    let names = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let names = entries.flatten().map(|entry| entry.file_name().text());
     match names.filter(|name| !nothing.contains(&name.as_str())).min() {
         Some(example) => FolderError::NotOurs { folder: owned, example },
         None => FolderError::Empty { folder: owned },
@@ -413,8 +452,8 @@ mod tests {
         std::fs::write(newer.path().join(MARKER_FILE), "format = 99\nnew_thing = 1\n").unwrap();
         assert!(matches!(ask(newer.path()), FolderError::NewerFormat { found: 99, .. }));
         let older = tempfile::tempdir().unwrap();
-        std::fs::write(older.path().join(MARKER_FILE), "format = 1\nold_thing = 1\n").unwrap();
-        assert!(matches!(ask(older.path()), FolderError::OlderFormat { found: 1, .. }));
+        std::fs::write(older.path().join(MARKER_FILE), "format = 2\nold_thing = 1\n").unwrap();
+        assert!(matches!(ask(older.path()), FolderError::OlderFormat { found: 2, .. }));
     }
 
     #[test]
@@ -437,6 +476,19 @@ mod tests {
             }
         }
         std::fs::write(&path, &whole[..whole.len() / 2]).unwrap();
+        assert!(matches!(Marker::read(folder.path()), Err(FolderError::Corrupt { .. })));
+    }
+
+    #[test]
+    fn a_folder_of_a_higher_level_is_refused_also_without_that_line() {
+        let folder = made();
+        Marker::raise_level(folder.path(), FeatureLevel(1)).unwrap();
+        assert_eq!(Marker::read(folder.path()).unwrap(), marker());
+        Marker::raise_level(folder.path(), FeatureLevel(99)).unwrap();
+        assert!(matches!(Marker::read(folder.path()), Err(FolderError::NewerLevel { .. })));
+        let path = folder.path().join(MARKER_FILE);
+        let edited = std::fs::read_to_string(&path).unwrap().replace("level = 99", "");
+        std::fs::write(path, edited).unwrap();
         assert!(matches!(Marker::read(folder.path()), Err(FolderError::Corrupt { .. })));
     }
 

@@ -13,23 +13,33 @@
 //! A [`ConnectError`] with the failed step and what to do. No request was sent, so a retry is
 //! always safe. Rejections are also logged.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use ministry_types::format::WIRE_VERSION;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::CONNECT_TIMEOUT;
 use ministry_types::{ClusterId, NodeId};
 use ministry_wire::hello::{
     self, Hello, HelloError, HelloReply, PeerIdentity, Refusal, RefusalKind, Service, Subject,
     Welcome,
 };
-use tokio::time::timeout;
+use ministry_wire::versions::WireVersions;
+use tokio::time::{sleep, timeout};
 
 use crate::SOFTWARE;
+use crate::address_book::AddressBook;
 use crate::refusals::Refusals;
+use crate::resolve::{Resolver, Unresolved};
 use crate::revocations::Revocations;
 use crate::security::{Security, tls_reason};
 use crate::stream::{BoxedStream, Connector};
+
+/// Head start of one address of a node before the next is tried too (RFC 8305).
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// The reason why a connection failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +52,9 @@ pub enum ConnectError {
         /// Error of the operating system.
         reason: String,
     },
+    /// The host name has no address.
+    #[error(transparent)]
+    Unresolved(#[from] Unresolved),
     /// The connection attempt timed out.
     #[error(
         "no connection to {address} within {CONNECT_TIMEOUT:?}: it is overloaded, stopped or \
@@ -134,7 +147,7 @@ impl ConnectError {
     /// Returns the name for metrics and logs, one word.
     pub fn kind(&self) -> &'static str {
         match self {
-            ConnectError::Unreachable { .. } => "unreachable",
+            ConnectError::Unresolved(_) | ConnectError::Unreachable { .. } => "unreachable",
             ConnectError::TimedOut { .. } => "timeout",
             ConnectError::Tls { .. } => "tls",
             ConnectError::Refused { refusal, .. } => refusal.kind.name(),
@@ -153,6 +166,7 @@ impl ConnectError {
         match self {
             ConnectError::Unreachable { .. }
             | ConnectError::TimedOut { .. }
+            | ConnectError::Unresolved(_)
             | ConnectError::Closed { .. }
             | ConnectError::TooMany => true,
             ConnectError::Refused { refusal, .. } => matches!(
@@ -170,6 +184,8 @@ pub struct Dialer {
     security: Arc<Security>,
     revocations: Revocations,
     refusals: Refusals,
+    resolver: Resolver,
+    book: AddressBook,
 }
 
 impl std::fmt::Debug for Dialer {
@@ -185,7 +201,14 @@ impl Dialer {
         security: Arc<Security>,
         revocations: Revocations,
     ) -> Dialer {
-        Dialer { connector, security, revocations, refusals: Refusals::default() }
+        Dialer {
+            resolver: Resolver::new(Arc::clone(&connector)),
+            book: AddressBook::default(),
+            connector,
+            security,
+            revocations,
+            refusals: Refusals::default(),
+        }
     }
 
     /// Returns the identity of this process.
@@ -193,12 +216,33 @@ impl Dialer {
         self.security.peer()
     }
 
+    /// Returns the highest feature level of this process.
+    pub fn level(&self) -> FeatureLevel {
+        self.security.level()
+    }
+
+    /// Returns the resolver of host names.
+    pub fn resolver(&self) -> &Resolver {
+        &self.resolver
+    }
+
+    /// Returns the addresses of the nodes. The owner of the cluster map keeps them up to date.
+    pub fn book(&self) -> &AddressBook {
+        &self.book
+    }
+
+    /// Returns whether the machine of a node accepts a connection, without a handshake. The caller sets the timeout.
+    pub async fn accepts(&self, node: NodeId, address: SocketAddr) -> bool {
+        let candidates = self.book.candidates(node, address, &self.resolver).await;
+        first_of(candidates, |address| open(&*self.connector, address)).await.is_ok()
+    }
+
     pub(crate) fn is_revoked(&self, node: NodeId) -> bool {
         self.revocations.contains(Subject::Node(node))
     }
 
     /// Opens a connection for a service within [`CONNECT_TIMEOUT`]. With `expected`, only that node
-    /// is accepted.
+    /// is accepted, and it is also looked for at its other addresses.
     ///
     /// # Cancel safety
     /// Safe; an incomplete connection is closed.
@@ -208,6 +252,30 @@ impl Dialer {
         expected: Option<NodeId>,
         service: Service,
     ) -> Result<(BoxedStream, PeerIdentity), ConnectError> {
+        let (stream, peer, _) = self.negotiate(address, expected, service).await?;
+        Ok((stream, peer))
+    }
+
+    /// As [`Dialer::connect`], and also returns the wire version of the connection.
+    pub(crate) async fn negotiate(
+        &self,
+        address: SocketAddr,
+        expected: Option<NodeId>,
+        service: Service,
+    ) -> Result<(BoxedStream, PeerIdentity, u32), ConnectError> {
+        let candidates = match expected {
+            Some(node) => self.book.candidates(node, address, &self.resolver).await,
+            None => vec![address],
+        };
+        first_of(candidates, |address| self.connect_at(address, expected, service)).await
+    }
+
+    async fn connect_at(
+        &self,
+        address: SocketAddr,
+        expected: Option<NodeId>,
+        service: Service,
+    ) -> Result<(BoxedStream, PeerIdentity, u32), ConnectError> {
         let connecting = self.establish(address, expected, service);
         let result = match timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(result) => result,
@@ -229,7 +297,7 @@ impl Dialer {
         address: SocketAddr,
         expected: Option<NodeId>,
         service: Service,
-    ) -> Result<(BoxedStream, PeerIdentity), ConnectError> {
+    ) -> Result<(BoxedStream, PeerIdentity, u32), ConnectError> {
         let stream = open(&*self.connector, address).await?;
         let (mut stream, certified) = self
             .security
@@ -238,6 +306,8 @@ impl Dialer {
             .map_err(|reason| ConnectError::Tls { address, reason })?;
         let own = self.security.peer();
         let hello = Hello {
+            versions: self.security.versions(),
+            level: self.security.level(),
             cluster: Some(own.cluster),
             service,
             node: expected,
@@ -260,7 +330,7 @@ impl Dialer {
             let reason = format!("its hello names {peer}, its certificate {certified}");
             return Err(ConnectError::Protocol { address, reason });
         }
-        Ok((stream, peer))
+        Ok((stream, peer, welcome.wire_version))
     }
 
     /// Checks that the peer is the expected node.
@@ -289,6 +359,29 @@ impl Dialer {
     }
 }
 
+/// Returns the first attempt that succeeds, or else the error at the first address. There must be one.
+pub(crate) async fn first_of<T, F: Future<Output = Result<T, ConnectError>>>(
+    addresses: Vec<SocketAddr>,
+    attempt: impl Fn(SocketAddr) -> F,
+) -> Result<T, ConnectError> {
+    let mut waiting = addresses.into_iter().enumerate();
+    let (mut running, mut errors) = (FuturesUnordered::new(), BTreeMap::new());
+    loop {
+        if let Some((rank, address)) = waiting.next() {
+            running.push(attempt(address).map(move |result| (rank, result)));
+        }
+        tokio::select! {
+            biased;
+            ended = running.next() => match ended {
+                Some((_, Ok(connected))) => return Ok(connected),
+                Some((rank, Err(error))) => drop(errors.insert(rank, error)),
+                None => return Err(errors.remove(&0).expect("there is an address")),
+            },
+            () = sleep(HEAD_START), if waiting.len() > 0 => {}
+        }
+    }
+}
+
 pub(crate) async fn open(
     connector: &dyn Connector,
     address: SocketAddr,
@@ -309,12 +402,15 @@ pub(crate) async fn greet(
     // reason. So the reply is read even if writing failed.
     let written = hello::write_hello(stream, hello).await;
     match hello::read_reply(stream).await {
-        Ok(HelloReply::Welcome(welcome)) => Ok(welcome),
-        Ok(HelloReply::Refused { wire_version, refusal }) => {
-            let mut refusal = refusal;
-            if wire_version != WIRE_VERSION {
-                refusal.kind = RefusalKind::WireVersion;
+        Ok(HelloReply::Welcome(welcome)) => {
+            let picked = WireVersions::only(welcome.wire_version);
+            if hello.versions.common(picked).is_none() {
+                let reason = format!("it picks {picked}, this program speaks {}", hello.versions);
+                return Err(ConnectError::Protocol { address, reason });
             }
+            Ok(welcome)
+        }
+        Ok(HelloReply::Refused { refusal, .. }) => {
             Err(ConnectError::Refused { address, service: hello.service, refusal })
         }
         Err(HelloError::Io(error)) => {

@@ -18,11 +18,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_types::ClusterId;
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, CONNECT_TIMEOUT};
+use ministry_types::{Address, ClusterId};
 use ministry_wire::hello::{Hello, Role, Service, Subject};
 use ministry_wire::join::{EnrollRequest, Enrolled, JoinClient, JoinError, NodeAddress};
+use ministry_wire::versions::WireVersions;
 use rustls::CertificateError;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -35,6 +37,7 @@ use crate::dial::{self, ConnectError};
 use crate::identity::{Identity, IdentityFileError, PrivateKey};
 use crate::name::sha256;
 use crate::peers::far_context;
+use crate::resolve;
 use crate::security::{anonymous_client, connect_tls, provider, roots};
 use crate::stream::{BoxedStream, Connector};
 use crate::token::JoinToken;
@@ -82,6 +85,8 @@ pub struct Joined {
     pub identity: Identity,
     /// Nodes of the cluster.
     pub nodes: Vec<NodeAddress>,
+    /// The feature level that a node's data folder must demand.
+    pub level: FeatureLevel,
 }
 
 /// Requests a certificate from the cluster of the token.
@@ -112,7 +117,7 @@ pub async fn enroll(
     if !identity.authorities().iter().any(|it| sha256(it) == token.authority_hash) {
         return Err(wrong("the authority is not the one of the token".to_owned()));
     }
-    Ok(Joined { identity, nodes: enrolled.nodes })
+    Ok(Joined { identity, nodes: enrolled.nodes, level: enrolled.level })
 }
 
 /// Asks the nodes of the token, and the president that they name, until one gives a decision.
@@ -127,10 +132,10 @@ async fn ask_around(
         if round > 0 {
             sleep(ROUND_PAUSE).await;
         }
-        let addresses: Vec<SocketAddr> =
-            hint.take().into_iter().chain(token.addresses.iter().copied()).collect();
+        let addresses: Vec<Address> =
+            hint.take().into_iter().chain(token.addresses.iter().cloned()).collect();
         for address in addresses {
-            match ask(connector, token, address, request).await {
+            match ask(connector, token, &address, request).await {
                 Ok((Ok(enrolled), cluster)) => return Ok((enrolled, cluster)),
                 Ok((Err(JoinError::NotPresident { address: named }), _)) => {
                     last = format!("{address} is not the president");
@@ -154,14 +159,17 @@ async fn ask_around(
 async fn ask(
     connector: &dyn Connector,
     token: &JoinToken,
-    address: SocketAddr,
+    address: &Address,
     request: &EnrollRequest,
 ) -> Result<(Result<Enrolled, JoinError>, ClusterId), String> {
-    let connecting = connect(connector, address, token.authority_hash);
-    let (stream, cluster) = timeout(CONNECT_TIMEOUT, connecting)
-        .await
-        .map_err(|_| ConnectError::TimedOut { address }.to_string())?
-        .map_err(|error| error.to_string())?;
+    let found = resolve::once(connector, address).await.map_err(|error| error.to_string())?;
+    let connecting = dial::first_of(found, |address| async move {
+        let connecting = connect(connector, address, token.authority_hash);
+        timeout(CONNECT_TIMEOUT, connecting)
+            .await
+            .map_err(|_| ConnectError::TimedOut { address })?
+    });
+    let (stream, cluster) = connecting.await.map_err(|error| error.to_string())?;
     let transport = ministry_wire::codec::control_transport(stream);
     let client = JoinClient::new(tarpc::client::Config::default(), transport);
     let call = client.client.enroll(far_context(), request.clone());
@@ -193,6 +201,8 @@ async fn connect(
         .await
         .map_err(|reason| ConnectError::Tls { address, reason })?;
     let hello = Hello {
+        versions: WireVersions::SUPPORTED,
+        level: FeatureLevel::SUPPORTED,
         cluster: None,
         service: Service::Join,
         node: None,

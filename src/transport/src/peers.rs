@@ -23,8 +23,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use ministry_types::NodeId;
+use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::limits::{CONTROL_REQUESTS_PER_CONNECTION_MAX, PEER_CONNECTIONS_MAX};
+use ministry_types::{Address, NodeId};
 use ministry_wire::codec::control_transport;
 use ministry_wire::hello::Service;
 use parking_lot::Mutex;
@@ -37,7 +38,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::dial::{ConnectError, Dialer};
+use crate::dial::{ConnectError, Dialer, first_of};
 use crate::trace;
 
 /// Pause after the first failed connection attempt.
@@ -187,9 +188,10 @@ enum State {
     Ended,
 }
 
-/// Detects connections that no longer answer.
+/// What a connection can carry, and whether it still answers.
 #[derive(Debug, Default)]
 struct Health {
+    wire_version: u32,
     /// Number of replies so far. It wraps.
     replies: AtomicU32,
     timeouts: AtomicU32,
@@ -247,8 +249,28 @@ impl Peers {
     ///
     /// # Cancel safety
     /// The request may have been sent. The other end is told to cancel it.
-    pub async fn call<C, Req, Resp, R, F, Fut>(
+    pub fn call<C, Req, Resp, R, F, Fut>(
         &self,
+        target: Target,
+        service: Service,
+        limit: Duration,
+        request: F,
+    ) -> impl Future<Output = Result<R, CallError>>
+    where
+        C: From<Channel<Req, Resp>>,
+        Req: Serialize + RequestName + Send + 'static,
+        Resp: DeserializeOwned + Send + 'static,
+        F: FnOnce(C, Context) -> Fut,
+        Fut: Future<Output = Result<R, RpcError>>,
+    {
+        self.call_since(WIRE_VERSION_MIN, target, service, limit, request)
+    }
+
+    /// As [`Peers::call`], for a request that exists since this wire version. If the connection has a
+    /// lower one, nothing is sent, and the error is [`CallError::Unsendable`].
+    pub async fn call_since<C, Req, Resp, R, F, Fut>(
+        &self,
+        wire_version: u32,
         target: Target,
         service: Service,
         limit: Duration,
@@ -267,13 +289,18 @@ impl Peers {
         let (channel, health) = timeout_at(deadline, connecting)
             .await
             .map_err(|_| CallError::NoConnection { target, after: limit })??;
+        if health.wire_version < wire_version {
+            let reason = format!("it needs wire version {wire_version}: upgrade that node");
+            return Err(CallError::Unsendable { target, reason });
+        }
         let replies = health.replies.load(Ordering::Relaxed);
         let answer = timeout_at(deadline, request(C::from(channel), far_context())).await;
         match answer {
             Ok(Ok(answer)) => {
                 health.answered();
-                metrics::histogram!("ministry_transport_call_seconds", "service" => service.name())
-                    .record(begun.elapsed());
+                metrics::histogram!("ministry_transport_call_seconds",
+                    "service" => service.name(), "door" => service.name())
+                .record(begun.elapsed());
                 Ok(answer)
             }
             Ok(Err(error)) => Err(self.call_error(target, limit, error, &health)),
@@ -285,6 +312,37 @@ impl Peers {
                 Err(CallError::TimedOut { target, after: limit })
             }
         }
+    }
+
+    /// As [`Peers::call`], to any node at an address that may be a host name.
+    pub async fn call_at<C, Req, Resp, R, F, Fut>(
+        &self,
+        address: &Address,
+        service: Service,
+        limit: Duration,
+        request: F,
+    ) -> Result<R, CallError>
+    where
+        C: From<Channel<Req, Resp>>,
+        Req: Serialize + RequestName + Send + 'static,
+        Resp: DeserializeOwned + Send + 'static,
+        F: FnOnce(C, Context) -> Fut,
+        Fut: Future<Output = Result<R, RpcError>>,
+    {
+        if let Some(numeric) = address.numeric() {
+            return self.call(Target::any(numeric), service, limit, request).await;
+        }
+        let deadline = Instant::now() + limit;
+        let found =
+            self.inner.dialer.resolver().wait(address, limit).await.map_err(ConnectError::from)?;
+        let late = CallError::NoConnection { target: Target::any(found[0]), after: limit };
+        let connecting = first_of(found, |address| async move {
+            let target = Target::any(address);
+            self.connected::<Req, Resp>(target, service).await.map(|_| target)
+        });
+        let target = timeout_at(deadline, connecting).await.map_err(|_| late)??;
+        self.call(target, service, deadline.saturating_duration_since(Instant::now()), request)
+            .await
     }
 
     /// Returns a client over the shared connection, for callers that have their own timeout.
@@ -426,8 +484,9 @@ async fn drive<Req, Resp>(
 {
     let pause = BACKOFF_MIN.saturating_mul(1 << failures.min(8)).min(BACKOFF_MAX);
     let fail = |error| State::Failed { error, until: Instant::now() + pause };
-    let stream = match dialer.connect(target.address, target.node, service).await {
-        Ok((stream, _)) => stream,
+    let (stream, wire_version) = match dialer.negotiate(target.address, target.node, service).await
+    {
+        Ok((stream, _, wire_version)) => (stream, wire_version),
         Err(error) => {
             state.send_replace(fail(error));
             return;
@@ -437,7 +496,7 @@ async fn drive<Req, Resp>(
     config.max_in_flight_requests = CONTROL_REQUESTS_PER_CONNECTION_MAX;
     config.pending_request_buffer = CONTROL_REQUESTS_PER_CONNECTION_MAX;
     let new = client::new::<Req, Resp, _>(config, control_transport(stream));
-    let health = Arc::new(Health::default());
+    let health = Arc::new(Health { wire_version, ..Health::default() });
     let since = Instant::now();
     state.send_replace(State::Ready { channel: Arc::new(new.client), health: health.clone() });
     tokio::select! {

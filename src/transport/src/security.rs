@@ -19,7 +19,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ministry_types::StoresId;
+use ministry_types::format::FeatureLevel;
 use ministry_wire::hello::{PeerIdentity, Role};
+use ministry_wire::versions::WireVersions;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
@@ -49,6 +51,7 @@ fn unusable(error: impl ToString) -> SecurityError {
 pub struct Security {
     kind: Kind,
     stores: Option<StoresId>,
+    level: FeatureLevel,
 }
 
 enum Kind {
@@ -74,19 +77,38 @@ impl Security {
     /// Creates the settings for mutual TLS 1.3 with this identity.
     pub fn tls(identity: Identity) -> Result<Security, SecurityError> {
         let material = TlsMaterial::new(identity)?;
-        Ok(Security { kind: Kind::Tls(ArcSwap::from_pointee(material)), stores: None })
+        Ok(Security {
+            kind: Kind::Tls(ArcSwap::from_pointee(material)),
+            stores: None,
+            level: FeatureLevel::SUPPORTED,
+        })
     }
 
     /// Creates settings without encryption and authentication, for simulations, whose network is
     /// inside the process.
     pub fn plain_for_simulation(peer: PeerIdentity) -> Security {
-        Security { kind: Kind::Simulation(peer), stores: None }
+        Security { kind: Kind::Simulation(peer), stores: None, level: FeatureLevel::SUPPORTED }
     }
 
     /// Sets the stores of this node, which it names in every handshake.
     #[must_use]
     pub fn with_stores(self, stores: StoresId) -> Security {
         Security { stores: Some(stores), ..self }
+    }
+
+    /// Sets the highest feature level that this process announces and uses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_level(self, level: FeatureLevel) -> Security {
+        Security { level, ..self }
+    }
+
+    pub(crate) fn level(&self) -> FeatureLevel {
+        self.level
+    }
+
+    pub(crate) fn versions(&self) -> WireVersions {
+        WireVersions::at(self.level)
     }
 
     pub(crate) fn stores(&self) -> Option<StoresId> {

@@ -14,11 +14,15 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Version of the wire protocol. The handshake rejects all others.
-pub const WIRE_VERSION: u32 = 29;
+/// Highest version of the wire protocol.
+pub const WIRE_VERSION: u32 = 30;
+/// Lowest version of the wire protocol. It must not exceed the highest one of the last release.
+pub const WIRE_VERSION_MIN: u32 = 30;
 /// Format of a node's data folder, stored in its marker file.
 pub const DATA_FOLDER_FORMAT: u32 = 4;
-/// Oldest format of a data folder that this version opens.
+/// Format of a data folder of release 880a9c3, which this version converts.
+pub const DATA_FOLDER_FORMAT_LEGACY: u32 = 1;
+/// Oldest format of a data folder that this version opens without a conversion.
 pub const DATA_FOLDER_FORMAT_MIN: u32 = 3;
 /// Format of one record of the log.
 pub const LOG_RECORD_FORMAT: u8 = 2;
@@ -31,8 +35,7 @@ pub const GOVERNMENT_FORMAT: u8 = 7;
 pub const SNAPSHOT_FORMAT: u8 = 1;
 /// Format of a chunk file's checksums.
 pub const CHECKSUM_FORMAT: u32 = 1;
-/// Highest feature level of this version. Leaders log it without asking the other nodes, so
-/// [`WIRE_VERSION`] and [`DATA_FOLDER_FORMAT`] must keep out all versions with a lower one.
+/// Highest feature level of this version.
 pub const FEATURE_LEVEL: u32 = 2;
 
 /// Selects the rules by which a log is applied. Each state machine has its own, and only an entry of
@@ -44,12 +47,40 @@ impl FeatureLevel {
     /// The highest level of this version.
     pub const SUPPORTED: FeatureLevel = FeatureLevel(FEATURE_LEVEL);
 
+    /// The lowest level that serves. Leaders log it without asking the other nodes, because the
+    /// handshake and [`DATA_FOLDER_FORMAT`] keep out all programs that lack it.
+    pub const BASELINE: FeatureLevel = FeatureLevel(2);
+
+    /// Stands for the next release in tests of upgrades. It has one changed rule and one more wire
+    /// version. No setting makes a program announce or accept it.
+    pub const TRIAL: FeatureLevel = FeatureLevel(FEATURE_LEVEL + 1);
+
     /// From this level on, a change of names can span ministries.
     pub const TRANSACTIONS: FeatureLevel = FeatureLevel(2);
 
-    /// Fails if this version does not have the rules of the level.
-    pub fn check(self) -> Result<(), UnsupportedLevel> {
-        if self <= FeatureLevel::SUPPORTED { Ok(()) } else { Err(UnsupportedLevel(self.0)) }
+    /// Fails if a program whose highest level is `max` does not have the rules of this one.
+    pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
+        if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }
+    }
+
+    /// Returns the highest level that this process announces. `MINISTRY_MAX_LEVEL` can lower it.
+    pub fn of_process() -> Result<FeatureLevel, InvalidMaxLevel> {
+        let cap = std::env::var_os("MINISTRY_MAX_LEVEL").unwrap_or_default();
+        FeatureLevel::SUPPORTED.capped(&cap.to_string_lossy())
+    }
+
+    fn capped(self, cap: &str) -> Result<FeatureLevel, InvalidMaxLevel> {
+        match cap.parse().map(FeatureLevel) {
+            _ if cap.is_empty() => Ok(self),
+            Ok(cap) if cap >= FeatureLevel::BASELINE => Ok(self.min(cap)),
+            _ => Err(InvalidMaxLevel(cap.to_owned())),
+        }
+    }
+}
+
+impl std::fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
     }
 }
 
@@ -63,8 +94,30 @@ impl Default for FeatureLevel {
 /// A log or a state needs the rules of a newer version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster uses feature level {0}; this version of ministryd supports levels up to \
-     {max}: start a newer version",
-    max = FEATURE_LEVEL
+    "the cluster uses feature level {level}, and this ministryd supports levels up to {max}: \
+     start a newer version, without a lower MINISTRY_MAX_LEVEL"
 )]
-pub struct UnsupportedLevel(u32);
+pub struct UnsupportedLevel {
+    level: FeatureLevel,
+    max: FeatureLevel,
+}
+
+/// `MINISTRY_MAX_LEVEL` has this value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("MINISTRY_MAX_LEVEL is {0:?}: it must be a whole number of at least {min}", min = FeatureLevel::BASELINE)]
+pub struct InvalidMaxLevel(String);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cap_only_lowers_the_level() {
+        for (cap, level) in [("", 4), ("2", 2), ("3", 3), ("5", 4)] {
+            assert_eq!(FeatureLevel(4).capped(cap), Ok(FeatureLevel(level)));
+        }
+        for cap in ["1", "-2", "two", "2.0"] {
+            assert!(FeatureLevel(4).capped(cap).unwrap_err().to_string().contains(cap));
+        }
+    }
+}

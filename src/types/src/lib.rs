@@ -10,6 +10,7 @@
 //! declaration. A type that is stored, also in a log entry, only gets new variants at its end (see
 //! [`mod@format`]). A change of a type that is sent needs a new [`format::WIRE_VERSION`].
 
+pub mod address;
 pub mod balance;
 pub mod caller;
 pub mod errors;
@@ -35,9 +36,13 @@ pub mod pools;
 pub mod regions;
 pub mod routing;
 pub mod settings;
+pub mod text;
 pub mod transactions;
+pub mod units;
+pub mod upgrade;
 
-pub use caller::Caller;
+pub use address::{Address, HostNames};
+pub use caller::{Caller, Capabilities};
 pub use errors::{Errno, FsError};
 pub use fencing::{Epoch, Era, LogIndex, LogPosition, MapVersion, Term};
 pub use ids::{

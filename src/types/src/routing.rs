@@ -6,6 +6,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::FeatureLevel;
 use crate::government::ClusterMap;
 use crate::migration::{BatchNumber, Migration, Remainder};
 use crate::{InodeId, MinistryId, NodeId, Timestamp};
@@ -23,6 +24,10 @@ pub struct Routing {
     pub learners: BTreeMap<MinistryId, BTreeSet<NodeId>>,
     /// The newest ministry. Numbers are not used again.
     pub last_ministry: MinistryId,
+    /// The feature level of the cluster. Ministries follow it.
+    pub level: FeatureLevel,
+    /// The level that data folders must demand. It is higher while an upgrade is being finalized.
+    pub folder_level: FeatureLevel,
 }
 
 /// Why a migration has ended.

@@ -5,20 +5,23 @@
 //! requests; they reply with [`AdminError::NotPresident`] and the president's address.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ministry_types::balance::{BalanceOrder, BalanceStatus, HistoryCursor, HistoryPage};
-use ministry_types::government::{ClusterMap, Event};
+use ministry_types::format::FeatureLevel;
+use ministry_types::government::{ClusterMap, Event, NodeEntry};
 use ministry_types::migration::{Migration, MigrationOptions, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::routing::EndedMigration;
 use ministry_types::{
-    ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId, Term, Timestamp,
+    Address, ClientId, HostNames, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId,
+    Term, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::levels::LevelReport;
 use crate::minister::FsUsage;
 use crate::node::NodeReport;
 
@@ -31,7 +34,7 @@ pub enum AdminError {
         /// The president that this node knows.
         president: Option<NodeId>,
         /// Its address.
-        address: Option<SocketAddr>,
+        address: Option<Address>,
     },
     /// There is no president: no majority of the electors answers.
     #[error("there is no president: no majority of the electors answers; start the missing nodes")]
@@ -85,6 +88,30 @@ pub struct Status {
     pub other_subtrees: BTreeMap<MinistryId, BTreeMap<InodeId, String>>,
     /// The state of balancing.
     pub balance: BalanceStatus,
+    /// The host names that nodes advertise.
+    pub host_names: HostNames,
+    /// The nodes that are not where the cluster log has them, with their new addresses.
+    pub moved: BTreeMap<NodeId, Address>,
+}
+
+impl Status {
+    /// Returns the address that a node of the map advertises now.
+    pub fn address(&self, node: NodeId, entry: &NodeEntry) -> Address {
+        let other = self.moved.get(&node).or(self.host_names.get(&node));
+        other.cloned().unwrap_or(entry.profile.address.into())
+    }
+
+    /// Returns `HOST:PORT` of a node's HTTP pages.
+    pub fn metrics_address(&self, node: NodeId) -> Option<String> {
+        let profile = &self.map.nodes.get(&node)?.profile;
+        let metrics = profile.metrics_address?;
+        Some(match self.host_names.get(&node).and_then(Address::host_name) {
+            Some(name) if metrics.ip() == profile.address.ip() => {
+                format!("{name}:{}", metrics.port())
+            }
+            _ => metrics.to_string(),
+        })
+    }
 }
 
 /// What an operator wants to migrate, and where to.
@@ -259,6 +286,8 @@ pub trait Admin {
     /// From a node whose stores have this damage: drains it, and removes it when it is empty. Returns a token for its
     /// new identity. Refused while the cluster may need those stores. Can be repeated.
     async fn retire(node: NodeId, damage: String) -> Result<Invitation, AdminError>;
+    /// Makes this node exchange addresses with the nodes at these. Needs no president.
+    async fn introduce(addresses: Vec<Address>);
     /// Removes a node that has no data and no roles, and revokes its certificate.
     async fn remove_node(node: NodeId) -> Result<(), AdminError>;
     /// To each node: returns the state of its scrub. `start`: begins one, unless it is running.
@@ -292,4 +321,8 @@ pub trait Admin {
     async fn set_balance(order: BalanceOrder) -> Result<(), AdminError>;
     /// To each node: returns a part of the policy's rounds that it has recorded as president.
     async fn balance_history(from: HistoryCursor) -> Result<HistoryPage, AdminError>;
+    /// To each node: returns the feature levels that it knows.
+    async fn levels() -> LevelReport;
+    /// Ends the rollback, and begins to raise the cluster to the level that all nodes support. Returns that level.
+    async fn finalize_upgrade() -> Result<FeatureLevel, AdminError>;
 }

@@ -16,6 +16,9 @@
 //!         postcard of Welcome, or the reason as UTF-8
 //! ```
 //!
+//! The caller names its lowest and highest wire version, and the server picks the highest that both
+//! have. A later release may append fields to both messages, so trailing bytes are ignored.
+//!
 //! # Failure modes
 //!
 //! A [`HelloError`]. The connection cannot be used after it.
@@ -23,12 +26,13 @@
 use std::fmt;
 use std::io;
 
-use ministry_types::format::WIRE_VERSION;
+use ministry_types::format::FeatureLevel;
 use ministry_types::{ClientId, ClusterId, NodeId, StoresId};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::codec;
+use crate::versions::WireVersions;
 
 /// Maximum size of a hello or reply. It is small, because the caller is not yet authenticated.
 pub const HELLO_BYTES_MAX: usize = 4096;
@@ -36,6 +40,12 @@ pub const HELLO_BYTES_MAX: usize = 4096;
 const HELLO_MAGIC: [u8; 4] = *b"MNST";
 const REPLY_MAGIC: [u8; 4] = *b"MNSR";
 const KIND_WELCOME: u8 = 0;
+/// Earlier versions have another hello, and speak only the version in its frame.
+const NEGOTIATED_SINCE: u32 = 30;
+
+/// The former name of [`Service`].
+#[deprecated(note = "use `Service`")]
+pub type Door = Service;
 
 /// The service of a connection. Each connection has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -206,6 +216,10 @@ impl fmt::Display for PeerIdentity {
 /// The first message of the caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
+    /// The wire versions of the caller.
+    pub versions: WireVersions,
+    /// Its highest feature level.
+    pub level: FeatureLevel,
     /// The cluster that the caller wants to reach; `None` if it does not know it yet (joining).
     pub cluster: Option<ClusterId>,
     /// The service that the caller wants to use.
@@ -223,6 +237,8 @@ pub struct Hello {
 /// The reply to an accepted caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
+    /// The wire version of the connection.
+    pub wire_version: u32,
     /// Its cluster.
     pub cluster: ClusterId,
     /// Id of the node.
@@ -272,7 +288,7 @@ macro_rules! refusal_kinds {
 }
 
 refusal_kinds! {
-    /// The two programs have different wire versions.
+    /// The two programs have no wire version in common.
     WireVersion = 1, "wire_version";
     /// The caller wants to reach another cluster.
     WrongCluster = 2, "wrong_cluster";
@@ -320,7 +336,7 @@ pub enum HelloReply {
     Welcome(Welcome),
     /// The caller is rejected.
     Refused {
-        /// The wire version of the server.
+        /// The highest wire version of the server.
         wire_version: u32,
         /// The reason.
         refusal: Refusal,
@@ -339,8 +355,8 @@ pub enum HelloError {
         /// The first bytes.
         first: [u8; 4],
     },
-    /// The hello has another wire version. It was read completely, but not decoded.
-    #[error("the other end speaks wire version {theirs}, this program speaks {WIRE_VERSION}")]
+    /// The other end is too old to negotiate. Its message was read completely, but not decoded.
+    #[error("the other end speaks only wire version {theirs}: upgrade it")]
     WireVersion {
         /// The wire version of the other end.
         theirs: u32,
@@ -361,18 +377,10 @@ pub async fn write_hello<Io>(io: &mut Io, hello: &Hello) -> Result<(), HelloErro
 where
     Io: AsyncWrite + Unpin,
 {
-    write_hello_as(io, hello, WIRE_VERSION).await
-}
-
-/// Sends a hello with another wire version, for tests.
-pub async fn write_hello_as<Io>(io: &mut Io, hello: &Hello, version: u32) -> Result<(), HelloError>
-where
-    Io: AsyncWrite + Unpin,
-{
     let body = codec::encode(hello)?;
     let mut frame = Vec::with_capacity(12 + body.len());
     frame.extend_from_slice(&HELLO_MAGIC);
-    frame.extend_from_slice(&version.to_be_bytes());
+    frame.extend_from_slice(&hello.versions.max.to_be_bytes());
     push_body(&mut frame, &body)?;
     io.write_all(&frame).await?;
     Ok(io.flush().await?)
@@ -386,10 +394,7 @@ where
 {
     let version = read_prelude(io, HELLO_MAGIC).await?;
     let body = read_body(io).await?;
-    if version != WIRE_VERSION {
-        return Err(HelloError::WireVersion { theirs: version });
-    }
-    Ok(codec::decode(&body)?)
+    decode(version, &body)
 }
 
 /// Sends the reply to a hello.
@@ -399,7 +404,7 @@ where
 {
     let (version, kind, body) = match reply {
         HelloReply::Welcome(welcome) => {
-            (WIRE_VERSION, KIND_WELCOME, codec::encode(welcome)?.to_vec())
+            (welcome.wire_version, KIND_WELCOME, codec::encode(welcome)?.to_vec())
         }
         HelloReply::Refused { wire_version, refusal } => {
             let mut text = refusal.text.clone();
@@ -429,10 +434,14 @@ where
         let refusal = Refusal::new(RefusalKind::from_number(kind), text);
         return Ok(HelloReply::Refused { wire_version: version, refusal });
     }
-    if version != WIRE_VERSION {
+    decode(version, &body).map(HelloReply::Welcome)
+}
+
+fn decode<T: serde::de::DeserializeOwned>(version: u32, body: &[u8]) -> Result<T, HelloError> {
+    if version < NEGOTIATED_SINCE {
         return Err(HelloError::WireVersion { theirs: version });
     }
-    Ok(HelloReply::Welcome(codec::decode(&body)?))
+    Ok(postcard::from_bytes(body).map_err(codec::CodecError::from)?)
 }
 
 fn push_body(frame: &mut Vec<u8>, body: &[u8]) -> Result<(), HelloError> {
@@ -475,6 +484,8 @@ mod tests {
 
     fn hello() -> Hello {
         Hello {
+            versions: WireVersions { min: 30, max: 31 },
+            level: FeatureLevel(3),
             cluster: Some(ClusterId([7; 16])),
             service: Service::Client,
             node: Some(NodeId([9; 32])),
@@ -482,6 +493,13 @@ mod tests {
             stores: None,
             software: "0.1.0".to_owned(),
         }
+    }
+
+    #[tokio::test]
+    async fn fields_that_a_later_release_appends_are_ignored() {
+        let mut bytes = [HELLO_MAGIC, 31u32.to_be_bytes()].concat();
+        push_body(&mut bytes, &codec::encode(&(hello(), "more")).unwrap()).unwrap();
+        assert_eq!(read_hello(&mut bytes.as_slice()).await.unwrap(), hello());
     }
 
     #[tokio::test]
@@ -494,10 +512,12 @@ mod tests {
     #[tokio::test]
     async fn a_hello_of_another_version_is_read_to_its_end_and_named() {
         let mut bytes = Vec::new();
-        write_hello_as(&mut bytes, &hello(), WIRE_VERSION + 1).await.unwrap();
+        write_hello(&mut bytes, &Hello { versions: WireVersions::only(26), ..hello() })
+            .await
+            .unwrap();
         let mut rest = bytes.as_slice();
         let error = read_hello(&mut rest).await.unwrap_err();
-        assert!(matches!(error, HelloError::WireVersion { theirs } if theirs == WIRE_VERSION + 1));
+        assert!(matches!(error, HelloError::WireVersion { theirs: 26 }));
         assert!(rest.is_empty());
     }
 
@@ -524,7 +544,7 @@ mod tests {
     #[tokio::test]
     async fn a_length_over_the_bound_is_refused_before_it_is_read() {
         let mut bytes = HELLO_MAGIC.to_vec();
-        bytes.extend(WIRE_VERSION.to_be_bytes());
+        bytes.extend(NEGOTIATED_SINCE.to_be_bytes());
         bytes.extend(u32::MAX.to_be_bytes());
         let error = read_hello(&mut bytes.as_slice()).await.unwrap_err();
         assert!(matches!(error, HelloError::TooLong { .. }));

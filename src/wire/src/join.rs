@@ -1,4 +1,4 @@
-//! Service `Join`: exchanges a join token for a certificate.
+//! Service `Join`: exchanges a join token for a certificate, and renews certificates.
 //!
 //! Every node serves it at [`crate::hello::Service::Join`]. The president signs; other nodes return
 //! the president's address. `ministryctl` calls it, and so does a `ministryd` that starts without a
@@ -16,10 +16,10 @@
 //! [`JoinError`] says what to do.
 
 use std::fmt;
-use std::net::SocketAddr;
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
-use ministry_types::{ClusterId, NodeId};
+use ministry_types::{Address, ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::hello::{Role, Subject};
@@ -70,12 +70,12 @@ pub struct EnrollRequest {
 }
 
 /// A node and its address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAddress {
     /// Id of the node.
     pub node: NodeId,
     /// Its address.
-    pub address: SocketAddr,
+    pub address: Address,
 }
 
 /// The reply to a successful request for a certificate.
@@ -91,6 +91,8 @@ pub struct Enrolled {
     pub subject: Subject,
     /// Nodes of the cluster.
     pub nodes: Vec<NodeAddress>,
+    /// The feature level that a node's data folder must demand.
+    pub level: FeatureLevel,
 }
 
 /// The reason why a request for a certificate fails.
@@ -147,7 +149,7 @@ pub enum JoinError {
     #[error("this node is not the president; ask {}", address_text(.address))]
     NotPresident {
         /// Address of the president, if this node knows it.
-        address: Option<SocketAddr>,
+        address: Option<Address>,
     },
     /// There is no president or no majority. The caller can safely repeat the request with the same
     /// token and key.
@@ -158,7 +160,7 @@ pub enum JoinError {
     },
 }
 
-fn address_text(address: &Option<SocketAddr>) -> String {
+fn address_text(address: &Option<Address>) -> String {
     match address {
         Some(address) => format!("the node at {address}"),
         None => "again in a moment: there is no president now".to_owned(),
@@ -170,6 +172,8 @@ fn address_text(address: &Option<SocketAddr>) -> String {
 pub trait Join {
     /// Checks the token and signs a certificate for the key in the request.
     async fn enroll(request: EnrollRequest) -> Result<Enrolled, JoinError>;
+    /// To any node, from a caller with a valid certificate: signs its key again. Both texts are PEM.
+    async fn renew(signing_request: String) -> Result<String, JoinError>;
 }
 
 #[cfg(test)]

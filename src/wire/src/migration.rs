@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ministry_types::format::FeatureLevel;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::migration::{BatchNumber, MigrationOptions, Remainder};
 use ministry_types::{InodeId, MapVersion, MinistryId};
@@ -73,6 +74,8 @@ pub struct ImportRequest {
     pub part: u32,
     /// Keys without the keyspace, and values.
     pub records: Vec<(Bytes, Bytes)>,
+    /// The feature level of the source.
+    pub level: FeatureLevel,
 }
 
 /// Entries of several directories, without their names.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
 use ministry_types::load::NodeLoad;
@@ -14,12 +15,13 @@ use ministry_types::migration::Survey;
 use ministry_types::operations::Entry;
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::{
-    Attributes, ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId,
-    NodeId, PgId, Term, mutant,
+    Address, Attributes, ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition,
+    MinistryId, NodeId, PgId, Term, mutant,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::clerks::{Validation, ValidationRequest};
+use crate::join::NodeAddress;
 use crate::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
 use crate::minister::{FsUsage, Refusal};
 use crate::transactions::{TransactionReply, TransactionRequest};
@@ -267,6 +269,8 @@ pub struct NodeReport {
     pub unreached: BTreeMap<NodeId, u32>,
     /// Its load, if the ping has asked for it.
     pub load: Option<NodeLoad>,
+    /// The feature level that its data folder demands of a program.
+    pub folder_level: FeatureLevel,
 }
 
 /// Data that the president sends with each ping.
@@ -387,13 +391,18 @@ pub trait Node {
         nodes: BTreeSet<NodeId>,
         clients: BTreeSet<ClientId>,
     ) -> BTreeSet<NodeId>;
-    /// To the president: registers a node with its profile.
-    async fn register(node: NodeId, profile: NodeProfile) -> Result<(), NodeRefusal>;
-    /// Between ministers: a step of a transaction.
+    /// To the president: registers a node with its profile and the address that it advertises.
+    async fn register(
+        node: NodeId,
+        profile: NodeProfile,
+        address: Address,
+    ) -> Result<(), NodeRefusal>;
+    /// Between ministers: a step of a transaction. Each side names the feature level of its records.
     async fn transact(
         ministry: MinistryId,
         request: TransactionRequest,
-    ) -> Result<TransactionReply, Refusal>;
+        level: FeatureLevel,
+    ) -> Result<(TransactionReply, FeatureLevel), Refusal>;
     /// To a member of a ministry: returns the attributes of the remote inodes of one page of `list`, as far as it has them.
     async fn attributes(ministry: MinistryId, inodes: Vec<InodeId>) -> Vec<Attributes>;
     /// From the president to the source's minister: freezes the open batch and copies it to the target.
@@ -413,4 +422,6 @@ pub trait Node {
     async fn validate_reads(request: ValidationRequest) -> Result<Validation, Refusal>;
     /// To a minister: returns whether the caller is certainly no member, so that it can delete its replica.
     async fn is_dismissed(ministry: MinistryId) -> bool;
+    /// Tells the address of the caller. Returns that of this node, and those of others that have moved.
+    async fn introduce(address: Address) -> (NodeAddress, Vec<Address>);
 }

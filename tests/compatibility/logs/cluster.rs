@@ -54,6 +54,7 @@ fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
                 change.master = *change.in_sync.keys().next().unwrap_or(&group.master);
             }
         }
+        Order::PrepareLevel { level } => level.0 += 1,
         Order::Balanced { order, .. } => {
             **order = source.such_that(|order| matches!(order, Order::Appoint { .. }));
             adapt(order, state, source);
@@ -103,6 +104,7 @@ pub(super) fn generate() -> Vec<Log> {
     source.pool("offers_metadata", [true, true, true, false]);
     source.pool("StoresId", [[5; 16]]);
     source.pool("FeatureLevel", 1..=FEATURE_LEVEL);
+    source.pool("feature_level", [FEATURE_LEVEL + 1]);
     source.pool("InodeId", 2..100);
     source.pool("identity", [node(3).to_string(), "a".repeat(32), "b".repeat(32)]);
     source.pool("replication", [Replication::default(), Replication { min: 3, max: 5 }]);

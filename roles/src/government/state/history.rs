@@ -16,6 +16,9 @@ impl Government {
             Order::Found { cluster: id, initial_nodes, .. } => {
                 (cluster(), format!("cluster {id} is founded for {initial_nodes} nodes"))
             }
+            Order::PrepareLevel { level } => {
+                (cluster(), format!("programs below feature level {level} can no longer start"))
+            }
             Order::SetLevel { level } => (cluster(), format!("the feature level is {}", level.0)),
             Order::Invite { id, role, .. } => {
                 (format!("token {id}"), format!("a token for one {role:?} is made").to_lowercase())
@@ -26,6 +29,10 @@ impl Government {
             Order::Register { node, profile } => {
                 (format!("node {}", node.short()), format!("the node is at {}", profile.address))
             }
+            Order::RegisterNamed { node, profile, name } => (
+                format!("node {}", node.short()),
+                format!("the node is at {name} ({})", profile.address.ip()),
+            ),
             Order::SetNodeCondition { node, condition } => (
                 format!("node {}", node.short()),
                 format!("the node is {}", format!("{condition:?}").to_lowercase()),

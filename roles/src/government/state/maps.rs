@@ -59,6 +59,8 @@ impl Government {
             migrations: self.migrations.clone(),
             learners: self.learners.clone(),
             last_ministry: self.last_ministry,
+            level: self.level,
+            folder_level: self.folder_level(),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ministry_types::government::{NodeCondition, NodeProfile};
-use ministry_types::{NodeId, Timestamp};
+use ministry_types::{Address, HostNames, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Government, refused};
@@ -31,6 +31,20 @@ impl Government {
     /// Returns what a node has reported about itself.
     pub fn profile(&self, node: NodeId) -> Option<&NodeProfile> {
         self.nodes.get(&node).map(|known| &known.profile)
+    }
+
+    /// Returns the address that a node advertises.
+    pub fn address(&self, node: NodeId) -> Option<Address> {
+        let name = self.host_names.get(&node).and_then(|name| name.parse().ok());
+        name.or_else(|| Some(self.profile(node)?.address.into()))
+    }
+
+    /// Returns those addresses that are host names.
+    pub fn host_names(&self) -> HostNames {
+        self.host_names
+            .iter()
+            .filter_map(|(node, name)| Some((*node, name.parse().ok()?)))
+            .collect()
     }
 
     /// Returns whether the data and roles of a node are being moved to others.
@@ -67,6 +81,9 @@ impl Government {
         if self.revoked.contains(&node.to_string()) {
             return refused("the node's certificate is revoked");
         }
+        if let Err(why) = self.check_profile(profile) {
+            return refused(&why);
+        }
         let known = self.nodes.get(&node).and_then(|known| known.profile.stores);
         if known.is_some_and(|known| profile.stores != Some(known)) {
             return refused(
@@ -75,8 +92,22 @@ impl Government {
             );
         }
         let (condition, draining) = (NodeCondition::Alive, self.is_draining(node));
+        self.host_names.remove(&node);
         self.nodes.insert(node, Node { profile: profile.clone(), condition, draining });
         OrderReply::Done
+    }
+
+    pub(super) fn register_named(
+        &mut self,
+        node: NodeId,
+        profile: &NodeProfile,
+        name: &str,
+    ) -> OrderReply {
+        let reply = self.register(node, profile);
+        if reply == OrderReply::Done {
+            self.host_names.insert(node, name.to_owned());
+        }
+        reply
     }
 
     pub(super) fn set_node_condition(
@@ -166,6 +197,7 @@ impl Government {
         self.retired.remove(&node);
         self.nodes.remove(&node);
         self.shares.remove(&node);
+        self.host_names.remove(&node);
         self.revoked.insert(node.to_string());
         OrderReply::Done
     }

@@ -4,6 +4,7 @@
 //! which is written when it changes. From level 2 on, so has the ownership map.
 
 use ministry_raft::StateError;
+use ministry_types::format::FeatureLevel;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -20,14 +21,17 @@ const MIGRATIONS: u8 = b'm';
 const MIGRATION_HISTORY: u8 = b'h';
 const LEARNERS: u8 = b'c';
 const BALANCE: u8 = b'b';
+const HOST_NAMES: u8 = b'n';
+const UPGRADE: u8 = b'u';
 
 impl Government {
     /// Reads the state. `get` returns the record with a tag.
     pub(in crate::government) fn from_records(
+        max_level: FeatureLevel,
         get: impl Fn(u8) -> Result<Option<Vec<u8>>, StateError>,
     ) -> Result<Government, StateError> {
         let level = or_default(get(LEVEL)?)?;
-        check_level(level)?;
+        check_level(level, max_level)?;
         let mut state = Government {
             level,
             ranges_granted: or_default(get(RANGES)?)?,
@@ -35,6 +39,8 @@ impl Government {
             migration_history: or_default(get(MIGRATION_HISTORY)?)?,
             learners: or_default(get(LEARNERS)?)?,
             balance: or_default(get(BALANCE)?)?,
+            host_names: or_default(get(HOST_NAMES)?)?,
+            upgrade: or_default(get(UPGRADE)?)?,
             ..or_default(get(MAIN)?)?
         };
         if let Some(bytes) = get(OWNERSHIP)? {
@@ -60,6 +66,8 @@ impl Government {
                 old.map(|old| &old.migration_history),
             ),
             if_changed(LEARNERS, &self.learners, old.map(|old| &old.learners)),
+            if_changed(UPGRADE, &self.upgrade, old.map(|old| &old.upgrade)),
+            if_changed(HOST_NAMES, &self.host_names, old.map(|old| &old.host_names)),
             if_changed(BALANCE, &self.balance, old.map(|old| &old.balance)),
         ];
         self.has_ownership_record = self.can_migrate();

@@ -154,7 +154,7 @@ fn maps_ranges_and_records_stay_right_from_level_1_on() {
         (create(two), "s", 4),
         (Order::CompleteHandover { ministry: two }, "s", 6),
         (create(three), "s", 8),
-        (Order::SetLevel { level: FeatureLevel(2) }, "lrmhcbos", 5),
+        (Order::SetLevel { level: FeatureLevel(2) }, "lrmhcunbos", 5),
         (Order::CompleteHandover { ministry: three }, "os", 1),
         (Order::GrantRange { ministry: three }, "ros", 1),
         (Order::BeginMigration(split), "rmos", 1),
@@ -162,6 +162,8 @@ fn maps_ranges_and_records_stay_right_from_level_1_on() {
         (Order::CommitBatch { batch: BatchNumber(12), numbers, inodes: 1, left: 0 }, "mos", 1),
         (Order::EndMigration { migration: MapVersion(11), remainder: None }, "mhs", 0),
         (Order::Register { node: spare, profile: profile() }, "s", 0),
+        (Order::RegisterNamed { node: spare, profile: profile(), name: "a:1".into() }, "ns", 0),
+        (Order::Register { node: spare, profile: profile() }, "ns", 0),
         (Order::SetLearners { ministry: one, learners: [spare].into() }, "cs", 0),
         (Order::Balance(BalanceOrder::SetMode(Mode::Off)), "bs", 0),
     ] {
@@ -170,7 +172,11 @@ fn maps_ranges_and_records_stay_right_from_level_1_on() {
         let written = state.changed_records(&before);
         assert_eq!(String::from_iter(written.iter().map(|(tag, _)| *tag as char)), tags, "{word}");
         store.extend(written);
-        assert_eq!(Government::from_records(|tag| Ok(store.get(&tag).cloned())).unwrap(), state);
+        assert_eq!(
+            Government::from_records(FeatureLevel::SUPPORTED, |tag| Ok(store.get(&tag).cloned()))
+                .unwrap(),
+            state
+        );
         let changes = |known| state.map_since(known).unwrap().ownership;
         assert_eq!(changes(before.map_version).intervals().len(), intervals, "{word}");
         for old in &earlier {

@@ -16,6 +16,7 @@ use ministry_raft::{Group, ProposeError, Proposed};
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::trace::{self, Stage};
 use ministry_transport::{Peers, TimeSlices};
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::KvError;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::routing::Routing;
@@ -64,6 +65,8 @@ pub struct ReplicaContext {
     pub load: Arc<NodeMeter>,
     /// Whether a busy minister sends clients to its clerks.
     pub clerk_reads: bool,
+    /// The highest feature level of this node.
+    pub max_level: FeatureLevel,
 }
 
 /// This node as a member of a ministry's Raft group. It outlives the reigns.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_namespace::{Command, FrozenBatch, Namespace, Overlay, TransactionTable};
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
-use ministry_types::format::NAMESPACE_FORMAT;
+use ministry_types::format::{FeatureLevel, NAMESPACE_FORMAT};
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
 use ministry_types::transactions::{Completion, TransactionId};
 use ministry_types::{Epoch, LogIndex, MinistryId, NodeId, mutant};
@@ -24,7 +24,7 @@ use tokio::sync::{Notify, watch};
 use super::digests::Digests;
 use super::lock_waits::LockWaits;
 use super::write_history::WriteHistory;
-use crate::snapshot::{self, check_level, kv_failed};
+use crate::snapshot::{self, kv_failed};
 
 /// The state of one ministry on one node.
 pub struct NamespaceMachine {
@@ -66,8 +66,17 @@ impl NamespaceMachine {
     /// Loads the state from the store. A ministry's keyspace is its own number, but is passed
     /// separately, so that a ministry split off later could use its parent's.
     pub fn open(ministry: MinistryId, kv: Arc<dyn Kv>) -> Result<NamespaceMachine, StateError> {
+        NamespaceMachine::open_up_to(ministry, kv, FeatureLevel::SUPPORTED)
+    }
+
+    /// Loads the state for a program whose highest feature level is `max_level`.
+    pub fn open_up_to(
+        ministry: MinistryId,
+        kv: Arc<dyn Kv>,
+        max_level: FeatureLevel,
+    ) -> Result<NamespaceMachine, StateError> {
         let machine = NamespaceMachine {
-            namespace: Namespace::new(ministry.0, ministry),
+            namespace: Namespace::new(ministry.0, ministry).up_to(max_level),
             kv,
             applied: Mutex::default(),
             reign: watch::Sender::new(None),
@@ -83,7 +92,8 @@ impl NamespaceMachine {
     }
 
     fn load(&self) -> Result<(), StateError> {
-        check_level(self.namespace.level(self.reader()).map_err(kv_failed)?)?;
+        let level = self.namespace.level(self.reader()).map_err(kv_failed)?;
+        self.namespace.check_level(level).map_err(kv_failed)?;
         let applied = self.kv.get(&self.namespace.applied_key()).map_err(kv_failed)?;
         let applied = applied.map_or(Ok(Applied::default()), |bytes| decode_applied(&bytes))?;
         let reign = self.namespace.reign(self.reader()).map_err(kv_failed)?;
@@ -261,7 +271,9 @@ impl NamespaceMachine {
                 }
                 Body::Commands(commands) => {
                     for bytes in commands {
-                        let command = Command::decode(bytes)
+                        let (rules, command) = self
+                            .namespace
+                            .decode_logged(bytes)
                             .map_err(|error| StateError(error.to_string()))?;
                         reigned |= matches!(command, Command::Reign { .. });
                         transacted |= matches!(command.untraced(), Command::Transaction { .. });
@@ -269,8 +281,7 @@ impl NamespaceMachine {
                         if let Command::Traced { id, .. } = command {
                             traced.push((TraceId(id), committed.position.index));
                         }
-                        let answer =
-                            self.namespace.apply(&mut overlay, &command).map_err(kv_failed)?;
+                        let answer = rules.apply(&mut overlay, &command).map_err(kv_failed)?;
                         replies.push(Bytes::from(answer.encode()));
                     }
                 }
@@ -321,7 +332,7 @@ mod tests {
     use std::sync::mpsc;
 
     use ministry_namespace::MigrationStep;
-    use ministry_types::format::FeatureLevel;
+
     use ministry_types::inode_set::InodeSet;
     use ministry_types::kv::{MemoryKv, Visit};
     use ministry_types::migration::BatchNumber;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use ministry_namespace::Command;
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Epoch, MinistryId};
 use ministry_wire::minister::{Refusal, ReignId};
 use tokio::time::Instant;
 
 use super::Minister;
+use super::level::follow_cluster;
 use super::state::ReignState;
 use super::state::sessions::Sessions;
 use crate::ministry::member::Member;
@@ -40,7 +40,7 @@ impl Minister {
             let (_, files) = before.state.unlogged.to_settle(false);
             before.settle_files_in(epoch, files).await?;
         }
-        raise_level(member, epoch).await?;
+        follow_cluster(member, epoch).await?;
         found(member, epoch).await?;
         take_ranges(member, epoch).await?;
         let known = machine.namespace().sessions(machine.reader()).map_err(|_| Refusal::Unknown)?;
@@ -57,16 +57,6 @@ impl Minister {
             has_resigned: AtomicBool::new(false),
         })
     }
-}
-
-/// Logs the feature level of this version, if the state has a lower one. Also on a disk that is
-/// short of space: only a ministry that serves can remove files.
-async fn raise_level(member: &Member, epoch: Epoch) -> Result<(), Refusal> {
-    let level = member.machine.namespace().level(member.machine.reader());
-    if level.map_err(|_| Refusal::Unknown)? < FeatureLevel::SUPPORTED {
-        member.command(&Command::SetLevel { epoch, level: FeatureLevel::SUPPORTED }).await?;
-    }
-    Ok(())
 }
 
 /// Creates the root directory, if this is the root ministry and it has none.

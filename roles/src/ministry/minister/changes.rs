@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Command, CommandReply};
+use ministry_types::format::FeatureLevel;
 use ministry_types::operations::{ChangeResult, JournalStep, Operation, Outcome};
 use ministry_types::{ClientId, FileKind, FsError, LogIndex, SessionId, Timestamp, mutant};
 use ministry_wire::minister::{
@@ -217,7 +218,8 @@ impl Minister {
         request: JournalRequest,
         client: ClientId,
     ) -> Result<JournalReply, Refusal> {
-        let JournalRequest { id: RequestId { session, slot, sequence }, steps, .. } = request;
+        let JournalRequest { id: RequestId { session, slot, sequence }, steps, level, .. } =
+            request;
         self.serving_for(session, client).await?;
         // A slow log must not make the client lose its session.
         self.state.leases.has_journaled(session);
@@ -240,8 +242,12 @@ impl Minister {
             };
             created.push(number.filter(|_| kind == Some(FileKind::Directory)));
         }
+        let (epoch, level) = (self.epoch, level.min(self.level()?));
         let mut change = self.begin_journal(session, inodes).await?;
-        let journal = Command::Journal { epoch: self.epoch, session, slot, sequence, steps };
+        let journal = match level > FeatureLevel::BASELINE {
+            true => Command::JournalAt { epoch, level, request: (session, slot, sequence), steps },
+            false => Command::Journal { epoch, session, slot, sequence, steps },
+        };
         let reply = self.member.command(&journal).await;
         change.end_logging(&reply);
         let (index, CommandReply::Change(Ok(Outcome::Journaled { done, error }))) = reply? else {

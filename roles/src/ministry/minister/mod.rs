@@ -10,6 +10,7 @@ mod appends;
 mod changes;
 mod chunk_cleanup;
 mod lease_requests;
+mod level;
 mod load;
 mod locks;
 mod maintenance;

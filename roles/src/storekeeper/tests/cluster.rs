@@ -575,6 +575,7 @@ impl President {
                 known.heard = Instant::now();
             }
             let report = NodeReport {
+                folder_level: Default::default(),
                 node: *id,
                 incarnation: known.incarnation,
                 cluster_applied: LogIndex(0),

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use ministry_transport::trace::{self, Stage};
 use ministry_transport::{CallError, Peers, Service, Suspects, Target};
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, MinistryCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Epoch, InodeId, LogIndex, MapVersion, MinistryId, NodeId, SessionId};
@@ -70,6 +71,11 @@ impl Ministries {
     ) -> Ministries {
         let clerks = Clerks::new(Arc::clone(&maps), peers.clone());
         Ministries { maps, clerks, peers, suspects, known: Mutex::default(), rng }
+    }
+
+    /// Returns the highest feature level of this client.
+    pub fn max_level(&self) -> FeatureLevel {
+        self.peers.dialer().level()
     }
 
     /// Returns a random id for a new session.

@@ -52,6 +52,7 @@ pub(crate) use staging::Upload;
 
 mod backlog;
 mod existing;
+mod level;
 mod numbers;
 mod pacing;
 mod sending;
@@ -112,6 +113,7 @@ struct Inner {
     /// Inodes with a request under way, and whether the reply counts.
     requested: HashMap<InodeId, bool>,
     reservations: Reservations,
+    level: level::SessionLevel,
     pacing: Pacing,
     staging: Staging,
     /// Number of calls that are giving directories back. Until they end, nothing is changed here.
@@ -146,6 +148,7 @@ impl Inner {
         (self.copy, self.bytes) = (Records::new(), 0);
         let mut copy = Overlay::new(&self.copy);
         rules.begin_copy(&mut copy, session);
+        self.level.write(rules, &mut copy);
         let begun = copy.into_batch().steps;
         self.write(begun);
     }
@@ -361,7 +364,9 @@ impl Journal {
         let names = Affected::names(operation);
         let mut inodes: Vec<InodeId> = names.iter().map(|(directory, _)| *directory).collect();
         match operation {
-            Operation::Link { inode, .. } => inodes.push(*inode),
+            Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => {
+                inodes.push(*inode)
+            }
             _ => inodes.push(operation.routing_inode()),
         }
         let are_here: Vec<InodeId> =
@@ -406,6 +411,8 @@ impl Journal {
                         && inner.knows_names(&self.rules, &names, files).unwrap_or(false)
                 }
                 Operation::RemoveTree { .. }
+                | Operation::CreateUnnamed { .. }
+                | Operation::LinkUnnamed { .. }
                 | Operation::Lock { .. }
                 | Operation::Unlock { .. }
                 | Operation::CancelLock { .. }
@@ -447,6 +454,7 @@ impl Journal {
         caller: &Caller,
         operation: &Operation,
     ) -> Result<Result<Outcome, FsError>, KvError> {
+        inner.follow_level(&self.rules);
         let time = inner.time();
         let inode = operation.routing_inode();
         let before = self.rules.attributes(&inner.copy, inode)?;

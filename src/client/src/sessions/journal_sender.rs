@@ -59,7 +59,7 @@ impl JournalSender {
     async fn send(&self, slot: &mut TakenSlot) -> Option<()> {
         let JournalSender { journal, ministries, .. } = self;
         let here = self.session.upgrade()?;
-        let Batch { steps, announcements } = journal.next_batch();
+        let Batch { steps, announcements, level } = journal.next_batch();
         if steps.is_empty() {
             journal.nothing_to_send(&here.cache);
             return Some(());
@@ -72,7 +72,7 @@ impl JournalSender {
         drop(here);
         let mut backoff = Backoff::new();
         let reply = loop {
-            let request = JournalRequest { ministry, id, steps: steps.clone() };
+            let request = JournalRequest { ministry, id, steps: steps.clone(), level };
             let attempt = ministries.attempt(ministry, |client, context| async move {
                 client.journal(context, request).await
             });

@@ -179,6 +179,9 @@ impl Keeper {
 
     /// Processes a reply: removed files that the minister asks about, writes that are logged, and a notice.
     pub fn heard(&self, reply: &KeepAliveReply) {
+        if let Some(session) = self.session.upgrade() {
+            session.journal.allow_level(reply.level.min(self.ministries.max_level()));
+        }
         for orphan in &reply.orphans {
             self.open_files.orphaned(*orphan);
         }

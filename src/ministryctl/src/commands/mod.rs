@@ -4,6 +4,7 @@ mod balance;
 mod clerks;
 mod events;
 mod generate;
+mod introduce;
 mod invite;
 mod join;
 mod leases;
@@ -18,22 +19,28 @@ mod place;
 mod pool;
 mod profile;
 mod remove;
+mod renew;
 mod rescue;
 mod revoke;
 mod scrub;
+mod sync;
 mod target;
 mod top;
+mod upgrade;
 mod watch;
 mod why;
 
 use std::io::Write;
 
 use ministry_report::schema;
+use ministry_transport::Role;
+use ministry_types::text::printable;
 
 use crate::cli::{
     Cli, ClientCommand, Command, Global, MinistryCommand, MonitoringCommand, NetworkCommand,
-    NodeCommand, OperatorCommand, PoolCommand,
+    NodeCommand, OperatorCommand, PoolCommand, UpgradeCommand,
 };
+use crate::credentials::admin_folder;
 use crate::failure::{Failure, Kind};
 
 /// Runs a subcommand that needs the async runtime.
@@ -44,6 +51,12 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Invite(args) => invite::run(&global, &args).await,
         Command::Client(ClientCommand::Join(args)) => join::client(&global, &args).await,
         Command::Operator(OperatorCommand::Join(args)) => join::operator(&global, &args).await,
+        Command::Client(ClientCommand::Renew { identity }) => {
+            renew::run(&global, &identity, Role::Client).await
+        }
+        Command::Operator(OperatorCommand::Renew) => {
+            renew::run(&global, &admin_folder(global.admin.as_deref())?, Role::Operator).await
+        }
         Command::Client(ClientCommand::Revoke(args))
         | Command::Operator(OperatorCommand::Revoke(args)) => revoke::run(&global, &args).await,
         Command::Status(args) => overview::status(&global, &args).await,
@@ -74,12 +87,16 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Monitoring(MonitoringCommand::Targets(args)) => {
             monitoring::targets(&global, &args).await
         }
+        Command::Node(NodeCommand::Introduce(args)) => introduce::run(&global, &args).await,
         Command::Node(NodeCommand::List) => overview::nodes(&global).await,
         Command::Node(NodeCommand::Drain(args)) => node::drain(&global, &args).await,
         Command::Node(NodeCommand::Remove(args)) => node::remove(&global, &args).await,
         Command::Node(NodeCommand::Replace(args)) => node::replace(&global, &args).await,
+        Command::Upgrade(UpgradeCommand::Status) => upgrade::status(&global).await,
+        Command::Upgrade(UpgradeCommand::Finalize) => upgrade::finalize(&global).await,
         Command::Rescue(args) => rescue::run(&args),
         Command::Generate { folder } => generate::generate(&folder),
+        Command::Sync { path } => sync::run(&global, path).await,
         Command::Scrub(args) => scrub::run(&global, &args).await,
         Command::Mount(_) | Command::Umount(_) => {
             unreachable!("main runs these without a runtime")
@@ -95,7 +112,8 @@ fn print<T: serde::Serialize>(
 ) -> Result<(), Failure> {
     let text = match global.json {
         true => schema::json(content)? + "\n",
-        false => page(content),
+        // Only `page` can tell its own line breaks from those in names, so it must escape names too.
+        false => Vec::from_iter(page(content).split('\n').map(printable)).join("\n"),
     };
     print_text(&text)
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use ministry_types::format::{FeatureLevel, WIRE_VERSION};
 use ministry_types::limits::{CONTROL_FRAME_BYTES_MAX, CONTROL_REQUESTS_PER_CONNECTION_MAX};
 use ministry_wire::codec::control_transport;
 use tarpc::client::RpcError;
@@ -336,4 +337,28 @@ async fn connections_end_with_the_peers() {
     let context = crate::peers::far_context();
     let answer = timeout(SOON, client.connection(context)).await.expect("no call hangs");
     assert!(answer.is_err());
+}
+
+#[tokio::test]
+async fn two_releases_talk_and_a_new_request_needs_the_new_one_at_both_ends() {
+    let (authority, old, new) = (cluster(), FeatureLevel::SUPPORTED, FeatureLevel::TRIAL);
+    let security = |role, level| {
+        Arc::new(Security::tls(identity(&authority, role)).unwrap().with_level(level))
+    };
+    for (caller, node) in [(old, new), (new, old), (new, new)] {
+        let (address, handler) = (([127, 0, 0, 1], 0).into(), Arc::new(EchoHandler::default()));
+        let server = start_with(address, security(Role::Node, node), handler).await;
+        let dialer = Dialer::new(
+            Arc::new(TcpConnector),
+            security(Role::Client, caller),
+            Revocations::default(),
+        );
+        let (peers, target) = (Peers::new(Arc::new(dialer)), Target::any(server.address));
+        let request = async |client: EchoClient, context| client.connection(context).await;
+        match peers.call_since(WIRE_VERSION + 1, target, Service::Client, SOON, request).await {
+            Err(CallError::Unsendable { .. }) => assert_ne!(caller, node),
+            reply => assert_eq!((reply, caller), (Ok(0), node)),
+        }
+        assert_eq!(peers.call(target, Service::Client, SOON, request).await, Ok(0));
+    }
 }

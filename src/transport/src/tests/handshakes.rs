@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ministry_types::format::WIRE_VERSION;
+use ministry_types::format::{FeatureLevel, WIRE_VERSION};
 use ministry_types::limits::{CONNECT_TIMEOUT, CONNECTIONS_MAX, HANDSHAKES_MAX};
 use ministry_types::{ClusterId, StoresId};
 use ministry_wire::hello::{self, Hello, HelloReply, RefusalKind};
+use ministry_wire::versions::WireVersions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -16,6 +17,8 @@ use crate::security::{anonymous_client, connect_tls};
 
 fn hello(service: Service) -> Hello {
     Hello {
+        versions: WireVersions::SUPPORTED,
+        level: FeatureLevel::SUPPORTED,
         cluster: None,
         service,
         node: None,
@@ -164,15 +167,19 @@ async fn another_wire_version_is_refused_with_ours_named_on_both_ends() {
     let authority = cluster();
     let server = start(identity(&authority, Role::Node), Arc::new(Guests::default())).await;
     let caller = Security::tls(identity(&authority, Role::Node)).unwrap();
-    let stream = TcpConnector.connect(server.address).await.unwrap();
-    let (mut stream, _) = caller.connect(stream).await.unwrap();
-    hello::write_hello_as(&mut stream, &hello(Service::Raft), WIRE_VERSION + 1).await.unwrap();
-    match hello::read_reply(&mut stream).await.unwrap() {
-        HelloReply::Refused { wire_version, refusal } => {
-            assert_eq!(wire_version, WIRE_VERSION);
-            says(&refusal, "upgrade this node");
+    let newer = WireVersions { min: WIRE_VERSION + 1, max: WIRE_VERSION + 2 };
+    for (versions, older) in [(newer, "this node"), (WireVersions::only(26), "the caller")] {
+        let stream = TcpConnector.connect(server.address).await.unwrap();
+        let (mut stream, _) = caller.connect(stream).await.unwrap();
+        hello::write_hello(&mut stream, &Hello { versions, ..hello(Service::Raft) }).await.unwrap();
+        match hello::read_reply(&mut stream).await.unwrap() {
+            HelloReply::Refused { wire_version, refusal } => {
+                assert_eq!(wire_version, WIRE_VERSION);
+                let ours = WireVersions::SUPPORTED;
+                says(&refusal, &format!("{ours}, the caller {versions}: upgrade {older}"));
+            }
+            HelloReply::Welcome(welcome) => panic!("welcome: {welcome:?}"),
         }
-        HelloReply::Welcome(welcome) => panic!("welcome: {welcome:?}"),
     }
     log.server_said("wire version").await;
 }

@@ -1,5 +1,6 @@
 //! Tests of joining: a token gives an identity, and only the right cluster receives the secret.
 
+use ministry_types::format::FeatureLevel;
 use ministry_wire::join::{EnrollRequest, Enrolled, Join, JoinError, NodeAddress};
 use tarpc::context::Context;
 use tarpc::server::Serve;
@@ -30,10 +31,14 @@ impl Registrar {
 }
 
 impl Join for Registrar {
+    async fn renew(self, _: Context, _: String) -> Result<String, JoinError> {
+        unreachable!("these tests only join")
+    }
+
     async fn enroll(self, _: Context, request: EnrollRequest) -> Result<Enrolled, JoinError> {
         *self.asked.lock() += 1;
         if self.president.is_some() {
-            return Err(JoinError::NotPresident { address: self.president });
+            return Err(JoinError::NotPresident { address: self.president.map(Into::into) });
         }
         if hash_secret(&request.secret) != *self.secret_hash.lock() {
             return Err(JoinError::UnknownToken);
@@ -44,6 +49,7 @@ impl Join for Registrar {
             .sign_request(signing, request.role, now(), CERTIFICATE_LIFETIME)
             .map_err(|error| JoinError::BadRequest { reason: error.to_string() })?;
         Ok(Enrolled {
+            level: FeatureLevel::BASELINE,
             certificate: signed.pem,
             authority: self.authority.certificate_pem(),
             cluster: self.authority.cluster(),
@@ -70,7 +76,8 @@ async fn a_token_becomes_an_identity_that_gets_in() {
     let authority = Arc::new(cluster());
     let registrar = Registrar::new(authority.clone());
     let server = start(identity(&authority, Role::Node), Arc::new(registrar.clone())).await;
-    let token = JoinToken::create(authority.hash(), Role::Node, vec![server.address]).unwrap();
+    let token =
+        JoinToken::create(authority.hash(), Role::Node, vec![server.address.into()]).unwrap();
     *registrar.secret_hash.lock() = token.secret_hash();
     let token: JoinToken = token.to_string().parse().unwrap();
     let key = PrivateKey::generate().unwrap();
@@ -90,7 +97,8 @@ async fn a_node_that_is_not_the_president_names_it() {
     let president = start(identity(&authority, Role::Node), Arc::new(registrar.clone())).await;
     let clerk = Registrar { president: Some(president.address), ..registrar.clone() };
     let clerk = start(identity(&authority, Role::Node), Arc::new(clerk)).await;
-    let token = JoinToken::create(authority.hash(), Role::Client, vec![clerk.address]).unwrap();
+    let token =
+        JoinToken::create(authority.hash(), Role::Client, vec![clerk.address.into()]).unwrap();
     *registrar.secret_hash.lock() = token.secret_hash();
     let key = PrivateKey::generate().unwrap();
     let joined = enroll(&TcpConnector, &token, key, Role::Client, None).await.unwrap();
@@ -102,7 +110,8 @@ async fn a_refusal_of_the_cluster_ends_the_joining_at_once() {
     let authority = Arc::new(cluster());
     let registrar = Registrar::new(authority.clone());
     let server = start(identity(&authority, Role::Node), Arc::new(registrar.clone())).await;
-    let token = JoinToken::create(authority.hash(), Role::Client, vec![server.address]).unwrap();
+    let token =
+        JoinToken::create(authority.hash(), Role::Client, vec![server.address.into()]).unwrap();
     let key = PrivateKey::generate().unwrap();
     let error = enroll(&TcpConnector, &token, key, Role::Client, None).await.unwrap_err();
     assert!(matches!(error, EnrollError::Refused(JoinError::UnknownToken)), "{error}");
@@ -117,7 +126,7 @@ async fn a_node_of_another_cluster_never_hears_the_secret() {
     let (ours, theirs) = (cluster(), Arc::new(cluster()));
     let registrar = Registrar::new(theirs.clone());
     let server = start(identity(&theirs, Role::Node), Arc::new(registrar.clone())).await;
-    let token = JoinToken::create(ours.hash(), Role::Client, vec![server.address]).unwrap();
+    let token = JoinToken::create(ours.hash(), Role::Client, vec![server.address.into()]).unwrap();
     let key = PrivateKey::generate().unwrap();
     let error = enroll(&TcpConnector, &token, key, Role::Client, None).await.unwrap_err();
     assert!(matches!(error, EnrollError::NobodyAnswers { .. }));

@@ -16,6 +16,7 @@ mod participant;
 mod recovery;
 
 use ministry_namespace::{Command, CommandReply, Scope, TransactionStep, TransactionTable};
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{InodeId, LogIndex, MinistryId};
 use ministry_wire::minister::{ChangeRequest, Refusal, RequestId};
@@ -90,10 +91,23 @@ impl Minister {
             // It had no lock and no commit record left.
             return Ok(TransactionReply::Done);
         }
-        self.call_minister(ministry, |node, context| async move {
-            node.transact(context, ministry, request).await
-        })
-        .await
+        let level = self.level()?;
+        let call = self.call_minister(ministry, |node, context| async move {
+            node.transact(context, ministry, request, level).await
+        });
+        let (reply, level) = call.await?;
+        self.reach_level(level).await.map_err(|_| busy())?;
+        Ok(reply)
+    }
+
+    /// Answers another minister, whose ministry has this feature level. Cancel safe.
+    pub async fn transact(
+        &self,
+        request: TransactionRequest,
+        level: FeatureLevel,
+    ) -> Result<(TransactionReply, FeatureLevel), Refusal> {
+        self.reach_level(level).await?;
+        Ok((self.take_part(request).await?, self.level()?))
     }
 
     async fn log_step(&self, step: TransactionStep) -> Result<(LogIndex, CommandReply), Refusal> {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::FutureExt;
 use ministry_transport::trace::Origin;
+use ministry_types::format::FeatureLevel;
 use ministry_types::operations::JournalStep;
 use ministry_types::{InodeId, Timestamp};
 
@@ -21,6 +22,8 @@ pub(crate) struct Batch {
     pub steps: Vec<JournalStep>,
     /// Number of the announcements.
     pub announcements: usize,
+    /// The level by whose rules they were made.
+    pub level: FeatureLevel,
 }
 
 impl Journal {
@@ -57,7 +60,7 @@ impl Journal {
         };
         let changes = waiting.iter().take(STEPS_AT_ONCE);
         steps.extend(changes.take_while(is_ready).cloned());
-        Batch { steps, announcements }
+        Batch { steps, announcements, level: inner.level.present }
     }
 
     /// Returns the call under whose id the next `count` changes are sent, and logs that for the others.

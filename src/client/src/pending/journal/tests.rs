@@ -3,6 +3,7 @@ use std::sync::atomic::AtomicU64;
 
 use futures::FutureExt;
 use ministry_namespace::{Command, CommandReply};
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{Kv, MemoryKv};
 use ministry_types::operations::{RenameMode, SetAttributes, WriteAt, XattrMode};
 use ministry_types::{ClientId, Epoch, NodeId};
@@ -87,11 +88,12 @@ impl Bench {
 
     /// Sends the next changes, as the task of the session does.
     fn send(&mut self) -> usize {
-        let Batch { steps, announcements } = self.journal.next_batch();
+        let Batch { steps, announcements, level } = self.journal.next_batch();
         self.sequence += 1;
         let (epoch, session, slot, sequence) = (Epoch(1), SESSION, 1, self.sequence);
         let count = steps.len();
-        let journal = Command::Journal { epoch, session, slot, sequence, steps };
+        let journal =
+            Command::JournalAt { epoch, level, request: (session, slot, sequence), steps };
         let done = Ok(Outcome::Journaled { done: count as u32, error: None });
         assert_eq!(self.apply(&journal), CommandReply::Change(done));
         self.journal.sent(count - announcements, Timestamp(2000), &self.cache);
@@ -417,4 +419,23 @@ async fn a_change_that_has_waited_behind_a_request_does_not_wait_again() {
     let began = Instant::now();
     bench.journal.due().await;
     assert_eq!(began.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_changes_its_level_only_while_no_change_waits() {
+    let (mut bench, level) = (Bench::new(), FeatureLevel::TRIAL);
+    let link = |bench: &Bench, name| {
+        let mut operation = create(bench.directory, name, FileKind::Symlink);
+        if let Operation::Create { target, .. } = &mut operation {
+            target.push(b'x');
+        }
+        let Ok(Outcome::Attributes(of)) = bench.here(&operation) else { panic!("no link") };
+        of.permissions
+    };
+    assert_eq!(link(&bench, "before"), 0o777);
+    bench.rules = bench.rules.up_to(level);
+    bench.apply(&Command::SetLevel { epoch: Epoch(1), level });
+    bench.journal.allow_level(level);
+    assert_eq!((link(&bench, "during"), bench.send()), (0o777, 2));
+    assert_eq!((link(&bench, "after"), bench.send()), (0o755, 1));
 }
