@@ -400,6 +400,7 @@ mod tests {
                 Some("log_format") => "log_format=json".to_owned(),
                 Some("metrics") => "metrics=127.0.0.1:1".to_owned(),
                 Some("cache_size") => "cache_size=16".to_owned(),
+                Some("io") => "io=direct".to_owned(),
                 Some("cache") => "cache=none".to_owned(),
                 Some(name) => format!("{name}=7"),
                 None => name.to_owned(),
