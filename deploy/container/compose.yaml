@@ -1,4 +1,5 @@
 # Three nodes on one machine, to try Ministry. For real use, run each node on a machine of its own.
+# The nodes find each other by name. The fixed addresses are for browsers and mounts on the host.
 x-node: &node
   image: ministry
   restart: unless-stopped
@@ -11,7 +12,7 @@ services:
       - cluster:/cluster
     environment:
       MINISTRY_FIRST: "1"
-      MINISTRY_IP: 172.30.7.11
+      MINISTRY_HOST: node1
     networks:
       ministry:
         ipv4_address: 172.30.7.11
@@ -21,7 +22,7 @@ services:
       - node2:/var/lib/ministry
       - cluster:/cluster
     environment:
-      MINISTRY_IP: 172.30.7.12
+      MINISTRY_HOST: node2
     networks:
       ministry:
         ipv4_address: 172.30.7.12
@@ -31,7 +32,7 @@ services:
       - node3:/var/lib/ministry
       - cluster:/cluster
     environment:
-      MINISTRY_IP: 172.30.7.13
+      MINISTRY_HOST: node3
     networks:
       ministry:
         ipv4_address: 172.30.7.13

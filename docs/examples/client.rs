@@ -15,15 +15,16 @@ pub async fn hello(credentials: &Path) -> Result<Bytes, Box<dyn Error>> {
     let identity = Identity::load(credentials, Role::Client)?;
     let addresses = std::fs::read_to_string(credentials.join("addresses"))?;
     let addresses = addresses.lines().filter(|line| !line.starts_with('#'));
-    let client = Client::connect(ClientConfig {
+    let seeds = addresses.map(str::parse).collect::<Result<Vec<_>, _>>()?;
+    let config = ClientConfig {
         security: Arc::new(Security::tls(identity)?),
         connector: Arc::new(TcpConnector),
-        addresses: addresses.map(str::parse).collect::<Result<_, _>>()?,
+        addresses: Vec::new(),
         rng: SmallRng::from_os_rng(),
         clock: Arc::new(BootClock),
         cache: Caching::Full,
-    })
-    .await?;
+    };
+    let client = Client::connect_to(&seeds, config).await?;
     let content = write_and_read(&client).await;
     client.shutdown().await; // Also after an error, so that nobody waits for its leases.
     Ok(content?)

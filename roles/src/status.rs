@@ -5,13 +5,14 @@ use std::sync::{Arc, Weak};
 use ministry_raft::StateError;
 use ministry_transport::{Service, Target};
 use ministry_types::LogIndex;
-use ministry_types::government::Event;
+use ministry_types::government::{Event, NodeCondition};
 use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX};
 use ministry_types::settings::RecoverySettings;
 use ministry_wire::admin::{AdminClient, ReceivedReport, Status};
 use tokio::time::Instant;
 
 use crate::cluster_log::ClusterLog;
+use crate::discovery::Discovery;
 use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
 use crate::president::{Balancer, View, group_members};
@@ -24,6 +25,7 @@ pub struct StatusSource {
     pub balancer: Arc<Balancer>,
     pub calls: Arc<NodeCalls>,
     pub usage: KnownUsage,
+    pub discovery: Arc<Discovery>,
     pub recovery: RecoverySettings,
 }
 
@@ -52,10 +54,36 @@ impl StatusSource {
             usage: self.usage.get(),
             migrations: routing.migrations.into_values().collect(),
             learners: routing.learners,
+            host_names: government.host_names(),
+            moved: self.discovery.moved(),
             ended_migrations: government.ended_migrations().cloned().collect(),
             other_subtrees: government.other_subtrees().clone(),
             balance: self.balancer.status(government.balance()),
         }
+    }
+
+    /// As [`StatusSource::status`]. While no president can be elected, nobody logs which nodes answer, so this node tries them.
+    pub async fn probed_status(&self) -> Status {
+        let status = self.status();
+        if self.log.hears_president() {
+            return status;
+        }
+        let reached = self.calls.reached(status.map.nodes.keys().copied().collect()).await;
+        let (mut status, government) = (self.status(), self.log.government());
+        let electors = government.electors();
+        if !self.log.hears_president()
+            && 2 * electors.intersection(&reached).count() <= electors.len()
+        {
+            status.president = None;
+            for (node, entry) in &mut status.map.nodes {
+                entry.condition = match entry.condition {
+                    NodeCondition::Revoked => NodeCondition::Revoked,
+                    _ if reached.contains(node) => NodeCondition::Alive,
+                    _ => NodeCondition::Down,
+                };
+            }
+        }
+        status
     }
 
     /// Calls a function with what the president knows, without its vacancies and its time in office.
@@ -95,6 +123,11 @@ impl NodeView {
         Some(self.source.upgrade()?.status())
     }
 
+    /// As [`NodeView::cluster_status`], but tries the other nodes if there is no president.
+    pub async fn probed_status(&self) -> Option<Status> {
+        Some(self.source.upgrade()?.probed_status().await)
+    }
+
     /// Returns the state of the cluster as the president knows it. `None`: there is none, or it does not answer.
     pub async fn president_status(&self) -> Option<Status> {
         let source = self.source.upgrade()?;
@@ -102,7 +135,7 @@ impl NodeView {
         if president == source.log.me {
             return Some(source.status());
         }
-        let target = Target::node(president, source.log.president_address()?);
+        let target = Target::node(president, source.log.government().profile(president)?.address);
         let peers = source.calls.peers.clone();
         drop(source);
         let request = |client: AdminClient, context| async move { client.status(context).await };

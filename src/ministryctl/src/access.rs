@@ -9,26 +9,29 @@
 //! The kind of a [`Failure`] distinguishes unreachable, refused and unknown outcome.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use ministry_transport::{
-    CallError, ConnectError, Dialer, Peers, Revocations, Role, Security, Service, Target,
-    TcpConnector,
+    CallError, ConnectError, Dialer, Identity, Peers, Renewal, Revocations, Role, Security,
+    Service, Target, TcpConnector,
 };
-use ministry_types::NodeId;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::{Address, NodeId};
 use ministry_wire::admin::{AdminClient, AdminError, AdminRequest, AdminResponse, Status};
 use tarpc::client::RpcError;
 use tarpc::context::Context;
-use tokio::time::{Instant, sleep};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cli::Global;
-use crate::credentials::{Credentials, admin_folder, refresh_addresses};
+use crate::credentials::{Credentials, admin_folder, now_seconds, refresh_addresses};
 use crate::failure::{Failure, Kind};
+use crate::renewal;
 
 /// Pause between two rounds over the addresses.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
@@ -48,7 +51,8 @@ pub struct Access {
     /// The operator's credentials.
     pub credentials: Credentials,
     peers: Peers,
-    addresses: Vec<SocketAddr>,
+    renewal: Mutex<Renewal>,
+    addresses: Vec<Address>,
     deadline: Instant,
     attempt_timeout: Duration,
 }
@@ -57,16 +61,22 @@ impl Access {
     /// Loads the operator's credentials. Does not connect yet.
     pub fn open(global: &Global) -> Result<Access, Failure> {
         let folder = admin_folder(global.admin.as_deref())?;
-        let credentials = Credentials::load(&folder, Role::Operator, &global.address)?;
+        Access::with(global, Credentials::load(&folder, Role::Operator, &global.address)?)
+    }
+
+    /// The same with other credentials.
+    pub fn with(global: &Global, credentials: Credentials) -> Result<Access, Failure> {
         let security = Security::tls(credentials.identity.clone())
             .map_err(|error| Failure::new(Kind::Credentials, error))?;
-        let dialer =
-            Dialer::new(Arc::new(TcpConnector), Arc::new(security), Revocations::default());
+        let security = Arc::new(security);
+        let renewal = Mutex::new(Renewal::new(Arc::clone(&security), &credentials.folder));
+        let dialer = Dialer::new(Arc::new(TcpConnector), security, Revocations::default());
         let addresses = credentials.addresses.clone();
         let deadline = Instant::now() + global.timeout();
         Ok(Access {
             credentials,
             peers: Peers::new(Arc::new(dialer)),
+            renewal,
             addresses,
             deadline,
             attempt_timeout: ATTEMPT_TIMEOUT,
@@ -99,23 +109,54 @@ impl Access {
         let first =
             self.read(|client, context| async move { client.status(context).await }).await?;
         let mut best = first;
-        if let Some(address) = president_address(&best).filter(|_| !speaks_for_itself(&best)) {
-            let answer =
-                self.ask(address, |client, context| async move { client.status(context).await });
+        self.peers.dialer().book().follow(&best.map, &best.host_names);
+        if let Some(president) = president(&best).filter(|_| !speaks_for_itself(&best)) {
+            let answer = self
+                .ask_node(president, |client, context| async move { client.status(context).await });
             match answer.await {
                 Ok(status) => best = status,
                 // Keep the status of the first node.
-                Err(error) => tracing::debug!(%address, %error, "the president does not answer"),
+                Err(error) => tracing::debug!(%president, %error, "the president does not answer"),
             }
         }
-        let addresses = best.map.addresses();
-        refresh_addresses(&self.credentials.folder, &addresses);
+        if best.president.is_none()
+            && let Some(status) = self.find_president(&best.map).await
+        {
+            best = status;
+        }
+        let mut addresses =
+            Vec::from_iter(best.map.nodes.iter().map(|(node, entry)| best.address(*node, entry)));
+        addresses.sort();
+        // Without a president, the operator may know better.
+        if speaks_for_itself(&best) {
+            refresh_addresses(&self.credentials.folder, &addresses);
+        }
         for address in addresses {
             if !self.addresses.contains(&address) {
                 self.addresses.push(address);
             }
         }
         Ok(best)
+    }
+
+    /// Asks the electors that a node has not reached, because only that node may be cut off.
+    async fn find_president(&self, map: &ClusterMap) -> Option<Status> {
+        let unreached = map
+            .nodes
+            .iter()
+            .filter(|(_, entry)| entry.elector && entry.condition == NodeCondition::Down);
+        let mut answers = FuturesUnordered::from_iter(unreached.map(|(node, entry)| {
+            self.ask_node(
+                Target::node(*node, entry.profile.address),
+                |client, context| async move { client.status(context).await },
+            )
+        }));
+        while let Some(answer) = answers.next().await {
+            if let Some(status) = answer.ok().filter(speaks_for_itself) {
+                return Some(status);
+            }
+        }
+        None
     }
 
     /// Sends a read to any node.
@@ -127,7 +168,7 @@ impl Access {
         loop {
             let mut errors = Vec::new();
             for position in 0..self.addresses.len() {
-                let address = self.addresses[position];
+                let address = &self.addresses[position];
                 match self.ask(address, &request).await {
                     Ok(answer) => {
                         // Try the node that answered first next time.
@@ -153,7 +194,7 @@ impl Access {
     {
         let alive = map.nodes.iter().filter(|(_, entry)| entry.condition == NodeCondition::Alive);
         let asked = alive.map(async |(node, entry)| {
-            (*node, self.ask(entry.profile.address, &request).await.ok())
+            (*node, self.ask_node(Target::node(*node, entry.profile.address), &request).await.ok())
         });
         join_all(asked).await.into_iter().collect()
     }
@@ -172,11 +213,11 @@ impl Access {
                 let address = match hint.take() {
                     Some(address) => address,
                     None => match self.addresses.get(position) {
-                        Some(address) => *address,
+                        Some(address) => address.clone(),
                         None => break,
                     },
                 };
-                match self.ask(address, &request).await {
+                match self.ask(&address, &request).await {
                     Ok(Ok(answer)) => return Ok(answer),
                     Ok(Err(AdminError::NotPresident { address: told, .. })) => {
                         president_missing |= told.is_none();
@@ -200,24 +241,70 @@ impl Access {
         }
     }
 
-    /// Sends a request once to one node.
-    pub async fn ask<R, F, Fut>(&self, address: SocketAddr, request: F) -> Result<R, CallError>
+    /// Sends a request once to the node at an address.
+    pub async fn ask<R, F, Fut>(&self, address: &Address, request: F) -> Result<R, CallError>
     where
         F: FnOnce(AdminClient, Context) -> Fut,
         Fut: Future<Output = Result<R, RpcError>>,
     {
-        let rest = self.deadline.saturating_duration_since(Instant::now());
-        // Allow at least 100 ms, so that a healthy node can answer even with a short timeout.
-        let limit = self.attempt_timeout.min(rest.max(Duration::from_millis(100)));
-        let target = Target::any(address);
+        let answer = self
+            .peers
+            .call_at::<AdminClient, AdminRequest, AdminResponse, R, F, Fut>(
+                address,
+                Service::Admin,
+                self.limit(),
+                request,
+            )
+            .await?;
+        self.keep_certificate_fresh(address).await;
+        Ok(answer)
+    }
+
+    /// Sends a request once to a node of the last status.
+    pub async fn ask_node<R, F, Fut>(&self, node: Target, request: F) -> Result<R, CallError>
+    where
+        F: FnOnce(AdminClient, Context) -> Fut,
+        Fut: Future<Output = Result<R, RpcError>>,
+    {
         self.peers
             .call::<AdminClient, AdminRequest, AdminResponse, R, F, Fut>(
-                target,
+                node,
                 Service::Admin,
-                limit,
+                self.limit(),
                 request,
             )
             .await
+    }
+
+    /// Returns the timeout of one call.
+    fn limit(&self) -> Duration {
+        let rest = self.deadline.saturating_duration_since(Instant::now());
+        // Allow at least 100 ms, so that a healthy node can answer even with a short timeout.
+        self.attempt_timeout.min(rest.max(Duration::from_millis(100)))
+    }
+
+    /// Renews an operator's certificate at a node that has just answered, if that is due. A failure
+    /// does not concern the command; `doctor` reports it.
+    async fn keep_certificate_fresh(&self, address: &Address) {
+        let identity = &self.credentials.identity;
+        if let (Role::Operator, Ok(mut renewal)) = (identity.peer().role(), self.renewal.try_lock())
+        {
+            let signed = renewal::request(&self.peers, identity, std::slice::from_ref(address));
+            renewal.check(now_seconds(), signed).await;
+        }
+    }
+
+    /// Renews the certificate, whatever its age.
+    pub async fn renew_certificate(&self) -> Result<(), Failure> {
+        let signed = renewal::request(&self.peers, &self.credentials.identity, &self.addresses);
+        let signed = timeout_at(self.deadline, signed).await.map_err(|_| self.unreachable(&[]))?;
+        let certificate = signed.map_err(|reason| Failure::text(Kind::Failed, reason))?;
+        Ok(self.renewal.lock().await.install(&certificate).await?)
+    }
+
+    /// Returns the identity in the folder, which may have been renewed meanwhile.
+    pub async fn saved_identity(&self) -> Identity {
+        self.renewal.lock().await.saved().clone()
     }
 
     /// Pauses between two rounds. Fails if another round cannot succeed.
@@ -243,7 +330,12 @@ impl Access {
             1 => format!("no node answers: {last}"),
             count => format!("none of {count} nodes answers; the last one tried: {last}"),
         };
-        Failure::text(Kind::Unreachable, format!("{text}; give another node with --address"))
+        let moved =
+            "if the nodes have new addresses, run 'ministryctl node introduce HOST:PORT...'";
+        Failure::text(
+            Kind::Unreachable,
+            format!("{text}; give another node with --address; {moved}"),
+        )
     }
 }
 
@@ -267,6 +359,7 @@ fn speaks_for_itself(status: &Status) -> bool {
     status.president == Some(status.node)
 }
 
-fn president_address(status: &Status) -> Option<SocketAddr> {
-    status.president.and_then(|president: NodeId| status.map.address(president))
+fn president(status: &Status) -> Option<Target> {
+    let node = status.president?;
+    Some(Target::node(node, status.map.address(node)?))
 }

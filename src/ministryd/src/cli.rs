@@ -1,9 +1,9 @@
 //! The command line of `ministryd`.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use ministry_types::Address;
 use ministry_types::settings::{LogFormat, NodeSettings};
 
 const EXAMPLES: &str = "\
@@ -107,18 +107,18 @@ pub struct CheckArgs {
 /// Settings that can be given as flags.
 #[derive(Debug, Default, Args)]
 pub struct SettingFlags {
-    /// Address on which the node listens, IP:PORT.
-    #[arg(long, value_name = "ADDR", value_parser = address)]
-    pub listen: Option<SocketAddr>,
-    /// Address at which other machines reach the node, IP:PORT [default: the listen address].
-    #[arg(long, value_name = "ADDR", value_parser = address)]
-    pub advertise: Option<SocketAddr>,
-    /// Address for /metrics and /health, IP:PORT [default: not served].
-    #[arg(long, value_name = "ADDR", value_parser = address)]
-    pub metrics: Option<SocketAddr>,
-    /// Prometheus server from which the node's pages draw the dashboards, IP:PORT.
-    #[arg(long, value_name = "ADDR", value_parser = address)]
-    pub prometheus: Option<SocketAddr>,
+    /// Address on which the node listens, HOST:PORT.
+    #[arg(long, value_name = "ADDR")]
+    pub listen: Option<Address>,
+    /// Address at which other machines reach the node, HOST:PORT [default: the listen address].
+    #[arg(long, value_name = "ADDR")]
+    pub advertise: Option<Address>,
+    /// Address for /metrics and /health, HOST:PORT [default: not served].
+    #[arg(long, value_name = "ADDR")]
+    pub metrics: Option<Address>,
+    /// Prometheus server from which the node's pages draw the dashboards, HOST:PORT.
+    #[arg(long, value_name = "ADDR")]
+    pub prometheus: Option<Address>,
     /// Failure domain, for example rack1/host3: nodes with the same label can fail together.
     #[arg(long, value_name = "LABEL", value_parser = label)]
     pub failure_domain: Option<String>,
@@ -152,18 +152,14 @@ impl SettingFlags {
         set(&mut settings.storage_weight, &self.weight);
         set(&mut settings.offers_metadata, &self.metadata);
         set(&mut settings.log_format, &self.log_format);
-        settings.advertise = self.advertise.or(settings.advertise);
-        settings.metrics = self.metrics.or(settings.metrics);
-        settings.prometheus = self.prometheus.or(settings.prometheus);
+        settings.advertise = self.advertise.clone().or(settings.advertise.take());
+        settings.metrics = self.metrics.clone().or(settings.metrics.take());
+        settings.prometheus = self.prometheus.clone().or(settings.prometheus.take());
         settings.cpu_budget = self.cpu_budget.or(settings.cpu_budget);
         if self.log_file.is_some() {
             settings.log_file.clone_from(&self.log_file);
         }
     }
-}
-
-fn address(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| "write it as IP:PORT, for example 10.0.0.5:7400".to_owned())
 }
 
 fn label(text: &str) -> Result<String, String> {
@@ -183,22 +179,10 @@ fn weight(text: &str) -> Result<f64, String> {
     weight.ok_or_else(|| "give a number from 0 to 1000000".to_owned())
 }
 
-/// Parses a duration: a whole number followed by `ms`, `s`, `m`, `h` or `d`.
 fn time(text: &str) -> Result<std::time::Duration, String> {
-    let wrong = || "write a number and a unit: 500ms, 30s, 5m, 2h, 1d".to_owned();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    let factor_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(wrong()),
-    };
-    let milliseconds = number.checked_mul(factor_ms).filter(|ms| *ms > 0).ok_or_else(wrong)?;
-    Ok(std::time::Duration::from_millis(milliseconds))
+    Some(ministry_types::units::time(text)?)
+        .filter(|time| !time.is_zero())
+        .ok_or_else(|| "give more than 0s".to_owned())
 }
 
 #[cfg(test)]
@@ -217,7 +201,7 @@ mod tests {
     fn every_flag_refuses_a_wrong_value() {
         let wrong: &[&[&str]] = &[
             &["--listen", "10.0.0.1"],
-            &["--listen", "host:7400"],
+            &["--listen", "host"],
             &["--listen", "10.0.0.1:70000"],
             &["--advertise", "nowhere"],
             &["--metrics", "7500"],
@@ -235,7 +219,7 @@ mod tests {
             let error = Cli::try_parse_from(line).unwrap_err();
             assert_eq!(error.exit_code(), 2, "{flags:?}");
         }
-        for time in ["5", "s", "5 s", "0s", "99999999999999999999d", "5w"] {
+        for time in ["5", "s", "1 5s", "0s", "99999999999999999999d", "5M"] {
             let line = ["ministryd", "join", "t", "--data", "d", "--timeout", time];
             let error = Cli::try_parse_from(line).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::ValueValidation, "{time}");

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use ministry_types::settings::{NodeSettings, SETTINGS_FILE};
+use ministry_types::text::PathText;
 
 use crate::cli::SettingFlags;
 use crate::failure::Failure;
@@ -18,14 +19,14 @@ pub fn load(
     let path = config.map_or_else(|| data.join(SETTINGS_FILE), PathBuf::from);
     let mut settings = match std::fs::read_to_string(&path) {
         Ok(text) => parse(&text)
-            .with_context(|| format!("invalid settings file {}", path.display()))
+            .with_context(|| format!("invalid settings file {}", path.text()))
             .map_err(Failure::usage)?,
         // Every setting has a default or can come from a flag.
         Err(error) if error.kind() == io::ErrorKind::NotFound && config.is_none() => {
             NodeSettings::default()
         }
         Err(error) => {
-            let error = anyhow!("cannot read the settings file {}: {error}", path.display());
+            let error = anyhow!("cannot read the settings file {}: {error}", path.text());
             return Err(Failure::usage(error));
         }
     };
@@ -111,6 +112,24 @@ mod tests {
         assert_eq!(parse(&write(&settings).unwrap()).unwrap(), settings);
         let default = write(&NodeSettings::default()).unwrap();
         assert_eq!(default.lines().count(), 1, "only what differs: {default}");
+    }
+
+    #[test]
+    fn times_and_sizes_take_units() {
+        let recovery = |name: &str, value: &str| parse(&format!("[recovery]\n{name} = {value}"));
+        for (name, with_unit, number, fraction) in [
+            ("move_data_after", "'11m'", "660", "'500ms'"),
+            ("slow_disk_milliseconds", "'2s'", "2000", "'1us'"),
+            ("copy_mib_per_second", "'1G'", "1024", "'1K'"),
+        ] {
+            assert_eq!(recovery(name, with_unit).unwrap(), recovery(name, number).unwrap());
+            for wrong in [fraction, "-1", "4294967296", "'soon'"] {
+                assert!(
+                    recovery(name, wrong).unwrap_err().to_string().starts_with("line 2"),
+                    "{wrong}"
+                );
+            }
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Judges the state of the cluster: what is wrong, whether it heals by itself, and what to do.
 
 mod balancing;
+mod certificates;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +12,7 @@ use ministry_types::{InodeId, MinistryId, NodeId};
 use ministry_wire::admin::{ReceivedReport, Status};
 
 use crate::status::{catching_up, is_alive, ministries, pg_summary};
+pub use certificates::of_certificates;
 
 /// Lag of a clerk from which on it is reported.
 const LAG_SHOWN: std::time::Duration = std::time::Duration::from_secs(30);
@@ -70,6 +72,7 @@ impl Findings {
 /// Returns everything that an operator should know, the most urgent first.
 pub fn findings(status: &Status) -> Vec<Finding> {
     let mut found = Findings::default();
+    of_president(status, &mut found);
     of_nodes(status, &mut found);
     of_clients(status, &mut found);
     of_disks(status, &mut found);
@@ -122,20 +125,58 @@ fn can_move_data(status: &Status, from: Option<NodeId>) -> bool {
     status.map.nodes.iter().filter(stores).count() >= STORING_NODES_MIN
 }
 
+/// Returns whether changed addresses may be why there is no president.
+fn is_scattered(status: &Status) -> bool {
+    status.president.is_none() && !status.moved.is_empty()
+}
+
+fn of_president(status: &Status, found: &mut Findings) {
+    if status.president.is_some() {
+        return;
+    }
+    let map = &status.map;
+    let electors = || map.nodes.iter().filter(|(_, entry)| entry.elector);
+    if 2 * electors().filter(|(node, _)| is_alive(map, **node)).count() > electors().count() {
+        let text = "there is no president: the election has not ended".to_owned();
+        let next = "Try again in a few seconds. If this stays, check the network between the electors, and their disks.";
+        return found.add(Urgency::Act, text, next, Some("ministryctl roles".to_owned()));
+    }
+    let (next, command) = if is_scattered(status) {
+        let addresses = map.nodes.iter().filter_map(|(node, entry)| match entry.condition {
+            // The brackets of IPv6 are a pattern to the shell.
+            NodeCondition::Alive => Some(format!("'{}'", status.address(*node, entry))),
+            NodeCondition::Down => Some("HOST:PORT".to_owned()),
+            NodeCondition::Revoked => None,
+        });
+        (
+            "Addresses have changed. Start all nodes, and tell them where each one is now.",
+            format!("ministryctl node introduce {}", Vec::from_iter(addresses).join(" ")),
+        )
+    } else {
+        (
+            "Start ministryd on the electors that are down. Until then nothing is taken over or repaired. If they run \
+             at new addresses: 'ministryctl node introduce HOST:PORT...'.",
+            "systemctl start ministryd".to_owned(),
+        )
+    };
+    let text = "there is no president: no majority of the electors answers".to_owned();
+    found.add(Urgency::Act, text, next, Some(command));
+}
+
 fn of_nodes(status: &Status, found: &mut Findings) {
     let map = &status.map;
-    if status.president.is_none() {
-        found.add(
-            Urgency::Act,
-            "there is no president: no majority of the electors answers".to_owned(),
-            "Start ministryd on the electors that are down. Until then nothing is taken over or repaired.",
-            Some("systemctl start ministryd".to_owned()),
-        );
-    }
     let awaited = awaited_nodes(map);
     for (node, entry) in &map.nodes {
-        let (address, name) = (entry.profile.address, node.short());
-        if entry.condition == NodeCondition::Down {
+        let (address, name) = (status.address(*node, entry), node.short());
+        if entry.condition == NodeCondition::Down && is_scattered(status) {
+            let text = format!("node {name} at {address} does not answer");
+            found.add(
+                Urgency::Act,
+                text,
+                "Introduce it with its new address, or start its ministryd.",
+                None,
+            );
+        } else if entry.condition == NodeCondition::Down {
             let (urgency, next) = match can_move_data(status, None) {
                 _ if awaited.contains_key(node) => (
                     Urgency::Act,
@@ -428,7 +469,10 @@ fn of_placement(status: &Status, found: &mut Findings) {
         };
         found.add(urgency, text, next, Some("ministryctl status".to_owned()));
     }
-    of_stranded_groups(map, found);
+    // Without a president, no node can be declared lost, and the answering one may be cut off itself.
+    if status.president.is_some() {
+        of_stranded_groups(map, found);
+    }
     let domain = |node: &NodeId| map.nodes.get(node).map(|entry| &entry.profile.failure_domain);
     let is_exposed = |group: &&PlacementGroup| {
         let domains: BTreeSet<_> = group.members.iter().map(domain).collect();

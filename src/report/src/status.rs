@@ -9,6 +9,7 @@ use ministry_types::government::{
 };
 use ministry_types::locks::{LockKind, LockMode, LockRange};
 use ministry_types::placement::PlacementGroup;
+use ministry_types::text::PathText;
 use ministry_types::{InodeId, MinistryId, NodeId, PgId};
 use ministry_wire::admin::{ReceivedReport, Status};
 use ministry_wire::minister::{LeaseKind, LeaseReport, LockReport, ObjectLeases};
@@ -59,12 +60,17 @@ pub fn stuck_inodes(status: &Status) -> Vec<InodeId> {
     confirmed_findings(status).into_iter().flat_map(|finding| finding.inodes).collect()
 }
 
-/// `doctor`.
-pub fn doctor(status: &Status, directories: &BTreeMap<InodeId, String>) -> DoctorOut {
+/// `doctor`. `local`: what the caller has found on its own machine.
+pub fn doctor(
+    status: &Status,
+    directories: &BTreeMap<InodeId, String>,
+    local: Vec<Finding>,
+) -> DoctorOut {
     let path = |inode: &InodeId| {
         directories.get(inode).cloned().unwrap_or_else(|| format!("inode {inode}"))
     };
-    let findings = confirmed_findings(status);
+    let mut findings = [confirmed_findings(status), local].concat();
+    findings.sort_by_key(|finding| finding.urgency);
     let out = |finding: &Finding| FindingOut {
         urgency: finding.urgency.word().to_owned(),
         text: finding.text.clone(),
@@ -243,8 +249,12 @@ fn node(id: NodeId, entry: &NodeEntry, status: &Status) -> NodeOut {
     let profile = &entry.profile;
     NodeOut {
         node: id.to_string(),
-        address: profile.address.to_string(),
-        metrics_address: profile.metrics_address.map(|address| address.to_string()),
+        address: status.address(id, entry).to_string(),
+        // A browser follows this link, and may not know names such as those of containers.
+        metrics_address: match profile.metrics_address {
+            Some(address) if !address.ip().is_loopback() => Some(address.to_string()),
+            _ => status.metrics_address(id),
+        },
         failure_domain: profile.failure_domain.clone(),
         condition: condition(entry),
         elector: entry.elector,
@@ -294,7 +304,7 @@ pub fn roles(status: &Status) -> Vec<RoleOut> {
         let follows = |group: &&PlacementGroup| group.is_slave(*id);
         RoleOut {
             node: id.to_string(),
-            address: entry.profile.address.to_string(),
+            address: status.address(*id, entry).to_string(),
             condition: condition(entry),
             president,
             elector: entry.elector,
@@ -366,7 +376,7 @@ pub fn leases(path: &Path, found: &ObjectLeases) -> LeasesOut {
         waiting: lock.is_waiting,
     };
     LeasesOut {
-        path: path.to_string_lossy().into_owned(),
+        path: path.text(),
         inode: found.inode.0,
         open: found.open.iter().map(ToString::to_string).collect(),
         leases: found.leases.iter().map(lease).collect(),

@@ -9,7 +9,7 @@
 //! use it, and both authenticate the peer first.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -36,6 +36,20 @@ pub type BoxedStream = Box<dyn ByteStream>;
 pub trait Connector: Send + Sync + 'static {
     /// Opens a connection to `address`. The caller sets the timeout.
     fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<BoxedStream>>;
+
+    /// Returns the addresses of a host name. The caller sets the timeout. By default, the C library is asked.
+    fn resolve(&self, host: &str, port: u16) -> BoxFuture<'_, io::Result<Vec<SocketAddr>>> {
+        let name = (host.to_owned(), port);
+        async move {
+            let (sender, answer) = tokio::sync::oneshot::channel();
+            // A lookup cannot be cancelled. In tokio's pool it would delay disk I/O, and the end of the process.
+            std::thread::Builder::new()
+                .name("resolve".to_owned())
+                .spawn(move || sender.send(name.to_socket_addrs().map(Vec::from_iter)))?;
+            answer.await.map_err(io::Error::other)?
+        }
+        .boxed()
+    }
 }
 
 /// Accepts connections.

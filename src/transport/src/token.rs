@@ -5,7 +5,8 @@
 //! before it sends the secret. The cluster log stores only the hash of the secret.
 //!
 //! Format: `ministry1-`, then the bytes of [`JoinToken`] and the first four bytes of their SHA-256
-//! in base32 (lower case, no padding). The digit is the version of the format.
+//! in base32 (lower case, no padding). The digit is the version of the format: in `ministry2-`,
+//! addresses are text. It is used only for host names.
 //!
 //! # Invariants
 //!
@@ -16,6 +17,7 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 
 use data_encoding::BASE32_NOPAD;
+use ministry_types::Address;
 use ministry_wire::codec;
 use ministry_wire::hello::Role;
 use ministry_wire::join::{JoinSecret, TokenId};
@@ -26,6 +28,8 @@ use crate::name::sha256;
 
 /// Prefix of a token. The digit is the version of the format.
 const PREFIX: &str = "ministry1-";
+/// Prefix of a token with host names.
+const PREFIX_NAMED: &str = "ministry2-";
 /// Prefix of a token of any version.
 const PREFIX_ANY: &str = "ministry";
 /// Size of the checksum at the end.
@@ -39,7 +43,7 @@ const ADDRESSES_MAX: usize = 8;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The text has no token prefix.
-    #[error("this is not a join token: a token begins with '{PREFIX}'")]
+    #[error("this is not a join token: a token begins with '{PREFIX}' or '{PREFIX_NAMED}'")]
     NotAToken,
     /// The token belongs to another version of the program.
     #[error("the token is of another version ('{prefix}'): use a program of the cluster's version")]
@@ -60,7 +64,7 @@ pub enum TokenError {
 
 /// The content of a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JoinToken {
+pub struct JoinToken<A = Address> {
     /// SHA-256 of the authority's certificate.
     pub authority_hash: [u8; 32],
     /// Id of the token in the cluster log.
@@ -70,7 +74,14 @@ pub struct JoinToken {
     /// The role for which the token is valid.
     pub role: Role,
     /// Addresses of nodes of the cluster.
-    pub addresses: Vec<SocketAddr>,
+    pub addresses: Vec<A>,
+}
+
+impl<A> JoinToken<A> {
+    fn with_addresses<B>(&self, addresses: Vec<B>) -> JoinToken<B> {
+        let JoinToken { authority_hash, id, role, .. } = *self;
+        JoinToken { authority_hash, id, secret: self.secret.clone(), role, addresses }
+    }
 }
 
 impl JoinToken {
@@ -78,7 +89,7 @@ impl JoinToken {
     pub fn create(
         authority_hash: [u8; 32],
         role: Role,
-        addresses: Vec<SocketAddr>,
+        addresses: Vec<Address>,
     ) -> Result<JoinToken, TokenError> {
         if addresses.is_empty() || addresses.len() > ADDRESSES_MAX {
             return Err(TokenError::Addresses);
@@ -112,10 +123,14 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut bytes = codec::encode(self).map_err(|_| fmt::Error)?.to_vec();
+        let (prefix, encoded) = match self.addresses.iter().map(Address::numeric).collect() {
+            Some(numeric) => (PREFIX, codec::encode(&self.with_addresses::<SocketAddr>(numeric))),
+            None => (PREFIX_NAMED, codec::encode(self)),
+        };
+        let mut bytes = encoded.map_err(|_| fmt::Error)?.to_vec();
         let checksum = checksum(&bytes);
         bytes.extend_from_slice(&checksum);
-        write!(f, "{PREFIX}{}", BASE32_NOPAD.encode(&bytes).to_lowercase())
+        write!(f, "{prefix}{}", BASE32_NOPAD.encode(&bytes).to_lowercase())
     }
 }
 
@@ -124,7 +139,7 @@ impl FromStr for JoinToken {
 
     fn from_str(text: &str) -> Result<JoinToken, TokenError> {
         let text = text.trim().to_ascii_lowercase();
-        let Some(body) = text.strip_prefix(PREFIX) else {
+        let Some(body) = text.strip_prefix(PREFIX).or(text.strip_prefix(PREFIX_NAMED)) else {
             return Err(match text.split_once('-') {
                 Some((prefix, _)) if prefix.starts_with(PREFIX_ANY) => {
                     TokenError::OtherVersion { prefix: prefix.to_owned() }
@@ -143,7 +158,13 @@ impl FromStr for JoinToken {
         if *sum != checksum(content) {
             return Err(TokenError::Damaged);
         }
-        let token: JoinToken = codec::decode(content).map_err(|_| TokenError::Damaged)?;
+        let decoded = match text.starts_with(PREFIX) {
+            true => codec::decode(content).map(|token: JoinToken<SocketAddr>| {
+                token.with_addresses(token.addresses.iter().copied().map(Address::from).collect())
+            }),
+            false => codec::decode(content),
+        };
+        let token: JoinToken = decoded.map_err(|_| TokenError::Damaged)?;
         if token.addresses.is_empty() || token.addresses.len() > ADDRESSES_MAX {
             return Err(TokenError::Addresses);
         }
@@ -175,6 +196,13 @@ mod tests {
     }
 
     #[test]
+    fn a_token_holds_the_longest_host_names() {
+        let longest = format!("{}a.:65535", "abc.".repeat(63)).parse().unwrap();
+        let token = JoinToken::create([5; 32], Role::Node, vec![longest; ADDRESSES_MAX]).unwrap();
+        assert_eq!(token.to_string().parse(), Ok(token));
+    }
+
+    #[test]
     fn every_damaged_or_cut_token_is_told_from_an_unknown_one() {
         let text = token().to_string();
         for cut in PREFIX.len()..text.len() {
@@ -192,7 +220,7 @@ mod tests {
     fn another_text_is_not_a_token() {
         assert_eq!("hello".parse::<JoinToken>(), Err(TokenError::NotAToken));
         assert_eq!("".parse::<JoinToken>(), Err(TokenError::NotAToken));
-        let error = "ministry2-abc".parse::<JoinToken>().unwrap_err();
+        let error = "ministry3-abc".parse::<JoinToken>().unwrap_err();
         assert!(matches!(error, TokenError::OtherVersion { .. }), "{error}");
         assert_eq!("ministry1-é".parse::<JoinToken>(), Err(TokenError::Damaged));
     }

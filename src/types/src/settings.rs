@@ -3,11 +3,12 @@
 //! This module has only the fields and their meaning; the programs read and write the files. A test
 //! compares `deploy/config/ministryd.toml`, which documents them, with [`NodeSettings::default`].
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use crate::{Address, units};
 
 /// Name of the settings file in a data folder.
 pub const SETTINGS_FILE: &str = "ministryd.toml";
@@ -28,13 +29,13 @@ pub enum SettingsError {
     )]
     AdvertiseMissing {
         /// The value of the setting.
-        listen: SocketAddr,
+        listen: Address,
     },
     /// Other machines cannot connect to the advertised address.
     #[error("'advertise' is {advertise}: give an address of this machine and a port that is not 0")]
     AdvertiseUseless {
         /// The value of the setting.
-        advertise: SocketAddr,
+        advertise: Address,
     },
     /// The storage weight is out of range.
     #[error("'storage_weight' is {weight}: give a number from 0 (no data) to 1000000")]
@@ -102,7 +103,7 @@ impl std::str::FromStr for LogFormat {
 
 /// A time in whole seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seconds(pub u32);
+pub struct Seconds(#[serde(deserialize_with = "units::seconds")] pub u32);
 
 impl Seconds {
     /// Returns the time.
@@ -131,8 +132,10 @@ pub struct RecoverySettings {
     /// A disk also hangs if one sync takes this long.
     pub sync_hangs_after: Seconds,
     /// A disk is slow while its reads and writes take longer on average.
+    #[serde(deserialize_with = "units::milliseconds")]
     pub slow_disk_milliseconds: u32,
     /// Limit of the file data that a node copies to members that are not in sync. 0: none.
+    #[serde(deserialize_with = "units::mebibytes")]
     pub copy_mib_per_second: u32,
     /// Interval at which a node verifies the file data of its placement groups.
     pub scrub_every: Seconds,
@@ -199,13 +202,13 @@ impl RecoverySettings {
 #[serde(default, deny_unknown_fields)]
 pub struct NodeSettings {
     /// Address on which the node listens.
-    pub listen: SocketAddr,
+    pub listen: Address,
     /// Address that other machines use; default: `listen`.
-    pub advertise: Option<SocketAddr>,
+    pub advertise: Option<Address>,
     /// Address of the pages `/metrics` and `/health`; without it they are not served.
-    pub metrics: Option<SocketAddr>,
+    pub metrics: Option<Address>,
     /// Address of a Prometheus server, from which the pages draw the dashboards.
-    pub prometheus: Option<SocketAddr>,
+    pub prometheus: Option<Address>,
     /// Failure domain: nodes with the same label can fail together. Empty: the host name.
     pub failure_domain: String,
     /// Whether the node accepts metadata roles.
@@ -233,7 +236,7 @@ pub struct NodeSettings {
 impl Default for NodeSettings {
     fn default() -> Self {
         NodeSettings {
-            listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), PORT),
+            listen: ([0, 0, 0, 0], PORT).into(),
             advertise: None,
             metrics: None,
             prometheus: None,
@@ -254,19 +257,14 @@ impl Default for NodeSettings {
 
 impl NodeSettings {
     /// Returns the address that other machines use.
-    pub fn address(&self) -> Result<SocketAddr, SettingsError> {
-        match self.advertise {
-            Some(advertise) if advertise.ip().is_unspecified() || advertise.port() == 0 => {
-                Err(SettingsError::AdvertiseUseless { advertise })
-            }
-            Some(advertise) => Ok(advertise),
-            None if self.listen.ip().is_unspecified() => {
-                Err(SettingsError::AdvertiseMissing { listen: self.listen })
-            }
-            None if self.listen.port() == 0 => {
-                Err(SettingsError::AdvertiseUseless { advertise: self.listen })
-            }
-            None => Ok(self.listen),
+    pub fn address(&self) -> Result<Address, SettingsError> {
+        let address = self.advertise.as_ref().unwrap_or(&self.listen).clone();
+        if address.is_unspecified() && self.advertise.is_none() {
+            Err(SettingsError::AdvertiseMissing { listen: address })
+        } else if address.is_unspecified() || address.port() == 0 {
+            Err(SettingsError::AdvertiseUseless { advertise: address })
+        } else {
+            Ok(address)
         }
     }
 
@@ -320,9 +318,9 @@ mod tests {
     #[test]
     fn a_node_that_nobody_could_reach_is_refused() {
         assert_eq!(with(|_| {}), Ok(()));
-        let any = SocketAddr::from(([0, 0, 0, 0], PORT));
-        let error = with(|s| s.listen = any).unwrap_err();
-        assert_eq!(error, SettingsError::AdvertiseMissing { listen: any });
+        let any = Address::from(([0, 0, 0, 0], PORT));
+        let error = with(|s| s.listen = any.clone()).unwrap_err();
+        assert_eq!(error, SettingsError::AdvertiseMissing { listen: any.clone() });
         assert!(with(|s| s.advertise = Some(any)).is_err());
         assert!(with(|s| s.advertise = Some(([10, 0, 0, 1], 0).into())).is_err());
         assert!(with(|s| s.listen = ([10, 0, 0, 1], 0).into()).is_err());

@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::data_stream::router::DataRouter;
-use ministry_transport::{Connector, Dialer, Peers, Revocations, Security, Suspects, Target};
+use ministry_transport::{Connector, Dialer, Peers, Revocations, Security, Service, Suspects};
 use ministry_types::government::ClusterMap;
-use ministry_types::{FsError, InodeId, MapVersion};
-use ministry_wire::minister::FsUsage;
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::{Address, FsError, InodeId, MapVersion};
+use ministry_wire::minister::{FsUsage, MapUpdate, MinistryClient};
 use parking_lot::Mutex;
 use rand::RngCore;
 use rand::rngs::SmallRng;
@@ -25,7 +26,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster::deadline::timed;
-use crate::cluster::map_cache::{self, MapCache, POLLERS, Poller};
+use crate::cluster::map_cache::{MapCache, POLLERS, Poller};
 use crate::cluster::reachability;
 use crate::cluster::routing::Ministries;
 use crate::cluster::session_lease::LeaseClock;
@@ -90,9 +91,13 @@ pub enum ConnectError {
     /// The list of addresses is empty.
     #[error("no node address given: specify at least one")]
     NoAddresses,
-    /// No node returned a map. Contains one reason per node.
+    /// No node returned a map. Contains one reason per node. For a host name, the address is
+    /// `0.0.0.0`, and the reason has the name.
     #[error("no node of the cluster answers: {}", .0.iter()
-        .map(|(address, reason)| format!("{address}: {reason}"))
+        .map(|(address, reason)| match address.ip().is_unspecified() {
+            true => reason.clone(),
+            false => format!("{address}: {reason}"),
+        })
         .collect::<Vec<_>>()
         .join("; "))]
     NoAnswer(Vec<(SocketAddr, String)>),
@@ -160,6 +165,24 @@ impl Client {
         Client::connect_with_data(config, |setup| Arc::new(setup.path())).await
     }
 
+    /// As [`Client::connect`], with further seeds, which may be host names. [`Connector::resolve`] resolves them, also later.
+    pub async fn connect_to(
+        seeds: &[Address],
+        config: ClientConfig,
+    ) -> Result<Client, ConnectError> {
+        Client::start(seeds.to_vec(), config, |setup| Arc::new(setup.path())).await
+    }
+
+    /// Replaces the seeds, so that the client finds a cluster whose nodes have all moved.
+    pub fn set_seeds(&self, seeds: &[Address]) {
+        self.core.sessions.ministries.maps.set_seeds(seeds.to_vec());
+    }
+
+    /// Returns the addresses that the nodes advertise, sorted. Unlike those in the map, they may be host names.
+    pub fn addresses(&self) -> Vec<Address> {
+        self.core.sessions.ministries.maps.addresses()
+    }
+
     /// Sets how many bytes of file data the client caches, and how many bytes of metadata for each ministry. The
     /// default is [`ministry_types::limits::CACHED_BYTES_MAX`].
     pub fn set_cache_size(&self, bytes: usize) {
@@ -171,12 +194,21 @@ impl Client {
         config: ClientConfig,
         data: impl FnOnce(DataSetup) -> Arc<dyn FileData>,
     ) -> Result<Client, ConnectError> {
-        let ClientConfig { security, connector, addresses: seeds, mut rng, clock, cache } = config;
+        Client::start(Vec::new(), config, data).await
+    }
+
+    async fn start(
+        mut seeds: Vec<Address>,
+        config: ClientConfig,
+        data: impl FnOnce(DataSetup) -> Arc<dyn FileData>,
+    ) -> Result<Client, ConnectError> {
+        let ClientConfig { security, connector, addresses, mut rng, clock, cache } = config;
+        seeds.extend(addresses.into_iter().map(Address::from));
         let revocations = Revocations::default();
-        let dialer = Dialer::new(Arc::clone(&connector), security, revocations.clone());
+        let dialer = Dialer::new(connector, security, revocations.clone());
         let peers = Peers::new(Arc::new(dialer));
         let first = first_map(&peers, &seeds).await?;
-        let maps = Arc::new(MapCache::new(first, peers.clone(), revocations));
+        let maps = Arc::new(MapCache::new(first, seeds, peers.clone(), revocations));
         let open_files = Arc::new(OpenTable::default());
         let suspects = Arc::new(Suspects::default());
         let data = data(DataSetup {
@@ -191,17 +223,15 @@ impl Client {
         let pollers = (0..POLLERS).map(|number| Poller {
             maps: Arc::clone(&maps),
             peers: peers.clone(),
-            seeds: seeds.clone(),
             number,
             rng: Arc::clone(&rng),
         });
         let pollers = pollers.map(|poller| AbortOnDropHandle::new(tokio::spawn(poller.run())));
         let mut tasks: Vec<AbortOnDropHandle<()>> = pollers.collect();
-        let probing =
-            reachability::run(Arc::clone(&maps), peers.clone(), connector, Arc::clone(&suspects));
+        let probing = reachability::run(Arc::clone(&maps), peers.clone(), Arc::clone(&suspects));
         tasks.push(AbortOnDropHandle::new(tokio::spawn(probing)));
         let ministries = Arc::new(Ministries::new(maps, peers.clone(), suspects, rng));
-        let usage = Arc::new(Usage::new(Arc::clone(&ministries), peers, seeds));
+        let usage = Arc::new(Usage::new(Arc::clone(&ministries), peers));
         let sessions = Sessions::new(ministries, Arc::clone(&data), open_files, clock, cache);
         Ok(Client { core: Arc::new(ClientInner::assemble(sessions, data, usage, tasks)) })
     }
@@ -238,20 +268,31 @@ impl Client {
 }
 
 /// Returns the map of the first node that has one.
-async fn first_map(peers: &Peers, seeds: &[SocketAddr]) -> Result<ClusterMap, ConnectError> {
+async fn first_map(peers: &Peers, seeds: &[Address]) -> Result<MapUpdate, ConnectError> {
     if seeds.is_empty() {
         return Err(ConnectError::NoAddresses);
     }
     let mut failures = Vec::new();
+    let resolver = peers.dialer().resolver();
+    // Starts all lookups at once. Seeds that need none come first.
+    let mut seeds = Vec::from_iter(seeds);
+    seeds.sort_by_cached_key(|seed| resolver.last_answer(seed).is_empty());
     for address in seeds {
-        let ask =
-            map_cache::ask(peers, Target::any(*address), MapVersion::default(), Duration::ZERO);
+        // A lookup may take longer than a call. The call reports its failure.
+        let _ = resolver.resolve(address).await;
+        let call = |client: MinistryClient, context| async move {
+            client.map(context, MapVersion::default(), Duration::ZERO).await
+        };
+        let ask = peers.call_at(address, Service::Client, ATTEMPT_TIMEOUT, call);
         let reason = match ask.await {
             Ok(Some(map)) => return Ok(map),
             Ok(None) => "it has no cluster map yet".to_owned(),
             Err(error) => error.to_string(),
         };
-        failures.push((*address, reason));
+        failures.push(match address.numeric() {
+            Some(numeric) => (numeric, reason),
+            None => (([0; 4], address.port()).into(), format!("{address}: {reason}")),
+        });
     }
     Err(ConnectError::NoAnswer(failures))
 }

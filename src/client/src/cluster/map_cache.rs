@@ -10,6 +10,7 @@
 //! The map version only grows, and the map is always of the same cluster. If no node answers, the
 //! last map stays in use, and the pollers continue.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,11 +18,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use ministry_transport::{CallError, Peers, Revocations, RevokedIds, Service, Target};
+use ministry_transport::{
+    CallError, ConnectError, Peers, Revocations, RevokedIds, Service, Target,
+};
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{MapVersion, mutant};
-use ministry_wire::minister::MinistryClient;
+use ministry_types::{Address, MapVersion, mutant};
+use ministry_wire::minister::{MapUpdate, MinistryClient};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use tokio::sync::{Notify, watch};
@@ -41,13 +44,22 @@ pub(crate) struct MapCache {
     peers: Peers,
     revocations: Revocations,
     polled: Mutex<Polled>,
+    /// Where to ask besides the nodes of the map.
+    seeds: Mutex<Vec<Address>>,
     reassignments: AtomicU64,
 }
 
 impl MapCache {
     /// Starts with the map that a node returned. Keeps `peers` and `revocations` up to date with
     /// the nodes that have left or were revoked.
-    pub fn new(first: ClusterMap, peers: Peers, revocations: Revocations) -> MapCache {
+    pub fn new(
+        first: MapUpdate,
+        seeds: Vec<Address>,
+        peers: Peers,
+        revocations: Revocations,
+    ) -> MapCache {
+        let MapUpdate { map: first, host_names } = first;
+        peers.dialer().book().follow(&first, &host_names);
         revocations.set(revoked(&first));
         let newest = watch::Sender::new(Arc::new(first));
         MapCache {
@@ -56,12 +68,33 @@ impl MapCache {
             peers,
             revocations,
             polled: Mutex::default(),
+            seeds: Mutex::new(seeds),
             reassignments: AtomicU64::new(0),
         }
     }
 
     pub fn newest(&self) -> Arc<ClusterMap> {
         Arc::clone(&self.newest.borrow())
+    }
+
+    pub fn set_seeds(&self, seeds: Vec<Address>) {
+        *self.seeds.lock() = seeds;
+    }
+
+    /// Returns the addresses that the nodes advertise, sorted.
+    pub fn addresses(&self) -> Vec<Address> {
+        let mut addresses = Vec::from_iter(self.peers.dialer().book().all().into_values());
+        addresses.sort();
+        addresses
+    }
+
+    /// Returns all nodes that can be queried. Does not wait for the name service.
+    pub fn targets(&self) -> Vec<Target> {
+        let (advertised, resolver) = (self.addresses(), self.peers.dialer().resolver());
+        let seeds = self.seeds.lock();
+        let others = seeds.iter().filter(|seed| advertised.binary_search(seed).is_err());
+        let others = BTreeSet::from_iter(others.flat_map(|seed| resolver.last_answer(seed)));
+        targets(&self.newest(), &Vec::from_iter(others))
     }
 
     /// Returns a number that grows before a map shows another owner of any inode.
@@ -119,7 +152,7 @@ impl MapCache {
     }
 
     /// Stores a map if it is newer. It has only the intervals that changed after a version which this client had.
-    fn offer(&self, mut map: ClusterMap) {
+    fn offer(&self, MapUpdate { mut map, host_names }: MapUpdate) {
         let taken = self.newest.send_if_modified(|newest| {
             if map.cluster != newest.cluster {
                 tracing::error!(ours = %newest.cluster, theirs = %map.cluster,
@@ -133,6 +166,7 @@ impl MapCache {
                     !map.ownership.intervals().is_empty() && !mutant!("read-beside-a-move-counts");
                 self.reassignments.fetch_add(has_changes.into(), Ordering::Relaxed);
                 map.ownership = newest.ownership.with_changes(&map.ownership);
+                self.peers.dialer().book().follow(&map, &host_names);
                 *newest = Arc::new(map);
             }
             newer
@@ -153,12 +187,12 @@ fn revoked(map: &ClusterMap) -> RevokedIds {
 }
 
 /// Requests the map of a node, if it is newer than `known`.
-pub(crate) async fn ask(
+async fn ask(
     peers: &Peers,
     target: Target,
     known: MapVersion,
     wait: Duration,
-) -> Result<Option<ClusterMap>, CallError> {
+) -> Result<Option<MapUpdate>, CallError> {
     let limit = wait + ATTEMPT_TIMEOUT;
     let call = async move |client: MinistryClient, context| client.map(context, known, wait).await;
     peers.call(target, Service::Client, limit, call).await
@@ -170,8 +204,6 @@ pub(crate) struct Poller {
     pub maps: Arc<MapCache>,
     /// Connections to nodes.
     pub peers: Peers,
-    /// Seed addresses, in addition to those of the map.
-    pub seeds: Vec<SocketAddr>,
     /// Number of this poller, below [`POLLERS`].
     pub number: usize,
     /// For the jitter of waits.
@@ -201,13 +233,17 @@ impl Poller {
                 Ok(map) => {
                     backoff = Backoff::new();
                     map.into_iter().for_each(|map| self.maps.offer(map));
-                    let all = targets(&self.maps.newest(), &self.seeds);
+                    let all = self.maps.targets();
                     if !self.maps.polled.lock().may_stay(self.number, &all) {
                         target = self.next_target();
                     }
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cluster map query failed");
+                    // Nodes may have exchanged their addresses. Any of them has the map that says so.
+                    if let CallError::Connect(ConnectError::WrongNode { address, .. }) = error {
+                        self.ask_at_once(Target::any(address)).await;
+                    }
                     target = self.next_target();
                     tokio::time::sleep(backoff.wait(&self.rng)).await;
                 }
@@ -225,7 +261,7 @@ impl Poller {
     }
 
     fn next_target(&self) -> Target {
-        self.maps.polled.lock().advance(self.number, &targets(&self.maps.newest(), &self.seeds))
+        self.maps.polled.lock().advance(self.number, &self.maps.targets())
     }
 }
 
@@ -254,7 +290,7 @@ impl Polled {
 }
 
 /// Returns all nodes that can be queried: those of the map, and the seeds that are not in it.
-pub(crate) fn targets(map: &ClusterMap, seeds: &[SocketAddr]) -> Vec<Target> {
+fn targets(map: &ClusterMap, seeds: &[SocketAddr]) -> Vec<Target> {
     let nodes = map.nodes.iter().filter(|(_, entry)| entry.condition != NodeCondition::Revoked);
     let known = nodes.map(|(node, entry)| Target::node(*node, entry.profile.address));
     let strangers =

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ministry_transport::{CallError, Connector, Peers, Service, Suspects, Target};
+use ministry_transport::{CallError, Peers, Service, Suspects, Target};
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::OPERATION_TIMEOUT;
 use ministry_types::{MapVersion, NodeId};
@@ -81,12 +81,7 @@ impl Failures {
 }
 
 /// Probes and reports suspects until dropped. Sends nothing while there are none.
-pub(crate) async fn run(
-    maps: Arc<MapCache>,
-    peers: Peers,
-    connector: Arc<dyn Connector>,
-    suspects: Arc<Suspects>,
-) {
+pub(crate) async fn run(maps: Arc<MapCache>, peers: Peers, suspects: Arc<Suspects>) {
     let mut failures = BTreeMap::<NodeId, Failures>::new();
     // Selects the node that gets the reports.
     let mut witness = 0;
@@ -109,7 +104,7 @@ pub(crate) async fn run(
             let unreached = unreached.map(|(node, _)| *node).collect();
             let (is_heard, answers) = tokio::join!(
                 report(&peers, &map, others.get(witness % others.len().max(1)).copied(), unreached),
-                join_all(failures.keys().map(|node| probe(&peers, &*connector, &map, *node)))
+                join_all(failures.keys().map(|node| probe(&peers, &map, *node)))
             );
             witness += usize::from(!is_heard);
             let mut answers = answers.into_iter();
@@ -132,14 +127,14 @@ fn has_role(map: &ClusterMap, node: NodeId) -> bool {
         || map.pgs.groups.iter().any(|group| group.master == node)
 }
 
-async fn probe(peers: &Peers, connector: &dyn Connector, map: &ClusterMap, node: NodeId) -> Probe {
+async fn probe(peers: &Peers, map: &ClusterMap, node: NodeId) -> Probe {
     let Some(address) = map.address(node) else { return Probe::Failed };
     // No map is newer, so the reply is small.
     let call = async |client: MinistryClient, context| {
         client.map(context, MapVersion(u64::MAX), Duration::ZERO).await
     };
     let answer = peers.call(Target::node(node, address), Service::Client, ROUND, call);
-    let accepts = async { matches!(timeout(ROUND, connector.connect(address)).await, Ok(Ok(_))) };
+    let accepts = async { timeout(ROUND, peers.dialer().accepts(node, address)).await == Ok(true) };
     match tokio::join!(answer, accepts) {
         (Ok(_) | Err(CallError::Busy { .. }), _) => Probe::Answered,
         (Err(_), true) => Probe::Late,

@@ -1,6 +1,5 @@
 //! Asks the nodes how much space the cluster has.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ministry_transport::{Peers, Service};
@@ -8,7 +7,6 @@ use ministry_types::FsError;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::minister::{FsUsage, MinistryClient};
 
-use super::map_cache;
 use super::retry::Backoff;
 use super::routing::Ministries;
 
@@ -19,19 +17,17 @@ const ROUNDS_MAX: usize = 3;
 pub(crate) struct Usage {
     ministries: Arc<Ministries>,
     peers: Peers,
-    /// Seed addresses, in addition to those of the map.
-    seeds: Vec<SocketAddr>,
 }
 
 impl Usage {
-    pub fn new(ministries: Arc<Ministries>, peers: Peers, seeds: Vec<SocketAddr>) -> Usage {
-        Usage { ministries, peers, seeds }
+    pub fn new(ministries: Arc<Ministries>, peers: Peers) -> Usage {
+        Usage { ministries, peers }
     }
 
     pub async fn fetch(&self) -> Result<FsUsage, FsError> {
         let mut backoff = Backoff::new();
         for _ in 0..ROUNDS_MAX {
-            for target in map_cache::targets(&self.ministries.maps.newest(), &self.seeds) {
+            for target in self.ministries.maps.targets() {
                 let ask = async |client: MinistryClient, context| client.usage(context).await;
                 match self.peers.call(target, Service::Client, ATTEMPT_TIMEOUT, ask).await {
                     Ok(Some(usage)) => return Ok(usage),

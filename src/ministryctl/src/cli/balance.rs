@@ -90,8 +90,8 @@ pub struct SimulateArgs {
     /// The pattern of load: zipf, alternating, daily or one-directory.
     #[arg(long, value_name = "PATTERN", default_value = "zipf")]
     pub load: Workload,
-    /// Modelled time, 1 to 720.
-    #[arg(long, value_name = "N", default_value_t = 24, value_parser = value_parser!(u32).range(1..=720))]
+    /// Modelled time: 1 to 720 hours, or a time such as 7d.
+    #[arg(long, value_name = "N", default_value_t = 24, value_parser = hours)]
     pub hours: u32,
     /// Seed of the loads and of the noise in the reports.
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -117,4 +117,9 @@ pub struct PinArgs {
     /// Take the path from the root of the file system, even if it leads into a mount.
     #[arg(long)]
     pub fs_path: bool,
+}
+
+fn hours(text: &str) -> Result<u32, String> {
+    let hours = ministry_types::units::time_in(text, std::time::Duration::from_secs(3600))?;
+    (1..=720).contains(&hours).then_some(hours).ok_or_else(|| "give 1 to 720 hours".to_owned())
 }

@@ -1,19 +1,20 @@
 //! `client join` and `operator join`: create credentials with a join token.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::anyhow;
 use ministry_report::schema::CredentialsOut;
 use ministry_transport::join::{EnrollError, enroll};
 use ministry_transport::token::TokenError;
-use ministry_transport::{JoinToken, PrivateKey, Role, TcpConnector};
+use ministry_transport::{Identity, JoinToken, PrivateKey, Role, TcpConnector};
+use ministry_types::Address;
+use ministry_types::text::{PathText, printable};
 use tokio::time::timeout;
 
 use super::print;
 use crate::cli::{ClientJoinArgs, Global, OperatorJoinArgs};
-use crate::credentials::{admin_folder, write_addresses};
+use crate::credentials::{admin_folder, now_seconds, write_addresses};
 use crate::failure::{Failure, Kind};
 
 /// `client join`.
@@ -34,10 +35,14 @@ async fn join(global: &Global, token: &str, folder: &Path, role: Role) -> Result
         token.addresses.clone_from(&global.address);
     }
     let certificate = folder.join(format!("{role}.crt"));
-    if certificate.exists() {
+    // An expired certificate is replaced. Its key stays, and so do its id and a revocation.
+    let is_replaced = Identity::load(folder, role).is_ok_and(|old| {
+        old.authority_hash() == token.authority_hash && old.validity().1 <= now_seconds()
+    });
+    if certificate.exists() && !is_replaced {
         return Err(anyhow!(
             "{} holds {role} credentials already: choose another folder, or remove them",
-            folder.display()
+            folder.text()
         )
         .into());
     }
@@ -55,7 +60,8 @@ async fn join(global: &Global, token: &str, folder: &Path, role: Role) -> Result
             return Err(Failure::text(Kind::Unknown, text));
         }
     };
-    let mut addresses: Vec<SocketAddr> = joined.nodes.iter().map(|node| node.address).collect();
+    let mut addresses: Vec<Address> =
+        joined.nodes.iter().map(|node| node.address.clone()).collect();
     if addresses.is_empty() {
         addresses = token.addresses;
     }
@@ -67,11 +73,17 @@ async fn join(global: &Global, token: &str, folder: &Path, role: Role) -> Result
         cluster: peer.cluster.to_string(),
         role: role.to_string(),
         identity,
-        folder: folder.display().to_string(),
+        folder: folder.text(),
         admin_folder: None,
     };
     print(global, &out, |out| {
-        format!("joined cluster {} as {} {}: {}\n", out.cluster, out.role, out.identity, out.folder)
+        format!(
+            "joined cluster {} as {} {}: {}\n",
+            out.cluster,
+            out.role,
+            out.identity,
+            printable(&out.folder)
+        )
     })
 }
 
@@ -89,5 +101,5 @@ fn explain(error: EnrollError) -> Failure {
 fn make_private(folder: &Path) -> Result<(), Failure> {
     use std::os::unix::fs::DirBuilderExt;
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    Ok(made.map_err(|error| anyhow!("cannot create the folder {}: {error}", folder.display()))?)
+    Ok(made.map_err(|error| anyhow!("cannot create the folder {}: {error}", folder.text()))?)
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ministry_types::government::{ClusterMap, NodeCondition};
+use ministry_types::government::NodeCondition;
+use ministry_types::text::printable_json;
+use ministry_wire::admin::Status;
 use serde::Serialize;
 
 use super::print_text;
@@ -20,14 +22,14 @@ struct Targets {
 
 /// `monitoring targets`.
 pub async fn targets(global: &Global, args: &MonitoringTargetsArgs) -> Result<(), Failure> {
-    let map = Access::open(global)?.status().await?.map;
-    let targets = targets_of(&map);
+    let status = Access::open(global)?.status().await?;
+    let targets = targets_of(&status);
     if targets.is_empty() {
         let text = "no node serves metrics: set `metrics = \"ADDRESS:PORT\"` in the settings of the \
                     nodes and restart them";
         return Err(Failure::text(Kind::Failed, text));
     }
-    let text = serde_json::to_string_pretty(&targets)? + "\n";
+    let text = printable_json(&serde_json::to_string_pretty(&targets)?) + "\n";
     match &args.output {
         // Prometheus can run as another user.
         Some(path) => Ok(write_file(path, &text, 0o644)?),
@@ -36,15 +38,16 @@ pub async fn targets(global: &Global, args: &MonitoringTargetsArgs) -> Result<()
 }
 
 /// Returns the nodes that serve metrics. Those that are down are included, so that an alert can fire.
-fn targets_of(map: &ClusterMap) -> Vec<Targets> {
-    let nodes = map.nodes.iter().filter(|(_, entry)| entry.condition != NodeCondition::Revoked);
+fn targets_of(status: &Status) -> Vec<Targets> {
+    let nodes =
+        status.map.nodes.iter().filter(|(_, entry)| entry.condition != NodeCondition::Revoked);
     let targets = nodes.filter_map(|(node, entry)| {
-        let address = entry.profile.metrics_address?;
+        let address = status.metrics_address(*node)?;
         let labels = BTreeMap::from([
             ("node", node.short()),
             ("failure_domain", entry.profile.failure_domain.clone()),
         ]);
-        Some(Targets { targets: vec![address.to_string()], labels })
+        Some(Targets { targets: vec![address], labels })
     });
     targets.collect()
 }
@@ -57,14 +60,14 @@ mod tests {
     #[test]
     fn every_node_with_metrics_is_a_target_unless_it_is_removed() {
         // The last node is down.
-        let mut map = sample(3).map;
-        let found = targets_of(&map);
+        let mut status = sample(3);
+        let found = targets_of(&status);
         assert_eq!(found.len(), 3);
         assert_eq!(found[0].targets, ["10.0.0.1:7500"]);
-        assert_eq!(found[0].labels["node"], map.nodes.keys().next().unwrap().short());
-        map.nodes.values_mut().next().unwrap().condition = NodeCondition::Revoked;
-        assert_eq!(targets_of(&map), found[1..]);
-        map.nodes.values_mut().for_each(|entry| entry.profile.metrics_address = None);
-        assert!(targets_of(&map).is_empty());
+        assert_eq!(found[0].labels["node"], status.map.nodes.keys().next().unwrap().short());
+        status.map.nodes.values_mut().next().unwrap().condition = NodeCondition::Revoked;
+        assert_eq!(targets_of(&status), found[1..]);
+        status.map.nodes.values_mut().for_each(|entry| entry.profile.metrics_address = None);
+        assert!(targets_of(&status).is_empty());
     }
 }

@@ -5,21 +5,17 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow};
 use ministry_report::schema::CredentialsOut;
+use ministry_transport::authority::CERTIFICATE_LIFETIME;
 use ministry_transport::{Authority, Identity, PrivateKey, Role};
 use ministry_types::settings::{FOUNDING_FILE, FoundingFile, NodeSettings, SETTINGS_FILE};
+use ministry_types::text::{PathText, printable, quoted};
 
 use super::print;
 use crate::cli::{CreateArgs, Global};
 use crate::credentials::{
-    admin_folder, make_empty_folder, now_seconds, write_addresses, write_file,
+    IDENTITY_FOLDER, admin_folder, make_empty_folder, now_seconds, write_addresses, write_file,
 };
 use crate::failure::{Failure, Kind};
-
-/// Lifetime of the certificates created here, the same as of those that the president signs.
-const CERTIFICATE_LIFETIME: std::time::Duration =
-    std::time::Duration::from_secs(2 * 365 * 24 * 3600);
-/// Folder in the data folder for the node's key and certificate.
-const IDENTITY_FOLDER: &str = "identity";
 
 /// `network create`.
 pub fn create(global: &Global, args: &CreateArgs) -> Result<(), Failure> {
@@ -30,7 +26,7 @@ pub fn create(global: &Global, args: &CreateArgs) -> Result<(), Failure> {
     if admin.join("operator.crt").exists() {
         return Err(anyhow!(
             "{} holds the credentials of another cluster: choose another folder with --admin",
-            admin.display()
+            admin.text()
         )
         .into());
     }
@@ -50,8 +46,8 @@ pub fn create(global: &Global, args: &CreateArgs) -> Result<(), Failure> {
         cluster: authority.cluster().to_string(),
         role: Role::Node.to_string(),
         identity: node.node().map_or_else(String::new, |node| node.to_string()),
-        folder: args.data.display().to_string(),
-        admin_folder: Some(admin.display().to_string()),
+        folder: args.data.text(),
+        admin_folder: Some(admin.text()),
     };
     print(global, &out, |out| {
         format!(
@@ -59,9 +55,9 @@ pub fn create(global: &Global, args: &CreateArgs) -> Result<(), Failure> {
              next: ministryd run --data {}\n",
             out.cluster,
             ministry_report::text::short(&out.identity),
-            out.folder,
-            admin.display(),
-            out.folder
+            printable(&out.folder),
+            printable(&admin.text()),
+            quoted(&out.folder)
         )
     })
 }
@@ -69,9 +65,9 @@ pub fn create(global: &Global, args: &CreateArgs) -> Result<(), Failure> {
 fn settings(args: &CreateArgs) -> NodeSettings {
     let default = NodeSettings::default();
     NodeSettings {
-        listen: args.listen,
-        advertise: args.advertise,
-        metrics: args.metrics,
+        listen: args.listen.clone(),
+        advertise: args.advertise.clone(),
+        metrics: args.metrics.clone(),
         failure_domain: args.failure_domain.clone().unwrap_or(default.failure_domain.clone()),
         storage_weight: args.weight.unwrap_or(default.storage_weight),
         ..default

@@ -11,6 +11,7 @@ use ministry_report::schema::{ChunkOut, ReplicaOut, WhereOut};
 use ministry_report::status as report;
 use ministry_transport::{Security, TcpConnector};
 use ministry_types::government::ClusterMap;
+use ministry_types::text::{PathText, from_bytes};
 use ministry_types::{Attributes, Caller, FsError, Layout};
 use tokio::time::timeout_at;
 
@@ -32,8 +33,14 @@ pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
     let ((leases, attributes), map) = with_client(&access, bytes, ask).await?;
     let leases = report::leases(&path, &leases).leases;
     let mut out = WhereOut { leases, ..place(&path, &attributes, &map, args.chunks)? };
-    // The map of a client has neither added clerks nor loads.
-    let all = report::ministries(&access.status().await?);
+    // The map of a client has no host names, added clerks or loads.
+    let status = access.status().await?;
+    let nodes = report::nodes(&status);
+    for replica in out.chunks.iter_mut().flat_map(|chunk| &mut chunk.replicas) {
+        replica.address =
+            nodes.iter().find(|one| one.node == replica.node).map(|one| one.address.clone());
+    }
+    let all = report::ministries(&status);
     if let Some(ministry) = all.into_iter().find(|one| one.ministry == out.ministry.ministry) {
         out.ministry = ministry;
     }
@@ -73,12 +80,12 @@ pub async fn with_client<T>(
         let config = ClientConfig {
             security: Arc::new(security),
             connector: Arc::new(TcpConnector),
-            addresses: access.credentials.addresses.clone(),
+            addresses: Vec::new(),
             rng: rand::SeedableRng::from_os_rng(),
             clock: Arc::new(BootClock),
             cache: Caching::Read,
         };
-        let client = Client::connect(config)
+        let client = Client::connect_to(&access.credentials.addresses, config)
             .await
             .map_err(|error: ConnectError| Failure::new(Kind::Unreachable, error))?;
         let found = ask(&client).await;
@@ -94,7 +101,7 @@ pub async fn with_client<T>(
 
 /// Returns the failure for an error of the file system.
 pub fn explain(path: &[u8], error: FsError) -> Failure {
-    let path = String::from_utf8_lossy(path).into_owned();
+    let path = from_bytes(path);
     let kind = match error {
         FsError::TimedOut => Kind::Unreachable,
         _ => Kind::Failed,
@@ -115,7 +122,7 @@ pub fn inside(path: &Path) -> Result<PathBuf, Failure> {
         anyhow!(
             "{} is not inside a Ministry mount: give a path inside one, or use --fs-path with a \
              path in the file system",
-            path.display()
+            path.text()
         )
         .into()
     })
@@ -173,7 +180,7 @@ fn place(
         Some(ChunkOut { chunk: number, pg: pg.0, replicas })
     };
     Ok(WhereOut {
-        path: path.to_string_lossy().into_owned(),
+        path: path.text(),
         inode: attributes.inode.0,
         kind: attributes.kind.to_string(),
         size_bytes: attributes.size,

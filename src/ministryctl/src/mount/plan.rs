@@ -3,11 +3,11 @@
 //! `ministryctl mount` has flags and `-o`; the mount helper has only `-o`. Both produce a [`Plan`],
 //! and the rest of the code uses only that.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use ministry_fuse::MountOptions;
+use ministry_types::Address;
 
 use crate::cli::Global;
 use crate::failure::Failure;
@@ -27,7 +27,7 @@ pub struct Plan {
     /// The folder with the client's credentials.
     pub credentials: PathBuf,
     /// Nodes to contact instead of those listed in the credentials folder.
-    pub addresses: Vec<SocketAddr>,
+    pub addresses: Vec<Address>,
     /// How long to wait for the cluster.
     pub timeout: Duration,
     /// Stay in the foreground.
@@ -45,7 +45,7 @@ impl Plan {
         if args.dev {
             options.dev.grant();
         }
-        options.metrics = options.metrics.or(args.metrics);
+        options.metrics = options.metrics.or_else(|| args.metrics.clone());
         options.log = options.log.or_else(|| args.log.clone());
         options.log_format = options.log_format.or(args.log_format);
         options.credentials = options.credentials.or_else(|| args.identity.clone());

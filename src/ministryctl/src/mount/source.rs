@@ -5,8 +5,9 @@
 //! a source, the root is mounted with the folder `client`.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+
+use ministry_types::Address;
 
 use crate::failure::Failure;
 use crate::mount::options::inner_path;
@@ -22,7 +23,7 @@ const SYSTEM_FOLDER: &str = "/etc/ministry";
 enum Cluster {
     Default,
     Named(String),
-    Nodes(Vec<SocketAddr>),
+    Nodes(Vec<Address>),
 }
 
 /// The source of a mount.
@@ -77,7 +78,7 @@ impl Source {
     }
 
     /// Returns the nodes that the source lists, if any.
-    pub fn nodes(&self) -> &[SocketAddr] {
+    pub fn nodes(&self) -> &[Address] {
         match &self.cluster {
             Cluster::Nodes(nodes) => nodes,
             _ => &[],
@@ -108,12 +109,12 @@ impl Source {
 fn no_colon(text: &str) -> Failure {
     usage(format!(
         "invalid source '{text}': write CLUSTER:/PATH, where CLUSTER is the name of a folder below \
-         {SYSTEM_FOLDER} with client credentials, or IP:PORT of nodes"
+         {SYSTEM_FOLDER} with client credentials, or HOST:PORT of nodes"
     ))
 }
 
 fn parse_cluster(text: &str) -> Result<Cluster, Failure> {
-    let nodes: Result<Vec<SocketAddr>, _> = text.split(',').map(str::parse).collect();
+    let nodes: Result<Vec<Address>, _> = text.split(',').map(str::parse).collect();
     if let Ok(nodes) = nodes {
         return Ok(Cluster::Nodes(nodes));
     }
@@ -121,7 +122,7 @@ fn parse_cluster(text: &str) -> Result<Cluster, Failure> {
     if text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
         return Err(usage(format!(
             "'{text}' is neither the name of a cluster (letters, digits, '-', '_', '.') nor a list \
-             of nodes as IP:PORT,IP:PORT"
+             of nodes as HOST:PORT,HOST:PORT"
         )));
     }
     Ok(Cluster::Named(text.to_owned()))

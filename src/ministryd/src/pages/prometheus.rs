@@ -1,11 +1,11 @@
 //! Asks Prometheus for the lines of a panel.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use ministry_telemetry::dashboards::{self, Panel};
+use ministry_types::Address;
 use serde::Deserialize;
 
 use super::chart::{Line, POINTS, STEP};
@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A Prometheus server.
 pub struct Prometheus {
-    address: SocketAddr,
+    address: Address,
     agent: ureq::Agent,
 }
 
@@ -36,7 +36,7 @@ struct Series {
 }
 
 impl Prometheus {
-    pub fn new(address: SocketAddr) -> Prometheus {
+    pub fn new(address: Address) -> Prometheus {
         let config = ureq::Agent::config_builder().proxy(None).timeout_global(Some(TIMEOUT));
         Prometheus { address, agent: config.build().into() }
     }

@@ -3,6 +3,7 @@
 mod calls;
 mod handshakes;
 mod joining;
+mod names;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -192,7 +192,7 @@ impl Limit {
     fn expectation(self) -> String {
         let [least, most] = [*self.range().start(), *self.range().end()]
             .map(|value| Assignment { limit: self, value }.value_text());
-        let kind = if self.is_time() { "a time in s, m, h or d" } else { "whole percent" };
+        let kind = if self.is_time() { "a time with a unit" } else { "whole percent" };
         format!("{} takes {kind} from {least} to {most}, or 'default'", self.name())
     }
 }
@@ -235,9 +235,10 @@ impl FromStr for Assignment {
         })?;
         let value = match value {
             "default" => Some(limit.by_default().value),
-            _ if limit.is_time() => TIME_UNITS.into_iter().find_map(|(unit, seconds)| {
-                value.strip_suffix(unit)?.parse::<u32>().ok()?.checked_mul(seconds)
-            }),
+            _ if limit.is_time() => crate::units::time(value)
+                .ok()
+                .filter(|time| time.subsec_nanos() == 0)
+                .and_then(|time| time.as_secs().try_into().ok()),
             _ => value.strip_suffix('%').unwrap_or(value).parse().ok(),
         };
         let value = value.filter(|value| limit.range().contains(value));

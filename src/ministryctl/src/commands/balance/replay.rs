@@ -1,11 +1,10 @@
 //! `balance replay`: runs the policy on the rounds that the electors have recorded.
 
-use std::net::SocketAddr;
-
 use ministry_balance::Decision;
 use ministry_balance::history::Replay;
 use ministry_report::status::time;
 use ministry_report::text::short;
+use ministry_transport::Target;
 use ministry_types::balance::HistoryCursor;
 use serde::Serialize;
 
@@ -52,7 +51,7 @@ pub async fn run(global: &Global, args: &ReplayArgs) -> Result<(), Failure> {
     access.wait_long(global);
     let (mut replay, mut missing) = (Replay::new(args.set.clone()), Vec::new());
     for (node, entry) in status.map.nodes.iter().filter(|(_, entry)| entry.elector) {
-        match replay_node(&access, entry.profile.address, &mut replay).await {
+        match replay_node(&access, Target::node(*node, entry.profile.address), &mut replay).await {
             Err(failure) if failure.kind == Kind::Usage => return Err(failure),
             Err(failure) => {
                 missing.push(MissingOut { node: node.to_string(), reason: failure.to_string() })
@@ -70,16 +69,12 @@ pub async fn run(global: &Global, args: &ReplayArgs) -> Result<(), Failure> {
 }
 
 /// Fetches and replays the history of one node, one file at a time.
-async fn replay_node(
-    access: &Access,
-    address: SocketAddr,
-    replay: &mut Replay,
-) -> Result<(), Failure> {
+async fn replay_node(access: &Access, node: Target, replay: &mut Replay) -> Result<(), Failure> {
     let (mut from, mut file) = (HistoryCursor::default(), Vec::new());
     loop {
         let page = access
-            .ask(
-                address,
+            .ask_node(
+                node,
                 |client, context| async move { client.balance_history(context, from).await },
             )
             .await??;
