@@ -59,7 +59,7 @@ fn dependencies_point_in_one_direction() {
         ("transport", &["types", "wire"]),
         ("namespace", &["types"]),
         ("storage", &["types", "telemetry"]),
-        ("telemetry", &[]),
+        ("telemetry", &["types"]),
         ("report", &["types", "wire"]),
         ("raft", &["types", "wire", "transport", "namespace", "storage", "telemetry"]),
         (

@@ -17,6 +17,8 @@ use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use ministry_types::text::PathText;
+
 use crate::mount_table::{self, MountEntry};
 
 /// Maximum number of listed processes, because the output is for humans.
@@ -79,7 +81,7 @@ impl fmt::Display for BusyProcess {
         write!(f, "{} (process {}) ", self.name, self.pid)?;
         for (number, one) in self.uses.iter().enumerate() {
             let comma = if number == 0 { "" } else { ", " };
-            write!(f, "{comma}{} {}", one.how, one.what.display())?;
+            write!(f, "{comma}{} {}", one.how, one.what.text())?;
         }
         if self.more > 0 {
             write!(f, " and {} more", self.more)?;
@@ -208,7 +210,7 @@ fn kernel_uses(search: &Search<'_>, table: &[MountEntry]) -> Vec<String> {
     let swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
     let files = swaps.lines().skip(1).filter_map(|line| line.split_whitespace().next());
     let files = files.map(Path::new).filter(|path| path.starts_with(search.mount_point));
-    uses.extend(files.map(|path| format!("{} is in use for swapping", path.display())));
+    uses.extend(files.map(|path| format!("{} is in use for swapping", path.text())));
     for device in std::fs::read_dir("/sys/block").ok().into_iter().flatten().flatten() {
         let file = device.path().join("loop/backing_file");
         let Ok(file) = std::fs::read_to_string(file) else { continue };
@@ -228,7 +230,7 @@ fn mounted_inside(search: &Search<'_>, table: &[MountEntry]) -> Vec<String> {
                 && entry.mount_point.starts_with(search.mount_point)
         }
     });
-    inside.map(|entry| format!("{} is mounted inside it", entry.mount_point.display())).collect()
+    inside.map(|entry| format!("{} is mounted inside it", entry.mount_point.text())).collect()
 }
 
 #[cfg(test)]

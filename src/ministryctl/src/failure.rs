@@ -49,6 +49,6 @@ impl<E: Into<anyhow::Error>> From<E> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The alternate format prints the error and its causes on one line.
-        f.write_str(&printable(&format!("{:#}", self.error).replace('\n', " ")))
+        f.write_str(&printable(&format!("{:#}", self.error)))
     }
 }

@@ -16,11 +16,13 @@ mod credentials;
 mod failure;
 mod mount;
 mod render;
+mod renewal;
 mod table;
 
 use std::process::ExitCode;
 
 use clap::Parser;
+use ministry_report::text;
 use ministry_telemetry::logging::{self, LogTarget};
 
 use crate::cli::{Cli, Command};
@@ -31,13 +33,20 @@ fn main() -> ExitCode {
     if let Some(helper) = words.next().as_deref().and_then(mount::Helper::called) {
         return helper.run(words.collect());
     }
-    match run(Cli::parse()) {
+    match parse().and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("ministryctl: {failure}");
             ExitCode::from(failure.kind as u8)
         }
     }
+}
+
+fn parse() -> Result<Cli, Failure> {
+    Cli::try_parse().map_err(|error| match text::usage_error(&error, std::env::args_os()) {
+        Some(message) if error.use_stderr() => Failure::text(Kind::Usage, message),
+        _ => error.exit(),
+    })
 }
 
 fn run(cli: Cli) -> Result<(), Failure> {

@@ -28,7 +28,7 @@ pub fn status(status: &StatusOut) -> String {
     let mut page = String::new();
     let mut line = |name: &str, value: String| {
         // Writing into a string does not fail.
-        let _ = writeln!(page, "{name:<12} {value}");
+        let _ = writeln!(page, "{name:<12} {}", printable(&value));
     };
     line("cluster", status.cluster.clone());
     let address = |id: &String| {
@@ -142,7 +142,7 @@ pub fn ministries(all: &[MinistryOut], migrations: &[MigrationOut]) -> String {
         };
         table.add_row([
             ministry.ministry.to_string(),
-            printable(&list(ministry.labels())),
+            list(ministry.labels()),
             state,
             or_dash(ministry.load.map(|load| percent(load.minister))),
             or_dash(ministry.inodes),
@@ -171,7 +171,7 @@ pub fn pools(all: &PoolsOut) -> String {
             pool.replicas.to_string(),
             pool.min_replicas.to_string(),
             in_sync,
-            printable(&list(&pool.directories)),
+            list(&pool.directories),
         ]);
     }
     text(&table)
@@ -278,8 +278,8 @@ pub fn events(all: &[EventOut]) -> String {
             time,
             event.order.clone(),
             event.subject.clone(),
-            printable(&event.text),
-            printable(&event.reason),
+            event.text.clone(),
+            event.reason.clone(),
         ]);
     }
     text(&table)
@@ -310,7 +310,7 @@ pub fn doctor(found: &DoctorOut) -> String {
             page.extend(finding.paths.iter().map(|path| wrapped_after("  in ", path)));
             page.push_str(&wrapped_after("  ", &finding.next));
             if let Some(command) = &finding.command {
-                let _ = writeln!(page, "  $ {command}");
+                let _ = writeln!(page, "  $ {}", printable(command));
             }
         }
     }
@@ -337,7 +337,7 @@ pub fn top(found: &TopOut, by: TopBy) -> String {
     let mut table = table(&[heading, "CHANGES/S", "QUERIES/S", "READ/S", "WRITTEN/S"]);
     for (name, rates) in rows {
         table.add_row([
-            printable(&name),
+            name,
             format!("{:.0}", rates.changes),
             format!("{:.0}", rates.queries),
             bytes(rates.read_bytes as u64),
@@ -511,10 +511,18 @@ mod tests {
             fits(&pgs(&report::pgs(&sample.map)));
         }
         for nodes in [3, 5] {
-            fits(&doctor(&report::doctor(&sample(nodes), &[].into())));
+            fits(&doctor(&report::doctor(&sample(nodes), &[].into(), Vec::new())));
         }
         fits(&events(&[event(), event()]));
         fits(&event_line(&event()));
+    }
+
+    #[test]
+    fn findings_escape_the_path_of_a_ministry() {
+        let mut state = sample(3);
+        state.map.ministries.values_mut().for_each(|one| one.path = "/a\n\u{202e}".into());
+        let page = doctor(&report::doctor(&state, &[].into(), Vec::new()));
+        assert!(page.contains(r"(/a\n\u{202e})"), "{page}");
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use std::io::IsTerminal;
 use std::ops::RangeInclusive;
 
-use comfy_table::{ContentArrangement, Table, presets};
+use comfy_table::{ContentArrangement, presets};
+use ministry_types::text::printable;
 
 /// Width of a table that does not go to a terminal.
 const COLUMNS: u16 = 100;
@@ -24,23 +25,34 @@ pub fn columns() -> u16 {
     }
 }
 
+/// A table whose cells are escaped.
+#[derive(Debug)]
+pub struct Table(comfy_table::Table);
+
+impl Table {
+    /// Appends a row.
+    pub fn add_row(&mut self, cells: impl IntoIterator<Item = impl AsRef<str>>) {
+        self.0.add_row(cells.into_iter().map(|cell| printable(cell.as_ref())));
+    }
+}
+
 /// Creates a table with these headings.
 pub fn table(headings: &[&str]) -> Table {
     styled(headings, std::io::stdout().is_terminal(), columns())
 }
 
 fn styled(headings: &[&str], terminal: bool, columns: u16) -> Table {
-    let mut table = Table::new();
+    let mut table = comfy_table::Table::new();
     let style = if terminal { presets::UTF8_BORDERS_ONLY } else { presets::NOTHING };
     table.load_style(style);
     table.set_content_arrangement(ContentArrangement::Dynamic).set_width(columns);
     table.set_header(headings.iter().copied());
-    table
+    Table(table)
 }
 
 /// Renders a table without trailing spaces.
 pub fn text(table: &Table) -> String {
-    let lines = table.lines().map(|line| line.trim_end().to_owned() + "\n");
+    let lines = table.0.lines().map(|line| line.trim_end().to_owned() + "\n");
     lines.collect()
 }
 

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use ministry_types::text::printable;
+
 /// Kind of a failure; its number is the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -43,6 +45,6 @@ impl<E: Into<anyhow::Error>> From<E> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The alternate format prints the error and its causes on one line.
-        write!(f, "{:#}", self.error)
+        f.write_str(&printable(&format!("{:#}", self.error)))
     }
 }

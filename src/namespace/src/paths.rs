@@ -1,8 +1,8 @@
 //! Finds the path of an inode, for operators.
 
-use ministry_types::InodeId;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::paths::{PathCursor, PathSuffix};
+use ministry_types::{InodeId, text};
 
 use crate::Namespace;
 
@@ -42,7 +42,7 @@ impl Namespace {
             }
             if let Some(cookie) = at.cookie {
                 let Some(dentry) = records.dentry(at.inode, cookie)? else { break };
-                names.insert_str(0, &format!("/{}", String::from_utf8_lossy(&dentry.name)));
+                names.insert_str(0, &format!("/{}", text::from_bytes(&dentry.name)));
             }
             if at.inode == InodeId::ROOT {
                 return Ok(Some(PathSuffix { names, above: None }));

@@ -1,6 +1,10 @@
 //! Formats values for people.
 
+use std::ffi::OsString;
+
 use ministry_types::Timestamp;
+use ministry_types::text::PathText;
+pub use ministry_types::text::printable;
 
 /// Formats a number of bytes, for example 1.5 GiB.
 pub fn bytes(count: u64) -> String {
@@ -38,9 +42,15 @@ pub fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-/// Replaces control characters. Users choose names, and must not control the operator's terminal.
-pub fn printable(text: &str) -> String {
-    text.replace(char::is_control, "?")
+/// Returns the message in an error of clap, if that could repeat an argument that needs escaping.
+pub fn usage_error(
+    error: &impl ToString,
+    arguments: impl Iterator<Item = OsString>,
+) -> Option<String> {
+    arguments.map(|word| word.text()).find(|word| printable(word) != *word)?;
+    let text = error.to_string();
+    let message = text.trim_start_matches("error: ").split("\n\n").next()?;
+    Some(format!("{}; see --help", message.trim_end().replace("\n  ", " ")))
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ministry_types::kv::{Batch, Kv, KvError, KvRead, Step, Visit};
+use ministry_types::text::PathText;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, FlushOptions,
     Options, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
@@ -67,7 +68,7 @@ impl From<ReadFailure> for KvError {
 
 impl Store {
     fn failed(&self, action: &str, error: &rocksdb::Error) -> KvError {
-        KvError(format!("cannot {action} the state in {}: {error}", self.folder.display()))
+        KvError(format!("cannot {action} the state in {}: {error}", self.folder.text()))
     }
 
     fn read_failed(&self, error: &rocksdb::Error) -> ReadFailure {
@@ -144,7 +145,7 @@ impl RocksKv {
     /// Opens the state in `folder`, or creates it.
     pub fn open(folder: &Path) -> Result<RocksKv, KvError> {
         let db = DB::open(&options(), folder).map_err(|error| {
-            KvError(format!("cannot open the state in {}: {error}", folder.display()))
+            KvError(format!("cannot open the state in {}: {error}", folder.text()))
         })?;
         Ok(RocksKv { store: Arc::new(Store { db, folder: folder.to_owned() }) })
     }
@@ -171,7 +172,7 @@ impl RocksKv {
 
 impl fmt::Debug for RocksKv {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RocksKv({})", self.store.folder.display())
+        write!(f, "RocksKv({})", self.store.folder.text())
     }
 }
 

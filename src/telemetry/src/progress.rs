@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use indicatif::{BinaryBytes, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use ministry_types::text::printable;
 
 /// Time before progress is shown.
 pub const QUIET: Duration = Duration::from_secs(2);
@@ -27,7 +28,7 @@ pub struct Progress {
 impl Progress {
     /// Begins work of unknown size.
     pub fn begin(message: impl Into<String>) -> Progress {
-        let bar = ProgressBar::hidden().with_message(message.into());
+        let bar = ProgressBar::hidden().with_message(printable(&message.into()));
         let (end, ended) = mpsc::channel();
         let painted = bar.clone();
         // Without the thread, the command works and shows no progress.
@@ -39,7 +40,7 @@ impl Progress {
     pub fn set(&self, done: u64, total: u64, message: String) {
         self.bar.set_length(total.max(done));
         self.bar.set_position(done);
-        self.bar.set_message(message);
+        self.bar.set_message(printable(&message));
     }
 
     /// Formats bytes that were handled since the beginning, with their rate.

@@ -55,12 +55,7 @@ async fn follow(global: &Global, mut from: u64) -> Result<(), Failure> {
             let page = fetch(&mut access, from).await?;
             for event in page.iter().map(report::event) {
                 let text = match global.json {
-                    true => {
-                        serde_json::to_string(&schema::Document {
-                            schema: schema::SCHEMA,
-                            content: &event,
-                        })? + "\n"
-                    }
+                    true => schema::json_line(&event)? + "\n",
                     false => render::event_line(&event),
                 };
                 print_text(&text)?;

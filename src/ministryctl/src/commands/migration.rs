@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_report::migrations as report;
 use ministry_report::schema::{MigrationOut, MigrationState};
-use ministry_report::text::printable;
 use ministry_telemetry::progress::Progress;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
@@ -159,7 +158,7 @@ pub async fn wait(
             MigrationProgress::Running(now) => report::running(&now),
         };
         let total = now.moved_inodes.saturating_add(now.left_inodes);
-        progress.set(now.moved_inodes, total, printable(&now.progress()));
+        progress.set(now.moved_inodes, total, now.progress());
         if Instant::now() >= access.deadline() {
             let text = format!(
                 "the {} goes on ({}): 'ministryctl ministries --watch' follows it",

@@ -7,6 +7,7 @@ use ministry_report::schema::MinistryCreatedOut;
 use ministry_report::status as report;
 use ministry_telemetry::progress::Progress;
 use ministry_types::pools::{COPIES_MIN, Replication};
+use ministry_types::text::{PathText, printable};
 use ministry_types::{InodeId, LogIndex, MinistryId};
 use ministry_wire::admin::{MigrationGoal, MigrationRequest};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -34,13 +35,13 @@ pub async fn create(global: &Global, args: &MinistryCreateArgs) -> Result<(), Fa
         .map_or(Ok(()), Replication::check)
         .map_err(|why| Failure::text(Kind::Usage, why))?;
     let mut access = Access::open(global)?;
-    let path = args.subtree.clone();
-    let inode = target::directory(&access, path.as_ref(), true).await?.inode;
+    let path = args.subtree.text();
+    let inode = target::directory(&access, &args.subtree, true).await?.inode;
     let before = access.status().await?.applied;
     let ministry = if replication.is_some() {
         let create = async |access: &mut Access| {
             let created = access.change(Repeat::Never, |client, context| async move {
-                client.create_ministry(context, inode, args.subtree.clone(), replication).await
+                client.create_ministry(context, inode, args.subtree.text(), replication).await
             });
             created.await
         };
@@ -54,10 +55,11 @@ pub async fn create(global: &Global, args: &MinistryCreateArgs) -> Result<(), Fa
     let serving = args.wait;
     let out = MinistryCreatedOut { ministry: ministry.0, path, serving };
     print(global, &out, |out| match out.serving {
-        true => format!("ministry {} serves {}\n", out.ministry, out.path),
+        true => format!("ministry {} serves {}\n", out.ministry, printable(&out.path)),
         false => format!(
             "ministry {} for {} is being created: check its state with 'ministryctl ministries'\n",
-            out.ministry, out.path
+            out.ministry,
+            printable(&out.path)
         ),
     })
 }
@@ -69,8 +71,7 @@ async fn split(
     inode: InodeId,
 ) -> Result<MinistryId, Failure> {
     let goal = MigrationGoal::Split { roots: vec![inode], nodes: Vec::new() };
-    let request =
-        MigrationRequest { goal, path: args.subtree.clone(), options: Default::default() };
+    let request = MigrationRequest { goal, path: args.subtree.text(), options: Default::default() };
     let split =
         in_turn(global, access, async |access| migration::begin(access, &request).await).await?;
     if args.wait {

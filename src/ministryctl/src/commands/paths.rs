@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ministry_client::Client;
 use ministry_types::government::ClusterMap;
 use ministry_types::paths::{PathCursor, PathSuffix};
-use ministry_types::{Caller, InodeId, MinistryId};
+use ministry_types::{Caller, InodeId, MinistryId, text};
 use ministry_wire::admin::OBJECTS_PER_REQUEST_MAX;
 
 use super::place;
@@ -60,7 +60,7 @@ pub async fn of_files(access: &Access, inodes: &[InodeId]) -> Vec<String> {
     let find = async |client: &Client| {
         for (inode, shown) in inodes.iter().zip(&mut paths) {
             if let Ok(path) = client.path_of(&Caller::root(), *inode).await {
-                *shown = String::from_utf8_lossy(&path).into_owned();
+                *shown = text::from_bytes(&path);
             }
         }
         Ok(())

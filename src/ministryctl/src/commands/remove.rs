@@ -12,6 +12,7 @@ use ministry_client::Client;
 use ministry_fuse::mount_table;
 use ministry_report::schema::RemovedOut;
 use ministry_report::text::printable;
+use ministry_types::text::PathText;
 use ministry_types::{Attributes, Caller, FsError, InodeId, Timestamp};
 
 use super::{place, print, target};
@@ -44,8 +45,9 @@ pub async fn run(global: &Global, args: &RemoveArgs) -> Result<(), Failure> {
         client.remove_tree(&Caller::root(), parent, tree.name.as_bytes()).await?;
         Ok(Ok(inode))
     };
-    let path = tree.inside.to_string_lossy().into_owned();
-    let inode = match place::with_client(&access, path.as_bytes(), remove).await {
+    let path = tree.inside.text();
+    let inode = match place::with_client(&access, tree.inside.as_os_str().as_bytes(), remove).await
+    {
         Err(failure) if is_sent && failure.kind == Kind::Unreachable => {
             let text = format!("{path} may or may not have been removed: {failure}");
             return Err(Failure::text(Kind::Unknown, text));
@@ -58,7 +60,7 @@ pub async fn run(global: &Global, args: &RemoveArgs) -> Result<(), Failure> {
 }
 
 fn refusal(path: &Path, why: &str) -> Failure {
-    Failure::text(Kind::Usage, format!("{} is not removed: {why}", path.display()))
+    Failure::text(Kind::Usage, format!("{} is not removed: {why}", path.text()))
 }
 
 /// Returns the last name as it was written. [`Path::file_name`] would skip a final `.`.
@@ -88,7 +90,7 @@ impl<'a> Tree<'a> {
                 let is_mounted = existing.is_some_and(|at| place::mount_of(&at, &mounts).is_some());
                 if given.is_relative() || is_mounted || error.kind() != std::io::ErrorKind::NotFound
                 {
-                    return Err(anyhow!("{}: {error}", given.display()).into());
+                    return Err(anyhow!("{}: {error}", given.text()).into());
                 }
                 return unmounted();
             }
@@ -122,7 +124,7 @@ impl<'a> Tree<'a> {
         let Some(seen) = before.zip(self.seen_through_mount()?) else {
             return Ok((parent, top.inode));
         };
-        let inside = self.inside.display();
+        let inside = self.inside.text();
         if !is_same(&top, seen) {
             let why = format!(
                 "it is not {inside} of this cluster; for a bind mount use --fs-path, for another cluster --admin"
@@ -146,7 +148,7 @@ impl<'a> Tree<'a> {
 
     fn seen_through_mount(&self) -> Result<Option<Seen>, Failure> {
         let Some(local) = &self.mounted else { return Ok(None) };
-        let found = local.symlink_metadata().with_context(|| self.given.display().to_string())?;
+        let found = local.symlink_metadata().with_context(|| self.given.text())?;
         let ctime = Timestamp::new(found.ctime(), found.ctime_nsec() as u32);
         Ok(Some(Seen { inode: InodeId(found.ino()), ctime }))
     }

@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::anyhow;
 use ministry_types::government::ClusterMap;
+use ministry_types::text::PathText;
 use ministry_types::{Attributes, FileKind, InodeId, MinistryId};
 
 use super::place;
@@ -24,7 +25,7 @@ pub struct Directory {
 impl Directory {
     /// Returns its path as text.
     pub fn label(&self) -> String {
-        self.path.to_string_lossy().into_owned()
+        self.path.text()
     }
 }
 
@@ -36,7 +37,7 @@ pub fn path(given: &Path, is_inside: bool) -> Result<PathBuf, Failure> {
         translated => translated?,
     };
     if inside.components().any(|part| part == Component::ParentDir) {
-        let text = format!("{}: give a path without '..'", given.display());
+        let text = format!("{}: give a path without '..'", given.text());
         return Err(Failure::text(Kind::Usage, text));
     }
     Ok(inside.components().collect())
@@ -58,7 +59,7 @@ pub async fn directory(
 pub fn check_directory(path: &Path, attributes: &Attributes) -> Result<(), Failure> {
     match attributes.kind {
         FileKind::Directory => Ok(()),
-        kind => Err(anyhow!("{} is a {kind}: only a directory is allowed", path.display()).into()),
+        kind => Err(anyhow!("{} is a {kind}: only a directory is allowed", path.text()).into()),
     }
 }
 

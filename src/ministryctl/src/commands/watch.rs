@@ -7,7 +7,7 @@ use std::time::Duration;
 use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use crossterm::terminal::{self, ClearType};
 use crossterm::{cursor, execute, queue};
-use ministry_report::schema::{Document, SCHEMA};
+use ministry_report::schema::json_line;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -102,7 +102,7 @@ pub async fn run<T: Serialize>(
         return pages(async || Ok(page(&next().await?))).await;
     }
     loop {
-        let line = serde_json::to_string(&Document { schema: SCHEMA, content: next().await? })?;
+        let line = json_line(next().await?)?;
         match writeln!(stdout(), "{line}") {
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(()),
             written => written?,

@@ -85,7 +85,7 @@ fn parse_report(line: &str) -> Option<Result<(), Failure>> {
 }
 
 fn report_line(failure: &Failure) -> String {
-    format!("{} {}", failure.kind as i32, failure.to_string().replace('\n', " "))
+    format!("{} {failure}", failure.kind as i32)
 }
 
 /// Reports to the first process that the mount failed.
@@ -162,7 +162,7 @@ mod tests {
         let read = parse_report(&line).unwrap().unwrap_err();
         assert_eq!(
             (read.kind, read.to_string()),
-            (failure.kind, "no node answers: refused".into())
+            (failure.kind, r"no node answers:\nrefused".into())
         );
         assert!(matches!(parse_report(MOUNTED), Some(Ok(()))));
         assert!(parse_report("").is_none());

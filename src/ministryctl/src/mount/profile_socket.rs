@@ -17,6 +17,7 @@ use ministry_client::trace::Waits;
 use ministry_client::{HeldLeases, LeaseCounts};
 use ministry_fuse::profile::{Profile, Profiler};
 use ministry_report::profile::{CallOut, LeaseCountsOut, OperationOut, ProfileOut};
+use ministry_types::text::PathText;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
@@ -46,7 +47,7 @@ impl ProfileSocket {
         // A mount that was killed has left its socket.
         let _ = std::fs::remove_file(&path);
         let listener = UnixListener::bind(&path).inspect_err(|error| {
-            tracing::warn!(%error, path = %path.display(), "this mount cannot be profiled");
+            tracing::warn!(%error, path = %path.text(), "this mount cannot be profiled");
         });
         let listener = listener.ok()?;
         let mut task = JoinSet::new();
@@ -123,7 +124,7 @@ pub async fn record(
     end: impl Future<Output = ()>,
     patience: Duration,
 ) -> Result<ProfileOut, Failure> {
-    let shown = directory.display();
+    let shown = directory.text();
     let place =
         place::resolve(directory).map_err(|error| usage(format!("cannot use {shown}: {error}")))?;
     let entry = place::mounted_at(&place)?.filter(|entry| entry.is_ministry());

@@ -2,6 +2,7 @@
 
 use ministry_report::schema::{MigrationOut, MigrationState, PreviewOut, StayedOut};
 use ministry_report::text::{counted, printable};
+use ministry_types::text::quoted;
 
 use super::{shorts, wrapped};
 
@@ -69,19 +70,11 @@ fn rest(out: &MigrationOut, stayed: &StayedOut) -> String {
     let path = quoted(&out.path);
     let command = match out.kind.as_str() {
         "merge" => format!("merge {source} --into {target}"),
-        "split" if out.moved_inodes == 0 => format!("split {path}"),
-        _ => format!("move {path} --from {source} --to {target}"),
+        "split" if out.moved_inodes == 0 => format!("split --fs-path {path}"),
+        _ => format!("move --fs-path {path} --from {source} --to {target}"),
     };
     let flag = if stayed.large_directories > 0 { " --large-directories" } else { "" };
     page + &format!("to move the rest later: ministryctl ministry {command}{flag}\n")
-}
-
-/// Quotes a path for a shell, because users choose names, and operators copy the command.
-fn quoted(path: &str) -> String {
-    match path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        true => path.to_owned(),
-        false => format!("'{}'", printable(path).replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]
@@ -105,9 +98,9 @@ mod tests {
             time: Timestamp(0),
         };
         let page = outcome(&migrations::ended(&ended, vec!["/a\n\u{1b}[2J".into()]));
-        assert!(page.contains("1 inode in use, 2 large directories\n  /a??[2J\n"), "{page}");
+        assert!(page.contains("1 inode in use, 2 large directories\n  /a\\n\\x1b[2J\n"), "{page}");
         assert!(
-            page.contains(r"move '/it'\''s $(x)' --from 1 --to 2 --large-directories"),
+            page.contains(r"move --fs-path '/it'\''s $(x)' --from 1 --to 2 --large-directories"),
             "{page}"
         );
     }

@@ -2,6 +2,7 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use ministry_telemetry::dashboards;
+use ministry_types::text::printable;
 
 /// Seconds after which the browser loads the page again.
 const REFRESH_SECONDS: u32 = 10;
@@ -26,7 +27,8 @@ pub fn frame(title: &str, has_dashboards: bool, content: &Markup) -> String {
                     }
                 }
                 h1 { (title) }
-                (content)
+                // The markup has no control characters of its own.
+                (PreEscaped(printable(&content.0)))
             }
         }
     };

@@ -14,17 +14,19 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use ministry_roles::ministry::NamespaceMachine;
+use ministry_storage::chunk_store::legacy;
 use ministry_storage::{BlockTrust, SalvagedObject};
 use ministry_telemetry::progress::Progress;
 use ministry_types::limits::{BLOCK_BYTES, LISTING_ENTRIES_MAX};
 use ministry_types::operations::{AccessTimes, Answer, Entry, Query};
+use ministry_types::text::{PathText, printable};
 use ministry_types::{
     Attributes, Caller, ChunkNumber, FileKind, InodeId, Layout, ObjectId, Timestamp, TruncateMark,
 };
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
 
-use super::Source;
 use super::metadata::Metadata;
+use super::{Source, warn};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Blocks that are read at a time.
@@ -44,7 +46,7 @@ impl Report {
     /// Prints the result.
     pub fn print(&self) {
         let Report { directories, files, bytes, missing } = self;
-        missing.iter().for_each(|line| println!("{line}"));
+        missing.iter().for_each(|line| println!("{}", printable(line)));
         println!("rescued {files} files in {directories} directories, {} MiB", bytes >> 20);
     }
 
@@ -57,7 +59,7 @@ impl Report {
         if error.chain().any(is_full) {
             return Err(error);
         }
-        self.missing.push(format!("/{}: {error:#}", path.display()));
+        self.missing.push(format!("/{}: {error:#}", path.text()));
         Ok(())
     }
 }
@@ -146,10 +148,7 @@ impl Writer<'_> {
     ) -> anyhow::Result<Attributes> {
         // States of different ages can show a moved directory twice, or below itself.
         if let Some(first) = self.names.get(&inode) {
-            return Err(anyhow!(
-                "this directory was moved, and is rescued as /{}",
-                first.display()
-            ));
+            return Err(anyhow!("this directory was moved, and is rescued as /{}", first.text()));
         }
         let attributes = self.attributes(inode)?;
         if inode != InodeId::ROOT {
@@ -196,7 +195,7 @@ impl Writer<'_> {
                     Layout::Chunked { chunk_bytes, truncates } => {
                         let lost = self.chunks(&file, &attributes, *chunk_bytes, truncates)?;
                         if let Some(lost) = lost {
-                            self.report.missing.push(format!("/{}: {lost}", path.display()));
+                            self.report.missing.push(format!("/{}: {lost}", path.text()));
                         }
                     }
                     _ => match self.ask(inode, &Query::Read { inode, access })? {
@@ -283,7 +282,11 @@ impl Writer<'_> {
         for source in self.sources {
             let chunks = source.path.join("chunks");
             let is_in_sync = group.in_sync.contains_key(&source.node);
-            match SalvagedObject::open(&chunks, ObjectId { inode, pg }, truncates) {
+            let opened = match source.is_legacy {
+                true => legacy::salvage(&chunks, inode, chunk, truncates),
+                false => SalvagedObject::open(&chunks, ObjectId { inode, pg }, truncates),
+            };
+            match opened {
                 Ok(found) if is_in_sync => {
                     // A member in sync without the object proves that the chunk is a hole.
                     is_outdated = false;
@@ -292,7 +295,7 @@ impl Writer<'_> {
                 }
                 Ok(found) => others.extend(found),
                 Err(error) => {
-                    eprintln!("inode {inode} in {} is left out: {error}", chunks.display());
+                    warn(&format!("inode {inode} in {} is left out: {error}", chunks.text()));
                 }
             }
         }
@@ -317,7 +320,7 @@ impl Writer<'_> {
                 let name = OsStr::from_bytes(&name);
                 let set = rustix::fs::lsetxattr(&target, name, &value, XattrFlags::empty());
                 if let Err(error) = set {
-                    failures.push(format!("attribute {}: {error}", name.display()));
+                    failures.push(format!("attribute {}: {error}", name.text()));
                 }
             }
         }
@@ -339,7 +342,7 @@ impl Writer<'_> {
             failures.push(format!("times: {error}"));
         }
         if !failures.is_empty() {
-            let line = format!("/{}: cannot set {}", path.display(), failures.join(", "));
+            let line = format!("/{}: cannot set {}", path.text(), failures.join(", "));
             self.report.missing.push(line);
         }
         Ok(())

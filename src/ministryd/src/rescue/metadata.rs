@@ -18,9 +18,11 @@ use ministry_types::government::ClusterMap;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::Kv;
 use ministry_types::migration::BatchNumber;
+use ministry_types::text::PathText;
 use ministry_types::{GroupId, InodeId, LogPosition, MinistryId};
 
-use super::Source;
+use super::{Source, warn};
+use crate::folder::legacy;
 
 /// The stores with metadata, in the data folder of a node.
 const STORES: [&str; 3] = ["log", "state", "snapshots"];
@@ -83,7 +85,7 @@ impl Metadata {
             match Stores::copy(source, &work.join(number.to_string())) {
                 Ok(copied) => stores.push(copied),
                 Err(error) => {
-                    eprintln!("the metadata of {} is left out: {error:#}", source.path.display());
+                    warn(&format!("the metadata of {} is left out: {error:#}", source.path.text()));
                 }
             }
         }
@@ -195,9 +197,14 @@ impl Stores {
         for store in STORES {
             copy_folder(&source.path.join(store), &work.join(store))?;
         }
+        if source.is_legacy
+            && let Err(error) = legacy::convert_metadata(work)
+        {
+            warn(&format!("a part of the state in {} is left out: {error:#}", source.path.text()));
+        }
         let log = RocksLog::open(&work.join("log"), Fatal::new());
         let log = log.inspect_err(|error| {
-            eprintln!("the last changes in {} are left out: {error}", source.path.display());
+            warn(&format!("the last changes in {} are left out: {error}", source.path.text()));
         });
         let state = Arc::new(RocksKv::open(&work.join("state"))?);
         Ok(Stores { log: log.ok(), state, spool: FileSpool::open(&work.join("snapshots"))? })
@@ -215,15 +222,15 @@ impl Stores {
                 let replayed =
                     log.replay(group, after, &mut |batch| machine.apply(batch).map(drop));
                 if let Err(error) = replayed {
-                    eprintln!(
+                    warn(&format!(
                         "the last changes of group {group} on one node are left out: {error}"
-                    );
+                    ));
                 }
             }
             Ok(machine.applied()?.position)
         };
         caught_up().unwrap_or_else(|error| {
-            eprintln!("a state of group {group} is left out: {error:#}");
+            warn(&format!("a state of group {group} is left out: {error:#}"));
             None
         })
     }
@@ -231,7 +238,7 @@ impl Stores {
 
 /// Copies a folder with its subfolders.
 fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let name = || format!("cannot copy {}", from.display());
+    let name = || format!("cannot copy {}", from.text());
     fs::create_dir_all(to).with_context(name)?;
     for entry in fs::read_dir(from).with_context(name)? {
         let entry = entry.with_context(name)?;

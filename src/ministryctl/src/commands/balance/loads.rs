@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ministry_report::text::{percent, printable, short};
+use ministry_report::text::{percent, short};
 use ministry_types::MinistryId;
 use ministry_types::balance::{BalanceSettings, BalanceStatus, Limit, Mode, Rule, time_text};
 use ministry_types::load::Permille;
@@ -89,7 +89,7 @@ pub struct DecisionOut {
 impl DecisionOut {
     /// Returns it as a paragraph with a heading.
     pub fn paragraph(&self, heading: &str) -> String {
-        wrapped(&printable(&format!("{heading}: {} ({})", self.text, self.reason)))
+        wrapped(&format!("{heading}: {} ({})", self.text, self.reason))
     }
 }
 
@@ -238,9 +238,9 @@ fn ministry_table(ministries: &[MinistryOut]) -> String {
         let candidate = it.candidate.as_ref().zip(it.candidate_share);
         let candidate = candidate.map(|(path, share)| format!("{} in {path}", percent(share)));
         let notes: Vec<_> = pinned.into_iter().chain(it.note.clone().or(candidate)).collect();
-        let mut row = vec![it.ministry.to_string(), printable(&it.path)];
+        let mut row = vec![it.ministry.to_string(), it.path.clone()];
         row.extend([it.load, it.read, it.write, it.apply_busy].map(|it| or_dash(it.map(percent))));
-        row.extend([it.clerks.to_string(), printable(&notes.join("; "))]);
+        row.extend([it.clerks.to_string(), notes.join("; ")]);
         table.add_row(row);
     }
     table::text(&table)
