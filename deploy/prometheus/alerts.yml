@@ -186,3 +186,19 @@ groups:
         annotations:
           summary: 'Balancing finds no relief for {{ $value }} of the nodes.'
           runbook_url: docs/operations/runbooks/overloaded.md
+      - alert: MinistryCertificateExpiring
+        expr: 'ministry_certificate_remaining_seconds < 90 * 86400 and ministry_certificate_remaining_seconds < ministry_authority_remaining_seconds'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The certificate of {{ $labels.instance }} is not renewed, and expires in {{ $value | humanizeDuration }}.'
+          runbook_url: docs/operations/runbooks/certificate-expiring.md
+      - alert: MinistryAuthorityExpiring
+        expr: 'min(ministry_authority_remaining_seconds) < 365 * 86400'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The authority of the cluster expires in {{ $value | humanizeDuration }}.'
+          runbook_url: docs/operations/runbooks/authority-expiring.md

@@ -489,3 +489,44 @@ tests:
       - eval_time: 20m
         alertname: MinistryManyAppointments
         exp_alerts: []
+  - name: MinistryCertificateExpiring
+    interval: 1m
+    input_series:
+      - series: 'ministry_certificate_remaining_seconds{instance="a"}'
+        values: '7776000x15 864000x15'
+      - series: 'ministry_authority_remaining_seconds{instance="a"}'
+        values: '99999999x30'
+      - series: 'ministry_certificate_remaining_seconds{instance="b"}'
+        values: '864000x30'
+      - series: 'ministry_authority_remaining_seconds{instance="b"}'
+        values: '864000x30'
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: MinistryCertificateExpiring
+        exp_alerts: []
+      - eval_time: 30m
+        alertname: MinistryCertificateExpiring
+        exp_alerts:
+          - exp_labels:
+              instance: 'a'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The certificate of a is not renewed, and expires in 10d 0h 0m 0s.'
+              runbook_url: docs/operations/runbooks/certificate-expiring.md
+  - name: MinistryAuthorityExpiring
+    interval: 1m
+    input_series:
+      - series: 'ministry_authority_remaining_seconds{instance="a"}'
+        values: '31536000x15 25920000x15'
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: MinistryAuthorityExpiring
+        exp_alerts: []
+      - eval_time: 30m
+        alertname: MinistryAuthorityExpiring
+        exp_alerts:
+          - exp_labels:
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The authority of the cluster expires in 300d 0h 0m 0s.'
+              runbook_url: docs/operations/runbooks/authority-expiring.md

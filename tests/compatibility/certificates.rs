@@ -30,8 +30,14 @@ pub fn are_fresh(top: &Path) -> bool {
     })
 }
 
+/// Returns the days from the creation of a fixture until today.
+pub fn age(top: &Path) -> i64 {
+    let (from, _) = Identity::load(&top.join("admin"), Role::Operator).unwrap().validity();
+    (now().cast_signed() - from.cast_signed()) / DAY.as_secs().cast_signed()
+}
+
 /// The authority's own certificate expires too. The cluster log keeps the old one, but uses it
-/// only for joins.
+/// only for joins and renewals.
 fn renewed_authority(pem: &str) -> Authority {
     let cluster = Authority::from_pem(pem).unwrap().cluster();
     let key = KeyPair::from_pem(pem).unwrap();

@@ -23,7 +23,7 @@ use crate::release::Release;
 use crate::{certificates, source};
 
 /// Lists what `rescue` restores.
-const CONTENTS: &str = r"
+pub const CONTENTS: &str = r"
     find . -mindepth 1 -type f,d,l -printf '%p %y %m %U:%G %l\n' | sort
     find . -type f -print0 | sort -z | xargs -0 cksum";
 const ATTRIBUTES: &str = "
@@ -88,8 +88,10 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     assert_listing(&cluster, &mount, LISTINGS[0]);
 
     // The two ministries of the fixture have different pools. Each gets a neighbour in its pool.
-    let between_pools = fs::rename(mount.join("sparse"), mount.join("part/sparse"));
-    assert_eq!(between_pools.unwrap_err().raw_os_error(), Some(libc::EXDEV));
+    if release.has_pools() {
+        let between_pools = fs::rename(mount.join("sparse"), mount.join("part/sparse"));
+        assert_eq!(between_pools.unwrap_err().raw_os_error(), Some(libc::EXDEV));
+    }
     cluster.add_ministries(&["stopped-all/empty", "part/stopped-two/empty"]);
 
     // The rescued tree on the local disk shows what the changes must give.
@@ -135,6 +137,34 @@ fn stopped_nodes_open_with_equal_contents() {
 #[test]
 fn killed_nodes_open_with_equal_contents() {
     Release::all().for_each(|release| check(&release, "killed", true));
+}
+
+#[test]
+fn stopped_nodes_of_880a9c3_open_with_equal_contents() {
+    check(&Release::legacy(), "stopped", false);
+}
+
+#[test]
+fn killed_nodes_of_880a9c3_open_with_equal_contents() {
+    check(&Release::legacy(), "killed", false);
+}
+
+#[test]
+fn nodes_that_were_off_for_three_years_start_and_admit_their_operator() {
+    isolate();
+    for release in Release::all_and_legacy() {
+        let mut cluster = Cluster::bare();
+        release.unpack_into("killed", cluster.top());
+        cluster.set_day(1100 - certificates::age(cluster.top()));
+        assert!(cluster.ctl(&["status"]).fails().err.contains("has expired"));
+        (0..3).for_each(|node| cluster.start_node(node));
+        wait::until_true(Duration::from_secs(60), "node 0 runs", || {
+            cluster.log_of(0).contains("node started")
+        });
+        cluster.join_again("operator", &cluster.top().join("admin")).ok();
+        cluster.wait_until_serving();
+        cluster.assert_all_run();
+    }
 }
 
 /// What a data folder has of the ministries.

@@ -19,7 +19,7 @@ use crate::mount::Mount;
 use crate::network::Network;
 use crate::ports::Ports;
 use crate::process::{Process, Spawner};
-use crate::{Ended, Program, sandbox, wait};
+use crate::{Ended, Program, fake_clock, sandbox, wait};
 
 /// Timeout until the cluster serves. It takes less than a second on an idle machine.
 const SERVING: Duration = Duration::from_secs(60);
@@ -387,6 +387,25 @@ impl Cluster {
         let others = text.lines().filter(|line| !line.starts_with(&format!("{name} = ")));
         let text = format!("{name} = {value}\n{}\n", others.collect::<Vec<_>>().join("\n"));
         std::fs::write(path, text).expect("our folder");
+    }
+
+    /// Sets the wall clock to so many days from today, for all programs that have started since the
+    /// first call. Running ones follow within two seconds.
+    pub fn set_day(&mut self, days: i64) {
+        let folder = self.top.join("fake-clock");
+        if self.binaries != folder {
+            fake_clock::wrap(&self.binaries, &folder);
+            self.binaries = folder;
+        }
+        fake_clock::set(&self.binaries, days);
+    }
+
+    /// Gets a token through node 0, and returns the command that replaces expired credentials.
+    pub fn join_again(&self, role: &str, folder: &Path) -> Program {
+        let invite = self.plain_ctl().args(["--timeout", "60s", "invite", &format!("--{role}")]);
+        let token = invite.arg("--data").arg(self.data(0)).ok();
+        let flag = if role == "operator" { "--admin" } else { "--identity" };
+        self.plain_ctl().args([role, "join", token.trim(), flag]).arg(folder)
     }
 
     /// Starts a node that is not running.

@@ -8,6 +8,7 @@
 //! When a test ends for any reason, it leaves no process, mount or folder behind.
 
 pub mod cluster;
+mod fake_clock;
 pub mod load;
 pub mod loop_disk;
 pub mod migrator;

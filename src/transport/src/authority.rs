@@ -1,7 +1,7 @@
 //! The cluster's certificate authority. It signs the certificates of nodes, clients and operators.
 //!
-//! `ministryctl` creates it once. Its key is then stored in the cluster log, and the president
-//! signs with it. All times are parameters, because this module does not read a clock.
+//! `ministryctl` creates it once. Its key is then stored in the cluster log, and the nodes
+//! sign with it. All times are parameters, because this module does not read a clock.
 //!
 //! # Invariants
 //!
@@ -31,8 +31,8 @@ use crate::pem;
 
 /// Lifetime of an authority.
 pub const AUTHORITY_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
-/// Lifetime of a certificate. Its holder renews it after half of this time.
-pub const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+/// Lifetime of a certificate. See [`crate::renewal`].
+pub const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(2 * 365 * 24 * 3600);
 /// Tolerated clock difference: a certificate is valid from this long before its creation.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(600);
 
@@ -57,6 +57,12 @@ pub enum AuthorityError {
     /// The key does not match the certificate.
     #[error("the authority's key and certificate do not belong together")]
     KeyMismatch,
+    /// A renewal was requested for the key of another subject.
+    #[error("the key is not that of {holder}")]
+    OtherKey {
+        /// Who has asked.
+        holder: Subject,
+    },
     /// The signing request is too long.
     #[error("a signing request of {bytes} bytes; at most {SIGNING_REQUEST_BYTES_MAX} are accepted")]
     RequestTooLong {
@@ -165,11 +171,27 @@ impl Authority {
         now: u64,
         lifetime: Duration,
     ) -> Result<SignedCertificate, AuthorityError> {
-        if request.len() > SIGNING_REQUEST_BYTES_MAX {
-            return Err(AuthorityError::RequestTooLong { bytes: request.len() });
+        self.sign(&requested_key(request)?, role, now, lifetime)
+    }
+
+    /// Signs the key of a subject again, and returns the certificate as PEM. It is valid from the
+    /// creation of the authority, so that a wrong clock here or at a peer cannot lock the holder out.
+    pub fn renew(
+        &self,
+        request: &str,
+        holder: Subject,
+        now: u64,
+    ) -> Result<String, AuthorityError> {
+        let key = requested_key(request)?;
+        if name::subject_of_key(holder.role(), &key.subject_public_key_info()) != holder {
+            return Err(AuthorityError::OtherKey { holder });
         }
-        let request = CertificateSigningRequestParams::from_pem(request)?;
-        self.sign(&request.public_key, role, now, lifetime)
+        if now >= self.ends_at {
+            return Err(AuthorityError::Ended { ended_at: self.ends_at });
+        }
+        let start = self.ends_at.saturating_sub(AUTHORITY_LIFETIME.as_secs()).min(now);
+        let lifetime = Duration::from_secs(now - start) + CERTIFICATE_LIFETIME;
+        Ok(self.sign(&key, holder.role(), start, lifetime)?.pem)
     }
 
     /// Signs a certificate for a public key and role.
@@ -219,6 +241,13 @@ impl Authority {
         };
         Ok((id, signed))
     }
+}
+
+fn requested_key(request: &str) -> Result<rcgen::PublicKey, AuthorityError> {
+    if request.len() > SIGNING_REQUEST_BYTES_MAX {
+        return Err(AuthorityError::RequestTooLong { bytes: request.len() });
+    }
+    Ok(CertificateSigningRequestParams::from_pem(request)?.public_key)
 }
 
 fn params(common_name: &str) -> CertificateParams {
@@ -289,6 +318,17 @@ mod tests {
         assert!(authority.sign_request(&changed, Role::Node, NOW, CERTIFICATE_LIFETIME).is_err());
         let long = "x".repeat(SIGNING_REQUEST_BYTES_MAX + 1);
         assert!(authority.sign_request(&long, Role::Node, NOW, CERTIFICATE_LIFETIME).is_err());
+    }
+
+    #[test]
+    fn a_holder_renews_only_its_own_key() {
+        let authority = Authority::create(NOW).unwrap();
+        let [own, other] = [(); 2].map(|()| PrivateKey::generate().unwrap());
+        let renew = |key: &PrivateKey| {
+            authority.renew(&key.signing_request().unwrap(), own.subject(Role::Client), NOW)
+        };
+        renew(&own).unwrap();
+        assert!(matches!(renew(&other), Err(AuthorityError::OtherKey { .. })));
     }
 
     #[test]

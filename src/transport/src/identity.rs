@@ -16,11 +16,12 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ministry_types::NodeId;
+use ministry_types::text::PathText;
 use ministry_wire::hello::{PeerIdentity, Role, Subject};
 use rcgen::{CertificateParams, KeyPair, PublicKeyData};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -35,13 +36,13 @@ pub const AUTHORITY_FILE: &str = "authority.crt";
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityFileError {
     /// The file does not exist, because this machine has not joined yet.
-    #[error("{} does not exist: join the cluster with a token first", .path.display())]
+    #[error("{} does not exist: join the cluster with a token first", .path.text())]
     NotJoined {
         /// The missing file.
         path: PathBuf,
     },
     /// The file could not be read or written.
-    #[error("{}: {source}", .path.display())]
+    #[error("{}: {source}", .path.text())]
     File {
         /// The file.
         path: PathBuf,
@@ -52,7 +53,7 @@ pub enum IdentityFileError {
     #[error(
         "{} can be read by others (mode {mode:03o}): run `chmod 600` on it, and if anybody else \
          used this machine, revoke it and join again",
-        .path.display()
+        .path.text()
     )]
     KeyExposed {
         /// The key file.
@@ -160,6 +161,7 @@ pub struct Identity {
     peer: PeerIdentity,
     valid_from: u64,
     valid_until: u64,
+    authority_until: u64,
 }
 
 impl std::fmt::Debug for Identity {
@@ -194,8 +196,18 @@ impl Identity {
         let seconds = |time: i64| u64::try_from(time).unwrap_or(0);
         let valid_from = seconds(parsed.validity().not_before.timestamp());
         let valid_until = seconds(parsed.validity().not_after.timestamp());
+        let authority_until =
+            seconds(name::parse(&authorities[0])?.validity().not_after.timestamp());
         let key = Arc::new(key);
-        Ok(Identity { key, certificate, authorities, peer, valid_from, valid_until })
+        Ok(Identity {
+            key,
+            certificate,
+            authorities,
+            peer,
+            valid_from,
+            valid_until,
+            authority_until,
+        })
     }
 
     /// Returns the same key with a new certificate.
@@ -231,6 +243,29 @@ impl Identity {
         write_file(&certificate_path(folder, role), certificate.as_bytes(), 0o644)
     }
 
+    /// Replaces only the certificate in the folder, with its owner and mode. Several processes may
+    /// do that at once.
+    pub(crate) fn save_certificate(&self, folder: &Path) -> Result<(), IdentityFileError> {
+        let path = certificate_path(folder, self.peer.role());
+        if Identity::load(folder, self.peer.role())?.peer != self.peer {
+            return Err(file(&path, io::Error::other("it was replaced by other credentials")));
+        }
+        let temporary = path.with_extension(format!("new{:x}", rand::random::<u64>()));
+        let write = || -> io::Result<()> {
+            let (old, mut new) = (fs::metadata(&path)?, fs::File::create_new(&temporary)?);
+            // Only root may do this, and only root needs to.
+            let _ = fchown(&new, Some(old.uid()), Some(old.gid()));
+            new.set_permissions(old.permissions())?;
+            new.write_all(pem::certificate(&self.certificate).as_bytes())?;
+            new.sync_all()?;
+            fs::rename(&temporary, &path)?;
+            fs::File::open(folder)?.sync_all()
+        };
+        write()
+            .inspect_err(|_| drop(fs::remove_file(&temporary)))
+            .map_err(|source| file(&path, source))
+    }
+
     /// Returns the subject and cluster of this identity.
     pub fn peer(&self) -> PeerIdentity {
         self.peer
@@ -244,6 +279,11 @@ impl Identity {
     /// Returns the start and end of the certificate's validity, in seconds since 1970.
     pub fn validity(&self) -> (u64, u64) {
         (self.valid_from, self.valid_until)
+    }
+
+    /// Returns when the authority expires, in seconds since 1970. No renewal goes beyond that.
+    pub fn authority_until(&self) -> u64 {
+        self.authority_until
     }
 
     /// Returns a signing request for a new certificate with the same key, PEM.

@@ -1,6 +1,7 @@
 //! PEM encoding of certificates and keys, for files, the cluster log and messages.
 
 use data_encoding::BASE64;
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Characters per line, as required by RFC 7468.
@@ -13,14 +14,15 @@ pub struct PemError(String);
 
 /// Returns all certificates in the text, in order.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    rustls_pemfile::certs(&mut text.as_bytes())
+    CertificateDer::pem_slice_iter(text.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|error| PemError(error.to_string()))
 }
 
 /// Returns the first private key in the text.
 pub fn private_key(text: &str) -> Result<Option<PrivateKeyDer<'static>>, PemError> {
-    rustls_pemfile::private_key(&mut text.as_bytes()).map_err(|error| PemError(error.to_string()))
+    let first = PrivateKeyDer::pem_slice_iter(text.as_bytes()).next();
+    first.transpose().map_err(|error| PemError(error.to_string()))
 }
 
 /// Encodes a certificate as PEM.

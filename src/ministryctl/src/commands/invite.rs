@@ -7,11 +7,15 @@ use ministry_wire::admin::InviteRole;
 use super::print;
 use crate::access::{Access, Repeat};
 use crate::cli::{Global, InviteArgs};
+use crate::credentials::Credentials;
 use crate::failure::Failure;
 
 /// `invite`.
 pub async fn run(global: &Global, args: &InviteArgs) -> Result<(), Failure> {
-    let mut access = Access::open(global)?;
+    let mut access = match &args.data {
+        Some(data) => Access::with(global, Credentials::of_node(data, &global.address)?)?,
+        None => Access::open(global)?,
+    };
     let role = match (args.role.node, args.role.client) {
         (true, _) => InviteRole::Node,
         (_, true) => InviteRole::Client,

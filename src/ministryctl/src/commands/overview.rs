@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ministry_report::findings::of_certificates;
 use ministry_report::schema::{MinistriesOut, NodesOut, PgsOut, RolesOut};
 use ministry_report::{migrations, status as report};
 use ministry_telemetry::progress::Progress;
@@ -12,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::{paths, print, watch};
 use crate::access::Access;
 use crate::cli::{Global, StatusArgs, WatchArgs};
+use crate::credentials::now_seconds;
 use crate::failure::{Failure, Kind};
 use crate::render;
 
@@ -72,7 +74,10 @@ pub async fn doctor(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
         let status = access.status().await?;
         let stuck =
             paths::of_directories(&access, &status.map, report::stuck_inodes(&status)).await;
-        Ok::<_, Failure>(report::doctor(&status, &stuck))
+        let (identity, now) = (access.saved_identity().await, now_seconds());
+        let days = |until: u64| until.saturating_sub(now) / (24 * 3600);
+        let local = of_certificates(days(identity.validity().1), days(identity.authority_until()));
+        Ok::<_, Failure>(report::doctor(&status, &stuck, local))
     };
     match args.watch {
         true => watch::run(global, look, render::doctor).await,

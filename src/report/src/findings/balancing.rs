@@ -143,7 +143,7 @@ mod tests {
         state.balance.unrelieved =
             vec![Unrelieved { node: id(1), utilization: 930, reason: "one directory".into() }];
         assert_eq!(status(&state).problems, [""; 0]);
-        let told = format!("{:?}", doctor(&state, &[].into()));
+        let told = format!("{:?}", doctor(&state, &[].into(), Vec::new()));
         for text in [
             "split of /home from ministry 1 to 2",
             "3 removed directories",
@@ -165,7 +165,7 @@ mod tests {
         work.lock =
             Some(TransactionLockReport { age: STUCK_AFTER, coordinator: MinistryId(2), inodes });
         assert_eq!(stuck_inodes(&state), [7, 8].map(InodeId));
-        let found = doctor(&state, &[(InodeId(7), "/a".to_owned())].into()).findings;
+        let found = doctor(&state, &[(InodeId(7), "/a".to_owned())].into(), Vec::new()).findings;
         assert_eq!([&found[0].urgency, &found[1].urgency], ["act"; 2]);
         assert!(
             found[0].text.contains("/home from ministry 1 to 2 has been frozen for 10 s"),
