@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::Stream;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use ministry_types::{GroupId, NodeId, format::SNAPSHOT_FORMAT};
+use ministry_types::{GroupId, NodeId, format::SNAPSHOT_FORMAT, mutant};
 use ministry_wire::raft::{self as mirror, AppendOutcome, RaftReply, RaftRequest};
 use openraft::alias::SnapshotOf;
 use openraft::errors::{
@@ -304,6 +304,9 @@ impl RaftNetworkV2<TypeConfig> for Caller {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
+        if mutant!("late-heartbeat-is-discarded") && input.size_hint().1 == Some(1) {
+            self.timings.call = self.timings.heartbeat;
+        }
         let requests = commit_coalescing::coalesce(input, self.commit_patience);
         stream_append_sequential(self, requests, option)
     }

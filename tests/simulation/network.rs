@@ -147,6 +147,8 @@ struct Hub {
     connections: BTreeMap<u64, [End; 2]>,
     next: u64,
     cut: BTreeSet<(HostId, HostId)>,
+    /// Additional delay of each message between two nodes.
+    distance: u64,
     weather: Weather,
     seen: Seen,
     /// Woken after the lock is released, because waking can drop objects that need the lock.
@@ -169,6 +171,7 @@ impl Network {
             connections: BTreeMap::new(),
             next: 0,
             cut: BTreeSet::new(),
+            distance: 0,
             weather: Weather::FAIR,
             seen: Seen::default(),
             awake: Vec::new(),
@@ -249,6 +252,11 @@ impl Network {
         self.with(|hub| hub.weather = weather);
     }
 
+    /// Adds this many milliseconds to each round trip between nodes.
+    pub fn set_round_trip(&self, milliseconds: u64) {
+        self.with(|hub| hub.distance = milliseconds / 2);
+    }
+
     /// Returns the statistics.
     pub fn seen(&self) -> Seen {
         self.with(|hub| hub.seen)
@@ -276,6 +284,9 @@ impl Hub {
             true => (fate, false),
             false => {
                 let mut due = now + if alone { 1 } else { self.delay() };
+                if !alone && self.hosts[between.0].is_node && self.hosts[between.1].is_node {
+                    due += self.distance;
+                }
                 if !alone && self.weather.stalls > 0.0 && self.rng.random_bool(self.weather.stalls)
                 {
                     self.seen.stalled += 1;

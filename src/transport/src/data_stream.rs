@@ -43,6 +43,7 @@ use ministry_wire::hello::Service;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::dial::Dialer;
 use crate::stream::BoxedStream;
@@ -53,6 +54,8 @@ use connection::Connection;
 /// A node answers each data request within about this time, if only to report that it still works
 /// on it. The caller then asks again.
 pub const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
+/// A caller continues the connection attempt of an earlier one up to this age. An older one may have lost its packets.
+const ATTEMPT_SHARED_FOR: Duration = Duration::from_millis(750);
 /// Pause after the first failed connection attempt. It doubles with each further one.
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 /// Longest pause between connection attempts, and so the longest delay after a node returns.
@@ -212,7 +215,14 @@ struct Lane {
 #[derive(Default)]
 struct LaneState {
     connection: Option<Arc<Connection>>,
+    attempt: Option<Attempt>,
     failure: Option<Failure>,
+}
+
+/// A connection attempt. It outlives its caller, whose timeout may be shorter than the round trips of a handshake.
+struct Attempt {
+    began: Instant,
+    task: AbortOnDropHandle<Result<BoxedStream, String>>,
 }
 
 /// The last failed connection attempt.
@@ -284,7 +294,7 @@ impl DataPeer {
     /// Returns the lane's connection. Opens a new one if there is none.
     ///
     /// # Cancel safety
-    /// Safe; an incomplete connection is closed, and the next caller starts again.
+    /// Safe; the connection attempt continues for the next caller.
     async fn connection(&self, lane: &Lane) -> Result<Arc<Connection>, DataStreamError> {
         let mut state = lane.state.lock().await;
         if let Some(connection) = state.connection.as_ref().filter(|live| live.is_open()) {
@@ -296,9 +306,7 @@ impl DataPeer {
             return Err(self.unreachable(failure.reason.clone()));
         }
         let address = *self.address.lock();
-        let opened = timeout(CONNECT_TIMEOUT, self.connector.connect(self.node, address)).await;
-        let opened = opened.unwrap_or_else(|_| Err("the connection attempt timed out".to_owned()));
-        match opened {
+        match self.open(&mut state.attempt, address).await {
             Ok(stream) => {
                 let generation = self.generations.fetch_add(1, Ordering::Relaxed);
                 let connection = Arc::new(Connection::new(self.node, generation, stream));
@@ -318,6 +326,31 @@ impl DataPeer {
                 Err(self.unreachable(reason))
             }
         }
+    }
+
+    /// Completes the attempt of an earlier caller, or makes a new one.
+    async fn open(
+        &self,
+        attempt: &mut Option<Attempt>,
+        address: SocketAddr,
+    ) -> Result<BoxedStream, String> {
+        if let Some(ended) = attempt.take_if(|attempt| attempt.task.is_finished())
+            && let Ok(Ok(stream)) = ended.task.await
+        {
+            return Ok(stream);
+        }
+        attempt.take_if(|attempt| attempt.began.elapsed() >= ATTEMPT_SHARED_FOR);
+        let running = attempt.get_or_insert_with(|| {
+            let (connector, node) = (Arc::clone(&self.connector), self.node);
+            let task = tokio::spawn(async move {
+                let opened = timeout(CONNECT_TIMEOUT, connector.connect(node, address)).await;
+                opened.unwrap_or_else(|_| Err("the connection attempt timed out".to_owned()))
+            });
+            Attempt { began: Instant::now(), task: AbortOnDropHandle::new(task) }
+        });
+        let opened = (&mut running.task).await;
+        *attempt = None;
+        opened.unwrap_or_else(|error| Err(error.to_string()))
     }
 
     fn unreachable(&self, reason: String) -> DataStreamError {

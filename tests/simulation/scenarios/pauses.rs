@@ -10,6 +10,7 @@ use futures::future::try_join_all;
 use ministry_client::{Caching, Client, NewObject, OpenFlags};
 use ministry_transport::Security;
 use ministry_types::{FsError, InodeId, MinistryId};
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
@@ -34,6 +35,16 @@ const SLOW_SYNC: u64 = 400;
 const RETURNS: u64 = 20_000;
 /// Limit of a call while a node returns, in milliseconds.
 const RETURN_PAUSE: u64 = 350;
+
+/// Round trip between distant nodes, in milliseconds. A handshake then outlasts the request for a loan.
+/// `MINISTRY_ROUND_TRIP` replaces it.
+const ROUND_TRIP: u64 = 130;
+/// Time after which an idle ministry rests, in milliseconds.
+const IDLE: u64 = 12_000;
+/// Limit of a call between distant nodes, in round trips.
+const DISTANT_CALL: u64 = 12;
+/// The same during a failover.
+const DISTANT_FAILOVER: u64 = 30;
 
 /// The office of the node that fails. Each node also stores data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,19 +101,29 @@ const CASES: [(Victim, Fault, u64); 22] = [
     (Victim::Minister, Fault::Drained, 350),
 ];
 
-/// The longest call since the last look, in milliseconds.
+/// The longest call since the last look, in milliseconds, and when the running calls began.
 #[derive(Clone, Default)]
-struct Longest(Arc<AtomicU64>);
+struct Longest(Arc<AtomicU64>, Arc<Mutex<Vec<u64>>>);
 
 impl Longest {
     async fn time<T>(&self, name: &str, call: impl Future<Output = T>) -> T {
         let began = trace::tick();
+        self.1.lock().push(began);
         let result = call.await;
+        let mut running = self.1.lock();
+        let at = running.partition_point(|other| *other < began);
+        running.remove(at);
         let took = trace::tick() - began;
         if self.0.fetch_max(took, Ordering::Relaxed) < took {
             trace::note(format_args!("{name} took {took} ms"));
         }
         result
+    }
+
+    /// Counts the calls that have not returned too.
+    fn include_running(&self) {
+        let age = self.1.lock().first().map_or(0, |began| trace::tick() - began);
+        self.0.fetch_max(age, Ordering::Relaxed);
     }
 
     fn check(&self, what: &str, limit: u64) {
@@ -139,6 +160,45 @@ pub fn play(run: &mut Run) -> bool {
                 is_well && run.until("the node is back", RETURNS, is_whole) && run.steps(300);
             longest.check(&format!("{case}, return"), RETURN_PAUSE);
             is_back
+        })
+}
+
+pub fn distant_nodes(run: &mut Run) -> bool {
+    let round_trip = crate::number("MINISTRY_ROUND_TRIP").unwrap_or(ROUND_TRIP);
+    run.world.network.set_round_trip(round_trip);
+    if !(run.come_up() && run.until("all nodes are in sync", RETURNS, is_whole)) {
+        return false;
+    }
+    let offices =
+        |run: &Run| (run.map().ministries[&MinistryId::ROOT].epoch, find(run, Victim::President));
+    let (before, longest) = (offices(run), Longest::default());
+    if !run.steps(IDLE) {
+        return false;
+    }
+    for cache in [Caching::None, Caching::Full] {
+        run.world.start_client(&format!("{cache:?}"), |link, security, rng| {
+            work(longest.clone(), cache, link, security, rng)
+        });
+    }
+    let observe = |run: &mut Run, what: &str, round_trips: u64| {
+        let is_well = run.steps((round_trips + 5) * round_trip);
+        longest.include_running();
+        longest.check(what, round_trips * round_trip);
+        is_well
+    };
+    let is_well = observe(run, "after a rest", DISTANT_CALL);
+    if offices(run) != before {
+        trace::breach(format_args!("an office has changed without a fault"));
+    }
+    is_well
+        && [Victim::Minister, Victim::President].into_iter().all(|victim| {
+            let node = find(run, victim);
+            run.world.crash_node(node, true);
+            let is_well = observe(run, &format!("{victim:?} killed"), DISTANT_FAILOVER);
+            run.world.start_node(node);
+            is_well
+                && run.until("the node is back", RETURNS, is_whole)
+                && observe(run, "return", DISTANT_FAILOVER)
         })
 }
 
