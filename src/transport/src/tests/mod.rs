@@ -32,7 +32,7 @@ fn identity(authority: &Authority, role: Role) -> Identity {
 
 fn identity_at(authority: &Authority, role: Role, now: u64) -> Identity {
     let key = PrivateKey::generate().unwrap();
-    let signed = authority.sign(key.public(), role, now, CERTIFICATE_LIFETIME).unwrap();
+    let signed = authority.sign(key.public(), role, now, Duration::from_secs(24 * 3600)).unwrap();
     Identity::new(key, &signed.pem, &authority.certificate_pem()).unwrap()
 }
 
