@@ -10,7 +10,7 @@
 
 use ministry_types::limits::FILE_BYTES_MAX;
 use ministry_types::operations::{Outcome, SetAttributes, SetTime};
-use ministry_types::{Attributes, FileKind, FsError, InodeId, Timestamp};
+use ministry_types::{Attributes, Capabilities, FileKind, FsError, InodeId, Timestamp};
 
 use crate::data::Resized;
 use crate::permissions::{self, PERMISSION_BITS, SET_GID, WRITE};
@@ -41,7 +41,7 @@ impl Work<'_> {
         }
         self.set_mode_and_owner(&mut record, set)?;
         if set.size.is_some() {
-            record.touch_content(self.time);
+            record.touch_content(self.time, self.rules);
         } else {
             record.touch(self.time);
         }
@@ -86,9 +86,10 @@ impl Work<'_> {
         }
         let caller = self.caller;
         let is_owner = caller.uid == of.uid;
-        let may_chown = |uid: u32| caller.is_root() || (is_owner && uid == of.uid);
-        let may_chgrp =
-            |gid: u32| caller.is_root() || (is_owner && (caller.in_group(gid) || gid == of.gid));
+        let may_chown = |uid: u32| caller.can(Capabilities::CHOWN) || (is_owner && uid == of.uid);
+        let may_chgrp = |gid: u32| {
+            caller.can(Capabilities::CHOWN) || (is_owner && (caller.in_group(gid) || gid == of.gid))
+        };
         let wants_ownership = set.permissions.is_some() || chooses_time(set);
         let allowed = set.uid.is_none_or(may_chown)
             && set.gid.is_none_or(may_chgrp)

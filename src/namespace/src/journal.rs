@@ -381,7 +381,9 @@ impl Work<'_> {
             Operation::WriteStored { inode, offset, length } => {
                 self.write_stored(session, inode, offset, length)
             }
-            Operation::RemoveTree { .. } => Err(FsError::Invalid.into()),
+            Operation::RemoveTree { .. }
+            | Operation::CreateUnnamed { .. }
+            | Operation::LinkUnnamed { .. } => Err(FsError::Invalid.into()),
             _ => self.carry_out(session, operation),
         }
     }

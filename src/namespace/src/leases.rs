@@ -56,6 +56,7 @@ impl Affected {
             Operation::Create { parent, name, .. }
             | Operation::Put { parent, name, .. }
             | Operation::Link { parent, name, .. }
+            | Operation::LinkUnnamed { parent, name, .. }
             | Operation::Unlink { parent, name }
             | Operation::RemoveDirectory { parent, name }
             | Operation::RemoveTree { parent, name } => vec![(*parent, name.clone())],
@@ -99,7 +100,9 @@ impl Namespace {
             | Operation::Settle { .. }
             | Operation::AnnounceStaged { .. }
             | Operation::ReserveNumbers { .. } => {}
-            Operation::Link { inode, .. } => objects.push(*inode),
+            Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => {
+                objects.push(*inode)
+            }
             Operation::Unlink { .. }
             | Operation::RemoveDirectory { .. }
             | Operation::RemoveTree { .. }
@@ -111,6 +114,7 @@ impl Namespace {
                 }
             }
             Operation::SetAttributes { .. }
+            | Operation::CreateUnnamed { .. }
             | Operation::SetXattr { .. }
             | Operation::RemoveXattr { .. }
             | Operation::WriteInline { .. }

@@ -7,15 +7,19 @@
 //! An orphan waits for every session that was open when its last name was removed. A session counts
 //! until it confirms that the orphan is closed, or ends. Then the orphan and all its records are
 //! removed. For a chunked file, a new record asks storage to remove its data.
+//!
+//! A file that was created without a name is an orphan too, until it is linked. A transaction may be doing that, so
+//! an orphan stays while it is locked.
 
 use std::ops::{ControlFlow, Range};
 
 use ministry_types::kv::KvError;
 use ministry_types::limits::CHUNK_BYTES;
-use ministry_types::{InodeId, Layout, SessionId};
+use ministry_types::{InodeId, Layout, SessionId, mutant};
 
 use crate::keys;
 use crate::records::{Fault, InodeRecord, OrphanRecord, PurgeRecord, Ruled, Work};
+use crate::transactions::TransactionTable;
 
 impl Work<'_> {
     /// Makes an orphan of an inode that has lost its last name.
@@ -26,12 +30,38 @@ impl Work<'_> {
         if sessions.is_empty() {
             return self.remove_object(inode);
         }
+        self.await_sessions(inode, &sessions);
+        Ok(())
+    }
+
+    /// Keeps a new orphan until these sessions have closed it.
+    pub(crate) fn await_sessions(&mut self, inode: InodeId, sessions: &[SessionId]) {
         let awaited = u32::try_from(sessions.len()).expect("the number of sessions is bounded");
         self.write(self.keys.orphan(inode), &OrphanRecord { awaited });
         for session in sessions {
-            self.state.put(self.keys.awaited(session, inode), Vec::new());
+            self.state.put(self.keys.awaited(*session, inode), Vec::new());
         }
-        Ok(())
+    }
+
+    /// Stops waiting for an orphan that gets a name.
+    pub(crate) fn keep_orphan(&mut self, inode: InodeId) -> Result<(), KvError> {
+        self.forget_orphans(&(inode..InodeId(inode.0 + 1)))
+    }
+
+    /// Removes an orphan that only the lock of a transaction has kept.
+    pub(crate) fn remove_if_closed(&mut self, inode: InodeId) -> Ruled<()> {
+        let key = self.keys.orphan(inode);
+        if self.records().read::<OrphanRecord>(&key)?.is_none_or(|orphan| orphan.awaited > 0) {
+            return Ok(());
+        }
+        self.state.delete(key);
+        self.remove_object(inode)
+    }
+
+    fn is_in_transaction(&self, inode: InodeId) -> Result<bool, KvError> {
+        let table = self.records().read::<TransactionTable>(&self.keys.transactions())?;
+        Ok(table.is_some_and(|table| table.is_locked(inode))
+            && !mutant!("locked-orphan-is-removed"))
     }
 
     fn open_sessions(&self) -> Result<Vec<SessionId>, KvError> {
@@ -74,7 +104,7 @@ impl Work<'_> {
             return Err(Fault::Kv(KvError(format!("inode {inode} is awaited but no orphan"))));
         };
         orphan.awaited = orphan.awaited.saturating_sub(1);
-        if orphan.awaited > 0 {
+        if orphan.awaited > 0 || self.is_in_transaction(inode)? {
             self.write(key, &orphan);
             return Ok(());
         }

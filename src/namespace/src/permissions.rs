@@ -5,10 +5,10 @@
 //!
 //! # Invariants
 //!
-//! The super-user has all permissions, but executes a regular file only if an execute bit is set.
+//! `CAP_DAC_OVERRIDE` gives all permissions, but executes a regular file only if an execute bit is set.
 //! The error is `EACCES` for missing mode bits, and `EPERM` for missing ownership.
 
-use ministry_types::{Attributes, Caller, FileKind, FsError};
+use ministry_types::{Attributes, Caller, Capabilities, FileKind, FsError};
 
 use crate::acl::Acl;
 use crate::records::InodeRecord;
@@ -35,7 +35,9 @@ pub(crate) const PERMISSION_BITS: u32 = 0o7777;
 /// it does not for the owner, nor if the group digit (the mask) is 0. The mode bits then give the
 /// same result, except that users named in the list count as others.
 pub(crate) fn asks_acl(caller: &Caller, of: &Attributes) -> bool {
-    !caller.is_root() && caller.uid != of.uid && of.permissions & GROUP_BITS != 0
+    !caller.can(Capabilities::DAC_OVERRIDE)
+        && caller.uid != of.uid
+        && of.permissions & GROUP_BITS != 0
 }
 
 /// Checks that the caller has all permissions in `mask`. `acl` may be `None` if [`asks_acl`]
@@ -47,8 +49,11 @@ pub(crate) fn check(
     mask: u32,
 ) -> Result<(), FsError> {
     debug_assert!(mask <= READ | WRITE | EXECUTE);
-    let allowed = if caller.is_root() {
+    let reading = if of.kind == FileKind::Directory { READ | EXECUTE } else { READ };
+    let allowed = if caller.can(Capabilities::DAC_OVERRIDE) {
         mask & EXECUTE == 0 || of.kind == FileKind::Directory || of.permissions & ANY_EXECUTE != 0
+    } else if mask & !reading == 0 && caller.can(Capabilities::DAC_READ_SEARCH) {
+        true
     } else if let Some(acl) = acl.filter(|_| asks_acl(caller, of)) {
         acl.lets(caller, of, mask)
     } else {
@@ -64,14 +69,14 @@ pub(crate) fn check(
     if allowed { Ok(()) } else { Err(FsError::PermissionDenied) }
 }
 
-/// Returns whether the caller is the owner or the super-user.
+/// Returns whether the caller is the owner, or counts as such.
 pub(crate) fn owns(caller: &Caller, of: &Attributes) -> bool {
-    caller.is_root() || caller.uid == of.uid
+    caller.can(Capabilities::FOWNER) || caller.uid == of.uid
 }
 
 /// Returns whether the caller may set the set-group-ID bit on an inode of group `gid`.
 pub(crate) fn in_group(caller: &Caller, gid: u32) -> bool {
-    caller.is_root() || caller.in_group(gid)
+    caller.can(Capabilities::FSETID) || caller.in_group(gid)
 }
 
 /// Checks the sticky bit: with it, only the owner of the inode or of the directory may remove a
@@ -89,7 +94,7 @@ pub(crate) fn check_sticky(
 /// Returns the mode after a write or a truncation. A program that another user has changed must not
 /// run with the permissions of its owner.
 pub(crate) fn after_write(caller: &Caller, of: &Attributes) -> u32 {
-    if caller.is_root() || of.kind != FileKind::Regular {
+    if caller.can(Capabilities::FSETID) || of.kind != FileKind::Regular {
         return of.permissions;
     }
     without_set_ids(caller, of)

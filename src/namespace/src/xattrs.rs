@@ -18,10 +18,11 @@ use ministry_types::kv::KvError;
 use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::{XATTR_NAME_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
 use ministry_types::operations::{Outcome, XattrMode};
-use ministry_types::{Caller, FileKind, FsError, InodeId};
+use ministry_types::{Caller, Capabilities, FileKind, FsError, InodeId};
 
 use crate::acl_attributes::AclKind;
 use crate::keys::Keys;
+use crate::legacy_rules::Rules;
 use crate::permissions::{self, READ, STICKY, WRITE};
 use crate::records::{Fault, InodeRecord, Records, Ruled, Work, read_value};
 
@@ -53,12 +54,14 @@ fn check_xattr(
         records.check(caller, record, if write { WRITE } else { READ })?;
         rest
     } else if let Some(rest) = name.strip_prefix(TRUSTED) {
-        if !caller.is_root() {
+        if !caller.can(Capabilities::SYS_ADMIN) {
             return Err(refused.into());
         }
         rest
     } else if let Some(rest) = name.strip_prefix(b"security.") {
-        if write && !caller.is_root() {
+        let needed =
+            if rest == b"capability" { Capabilities::SETFCAP } else { Capabilities::SYS_ADMIN };
+        if write && !caller.can(needed) {
             return Err(FsError::NotPermitted.into());
         }
         rest
@@ -112,7 +115,7 @@ impl Records<'_> {
         let names = self.kept_xattrs(&record)?.into_iter().map(|(name, _)| name);
         let acls = AclKind::ALL.into_iter().filter(|kind| record.acls.has(*kind));
         Ok(names
-            .filter(|name| caller.is_root() || !name.starts_with(TRUSTED))
+            .filter(|name| caller.can(Capabilities::SYS_ADMIN) || !name.starts_with(TRUSTED))
             .chain(acls.map(|kind| kind.xattr_name().to_vec()))
             .collect())
     }
@@ -141,7 +144,9 @@ impl Work<'_> {
             (XattrMode::Create, Some(_)) => return Err(FsError::Exists.into()),
             (XattrMode::Replace, None) => return Err(FsError::NoAttribute.into()),
             // As on ext4, this is no change, so ctime stays.
-            _ if before.as_ref() == Some(value) => return Ok(Outcome::Done),
+            _ if before.as_ref() == Some(value) && self.rules != Rules::Legacy => {
+                return Ok(Outcome::Done);
+            }
             _ => {}
         }
         record.xattr_bytes -= before.map_or(0, |before| bytes_of(name, &before));

@@ -418,6 +418,25 @@ pub enum Operation {
         /// Its name.
         name: Name,
     },
+    /// Creates a regular file without a name (`O_TMPFILE`): an orphan that this session has open. Returns
+    /// [`Outcome::Attributes`].
+    CreateUnnamed {
+        /// The directory from which it inherits.
+        parent: InodeId,
+        /// Permission bits that the program requested.
+        permissions: u32,
+        /// Bits to clear, unless the directory has a default access control list.
+        umask: u32,
+    },
+    /// As [`Operation::Link`], but accepts an orphan. The client guarantees that the file has never had a name.
+    LinkUnnamed {
+        /// The file.
+        inode: InodeId,
+        /// The directory of the new name.
+        parent: InodeId,
+        /// The new name.
+        name: Name,
+    },
 }
 
 /// A change that a client has made itself, in a directory that only it uses. The ministry repeats it
@@ -730,6 +749,7 @@ impl Operation {
         matches!(
             self,
             Operation::Link { .. }
+                | Operation::LinkUnnamed { .. }
                 | Operation::Unlink { .. }
                 | Operation::RemoveDirectory { .. }
                 | Operation::RemoveTree { .. }
@@ -741,6 +761,7 @@ impl Operation {
     pub fn waits_for_transactions(&self) -> bool {
         match self {
             Operation::Create { .. }
+            | Operation::CreateUnnamed { .. }
             | Operation::Put { .. }
             | Operation::SetAttributes { .. }
             | Operation::SetXattr { .. }
@@ -752,9 +773,9 @@ impl Operation {
     /// Returns the inode that it names beside [`Operation::routing_inode`].
     pub fn second_inode(&self) -> Option<InodeId> {
         match self {
-            Operation::Link { inode, .. } | Operation::Rename { new_parent: inode, .. } => {
-                Some(*inode)
-            }
+            Operation::Link { inode, .. }
+            | Operation::LinkUnnamed { inode, .. }
+            | Operation::Rename { new_parent: inode, .. } => Some(*inode),
             _ => None,
         }
     }
@@ -771,6 +792,8 @@ impl Operation {
             Operation::Create { parent, .. }
             | Operation::Put { parent, .. }
             | Operation::Link { parent, .. }
+            | Operation::CreateUnnamed { parent, .. }
+            | Operation::LinkUnnamed { parent, .. }
             | Operation::Unlink { parent, .. }
             | Operation::RemoveDirectory { parent, .. }
             | Operation::RemoveTree { parent, .. }
@@ -818,6 +841,8 @@ impl Operation {
             Operation::Create { .. }
             | Operation::Put { .. }
             | Operation::Link { .. }
+            | Operation::CreateUnnamed { .. }
+            | Operation::LinkUnnamed { .. }
             | Operation::SetXattr { .. }
             | Operation::WriteInline { .. }
             | Operation::Extend { .. } => true,
@@ -833,6 +858,7 @@ impl Operation {
     pub fn settles(&self) -> Option<InodeId> {
         match self {
             Operation::Create { .. }
+            | Operation::CreateUnnamed { .. }
             | Operation::Put { .. }
             | Operation::Unlink { .. }
             | Operation::RemoveDirectory { .. }
@@ -845,7 +871,7 @@ impl Operation {
             | Operation::LeaseLocks { .. }
             | Operation::ReturnLocks { .. }
             | Operation::ReserveNumbers { .. } => None,
-            Operation::Link { inode, .. } => Some(*inode),
+            Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => Some(*inode),
             _ => Some(self.routing_inode()),
         }
     }
@@ -853,9 +879,9 @@ impl Operation {
     /// Returns the name of the operation in metrics and traces.
     pub fn word(&self) -> &'static str {
         match self {
-            Operation::Create { .. } => "create",
+            Operation::Create { .. } | Operation::CreateUnnamed { .. } => "create",
             Operation::Put { .. } => "put",
-            Operation::Link { .. } => "link",
+            Operation::Link { .. } | Operation::LinkUnnamed { .. } => "link",
             Operation::Unlink { .. } => "unlink",
             Operation::RemoveDirectory { .. } => "rmdir",
             Operation::RemoveTree { .. } => "remove_tree",

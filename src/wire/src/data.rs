@@ -133,6 +133,9 @@ pub struct Forwarded {
     pub complete_below: u64,
 }
 
+/// In place of the inode of a [`DataAction::Sync`]: all files of the placement group. No inode has this number.
+pub const ALL_FILES: InodeId = InodeId(0);
+
 /// The action of a data request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataAction {

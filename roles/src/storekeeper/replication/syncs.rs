@@ -23,12 +23,12 @@ use futures::future::join_all;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::trace::{self, Stage};
 use ministry_types::{Epoch, InodeId, ObjectId, PgId, mutant};
-use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, SyncTicket};
+use ministry_wire::data::{ALL_FILES, DataAction, DataError, DataOutcome, DataRequest, SyncTicket};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Replication;
 use super::forwarding::{Delivery, Missing, forward};
-use crate::storekeeper::disk::group_commit::GroupCommit;
+use crate::storekeeper::disk::group_commit::{GroupCommit, Joined};
 
 /// How long a write waits for its sync. Meanwhile it keeps other requests away from its bytes.
 const WITH_WRITE_MAX: Duration = Duration::from_millis(200);
@@ -89,13 +89,7 @@ pub async fn flush(
 ) -> Result<DataOutcome, DataError> {
     let incarnation = replication.streams.incarnation();
     let known = ticket.filter(|ticket| ticket.incarnation == incarnation);
-    let mut joined = replication.syncs.of_whole_disk.join((), known.map(|ticket| ticket.number));
-    if joined.must_run {
-        let replication = Arc::clone(replication);
-        Arc::clone(&replication).tasks.spawn(async move {
-            replication.syncs.of_whole_disk.run((), |_| replication.local.flush()).await;
-        });
-    }
+    let mut joined = join_flush(replication, known.map(|ticket| ticket.number));
     match timeout_at(until, joined.ended()).await {
         Ok(result) => result.map(|()| DataOutcome::Done),
         Err(_) => Ok(DataOutcome::Syncing {
@@ -103,6 +97,18 @@ pub async fn flush(
             stalled: None,
         }),
     }
+}
+
+/// Joins a sync of the whole disk, and starts it if necessary.
+fn join_flush(replication: &Arc<Replication>, ticket: Option<u64>) -> Joined {
+    let joined = replication.syncs.of_whole_disk.join((), ticket);
+    if joined.must_run {
+        let replication = Arc::clone(replication);
+        Arc::clone(&replication).tasks.spawn(async move {
+            replication.syncs.of_whole_disk.run((), |_| replication.local.flush()).await;
+        });
+    }
+    joined
 }
 
 async fn sync_members(
@@ -144,6 +150,9 @@ pub async fn sync_with_write(replication: &Arc<Replication>, request: &DataReque
 
 /// Syncs an object on the disk of this node.
 async fn sync_disk(replication: &Arc<Replication>, request: &DataRequest) -> Result<(), DataError> {
+    if request.inode == ALL_FILES {
+        return join_flush(replication, None).ended().await;
+    }
     let object = request.object();
     let mut joined = replication.syncs.of_disk.join(object, None);
     if joined.must_run {

@@ -51,6 +51,19 @@ impl Client {
         timed("create_and_open", create).await
     }
 
+    /// Creates a regular file without a name and opens it, as `O_TMPFILE` does. It inherits from `parent`. It is removed when
+    /// it is closed or this client fails, unless this client has given it a name with [`Client::link`].
+    pub async fn create_unnamed(
+        &self,
+        caller: &Caller,
+        parent: InodeId,
+        mode: impl Into<NewMode>,
+        flags: OpenFlags,
+    ) -> Result<(Attributes, FileHandle), FsError> {
+        let (opener, mode) = (self.core.opener(), mode.into());
+        timed("create_unnamed", |_| opener.create_unnamed(caller, parent, mode, flags)).await
+    }
+
     /// Reports lost writes, as `close(2)` does for one descriptor. Waits until storage has all data, but not until
     /// it is durable: the minister has all writes in memory and logs them soon. If it fails before, this client
     /// sends them to the next one.

@@ -9,8 +9,9 @@
 //! explains why), and leaves it when the last handle is closed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use ministry_types::operations::{Answer, Query};
+use ministry_types::operations::{Answer, Operation, Outcome, Query};
 use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId};
 use tokio::time::Instant;
 
@@ -36,7 +37,10 @@ impl Opener<'_> {
         flags: OpenFlags,
         deadline: Instant,
     ) -> Result<FileHandle, FsError> {
-        let opened = self.open_files.begin(inode)?;
+        let opened = match self.open_files.begin(inode) {
+            Err(FsError::Stale) => Box::pin(self.begin_linked(caller, inode)).await,
+            begun => begun,
+        }?;
         self.writer.settle(inode).await;
         let OpenFlags { read, write, execute, .. } = flags;
         let query = Query::Open { inode, read, write: write || flags.truncate, execute };
@@ -48,6 +52,43 @@ impl Opener<'_> {
             self.writer.truncate_at_open(caller, inode, deadline).await?;
         }
         Ok(handle(opened, caller, flags))
+    }
+
+    /// Begins to open a file that this client has reported as a closed orphan, if it has got its first name since.
+    async fn begin_linked(&self, caller: &Caller, inode: InodeId) -> Result<Opened, FsError> {
+        self.check_linked(caller, inode).await?;
+        let mut backoff = Backoff::new();
+        // That report must not count for a later removal.
+        while self.open_files.is_confirming(inode) {
+            self.metadata.wait(&mut backoff).await;
+        }
+        self.open_files.restored(&[inode]);
+        let opened = self.open_files.begin(inode)?;
+        self.check_linked(caller, inode).await.map(|()| opened)
+    }
+
+    async fn check_linked(&self, caller: &Caller, inode: InodeId) -> Result<(), FsError> {
+        let links = self.metadata.attributes(caller, inode).await?.links;
+        if links > 0 { Ok(()) } else { Err(FsError::Stale) }
+    }
+
+    /// Creates a regular file without a name, and opens it.
+    pub async fn create_unnamed(
+        &self,
+        caller: &Caller,
+        parent: InodeId,
+        NewMode { permissions, umask }: NewMode,
+        flags: OpenFlags,
+    ) -> Result<(Attributes, FileHandle), FsError> {
+        let _creation = self.open_files.begin_creation();
+        let operation = Operation::CreateUnnamed { parent, permissions, umask };
+        let (attributes, handle) = match self.metadata.change(caller, operation).await? {
+            Outcome::Attributes(attributes) => self.opened_new(caller, attributes, flags)?,
+            other => return Err(unexpected("create", &other)),
+        };
+        handle.file().is_unnamed.store(true, Ordering::Release);
+        self.open_files.orphaned(attributes.inode);
+        Ok((attributes, handle))
     }
 
     /// Creates a regular file and opens it, or opens an existing one unless `exclusive` is set.

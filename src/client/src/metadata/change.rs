@@ -411,7 +411,10 @@ fn unlogged_write(
 fn follows_all(operation: &Operation) -> bool {
     matches!(
         operation,
-        Operation::Settle { .. } | Operation::Rename { .. } | Operation::Link { .. }
+        Operation::Settle { .. }
+            | Operation::Rename { .. }
+            | Operation::Link { .. }
+            | Operation::LinkUnnamed { .. }
     )
 }
 

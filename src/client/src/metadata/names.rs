@@ -1,6 +1,7 @@
 //! Operations on names that take several requests, or must wait for the kept data of a file.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::StreamExt;
 use ministry_types::limits::PATH_STEPS_MAX;
@@ -143,8 +144,17 @@ impl Names {
         parent: InodeId,
         name: &[u8],
     ) -> Result<Attributes, FsError> {
-        let operation = Operation::Link { inode, parent, name: name.to_vec() };
+        let (open_files, name) = (&self.metadata.sessions.files.open, name.to_vec());
+        let unnamed = open_files.find(inode).filter(|file| file.is_unnamed.load(Ordering::Acquire));
+        let operation = match unnamed {
+            Some(_) => Operation::LinkUnnamed { inode, parent, name },
+            None => Operation::Link { inode, parent, name },
+        };
         let (session, outcome) = self.metadata.change_in(caller, operation).await?;
+        if let Some(file) = unnamed {
+            file.is_unnamed.store(false, Ordering::Release);
+            open_files.restored(&[inode]);
+        }
         let linked = match outcome {
             Outcome::Attributes(attributes) => attributes,
             other => return Err(unexpected("link", &other)),

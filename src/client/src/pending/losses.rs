@@ -1,9 +1,9 @@
-//! Remembers lost journals until programs have been told.
+//! Remembers lost journals and writes until programs have been told.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ministry_types::InodeId;
+use ministry_types::{FsError, InodeId};
 use parking_lot::Mutex;
 
 use super::journal::Journal;
@@ -18,6 +18,8 @@ pub(crate) struct JournalLosses {
     count: AtomicU64,
     /// Directories with changes that were lost. The next change in each of them reports it.
     incomplete: Mutex<BTreeSet<InodeId>>,
+    /// Why changes of any file were lost. The next sync of everything reports it.
+    write_error: Mutex<Option<FsError>>,
 }
 
 impl JournalLosses {
@@ -31,8 +33,21 @@ impl JournalLosses {
             return None;
         }
         *is_unreported = true;
+        self.writes_lost(FsError::Damaged);
         self.incomplete.lock().extend(directories);
         Some((count, inodes))
+    }
+
+    /// Records that acknowledged writes are lost. Their file may be closed.
+    pub fn writes_lost(&self, why: FsError) {
+        *self.write_error.lock() = Some(why);
+    }
+
+    /// Returns why writes were lost since the last call.
+    pub fn take_write_error(&self) -> Option<FsError> {
+        // Waits for a loss that is being recorded.
+        let _losing = self.is_unreported.lock();
+        self.write_error.lock().take()
     }
 
     /// Returns how many journals were lost. A call that began before must not build on their changes.

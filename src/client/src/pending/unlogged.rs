@@ -179,6 +179,14 @@ impl UnloggedWrites {
         waiting.map(|(ministry, _)| *ministry).collect()
     }
 
+    /// Returns the files that have unlogged writes.
+    pub fn files(&self) -> Vec<InodeId> {
+        let ministries = self.ministries.lock();
+        let writes = ministries.values().flat_map(|kept| kept.writes.values());
+        let files: BTreeSet<_> = writes.map(|write| write.operation.routing_inode()).collect();
+        files.into_iter().collect()
+    }
+
     /// Returns the ministries for which writes to a file are kept, except for the one of this session.
     pub fn keeping(&self, inode: InodeId, except: SessionId) -> Vec<MinistryId> {
         let ministries = self.ministries.lock();

@@ -208,6 +208,7 @@ impl Sessions {
         self.pending.unlogged.discard(ministry, |inode| {
             tracing::error!(%ministry, %inode,
                 "writes may be lost: their ministry was merged while this client was out of contact");
+self.pending.losses.writes_lost(FsError::Damaged);
             if let Some(file) = self.files.open.find(inode) {
                 file.writes_lost(FsError::Damaged);
             }

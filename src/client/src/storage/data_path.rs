@@ -26,15 +26,20 @@ use futures::{StreamExt, TryStreamExt, stream};
 pub use ministry_transport::data_stream::router::DataFailure;
 use ministry_transport::data_stream::router::{DataAnswer, DataQuestion, DataRouter};
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX};
-use ministry_types::{ChunkNumber, InodeId, PgId, SpaceChange, TruncateMark};
+use ministry_types::{ChunkNumber, InodeId, ObjectId, PgId, SpaceChange, TruncateMark};
 use ministry_wire::data::{CopySource, DataAction, DataOutcome, Extent, checksums};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::progress::Progress;
+use crate::storage::unsynced::UnsyncedObjects;
 use crate::storage::verifiers::OpenVerifiers;
 
 /// Maximum number of concurrent pieces of a call: enough to keep a network and some disks busy.
 const PIECES_AT_ONCE: usize = 16;
+
+/// Maximum number of concurrent requests of a sync of everything. Those for a whole disk share their work.
+const SYNCS_AT_ONCE: usize = 64;
 
 /// Size of one piece of a write. Smaller than a frame, so that the master can send one piece to the
 /// slaves while it receives the next.
@@ -45,6 +50,7 @@ pub(crate) const WRITE_PIECE_BYTES: u64 = 256 << 10;
 pub struct DataPath {
     router: DataRouter,
     open_files: Option<Arc<dyn OpenVerifiers>>,
+    unsynced: Arc<Mutex<UnsyncedObjects>>,
 }
 
 /// A part of a read or write, within a chunk and a frame.
@@ -104,7 +110,7 @@ fn check(offset: u64, length: u64, chunk_bytes: u64) -> Result<(), DataFailure> 
 impl DataPath {
     /// Creates a data path that finds storage nodes with this router.
     pub fn new(router: DataRouter) -> DataPath {
-        DataPath { router, open_files: None }
+        DataPath { router, open_files: None, unsynced: Arc::default() }
     }
 
     /// As [`DataPath::new`]. These files are told if a sync comes too late for their changes.
@@ -112,7 +118,7 @@ impl DataPath {
         router: DataRouter,
         open_files: Arc<dyn OpenVerifiers>,
     ) -> DataPath {
-        DataPath { router, open_files: Some(open_files) }
+        DataPath { router, open_files: Some(open_files), unsynced: Arc::default() }
     }
 
     /// Writes data. Returns the allocated bytes of each chunk that was written to.
@@ -356,28 +362,58 @@ impl DataPath {
         let Some(first) = chunks.clone().next() else { return Ok(()) };
         self.router.group_of(inode, first, deadline).await?;
         let groups: BTreeSet<PgId> = self.router.groups_of(inode, chunks);
-        let sync = async |pg: PgId| {
-            let (mut ticket, mut stalled) = (None, None);
-            loop {
-                let (truncates, action) = (truncates.to_vec(), DataAction::Sync { ticket });
-                let question = DataQuestion { pg, inode, truncates, action };
-                let until = progress.extended(deadline);
-                let answer = self.send(&question, &Bytes::new(), until).await;
-                match answer.map_err(|failure| failure.because_of(stalled.take()))?.0 {
-                    DataOutcome::Done => return Ok(()),
-                    DataOutcome::Syncing { ticket: given, stalled: why } => {
-                        (ticket, stalled) = (Some(given), why);
-                        if stalled.is_none() {
-                            progress.note();
-                        }
-                    }
-                    other => return Err(unexpected(&other)),
-                }
+        let sync = |pg| self.sync_object(ObjectId { inode, pg }, truncates, deadline, progress);
+        stream::iter(groups).map(sync).buffer_unordered(PIECES_AT_ONCE).try_collect().await
+    }
+
+    /// As [`DataPath::sync`], for all acknowledged changes of this client. Fails once if some may be lost.
+    pub async fn sync_all(
+        &self,
+        deadline: Instant,
+        progress: &Progress,
+    ) -> Result<(), DataFailure> {
+        let sync = |object| async move {
+            match self.sync_object(object, &[], deadline, progress).await {
+                Err(DataFailure::Purged) => self.unsynced.lock().forget(object),
+                other => other?,
             }
+            progress.note();
+            Ok::<(), DataFailure>(())
         };
-        let mut synced = stream::iter(groups).map(sync).buffer_unordered(PIECES_AT_ONCE);
-        while let Some(()) = synced.try_next().await? {}
-        Ok(())
+        let objects = self.unsynced.lock().all();
+        all(objects.into_iter().map(sync), SYNCS_AT_ONCE, drop).await?;
+        match self.unsynced.lock().take_loss() {
+            true => Err(DataFailure::Damaged("all replicas have failed before a sync".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    async fn sync_object(
+        &self,
+        object: ObjectId,
+        truncates: &[TruncateMark],
+        deadline: Instant,
+        progress: &Progress,
+    ) -> Result<(), DataFailure> {
+        // A request with a ticket covers no more than the first one.
+        let (ObjectId { inode, pg }, covered) = (object, self.unsynced.lock().changes());
+        let (mut ticket, mut stalled) = (None, None);
+        loop {
+            let (truncates, action) = (truncates.to_vec(), DataAction::Sync { ticket });
+            let question = DataQuestion { pg, inode, truncates, action };
+            let until = progress.extended(deadline);
+            let answer = self.send_covering(&question, &Bytes::new(), covered, until).await;
+            match answer.map_err(|failure| failure.because_of(stalled.take()))?.0 {
+                DataOutcome::Done => return Ok(()),
+                DataOutcome::Syncing { ticket: given, stalled: why } => {
+                    (ticket, stalled) = (Some(given), why);
+                    if stalled.is_none() {
+                        progress.note();
+                    }
+                }
+                other => return Err(unexpected(&other)),
+            }
+        }
     }
 
     /// Finds the first data, or the first hole, in a range. Returns `None` if there is none.
@@ -441,11 +477,22 @@ impl DataPath {
         self.send(&question, payload, deadline).await
     }
 
-    /// Sends a request, and records the write verifier of its reply.
     async fn send(
         &self,
         question: &DataQuestion,
         payload: &Bytes,
+        deadline: Instant,
+    ) -> Result<(DataOutcome, Bytes), DataFailure> {
+        let changes = self.unsynced.lock().changes();
+        self.send_covering(question, payload, changes, deadline).await
+    }
+
+    /// Sends a request, and records the write verifier of its reply. If it syncs, that covers so many `changes`.
+    async fn send_covering(
+        &self,
+        question: &DataQuestion,
+        payload: &Bytes,
+        changes: u64,
         deadline: Instant,
     ) -> Result<(DataOutcome, Bytes), DataFailure> {
         let DataQuestion { pg, inode, ref action, .. } = *question;
@@ -455,6 +502,14 @@ impl DataPath {
         let covered = file.as_ref().map_or(0, |file| file.lock().changes());
         let DataAnswer { outcome, payload, verifier } =
             self.router.ask(question, payload, deadline).await?;
+        let object = ObjectId { inode, pg };
+        match outcome {
+            DataOutcome::Written { .. } => self.unsynced.lock().changed(object, verifier),
+            DataOutcome::Synced | DataOutcome::Done if is_relevant => {
+                self.unsynced.lock().synced(object, verifier, changes)
+            }
+            _ => {}
+        }
         match (file, &outcome) {
             (Some(file), DataOutcome::Written { .. }) => file.lock().changed(pg, verifier),
             (Some(file), DataOutcome::Synced | DataOutcome::Done)

@@ -97,6 +97,16 @@ pub trait FileData: Send + Sync + 'static {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<(), DataFailure>>;
 
+    /// Makes all acknowledged changes of this client durable. Fails once if some may be lost.
+    fn sync_all<'a>(
+        &'a self,
+        _deadline: Instant,
+        _progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<(), DataFailure>> {
+        async { Err(DataFailure::Invalid("this data path cannot sync all files".to_owned())) }
+            .boxed()
+    }
+
     /// Changes the space of a range. Returns as `write`.
     fn space<'a>(
         &'a self,
@@ -181,6 +191,14 @@ impl FileData for DataPath {
     ) -> BoxFuture<'a, Result<(), DataFailure>> {
         let Place { inode, truncates, deadline, .. } = place;
         DataPath::sync(self, *inode, chunks, truncates, *deadline, progress).boxed()
+    }
+
+    fn sync_all<'a>(
+        &'a self,
+        deadline: Instant,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<(), DataFailure>> {
+        DataPath::sync_all(self, deadline, progress).boxed()
     }
 
     fn space<'a>(

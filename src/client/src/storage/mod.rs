@@ -2,4 +2,5 @@
 
 pub mod data_path;
 pub mod file_data;
+mod unsynced;
 pub(crate) mod verifiers;

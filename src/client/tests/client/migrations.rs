@@ -305,6 +305,8 @@ async fn syncs_renames_and_links_follow_the_journals_of_all_ministries_that_are_
     sleep(KEEP_ALIVE_INTERVAL).await;
     assert_eq!(client.fsync_directory(here).await, Err(FsError::Damaged));
     assert_eq!(client.fsync_directory(here).await, Ok(()));
+    assert_eq!(client.sync_all().await, Err(FsError::Damaged), "it has its own report");
+    assert_eq!(client.sync_all().await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -118,3 +118,22 @@ async fn an_idle_client_keeps_its_open_files_after_its_session_has_expired() {
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(cluster.exists(file.inode()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unnamed_file_ends_with_its_handle_unless_it_is_linked() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    for is_linked in [false, true] {
+        let (made, file) =
+            client.create_unnamed(&root(), ROOT, 0o600, OpenFlags::READ_WRITE).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert!(cluster.exists(made.inode));
+        if is_linked {
+            client.link(&root(), made.inode, ROOT, b"a").await.unwrap();
+        }
+        client.close(file).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!(cluster.exists(made.inode), is_linked);
+        assert_eq!(client.open(&root(), made.inode, OpenFlags::READ).await.is_ok(), is_linked);
+    }
+}

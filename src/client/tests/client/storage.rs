@@ -242,6 +242,17 @@ impl FileData for MemoryPath {
         async move { self.storage.with(place, sync) }.boxed()
     }
 
+    fn sync_all<'a>(
+        &'a self,
+        _deadline: tokio::time::Instant,
+        _progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<(), DataFailure>> {
+        for stored in self.storage.files.lock().values_mut() {
+            stored.synced = stored.bytes.clone();
+        }
+        async { Ok(()) }.boxed()
+    }
+
     fn space<'a>(
         &'a self,
         place: &'a Place,

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use ministry_types::kv::{KvError, KvRead, Step};
 use ministry_types::operations::ChangeResult;
-use ministry_types::transactions::{Completion, Prepared};
+use ministry_types::transactions::{Completion, PortableRecords, Prepared};
 use ministry_types::{ChangeStamp, Epoch, FsError, InodeId};
 
 use crate::apply::Refused;
@@ -36,10 +36,11 @@ impl Namespace {
         let completions = self.distribute(state, &commit.others, writes);
         let record = CommitRecord { id, request, completions, rename_mutex };
         state.put(self.keys.commit(request), encode(&record));
-        self.edit_transactions(state, |table| {
-            table.unlock(|lock| lock.number == commit.lock);
+        let released = self.edit_transactions(state, |table| {
             table.commits += 1;
+            table.unlock(|lock| lock.number == commit.lock)
         })?;
+        self.after_unlock(state, &released, &PortableRecords::new())?;
         self.keep_reply(state, session, slot, sequence, &result);
         Ok(CommandReply::Committed(result, record))
     }

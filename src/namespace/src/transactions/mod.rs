@@ -18,6 +18,7 @@ mod table;
 
 use ministry_types::Epoch;
 use ministry_types::kv::KvError;
+use ministry_types::transactions::PortableRecords;
 
 use crate::{CommandReply, Namespace, Overlay, TransactionStep};
 pub use scope::Scope;
@@ -35,7 +36,9 @@ impl Namespace {
             TransactionStep::Commit(commit) => return self.commit(state, epoch, commit),
             TransactionStep::Finish(completion) => self.finish(state, completion)?,
             TransactionStep::Abort(id) => {
-                self.edit_transactions(state, |table| table.unlock(|lock| lock.id == *id))?;
+                let released =
+                    self.edit_transactions(state, |table| table.unlock(|lock| lock.id == *id))?;
+                self.after_unlock(state, &released, &PortableRecords::new())?;
             }
             TransactionStep::Forget(requests) => self.forget_commits(state, requests)?,
         }

@@ -6,6 +6,7 @@ use ministry_types::kv::{KvError, KvRead};
 use ministry_types::transactions::{Completion, LockSet, PortableRecords, Prepared, TransactionId};
 use ministry_types::{Caller, ChangeStamp, Epoch, FileKind, InodeId, Timestamp, mutant};
 
+use super::table::TransactionLock;
 use crate::acl_attributes::AclKind;
 use crate::keys::{self, Keys};
 use crate::records::{InodeRecord, Ruled, Work, read_value};
@@ -67,18 +68,32 @@ impl Namespace {
 
     /// Stores the result of a committed transaction and unlocks. No effect without the lock.
     pub fn finish(&self, state: &mut Overlay<'_>, completion: &Completion) -> Result<(), KvError> {
-        let was_locked = self.edit_transactions(state, |table| {
+        let released = self.edit_transactions(state, |table| {
             table.unlock(|lock| {
                 lock.number == completion.lock || mutant!("finish-ignores-the-lock-number")
             })
         })?;
-        if !was_locked {
+        self.after_unlock(state, &released, &completion.writes)
+    }
+
+    /// Stores the writes under released locks, and removes the orphans that they have kept.
+    pub(super) fn after_unlock(
+        &self,
+        state: &mut Overlay<'_>,
+        released: &[TransactionLock],
+        writes: &PortableRecords,
+    ) -> Result<(), KvError> {
+        if released.is_empty() {
             return Ok(());
         }
         // The times are in the records.
         let stamp = ChangeStamp { time: Timestamp::default(), epoch: Epoch(0) };
-        self.attempt(state, &Caller::root(), stamp, |work| work.import(&completion.writes))?
-            .map_err(|_| KvError(format!("an inode of {:?} is missing", completion.lock)))
+        self.attempt(state, &Caller::root(), stamp, |work| {
+            work.import(writes)?;
+            let mut inodes = released.iter().flat_map(|lock| &lock.set.inodes);
+            inodes.try_for_each(|inode| work.remove_if_closed(*inode))
+        })?
+        .map_err(|_| KvError(format!("an inode of {released:?} is missing")))
     }
 }
 
@@ -97,7 +112,9 @@ impl Work<'_> {
 
     /// Takes over what a change of names changes in an inode.
     fn merge(&mut self, changed: InodeRecord) -> Ruled<()> {
+        let mut was_orphan = false;
         let record = self.edit_inode(changed.attributes.inode, |record| {
+            was_orphan = record.is_orphan();
             if mutant!("finish-overwrites-the-inode") {
                 *record = changed.clone();
             }
@@ -111,6 +128,8 @@ impl Work<'_> {
         })?;
         if record.is_orphan() {
             self.make_orphan(&record)?;
+        } else if was_orphan {
+            self.keep_orphan(record.attributes.inode)?;
         } else if record.is_detached() {
             self.state.put(self.keys.detached(record.attributes.inode), Vec::new());
         }

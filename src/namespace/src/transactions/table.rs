@@ -88,11 +88,12 @@ impl TransactionTable {
         })
     }
 
-    /// Releases locks. Returns whether there were any.
-    pub(super) fn unlock(&mut self, ends: impl Fn(&TransactionLock) -> bool) -> bool {
-        let before = self.locks.len();
-        self.locks.retain(|lock| !ends(lock));
-        self.locks.len() < before
+    /// Releases locks, and returns them.
+    pub(super) fn unlock(
+        &mut self,
+        ends: impl Fn(&TransactionLock) -> bool,
+    ) -> Vec<TransactionLock> {
+        self.locks.extract_if(.., |lock| ends(lock)).collect()
     }
 }
 

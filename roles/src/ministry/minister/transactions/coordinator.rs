@@ -110,7 +110,7 @@ impl Minister {
         }
         let found = self.resolve_all(&sets).await?;
         let objects = match operation {
-            Operation::Link { inode, .. } => vec![*inode],
+            Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => vec![*inode],
             _ => found.iter().map(|(inode, _)| *inode).collect(),
         };
         let mut added = BTreeMap::<MinistryId, LockSet>::new();

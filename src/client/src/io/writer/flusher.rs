@@ -143,6 +143,7 @@ impl Flusher {
         if !matches!(error, FsError::Stale | FsError::NotFound) {
             metrics::counter!("ministry_client_lost_bytes_total").increment(bytes as u64);
             tracing::error!(%inode, bytes, %error, "written data is lost");
+            self.sessions.pending.losses.writes_lost(*error);
         }
     }
 }

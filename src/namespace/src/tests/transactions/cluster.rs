@@ -255,7 +255,7 @@ impl Cluster {
             found.extend(rules.resolve(kv, set).unwrap());
         }
         let objects = match operation {
-            Operation::Link { inode, .. } => vec![inode],
+            Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => vec![inode],
             _ => found.iter().map(|(inode, _)| *inode).collect(),
         };
         for inode in objects {

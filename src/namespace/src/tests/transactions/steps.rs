@@ -393,3 +393,44 @@ fn entries_from_before_the_level_keep_their_replies() {
     }
     assert_eq!(cluster.run(rmdir(ROOT, "west")), Ok(Outcome::Done));
 }
+
+fn create_unnamed(cluster: &mut Cluster, parent: InodeId) -> InodeId {
+    match cluster.run(Operation::CreateUnnamed { parent, permissions: 0o600, umask: 0 }) {
+        Ok(Outcome::Attributes(made)) if made.links == 0 => made.inode,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn an_unnamed_file_is_no_orphan_after_a_link_in_any_ministry() {
+    let (mut cluster, [east, west, _]) = populate(Cluster::new());
+    let objects = cluster.objects();
+    for (parent, migrates) in [(east, false), (west, false), (east, true), (west, true)] {
+        let inode = create_unnamed(&mut cluster, east);
+        if migrates {
+            cluster.migrate(inode, WEST);
+        }
+        assert_eq!(cluster.run(link(inode, parent, "new")), Err(NotFound));
+        cluster.run(Operation::LinkUnnamed { inode, parent, name: "new".into() }).unwrap();
+        cluster.close(inode);
+        assert_eq!(cluster.of(inode).stat(inode).links, 1);
+        cluster.run(unlink(parent, "new")).unwrap();
+        cluster.close(inode);
+        assert_eq!(cluster.objects(), objects);
+    }
+}
+
+#[test]
+fn an_unnamed_file_that_is_closed_during_its_link_waits_for_the_decision() {
+    let (mut cluster, [east, parent, _]) = populate(Cluster::new());
+    for result in [None, Some(Ok(())), Some(Err(Exists))] {
+        let inode = create_unnamed(&mut cluster, east);
+        let commit = cluster.begin(Operation::LinkUnnamed { inode, parent, name: "new".into() });
+        cluster.close(inode);
+        match result {
+            Some(result) => assert_eq!(cluster.complete(&commit).map(drop), result),
+            None => cluster.abort(commit.id),
+        }
+        assert_eq!(cluster.exists(inode), result == Some(Ok(())));
+    }
+}
