@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ministry_tests::load::{Kind, Load};
 use ministry_tests::loop_disk::LoopDisk;
 use ministry_tests::sizes::size;
-use ministry_tests::{Cluster, Plan, wait};
+use ministry_tests::{Cluster, Plan, Program, tree, wait};
 use rand::Rng;
 
 use crate::Seed;
@@ -162,4 +162,34 @@ fn fsync_reports_unsynced_data_after_a_crash_of_all_nodes_and_not_after_a_restar
     assert_eq!(file.sync_all().map_err(|error| error.raw_os_error()), Err(Some(libc::EIO)));
     write();
     file.sync_all().expect("a loss is reported once");
+}
+
+#[test]
+fn closed_files_survive_after_a_sync_of_the_mount() {
+    let loop_disks = LoopDisk::is_possible();
+    let mut cluster = Cluster::with(Plan { nodes: 3, loop_disks, ..Plan::default() });
+    let refused = cluster.plain_ctl().args(["sync", "/dev/null"]).fails();
+    assert!(refused.err.contains("in a Ministry mount"), "{}", refused.err);
+    let root = cluster.mount(0).to_owned();
+    // Many files are synced with the whole disk, few ones one by one.
+    let ways = [
+        (300, Program::new("sync").arg("-f").arg(root.join("0"))),
+        (10, cluster.plain_ctl().arg("sync").arg(root.join("1/1"))),
+        (10, Program::new("sync").arg(&root)),
+    ];
+    for (round, (count, sync)) in ways.into_iter().enumerate() {
+        let directory = root.join(round.to_string());
+        let content = |number| tree::bytes(number, if number == 0 { 400_000 } else { 20_000 });
+        let files = (0..count).map(|number| (directory.join(format!("{number}")), content(number)));
+        std::fs::create_dir(&directory).unwrap();
+        files.clone().for_each(|(path, content)| std::fs::write(path, content).unwrap());
+        sync.ok();
+        cluster.mount_process(0).kill();
+        kill(&mut cluster, true);
+        cluster.start_all();
+        cluster.add_mount();
+        let lost =
+            files.filter(|(path, content)| std::fs::read(path).ok().as_ref() != Some(content));
+        assert_eq!(lost.count(), 0, "files lost after {}", sync.line());
+    }
 }

@@ -16,12 +16,6 @@ const fn differs(sentence: &'static str, there: &'static str, reason: &'static s
 /// All of them, in the order of the page.
 pub const DIFFERENCES: &[Difference] = &[
     differs(
-        "open-17",
-        "creates a file without a name",
-        "the FUSE crate (fuser 0.18) does not support the request; programs fall back to a \
-         temporary name",
-    ),
-    differs(
         "node-8",
         "checks its mode",
         "the kernel opens FIFOs, sockets and devices itself, and does not check permissions for a \
@@ -42,11 +36,6 @@ pub const DIFFERENCES: &[Difference] = &[
         "fallocate-11",
         "removes and inserts pages",
         "the kernel's FUSE code rejects both before the request reaches the mount",
-    ),
-    differs(
-        "statx-2",
-        "returns the birth time",
-        "the kernel requests it from a mount by a message that fuser 0.18 does not support",
     ),
     differs(
         "statfs-2",

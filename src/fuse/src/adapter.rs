@@ -44,6 +44,23 @@ pub(crate) struct Opened {
     pub(crate) flags: FopenFlags,
 }
 
+/// Releases a handle if its request is given up, because the kernel does not know of it.
+struct UnansweredOpen<'a> {
+    adapter: &'a Arc<Adapter>,
+    number: Option<Number>,
+}
+
+impl Drop for UnansweredOpen<'_> {
+    fn drop(&mut self) {
+        if let Some(number) = self.number
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let adapter = Arc::clone(self.adapter);
+            runtime.spawn(async move { adapter.release(number).await });
+        }
+    }
+}
+
 /// A write request of the kernel.
 #[derive(Debug)]
 pub(crate) struct WriteRequest {
@@ -144,15 +161,17 @@ impl Adapter {
     }
 
     pub(crate) async fn open(
-        &self,
+        self: &Arc<Self>,
         caller: Caller,
         inode: InodeId,
         opening: Opening,
     ) -> Result<Opened, Failure> {
         let file = self.client.open(&caller, inode, open_flags(opening)).await?;
         let opened = self.register(file, opening.synchronous)?;
+        let mut unanswered = UnansweredOpen { adapter: self, number: Some(opened.number) };
         // No lookup precedes an open by a file handle or through `/proc/self/fd`.
         self.pages.grow(inode).await;
+        unanswered.number = None;
         Ok(opened)
     }
 
@@ -336,7 +355,12 @@ impl Adapter {
 
     pub(crate) async fn sync(&self, number: Number, data_only: bool) -> Result<(), Failure> {
         let open = self.files.get(number)?;
-        Ok(self.client.fsync(&open.file, data_only).await?)
+        let synced = self.client.fsync(&open.file, data_only).await;
+        if synced.is_err() {
+            // Writes may be lost. Storing their bytes again must count as a change.
+            self.pages.replaced(open.file.inode(), 0..u64::MAX, false).await;
+        }
+        Ok(synced?)
     }
 
     /// Closes a handle after its last use.

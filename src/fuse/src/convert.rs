@@ -94,6 +94,8 @@ pub(crate) struct SetFields {
     pub(crate) size: Option<u64>,
     pub(crate) atime: Option<TimeOrNow>,
     pub(crate) mtime: Option<TimeOrNow>,
+    /// With a new size: the process lacks `CAP_FSETID`.
+    pub(crate) clears_set_ids: bool,
 }
 
 /// Converts a `setattr` request. `writable_handle`: it uses a handle that is open for writing.

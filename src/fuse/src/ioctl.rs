@@ -1,4 +1,7 @@
-//! The `ioctl` with which a program announces the regions that it writes. `docs/operations/regions.md` describes it.
+//! The `ioctl`s with which a program announces the regions that it writes (`docs/operations/regions.md`), or syncs the mount.
+
+use std::fs::File;
+use std::io;
 
 use fuser::{Errno, FileHandle as Number};
 
@@ -9,6 +12,15 @@ use crate::failure::Failure;
 const OPEN_REGION: u32 = rustix::ioctl::opcode::write::<[u64; 2]>(b'M', 1);
 /// `_IOW('M', 2, struct { u64 offset, length; })`
 const CLOSE_REGION: u32 = rustix::ioctl::opcode::write::<[u64; 2]>(b'M', 2);
+
+/// `_IO('M', 3)`. Unlike an `fsync` of the root, it works through any file, and so in a bind mount of a subdirectory.
+pub(crate) const SYNC_MOUNT: u32 = rustix::ioctl::opcode::none(b'M', 3);
+
+/// Makes all changes of the Ministry mount durable that has this file or directory. Blocks.
+pub fn sync_mount(file: &File) -> io::Result<()> {
+    // SAFETY: the request passes no memory.
+    Ok(unsafe { rustix::ioctl::ioctl(file, rustix::ioctl::NoArg::<SYNC_MOUNT>::new()) }?)
+}
 
 impl Adapter {
     /// Carries out an `ioctl` of an open file. It sends no message.

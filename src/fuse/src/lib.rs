@@ -25,6 +25,7 @@
 //! space beyond the end of a file. `SEEK_DATA` and `SEEK_HOLE` ignore pages of a mapping that were
 //! not written back.
 
+mod abort_guard;
 mod access_times;
 mod adapter;
 mod caller_thread;

@@ -2,11 +2,8 @@
 //!
 //! # Invariants
 //!
-//! The system call of the waiting thread shows whether a lock belongs to `flock` or `fcntl`
-//! ([`crate::caller_thread`]). If the call is unknown, a lock of the whole file counts as one of
-//! `fcntl`, as all locks do in NFS. Locks of the two kinds then exclude each other, which they do
-//! not on a local file system, but they are released at the same times. A lock of a part of a file
-//! always belongs to `fcntl`.
+//! As in Linux, only a process can be in a deadlock, not an open file. A request of `fcntl` does not say which of them
+//! owns the lock. If `/proc` does not either ([`crate::caller_thread`]), no deadlock is reported.
 //!
 //! A wait for a lock has no deadline. It ends when the lock is granted or the waiting thread gets a
 //! signal. The request is then cancelled at the ministry, and the kernel gets `EINTR`. The kernel
@@ -19,17 +16,15 @@ use ministry_client::{LockRequest, WaitFor};
 use ministry_types::locks::{HeldLock, LockKind, LockMode, LockOwner, LockRange};
 use ministry_types::{Caller, FsError, InodeId};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::adapter::Adapter;
-use crate::caller_thread::{self, LockCall};
+use crate::caller_thread;
 use crate::failure::Failure;
 
-/// How often signals are checked at the beginning of a wait, and later.
-const LOOK_FOR_SIGNALS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(100)];
-/// Length of that beginning.
-const BEGINNING: Duration = Duration::from_secs(2);
+/// How long a request ignores signals, so that a program with frequent ones gets a free lock.
+const UNINTERRUPTED: Duration = Duration::from_millis(50);
 
 /// How long a conflicting lock may belong to a file that was just closed, until the kernel reports
 /// the close.
@@ -49,8 +44,8 @@ pub(crate) struct Asked {
     pub(crate) thread: u32,
     pub(crate) inode: InodeId,
     pub(crate) handle: Number,
-    /// The kernel's number of the open file or process that owns the lock.
-    pub(crate) owner: u64,
+    /// The open file or process that owns the lock.
+    pub(crate) owner: LockOwner,
     pub(crate) range: LockRange,
     /// `F_RDLCK`, `F_WRLCK`, `F_UNLCK`.
     pub(crate) word: i32,
@@ -77,32 +72,20 @@ fn mode_of(word: i32) -> Result<Option<LockMode>, Failure> {
 }
 
 impl Asked {
-    /// Returns the system call of the request. For a part of a file, it only decides whether
-    /// deadlocks are detected.
-    async fn call(&self) -> Option<LockCall> {
-        if self.range != LockRange::WHOLE && !self.sleeps {
-            return Some(LockCall::Process);
-        }
+    async fn is_for_process(&self) -> bool {
         let thread = self.thread;
-        // Blocks until the thread sleeps in its call.
-        spawn_blocking(move || caller_thread::lock_call(thread)).await.ok().flatten()
-    }
-
-    fn owner(&self, call: Option<LockCall>) -> LockOwner {
-        let whole = self.range == LockRange::WHOLE;
-        let kind = match call {
-            Some(LockCall::Flock) if whole => LockKind::Flock,
-            _ => LockKind::Posix,
-        };
-        LockOwner { number: self.owner, kind }
+        self.owner.kind == LockKind::Posix
+            && spawn_blocking(move || caller_thread::locks_for_process(thread))
+                .await
+                .unwrap_or(false)
     }
 
     /// Creates a request through the open file with this [id](ministry_client::FileHandle::id).
-    fn request(&self, handle: u64, owner: LockOwner, mode: LockMode, wait: WaitFor) -> LockRequest {
+    fn request(&self, handle: u64, mode: LockMode, wait: WaitFor) -> LockRequest {
         LockRequest {
             inode: self.inode,
             handle,
-            owner,
+            owner: self.owner,
             pid: self.pid,
             range: self.range,
             mode,
@@ -113,27 +96,46 @@ impl Asked {
 
 impl Adapter {
     /// Acquires, changes or releases locks.
-    pub(crate) async fn set_lock(&self, asked: Asked) -> Result<(), Failure> {
-        let mode = mode_of(asked.word)?;
-        let call = asked.call().await;
-        let Some(mode) = mode else { return self.unlock(&asked, call).await };
-        let wait = match (asked.sleeps, call) {
-            (false, _) => WaitFor::Nothing,
-            (true, Some(LockCall::Process)) => WaitFor::Lock { find_deadlock: true },
-            (true, _) => WaitFor::Lock { find_deadlock: false },
+    pub(crate) async fn set_lock(
+        &self,
+        asked: Asked,
+        interrupted: &CancellationToken,
+    ) -> Result<(), Failure> {
+        let Some(mode) = mode_of(asked.word)? else {
+            return Ok(self
+                .client
+                .unlock(&asked.caller, asked.inode, asked.owner, asked.range)
+                .await?);
+        };
+        let wait = match asked.sleeps {
+            false => WaitFor::Nothing,
+            true => WaitFor::Lock { find_deadlock: asked.is_for_process().await },
         };
         let handle = self.files.get(asked.handle)?.file.id();
-        let request = asked.request(handle, asked.owner(call), mode, wait);
+        let request = asked.request(handle, mode, wait);
         if wait == WaitFor::Nothing {
-            return self.try_lock(&asked.caller, &request).await;
+            self.try_lock(&asked.caller, &request).await?;
+        } else {
+            self.await_lock(&asked.caller, &request, interrupted).await?;
         }
-        let interrupted = CancellationToken::new();
-        let lock = self.client.lock(&asked.caller, &request, &interrupted);
+        // A mapping must show what the last holder has written.
+        self.pages.refresh(asked.inode).await;
+        Ok(())
+    }
+
+    async fn await_lock(
+        &self,
+        caller: &Caller,
+        request: &LockRequest,
+        interrupted: &CancellationToken,
+    ) -> Result<(), Failure> {
+        let withdrawn = CancellationToken::new();
+        let lock = self.client.lock(caller, request, &withdrawn);
         tokio::pin!(lock);
         tokio::select! {
             biased;
             result = &mut lock => return Ok(result?),
-            () = signalled(asked.thread) => interrupted.cancel(),
+            _ = async { tokio::join!(interrupted.cancelled(), sleep(UNINTERRUPTED)) } => withdrawn.cancel(),
         }
         Ok(lock.await?)
     }
@@ -174,24 +176,11 @@ impl Adapter {
         self.client.locks_given_back(inode).await;
     }
 
-    async fn unlock(&self, asked: &Asked, call: Option<LockCall>) -> Result<(), Failure> {
-        let Asked { caller, inode, range, .. } = asked;
-        let owner = asked.owner(call);
-        self.client.unlock(caller, *inode, owner, *range).await?;
-        if call.is_none() && *range == LockRange::WHOLE {
-            // It may be of either kind: the call was unknown at the lock, or is unknown now.
-            let other = LockOwner { kind: LockKind::Flock, ..owner };
-            self.client.unlock(caller, *inode, other, *range).await?;
-        }
-        Ok(())
-    }
-
     /// Returns the lock that conflicts with a request. `flock` has no such call.
     pub(crate) async fn test_lock(&self, asked: Asked) -> Result<Option<HeldLock>, Failure> {
         let mode = mode_of(asked.word)?.ok_or(FsError::Invalid)?;
-        let owner = LockOwner { number: asked.owner, kind: LockKind::Posix };
         let handle = self.files.get(asked.handle)?.file.id();
-        let request = asked.request(handle, owner, mode, WaitFor::Nothing);
+        let request = asked.request(handle, mode, WaitFor::Nothing);
         let held = self.client.test_lock(&asked.caller, &request).await?;
         // Locks of this mount have a process id. Only for these can a close be in progress.
         if held.as_ref().is_none_or(|held| held.pid == 0) {
@@ -202,45 +191,9 @@ impl Adapter {
     }
 }
 
-/// Waits until a thread that waits for our reply gets a signal. Cancel-safe.
-async fn signalled(thread: u32) {
-    let began = Instant::now();
-    loop {
-        let [soon, later] = LOOK_FOR_SIGNALS;
-        sleep(if began.elapsed() < BEGINNING { soon } else { later }).await;
-        if caller_thread::is_signalled(thread) {
-            return;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn asked(range: LockRange) -> Asked {
-        Asked {
-            caller: Caller::root(),
-            thread: 0,
-            inode: InodeId(5),
-            handle: Number(1),
-            owner: 99,
-            range,
-            word: libc::F_WRLCK,
-            pid: 7,
-            sleeps: true,
-        }
-    }
-
-    #[test]
-    fn only_a_lock_of_the_whole_file_that_flock_asked_for_is_of_flock() {
-        let whole = asked(LockRange::WHOLE);
-        assert_eq!(whole.owner(Some(LockCall::Flock)).kind, LockKind::Flock);
-        assert_eq!(whole.owner(Some(LockCall::OpenFile)).kind, LockKind::Posix);
-        assert_eq!(whole.owner(None).kind, LockKind::Posix, "as NFS does");
-        let part = asked(LockRange { first: 0, last: 9 });
-        assert_eq!(part.owner(Some(LockCall::Flock)).kind, LockKind::Posix);
-    }
 
     #[test]
     fn the_words_of_the_kernel_are_translated_both_ways() {

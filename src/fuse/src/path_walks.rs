@@ -1,4 +1,4 @@
-//! Remembers the lookup that each thread has just made, for [`crate::removed`].
+//! Remembers the lookup that each thread has just made, for [`crate::removed`] and [`crate::rename_races`].
 //!
 //! The kernel caches no names. So a call that reaches an inode by its name sends a lookup right before its own request.
 //!
@@ -20,10 +20,28 @@ pub(crate) struct PathWalks {
     threads: Mutex<HashMap<u32, Walk>>,
 }
 
+/// A name with its directory.
+pub(crate) type Name = (InodeId, Vec<u8>);
+
+/// What a thread was told about an object that has moved between two of its lookups.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Race {
+    #[default]
+    None,
+    Refused,
+    RefusedTwice,
+    /// It has found the old name again since.
+    Retried,
+}
+
 /// The path walk before a request.
 #[derive(Debug, Default)]
 pub(crate) struct Walk {
     found: Option<Attributes>,
+    /// The name of `found`, unless a later lookup has failed.
+    name: Option<Name>,
+    /// The old name in the last race.
+    race: Option<(Name, Race)>,
     /// Whether it follows an `ESTALE`. The kernel retries only once.
     pub(crate) is_retry: bool,
 }
@@ -37,8 +55,40 @@ impl Walk {
 
 impl PathWalks {
     /// Records the reply to a lookup.
-    pub(crate) fn found(&self, thread: u32, attributes: &Attributes) {
-        self.update(thread, |walk| walk.found = Some(attributes.clone()));
+    pub(crate) fn found(&self, thread: u32, name: Name, attributes: &Attributes) {
+        self.update(thread, |walk| {
+            if let Some((_, race)) = walk.race.as_mut().filter(|(source, _)| *source == name) {
+                *race = Race::Retried;
+            }
+            (walk.found, walk.name) = (Some(attributes.clone()), Some(name));
+        });
+    }
+
+    /// Records a lookup that has found nothing.
+    pub(crate) fn missed(&self, thread: u32) {
+        self.threads.lock().entry(thread).and_modify(|walk| walk.name = None);
+    }
+
+    /// Returns the name in the last lookup of a thread, if that found this inode under another name.
+    pub(crate) fn other_name(
+        &self,
+        thread: u32,
+        name: &Name,
+        inode: InodeId,
+    ) -> Option<(Name, Race)> {
+        let threads = self.threads.lock();
+        let walk = threads.get(&thread).filter(|walk| walk.found(inode).is_some())?;
+        let other = walk
+            .name
+            .as_ref()
+            .filter(|other| *other != name && other.1 != b".." && name.1 != b"..")?;
+        let race = walk.race.as_ref().filter(|(source, _)| source == other);
+        Some((other.clone(), race.map_or(Race::None, |(_, race)| *race)))
+    }
+
+    /// Records that a lookup is refused, because its object has just had the name `source`.
+    pub(crate) fn refused(&self, thread: u32, source: Name, race: Race) {
+        self.update(thread, |walk| walk.race = Some((source, race)));
     }
 
     /// Records that the thread gets `ESTALE`, and will walk its path again.

@@ -28,6 +28,8 @@ pub struct Call {
     pub thread: u32,
     /// The user of that thread.
     pub user: u32,
+    /// The kernel's number of the request.
+    pub request: u64,
 }
 
 /// A request that was answered.
@@ -138,7 +140,8 @@ mod tests {
     fn a_profile_has_the_requests_of_its_time_and_keeps_the_slowest() {
         let profiler = Arc::new(Profiler::default());
         let read = |millis| {
-            let call = Call { operation: "read", inode: InodeId(7), thread: 1, user: 0 };
+            let call =
+                Call { operation: "read", inode: InodeId(7), thread: 1, user: 0, request: 2 };
             let (time, errno) = (Duration::from_millis(millis), (millis == 3).then_some(libc::EIO));
             profiler.record(&Answered { call, time, waits: Waits::default(), errno });
         };

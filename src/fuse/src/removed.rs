@@ -15,7 +15,7 @@
 //!
 //! The root of the mount stays stale: an empty mount would hide the loss.
 
-use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId};
+use ministry_types::{Attributes, Caller, Capabilities, FileKind, FsError, InodeId};
 
 use crate::adapter::Adapter;
 use crate::caller_thread;
@@ -89,7 +89,7 @@ impl Adapter {
 
 /// Returns the permissions that the mode gives a caller. They guard nothing, because a purged inode has no content.
 fn granted(caller: &Caller, of: &Attributes) -> u32 {
-    if caller.is_root() {
+    if caller.can(Capabilities::DAC_OVERRIDE) {
         0o6 | u32::from(of.kind == FileKind::Directory || of.permissions & 0o111 != 0)
     } else if caller.uid == of.uid {
         (of.permissions >> 6) & 0o7

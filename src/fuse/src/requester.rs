@@ -1,17 +1,23 @@
 //! Identity of the process that makes a request.
 //!
-//! FUSE sends the user, group and thread of the process, but not its supplementary groups. They are
+//! FUSE sends the user, group and thread of the process, but not its supplementary groups and capabilities. They are
 //! in `/proc/<thread>/status`, and can be read until the request is answered, because the process
 //! waits for that. They are read for each request, because a process can change them, and reading
-//! takes microseconds. Root passes all checks, so its groups are not read.
+//! takes microseconds. For root with all capabilities, one system call is enough.
 //!
 //! # Invariants
 //!
-//! No request gets more rights than its process has. If the groups cannot be read (a process
-//! outside of our PID namespace), the request has none.
+//! No user but root gets more rights than its process has. If the status cannot be read (a process
+//! outside of our PID namespace), the request has no groups, and only root has capabilities.
 
 use fuser::Request;
-use ministry_types::{Caller, limits};
+use ministry_types::{Caller, Capabilities, limits};
+
+use crate::caller_thread::Status;
+
+/// The kernel checks these itself. Root keeps them, because overlayfs uses those of its mounter, which `/proc` does not show.
+const CHECKED_BY_KERNEL: Capabilities =
+    Capabilities::SYS_ADMIN.with(Capabilities::MKNOD).with(Capabilities::SETFCAP);
 
 /// The process that made a request.
 #[derive(Debug, Clone, Copy)]
@@ -43,33 +49,63 @@ impl Requester {
         Caller { uid: self.uid, gid: self.gid, groups: Vec::new() }
     }
 
-    /// Returns the caller with supplementary groups.
+    /// Returns the caller with supplementary groups and capabilities.
     pub(crate) fn caller(self) -> Caller {
-        let groups = if self.uid == 0 { Vec::new() } else { groups_of(self.thread) };
-        Caller { uid: self.uid, gid: self.gid, groups }
+        let plain = self.caller_without_groups();
+        if plain.is_root() && !is_restricted(self.thread) {
+            return plain;
+        }
+        let status = Status::of(self.thread);
+        let capabilities = self.capabilities(&status).unwrap_or(plain.capabilities());
+        Caller { groups: groups(&status), ..plain }.with_capabilities(capabilities)
+    }
+
+    /// Returns `None` if the capabilities of the thread do not apply to the request.
+    fn capabilities(self, status: &Status) -> Option<Capabilities> {
+        // `access`, overlayfs and the NFS server act for another user than that of the thread.
+        status.numbers("Uid:").nth(3).filter(|for_files| *for_files == self.uid)?;
+        let effective = Capabilities::from_mask(status.mask("CapEff:")?);
+        if self.uid == 0 {
+            return Some(effective.with(CHECKED_BY_KERNEL));
+        }
+        // Every user has all capabilities in a user namespace of its own.
+        (effective != Capabilities::NONE && shares_user_namespace(self.thread)).then_some(effective)
     }
 }
 
-fn groups_of(thread: u32) -> Vec<u32> {
-    // `/proc` is served from memory: this does not block.
-    match std::fs::read(format!("/proc/{thread}/status")) {
-        Ok(status) => parse_groups(&status),
-        Err(_) => Vec::new(),
-    }
+/// Returns whether a thread of root is known to lack a capability that matters.
+fn is_restricted(thread: u32) -> bool {
+    const VERSION_3: u32 = 0x2008_0522;
+    let (mut header, mut sets) = ([VERSION_3, thread], [0u32; 6]);
+    // SAFETY: capget(2) of this version takes a header of two words, and fills six. The first has the effective set.
+    let result = unsafe { libc::syscall(libc::SYS_capget, header.as_mut_ptr(), sets.as_mut_ptr()) };
+    // Containers usually lack `DAC_READ_SEARCH`, which `DAC_OVERRIDE` includes.
+    let unimportant = CHECKED_BY_KERNEL.with(Capabilities::DAC_READ_SEARCH);
+    thread != 0
+        && result == 0
+        && Capabilities::from_mask(sets[0].into()).with(unimportant) != Capabilities::ALL
 }
 
-fn parse_groups(status: &[u8]) -> Vec<u32> {
-    let line = status.split(|byte| *byte == b'\n').find_map(|line| line.strip_prefix(b"Groups:"));
-    let text = line.and_then(|line| std::str::from_utf8(line).ok()).unwrap_or_default();
-    text.split_ascii_whitespace()
-        .filter_map(|group| group.parse().ok())
-        .take(limits::CALLER_GROUPS_MAX)
-        .collect()
+fn shares_user_namespace(thread: u32) -> bool {
+    let theirs = std::fs::read_link(format!("/proc/{thread}/ns/user")).ok();
+    theirs.is_some() && theirs == std::fs::read_link("/proc/self/ns/user").ok()
+}
+
+fn groups(status: &Status) -> Vec<u32> {
+    status.numbers("Groups:").take(limits::CALLER_GROUPS_MAX).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse_groups(status: &[u8]) -> Vec<u32> {
+        groups(&Status(status.to_vec()))
+    }
+
+    fn groups_of(thread: u32) -> Vec<u32> {
+        groups(&Status::of(thread))
+    }
 
     #[test]
     fn supplementary_groups_are_read_from_the_status_of_the_process() {
@@ -90,7 +126,7 @@ mod tests {
     #[test]
     fn a_process_that_cannot_be_seen_has_no_further_groups() {
         assert_eq!(groups_of(0), [0u32; 0]);
-        assert_eq!(Requester { uid: 0, gid: 0, thread: 1 }.caller(), Caller::root());
+        assert_eq!(Requester { uid: 0, gid: 0, thread: 0 }.caller(), Caller::root());
     }
 
     #[test]

@@ -114,9 +114,14 @@ const CASES: &[Case] = &[
         same("links", u64::from(found.stx_nlink), stat.links);
         same("mask", found.stx_mask & STATX_BASIC_STATS, STATX_BASIC_STATS);
     }),
-    case("statx-2", "`statx` has no birth time: the returned mask lacks `STATX_BTIME`.", |s| {
+    case("statx-2", "`statx` returns the birth time, which later changes do not move.", |s| {
         s.root.touch("f");
-        same("mask", s.root.statx("f", 0).ok().stx_mask & STATX_BTIME, 0);
+        let new = s.root.statx("f", 0).ok();
+        same("mask", new.stx_mask & STATX_BTIME, STATX_BTIME);
+        s.root.put("f", "abc");
+        s.root.rename("f", "g").ok();
+        let (born, made) = (s.root.statx("g", 0).ok().stx_btime, new.stx_atime);
+        same("birth time", (born.tv_sec, born.tv_nsec), (made.tv_sec, made.tv_nsec));
     }),
     case(
         "statx-3",

@@ -183,9 +183,27 @@ const CASES: &[Case] = &[
         s.root.open("f", O_RDONLY | O_NOATIME, 0).ok();
         s.ben.open("f", O_RDONLY | O_NOATIME, 0).fails(EPERM);
     }),
-    case("open-17", "`O_TMPFILE` answers `EOPNOTSUPP`.", |s| {
-        s.root.open(".", O_TMPFILE | O_RDWR, 0o600).fails(EOPNOTSUPP);
-    }),
+    case(
+        "open-17",
+        "`O_TMPFILE` creates a file without a name, which needs `w` and `x` for the directory. \
+         `linkat` gives it a name, unless it was opened with `O_EXCL` or has lost a name since.",
+        |s| {
+            s.root.mkdir("d", 0o755).ok();
+            s.ann.open("d", O_TMPFILE | O_RDWR, 0o600).fails(EACCES);
+            let [file, private] =
+                [0, O_EXCL].map(|flag| s.root.open("d", O_TMPFILE | O_RDWR | flag, 0o600).ok());
+            s.root.write(&file, "abc").gives(3);
+            same("links", s.root.fstat(&file).ok().links, 0);
+            s.root.linkat(&private, "", "d/f", AT_EMPTY_PATH).fails(ENOENT);
+            s.root.linkat(&file, "", "d", AT_EMPTY_PATH).fails(EEXIST);
+            s.root.linkat(&file, "", "d/f", AT_EMPTY_PATH).ok();
+            same("links", s.root.fstat(&file).ok().links, 1);
+            s.root.pread(&s.root.reader("d/f").ok(), 9, 0).gives_bytes("abc");
+            s.root.unlink("d/f").ok();
+            s.root.linkat(&file, "", "d/f", AT_EMPTY_PATH).fails(ENOENT);
+            s.root.rmdir("d").ok();
+        },
+    ),
     case(
         "open-18",
         "`O_DIRECT` reads and writes pages. Descriptors without it see what it wrote, and the \

@@ -1,0 +1,61 @@
+//! `ministryctl sync`: makes the changes of mounts on this machine durable.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use futures::future::join_all;
+use ministry_fuse::mount_table::{self, MountEntry};
+use ministry_types::text::PathText;
+use rustix::fs::makedev;
+use tokio::sync::oneshot;
+
+use crate::cli::Global;
+use crate::failure::{Failure, Kind};
+
+/// Syncs the mount of a path, or all mounts that this user can access.
+pub async fn run(global: &Global, path: Option<PathBuf>) -> Result<(), Failure> {
+    let mut mounts = mount_table::read().context("cannot read the mount table")?;
+    mounts.retain(MountEntry::is_ministry);
+    let devices: BTreeSet<u64> = mounts.iter().map(|it| makedev(it.major, it.minor)).collect();
+    let (user, mut seen) = (rustix::process::geteuid().as_raw(), BTreeSet::new());
+    mounts.retain(|it| {
+        (it.has_option("allow_other") || it.owner() == Some(user)) && seen.insert(it.device())
+    });
+    let paths = path
+        .map_or_else(|| mounts.into_iter().map(|it| it.mount_point).collect(), |path| vec![path]);
+    let syncs = paths.iter().map(async |path| {
+        // Not a blocking task, for which the runtime would wait after the timeout.
+        let ((done, result), own, devices) = (oneshot::channel(), path.clone(), devices.clone());
+        std::thread::spawn(move || done.send(sync(&own, &devices)));
+        let result = tokio::time::timeout(global.long_timeout(), result).await;
+        let result = result.unwrap_or_else(|_| Ok(Err(io::ErrorKind::TimedOut.into())))?;
+        result.map_err(|error| explain(path, &error))
+    });
+    join_all(syncs).await.into_iter().collect()
+}
+
+fn sync(path: &Path, devices: &BTreeSet<u64>) -> io::Result<()> {
+    let found = path.metadata()?;
+    // The request must not reach another driver.
+    if !devices.contains(&found.dev()) || !(found.is_dir() || found.is_file()) {
+        let text = "it is no file or directory in a Ministry mount";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+    }
+    ministry_fuse::sync_mount(&std::fs::File::open(path)?)
+}
+
+fn explain(path: &Path, error: &io::Error) -> Failure {
+    let (kind, advice) = match (error.kind(), error.raw_os_error()) {
+        (io::ErrorKind::InvalidInput | io::ErrorKind::NotFound, _) => (Kind::Usage, ""),
+        (io::ErrorKind::TimedOut, _) => (Kind::Unknown, "; run 'ministryctl doctor'"),
+        (_, Some(libc::ENOTTY)) => (Kind::Failed, "; an older program serves it: mount again"),
+        (_, Some(libc::EIO | libc::ENOSPC)) => {
+            (Kind::Failed, "; changes may be lost: see the mount's log")
+        }
+        _ => (Kind::Failed, ""),
+    };
+    Failure::text(kind, format!("cannot sync {}: {error}{advice}", path.text()))
+}

@@ -1,0 +1,167 @@
+//! What the mount learns from the kernel about a call: capabilities, signals, kinds of locks, and its lookups.
+
+use ministry_tests::{Cluster, Plan, Program, cluster};
+
+/// `$a` and `$b` are two mounts. The script begins in the first.
+const PRELUDE: &str = r#"
+cd "$a"
+user() { setpriv --reuid 5001 --regid 5001 --clear-groups "$@"; }
+with() { user --inh-caps "+$1" --ambient-caps "+$1" "${@:2}"; }
+without() { setpriv --bounding-set "-$1" "${@:2}"; }
+"#;
+
+const CAPABILITIES: &str = r#"
+mkdir -m 700 home; echo secret > home/file; chmod 600 home/file; touch file; chown -R 5000:5000 home file
+for mount in "$a" "$b"; do
+    cd "$mount"
+    fails_with denied without all cat home/file
+    fails_with denied without all ls home
+    [ "$(with dac_read_search grep -r . home)" = home/file:secret ]
+    fails_with denied with dac_read_search touch home/file
+    fails_with denied with dac_read_search touch home/new
+    with dac_override touch home/file
+    fails_with denied user unshare --map-root-user cat home/file
+    fails_with permitted without fowner chmod 640 file
+    with fowner chmod 640 file
+    fails_with permitted without chown chown 0 file
+    # The mask of this capability is 1, which is no group of the caller.
+    with chown chown 5002:1 file
+    fails_with denied with chown cat file
+    without dac_override,-dac_read_search --groups 1 cat file
+    with mknod,+dac_override mknod node c 1 3; rm node
+    for change in 'truncate -s 1 file' 'dd if=/dev/zero of=file count=1 conv=notrunc'; do
+        chmod 4777 file
+        with fsetid $change; [ -u file ]
+        without fsetid $change; [ "$(stat -c %a file)" = 777 ]
+    done
+done
+"#;
+
+/// The second mount delays its replies, so the first one renames between its two lookups. From the second round on, its
+/// kernel has an old entry for the target.
+const RENAMES: &str = r#"
+mkdir new cur; touch new/file new/linked; ln new/linked link; mkdir new/directory
+strace -fqq -o /dev/null -p "$server" -P /dev/fuse --trace=writev --inject=writev:delay_enter=100ms &
+trap "kill $!; wait" EXIT
+while grep -q 'TracerPid:.0' /proc/"$server"/task/*/status; do sleep 0.05; done
+python3 - <<'END'
+import os, time
+from concurrent.futures import ThreadPoolExecutor
+a, b = ([os.open(f"{os.environ[m]}/{d}", os.O_PATH) for d in ("new", "cur")] for m in "ab")
+def claim(mount, name):
+    try:
+        os.rename(name, name, src_dir_fd=mount[0], dst_dir_fd=mount[1])
+        return 1
+    except FileNotFoundError:
+        return 0
+for name in ["file", "file", "linked", "directory"]:
+    os.stat(name, dir_fd=b[0])
+    slow = ThreadPoolExecutor().submit(claim, b, name)
+    time.sleep(0.03)
+    assert claim(a, name) + slow.result() == 1, name
+    os.stat(name, dir_fd=b[1])
+    assert claim(a[::-1], name)
+os.rename("new/linked", "link")
+assert os.stat("new/linked").st_nlink == 2
+END
+"#;
+
+/// This mount has a PID namespace of its own, so it sees no caller in `/proc`.
+const LOCKS: &str = r#"
+mkdir "$blind"
+unshare --pid --fork --kill-child "$ctl" mount "$blind" --foreground --identity "$identity" &
+trap 'umount -l "$blind"; wait' EXIT
+until mountpoint -q "$blind"; do sleep 0.05; done
+python3 - <<'END'
+import fcntl, os, signal
+holder, other = (open(os.environ["blind"] + "/locked", "w") for _ in range(2))
+fcntl.flock(holder, fcntl.LOCK_EX)
+fcntl.lockf(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+signal.signal(signal.SIGALRM, signal.default_int_handler)
+try:
+    signal.setitimer(signal.ITIMER_REAL, 0.2)
+    fcntl.flock(other, fcntl.LOCK_EX)
+    raise SystemExit("both have the lock")
+except KeyboardInterrupt:
+    pass
+END
+"#;
+
+/// After the merge, the other mount is asked about the file, and reports it as closed.
+const UNNAMED: &str = r#"
+python3 - <<'END'
+import os, subprocess, time
+here, data = os.open(".", os.O_PATH), os.urandom(300_000)
+def link(file, name):
+    os.link(f"/proc/self/fd/{file}", name, dst_dir_fd=here)
+    os.close(file)
+    for mount in "ab":
+        assert open(f"{os.environ[mount]}/{name}", "rb").read() == data, name
+os.mkdir("own")
+files = [os.open(d, os.O_TMPFILE | os.O_RDWR) for d in ("own", "second", "second")]
+for file in files:
+    os.write(file, data)
+link(files[0], "own/near")
+link(files[1], "own/far")
+subprocess.run([os.environ["ctl"], "ministry", "merge", "2", "--wait"], check=True)
+time.sleep(2.5)
+link(files[2], "own/migrated")
+END
+"#;
+
+/// Older kernels drop the name, which docs/limits-today.md describes.
+const REFUSED_LOOKUP: &str = r#"
+printf '7.3\n%s\n' "$(uname -r)" | sort -VC || exit 0
+mkdir -m 700 private private/sub; mount -t tmpfs none private/sub
+fails_with denied user stat private/sub
+umount private/sub
+"#;
+
+/// A fatal signal ends a call, and one with a handler does not.
+const OUTAGE: &str = r#"
+trap 'kill -CONT $nodes' EXIT
+cd /; kill -STOP $nodes
+python3 -c 'import os, signal
+signal.signal(signal.SIGALRM, lambda *_: None)
+signal.setitimer(signal.ITIMER_REAL, 0.1, 0.1)
+os.stat(os.environ["b"] + "/file")
+signal.alarm(0)' &
+timeout 20 bash -c 'timeout 0.5 stat "$b/file"; [ $? = 124 ]'
+sleep 0.5; kill -CONT $nodes
+wait $!
+"#;
+
+#[test]
+fn calls_behave_as_on_a_local_disk() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let second = cluster.add_mount_with("cache=none");
+    cluster.add_ministries(&["second"]);
+    let server = cluster.mount_process(second).process().id().to_string();
+    let nodes = [0, 1, 2].map(|node| cluster.running(node).id().to_string()).join(" ");
+    let identity = cluster.new_client("blind");
+    let mut failures = Vec::new();
+    for (name, script) in [
+        ("capabilities", CAPABILITIES),
+        ("renames", RENAMES),
+        ("locks", LOCKS),
+        ("unnamed", UNNAMED),
+        ("refused lookup", REFUSED_LOOKUP),
+        ("outage", OUTAGE),
+    ] {
+        let ended = Program::script(&format!("{PRELUDE}{script}"))
+            .env("a", cluster.mount(0))
+            .env("b", cluster.mount(second))
+            .env("blind", cluster.scratch().join("blind"))
+            .env("ctl", cluster::binaries().join("ministryctl"))
+            .env("MINISTRY_ADMIN", cluster.top().join("admin"))
+            .env("identity", &identity)
+            .env("server", &server)
+            .env("nodes", &nodes)
+            .within(2 * crate::MINUTE)
+            .run();
+        if !ended.status.success() {
+            failures.push(format!("{name}: {}", ended.err));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
