@@ -90,7 +90,7 @@ impl Work<'_> {
         // There is no content to move. But an earlier move that was given up may have left data in
         // chunks, under a mark from a `ctime` that was lost with its minister. The first mark uses
         // the present time, so it removes all such data.
-        let newest = record.attributes.ctime.max(self.time);
+        let newest = self.rules.first_mark_time(record.attributes.ctime, self.time);
         let sequence = next_sequence(move_out_mark(newest).sequence)?;
         self.lay_out(record, CHUNK_BYTES, TruncateMark { sequence, size: 0 });
         record.attributes.size = size;
@@ -308,7 +308,7 @@ impl Work<'_> {
         if permissions::strip_after_write(self.caller, record) {
             self.drop_capability(record)?;
         }
-        record.touch_content(self.time);
+        record.touch_content(self.time, self.rules);
         self.note_change(record);
         self.write_inode(record);
         Ok(())
@@ -352,7 +352,7 @@ impl Work<'_> {
         }
         let size = of.size;
         // Above the marks of this move and of every move that was lost: see `resize_inline`.
-        let newest = of.ctime.max(self.time);
+        let newest = self.rules.first_mark_time(of.ctime, self.time);
         let sequence = next_sequence(move_out_mark(newest).sequence)?;
         let allocated = moved.allocated_bytes.min(size.next_multiple_of(BLOCK_BYTES as u64));
         self.lay_out(&mut record, moved.chunk_bytes, TruncateMark { sequence, size });

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::acl_attributes::AclsKept;
 use crate::command::{decode, encode};
 use crate::keys::{self, Keys};
+use crate::legacy_rules::Rules;
 use crate::overlay::Overlay;
 
 /// Why an operation ends early.
@@ -145,10 +146,10 @@ impl InodeRecord {
     }
 
     /// Advances `ctime` and `mtime`, after a change of content.
-    pub(crate) fn touch_content(&mut self, time: Timestamp) {
+    pub(crate) fn touch_content(&mut self, time: Timestamp, rules: Rules) {
         self.touch(time);
         // Replaces even a later `mtime` that a user set, because `make` and `rsync` compare it.
-        self.attributes.mtime = self.attributes.ctime;
+        self.attributes.mtime = rules.next_mtime(&self.attributes);
         self.newest_write = self.newest_write.advance(time);
     }
 }
@@ -390,6 +391,7 @@ pub(crate) struct Work<'a> {
     /// Number of the next object, if a client has chosen it.
     pub(crate) number: Option<InodeId>,
     pub(crate) remote: Remote,
+    pub(crate) rules: Rules,
 }
 
 /// What a transaction knows of other ministries. Empty for all other changes.

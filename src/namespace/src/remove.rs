@@ -105,11 +105,12 @@ impl Work<'_> {
     pub(crate) fn take_dentry(&mut self, parent: InodeId, found: &Found) -> Ruled<()> {
         self.state.delete(self.keys.dentry(parent, found.cookie));
         let is_directory = found.kind == FileKind::Directory;
+        let rules = self.rules;
         self.edit_directory(parent, |record, directory, time| {
             assert!(directory.entries > 0, "the entry was counted");
             directory.entries -= 1;
             record.attributes.links -= u32::from(is_directory);
-            record.touch_content(time);
+            record.touch_content(time, rules);
         })
     }
 

@@ -215,10 +215,11 @@ impl Work<'_> {
         self.repoint(to, &other.found, source)?;
         let subdirectories = |found: &Found| i64::from(found.kind == FileKind::Directory);
         let gained = subdirectories(&other.found) - subdirectories(source);
+        let rules = self.rules;
         for (directory, gained) in [(from, gained), (to, -gained)] {
             self.edit_directory(directory, |record, _, time| {
                 record.attributes.links = count(record.attributes.links, gained);
-                record.touch_content(time);
+                record.touch_content(time, rules);
             })?;
         }
         let time = self.time;

@@ -48,6 +48,7 @@ use crate::acl_attributes::AclsKept;
 use crate::command::encode;
 use crate::data::Report;
 use crate::keys::Subject;
+use crate::legacy_rules::Rules;
 use crate::overlay::Overlay;
 use crate::permissions;
 use crate::records::{Fault, InodeRecord, Records, Remote, Ruled, Work, read_value};
@@ -504,8 +505,16 @@ impl Namespace {
             return Ok(UnloggedResult::MustBeLogged);
         }
         let (keys, state) = (self.keys, Overlay::new(view));
-        let mut work =
-            Work { keys, state, caller, time, epoch, number: None, remote: Remote::default() };
+        let mut work = Work {
+            keys,
+            state,
+            caller,
+            time,
+            epoch,
+            number: None,
+            rules: self.rules,
+            remote: Remote::default(),
+        };
         let origin = match write.number {
             Some(_) => WriteOrigin::Client,
             None => WriteOrigin::EarlierMinister,
@@ -655,6 +664,9 @@ pub enum Replay {
 impl Work<'_> {
     /// Applies a write that an earlier minister acknowledged. Fails if the write is lost.
     pub(crate) fn write_again(&mut self, session: SessionId, operation: &Operation) -> Ruled<()> {
+        if self.rules == Rules::Legacy {
+            return self.legacy_write_again(operation);
+        }
         let inode = operation.routing_inode();
         let stamp = ChangeStamp { time: self.time, epoch: self.epoch };
         match self.records().retold(session, inode, stamp)? {

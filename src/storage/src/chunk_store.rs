@@ -46,6 +46,7 @@ mod block_files;
 mod checksums;
 mod folders;
 mod intents;
+pub mod legacy;
 mod levelling;
 mod object;
 mod processes;

@@ -59,6 +59,12 @@ pub struct GroupChange {
 }
 
 impl PlacementGroup {
+    /// Returns the master.
+    #[deprecated(note = "use the field `master`")]
+    pub fn master(&self) -> Option<NodeId> {
+        Some(self.master)
+    }
+
     /// Creates a group whose members are all in sync. The first one is master.
     pub fn new(epoch: Epoch, members: Vec<(NodeId, Incarnation)>) -> Option<PlacementGroup> {
         let (master, _) = *members.first()?;

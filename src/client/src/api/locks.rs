@@ -62,6 +62,11 @@ impl Client {
         self.core.locks.release_handle(caller, file).await;
     }
 
+    /// Returns whether the locks of an open file were lost with their session. `handle` is its [`FileHandle::id`].
+    pub fn locks_lost(&self, handle: u64) -> bool {
+        self.core.sessions.files.locks.is_lost(handle)
+    }
+
     /// Returns whether locks may be held through an open file.
     pub fn has_locks(&self, file: &FileHandle) -> bool {
         self.core.locks.has_locks(file)

@@ -198,6 +198,11 @@ impl LockBook {
         self.measure(&inner);
     }
 
+    /// Returns whether the open file with this id has lost its locks.
+    pub(crate) fn is_lost(&self, handle: u64) -> bool {
+        self.inner.lock().lost.contains_key(&handle)
+    }
+
     /// Returns whether an open file of an inode has lost its locks.
     pub(crate) fn has_lost(&self, inode: InodeId) -> bool {
         if mutant!("data-is-kept-beside-lost-locks") {
@@ -460,6 +465,7 @@ mod tests {
         book.session_ended(SESSION);
         assert_eq!((standing(&book, 1), standing(&book, 2)), (LockState::Lost, LockState::Held));
         let pages = LockScope { inode: INODE, handle: None };
+        assert!(book.is_lost(1) && !book.is_lost(2));
         assert_eq!(book.standing(pages), LockState::Lost, "they may have come by the first");
         assert_eq!(book.standing(LockScope { inode: InodeId(8), ..pages }), LockState::Held);
         book.forget_handle(INODE, 1);

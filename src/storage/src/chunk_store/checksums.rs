@@ -18,7 +18,7 @@ pub(super) const SUM_BYTES: u64 = 4;
 pub(super) const HOLE: u32 = 0;
 
 /// The unit that a disk writes as a whole when it loses power.
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 const MAGIC: &[u8; 8] = b"MINSUMS\0";
 /// Magic, format, truncate sequence, and their checksum.
 const COPY_BYTES: usize = 24;

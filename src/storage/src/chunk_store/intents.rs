@@ -39,8 +39,8 @@ use crate::disk::Disk;
 /// Size of a region in bytes.
 pub const REGION_BYTES: u64 = 1 << 20;
 
-const PATH: &str = "intents";
-const KIND: u32 = 0x696e_7465;
+pub(super) const PATH: &str = "intents";
+pub(super) const KIND: u32 = 0x696e_7465;
 /// Maximum number of regions to add beyond those of one write.
 const REACH_MAX: u64 = 64;
 /// Maximum number of neighbouring regions that random writes add between two rotations. Limits the

@@ -183,7 +183,7 @@ fn write_synced(file: &dyn DiskFile, path: &str, end: u64, bytes: &[u8]) -> Resu
 }
 
 /// Writes a new file with these records, and replaces the old one.
-fn replace(
+pub(super) fn replace(
     disk: &dyn Disk,
     path: &str,
     kind: u32,

@@ -73,7 +73,7 @@ pub(super) fn recover(
         if tombstones.contains(object.inode) {
             continue;
         }
-        match recover_one(disk, object, &regions, in_doubt) {
+        match recover_one(disk, &object_path(object), &regions, in_doubt) {
             Ok(is_found) => objects += usize::from(is_found),
             Err(
                 error @ (ChunkError::Damaged { .. } | ChunkError::Device(_) | ChunkError::Io(_)),
@@ -105,13 +105,13 @@ fn made_among(disk: &dyn Disk, numbers: &RegionSet) -> Result<Vec<ObjectId>, Chu
     Ok(found)
 }
 
-fn recover_one(
+pub(super) fn recover_one(
     disk: &dyn Disk,
-    object: ObjectId,
+    path: &str,
     regions: &RegionSet,
     in_doubt: bool,
 ) -> Result<bool, ChunkError> {
-    let Some((files, _)) = BlockFiles::open(disk, &object_path(object), false)? else {
+    let Some((files, _)) = BlockFiles::open(disk, path, false)? else {
         return Ok(false);
     };
     for Regions { first, end } in regions.iter() {

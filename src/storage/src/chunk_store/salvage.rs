@@ -13,7 +13,7 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
@@ -63,13 +63,22 @@ impl SalvagedObject {
         truncates: &[TruncateMark],
     ) -> io::Result<Option<SalvagedObject>> {
         let path = chunks.join(object_path(object));
-        let open = |extension| match File::open(path.with_added_extension(extension)) {
+        let paths = ["data", "sum"].map(|extension| path.with_added_extension(extension));
+        SalvagedObject::open_files(&paths, object, truncates)
+    }
+
+    pub(super) fn open_files(
+        [data, sums]: &[PathBuf; 2],
+        object: ObjectId,
+        truncates: &[TruncateMark],
+    ) -> io::Result<Option<SalvagedObject>> {
+        let open = |path| match File::open(path) {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         };
-        let Some(data) = open("data")? else { return Ok(None) };
-        let sums = open("sum").ok().flatten().and_then(|sums| {
+        let Some(data) = open(data)? else { return Ok(None) };
+        let sums = open(sums).ok().flatten().and_then(|sums| {
             let header = read(&sums, 0, HEADER_BYTES as usize).ok()?;
             Some((sums, Header::decode(&header).ok()?))
         });

@@ -19,8 +19,8 @@ use super::ChunkError;
 use super::record_log::{Record, RecordLog};
 use crate::disk::Disk;
 
-const PATH: &str = "tombstones";
-const KIND: u32 = 0x746f_6d62;
+pub(super) const PATH: &str = "tombstones";
+pub(super) const KIND: u32 = 0x746f_6d62;
 /// The log is compacted if it has this many records above twice the number of words.
 const SLACK: usize = 4096;
 
