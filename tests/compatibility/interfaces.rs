@@ -212,19 +212,19 @@ fn served() -> Lines {
 #[test]
 fn commands_and_flags_remain() {
     let present = flags();
-    Release::all().for_each(|release| release.assert_kept("flags.txt", &present));
+    Release::all_and_legacy().for_each(|release| release.assert_kept("flags.txt", &present));
 }
 
 #[test]
 fn metrics_and_labels_remain() {
     let present = metrics();
-    Release::all().for_each(|release| release.assert_kept("metrics.txt", &present));
+    Release::all_and_legacy().for_each(|release| release.assert_kept("metrics.txt", &present));
 }
 
 #[test]
 fn mount_options_routes_and_documents_remain() {
     let present = served();
-    Release::all().for_each(|release| release.assert_kept("served.txt", &present));
+    Release::all_and_legacy().for_each(|release| release.assert_kept("served.txt", &present));
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn settings_remain() {
     let create = cluster.ctl(&["network", "create", "--listen", &cluster.ports().node(0)]);
     create.arg("--data").arg(cluster.data(0)).ok();
     let check = cluster.ministryd(&["check", "--data"]).arg(cluster.data(0)).arg("--config");
-    for release in Release::all() {
+    for release in Release::all_and_legacy() {
         check.clone().arg(release.path("settings.toml")).ok();
     }
 }

@@ -7,6 +7,7 @@
 //! | `encodings` | the bytes of each variant of the public stored types |
 //! | `logs` | replies, records and snapshots that long command logs produce |
 //! | `chunk_store` | the files of the chunk store |
+//! | `legacy` | the stores and log entries of 880a9c3 are converted, also across crashes |
 //! | `interfaces` | commands, flags, mount options, settings, JSON, metrics, routes |
 //! | `api`, `api_types` | a program for the promised Rust API; only add to it |
 //!
@@ -23,6 +24,7 @@ mod declarations;
 mod encodings;
 mod folders;
 mod interfaces;
+mod legacy;
 mod logs;
 mod release;
 mod source;

@@ -12,6 +12,9 @@ use tempfile::TempDir;
 /// Each release with the SHA-256 of its file `SHA256SUMS`.
 const RELEASES: &[(&str, &str)] =
     &[("0ce3b96", "3158d744924bef0c50fa6e4ee86f82b4d0b46f320e10d3e2f50c744a4a74dc99")];
+/// The same for the release whose stores are converted. It has only folders, interfaces and what `legacy` needs.
+const LEGACY: (&str, &str) =
+    ("880a9c3", "4bc856f93a1b6dfa3bd2b073045d4323e3d373cae666ea952b9383defeddc646");
 const BYTES_MAX: u64 = 2 << 20;
 
 /// The fixtures of one release.
@@ -29,6 +32,19 @@ impl Release {
             println!("release {name}; repeat with: tests/run compatibility");
             Release::named(name)
         })
+    }
+
+    pub fn legacy() -> Release {
+        println!("release {}; repeat with: tests/run compatibility", LEGACY.0);
+        Release::named(LEGACY.0)
+    }
+
+    pub fn all_and_legacy() -> impl Iterator<Item = Release> {
+        Release::all().chain(std::iter::once_with(Release::legacy))
+    }
+
+    pub fn has_pools(&self) -> bool {
+        !self.folder.ends_with(LEGACY.0)
     }
 
     /// Returns the release whose fixtures are being written.
@@ -79,7 +95,7 @@ pub fn sha256(bytes: &[u8]) -> String {
 
 #[test]
 fn fixtures_are_unchanged_and_small() {
-    for (name, checksum) in RELEASES {
+    for (name, checksum) in RELEASES.iter().chain([&LEGACY]) {
         let release = Release::named(name);
         assert_eq!(sha256(&fs::read(release.path("SHA256SUMS")).unwrap()), *checksum, "{name}");
         Program::new("sha256sum").args(["--check", "SHA256SUMS"]).dir(&release.folder).ok();

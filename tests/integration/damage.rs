@@ -210,7 +210,7 @@ fn a_node_refuses_folders_that_are_not_its_own_or_not_of_its_time() {
     patient
         .refuses(&cluster, 3, "newer version", |data| edit(&marker(data), &format, "format = 99"));
     patient
-        .refuses(&cluster, 3, "older version", |data| edit(&marker(data), &format, "format = 1"));
+        .refuses(&cluster, 3, "older version", |data| edit(&marker(data), &format, "format = 2"));
     patient.refuses(&cluster, 3, "damaged", |data| edit(&marker(data), "node = \"", "node = \"0"));
     patient.refuses(&cluster, 3, "no ministry.toml", |data| {
         std::fs::remove_file(marker(data)).unwrap();
