@@ -1,6 +1,7 @@
 """Checks of pages.rs. Usage: pages.py MOUNT_A MOUNT_B CHECK..."""
 
 import ctypes
+import fcntl
 import mmap
 import os
 import platform
@@ -176,6 +177,15 @@ def mapped() -> None:
             assert rewrite(a) == view[:]
 
 
+def locked() -> None:
+    with shared(noise(9000)) as (a, b), mmap.mmap(b, 0, prot=mmap.PROT_READ) as view:
+        for _ in range(4):
+            content = rewrite(a)
+            fcntl.flock(b, fcntl.LOCK_SH)
+            assert content == view[:]
+            fcntl.flock(b, fcntl.LOCK_UN)
+
+
 def alternate(old: bytes, new: bytes, row: int, at_once: bool) -> None:
     with shared(old, "r+b") as files:
         views = [mmap.mmap(file, 0) for file in files]
@@ -232,6 +242,16 @@ def plain() -> None:
             os.pwrite(writer, b"ab", 0)
             assert view[:4] == b"ab34"
         os.close(writer)
+
+
+def killed() -> None:
+    """Kills B while a recall makes it write back many pages."""
+    with shared(bytes(8 << 20), "r+b") as (a, b):
+        view = mmap.mmap(b, 0)
+        view[:] = b"x" * len(view)
+        os.fchmod(a, 0o600)
+        os.kill(int(os.environ["PROCESS_OF_B"]), 9)
+        os._exit(0)
 
 
 def wal() -> None:

@@ -9,8 +9,12 @@ use crate::{MINUTE, healthy};
 
 /// Runs checks of `pages.py`. The first mount writes, and the second one reads.
 fn check(mounts: [&Path; 2], names: &str) {
+    checks(mounts, names).ok();
+}
+
+fn checks(mounts: [&Path; 2], names: &str) -> Program {
     let python = Program::new("python3").args(["-c", include_str!("pages.py")]);
-    python.args(mounts).args(names.split(' ')).within(2 * MINUTE).ok();
+    python.args(mounts).args(names.split(' ')).within(2 * MINUTE)
 }
 
 fn cluster() -> Cluster {
@@ -24,7 +28,7 @@ fn pages_and_sizes_follow_another_mount_in_each_mode() {
     check([cluster.mount(0), cluster.mount(1)], &format!("{always} {leased}"));
 
     let uncached = cluster.add_mount_with("cache=none");
-    check([cluster.mount(0), cluster.mount(uncached)], &format!("{always} after_fstat"));
+    check([cluster.mount(0), cluster.mount(uncached)], &format!("{always} after_fstat locked"));
 
     // Withholds the capability that kernels before 6.6 lack.
     let old = cluster.add_mount_with("io=buffered");
@@ -32,6 +36,10 @@ fn pages_and_sizes_follow_another_mount_in_each_mode() {
     let log = std::fs::read_to_string(cluster.mount_process(old).process().log()).unwrap();
     assert!(log.contains("reads and writes use the page cache"), "{log}");
     healthy(&mut cluster);
+
+    let process = cluster.mount_process(1).process().id().to_string();
+    checks([cluster.mount(0), cluster.mount(1)], "killed").env("PROCESS_OF_B", process).ok();
+    assert!(cluster.mount_process(1).process().wait(MINUTE).is_some(), "the killed mount hangs");
 }
 
 #[test]

@@ -30,6 +30,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::abort_guard::AbortGuard;
 use crate::access_times;
 use crate::adapter::Adapter;
 use crate::capabilities::Tuning;
@@ -168,11 +169,16 @@ impl Mount {
         let place = Place { path, device };
         set_read_ahead(&place.device, options.read_ahead_kib);
         let (end, ended) = watch::channel(None);
+        let device = place.device.clone();
         let serve = move || {
+            let guard = AbortGuard::start(&device).inspect_err(|error| {
+tracing::info!(%error, "if this process is killed, the mount may need 'umount --force'");
+});
             let result = session.run().map_err(|error| error.to_string());
             if let Err(error) = &result {
                 tracing::error!(error, "the mount has failed");
             }
+            drop(guard);
             end.send_replace(Some(result));
         };
         let spawned = std::thread::Builder::new().name("mount".to_owned()).spawn(serve);

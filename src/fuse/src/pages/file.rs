@@ -126,6 +126,12 @@ impl KernelFile {
             })
     }
 
+    /// Returns whether a change may have gone unnoticed.
+    pub fn is_in_doubt(&self) -> bool {
+        self.context.client.coverage(self.inode) != Coverage::Leased
+            || self.state.lock().poll.is_some()
+    }
+
     /// Records a size in a reply.
     pub fn told(&self, size: u64) {
         let mut state = self.state.lock();
@@ -178,10 +184,12 @@ impl KernelFile {
         }
     }
 
-    /// Drops the pages of a range.
+    /// Drops the pages of a range. Does not wait for ever: asynchronous writes that wait here can take all the
+    /// kernel's places for the requests that hold these pages.
     pub async fn drop_range(self: &Arc<Self>, bytes: Range<u64>) {
-        if self.has_pages() {
-            self.notify(move |file, kernel| kernel.invalidate(file.inode, bytes)).await;
+        let dropped = self.notify(move |file, kernel| kernel.invalidate(file.inode, bytes));
+        if self.has_pages() && timeout(4 * PATIENCE, dropped).await.is_err() {
+            self.drop_pages();
         }
     }
 

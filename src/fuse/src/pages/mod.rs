@@ -163,6 +163,17 @@ impl Pages {
         }
     }
 
+    /// Makes the pages of a file current.
+    pub(crate) async fn refresh(&self, inode: InodeId) {
+        let Some(file) = self.find(inode).filter(|file| file.has_pages()) else { return };
+        if file.is_in_doubt()
+            && Box::pin(self.context.client.getattr(&Caller::root(), inode)).await.is_err()
+        {
+            file.drop_pages();
+        }
+        file.revalidate(false).await;
+    }
+
     /// Raises the kernel's size to the newest known one.
     pub(crate) async fn grow(&self, inode: InodeId) {
         if let Some(file) = self.find(inode) {
@@ -255,9 +266,10 @@ impl Pages {
         }
         let written = client.write(handle, offset, data.clone()).await?;
         file.extended(end);
-        if passes_pages {
+        if !is_cached {
+            // Many later kernels keep a page that was read during the write.
             file.drop_range(offset..if appends { u64::MAX } else { end }).await;
-        } else if is_cached && self.wants_twins(inode) {
+        } else if self.wants_twins(inode) {
             let has_twins =
                 self.with_twins(move |twins| twins.written(inode, offset, &data)).await?;
             // The kernel only guesses the offset of an append.
@@ -287,7 +299,14 @@ impl Pages {
                     back whole, over what other mounts have just written to them");
             });
         }
-        self.context.client.write_changes(handle, offset, data.clone(), runs).await?;
+        if let Err(error) =
+            self.context.client.write_changes(handle, offset, data.clone(), runs).await
+        {
+            // Storage may have any part of the changes.
+            self.with_twins(move |twins| twins.forget_range(inode, offset, data.len())).await?;
+            file.drop_pages();
+            return Err(error);
+        }
         if self.wants_twins(inode) {
             self.with_twins(move |twins| twins.written(inode, offset, &data)).await?;
         }

@@ -150,6 +150,11 @@ impl Twins {
         (runs, missing)
     }
 
+    /// Removes the twins of some bytes.
+    pub(super) fn forget_range(&mut self, inode: InodeId, offset: u64, length: usize) {
+        pages(offset, length).for_each(|(number, ..)| self.remove((inode, number)));
+    }
+
     /// Removes the twins of a file.
     pub(super) fn forget(&mut self, inode: InodeId) {
         while let Some((&key, _)) = self.index.range((inode, 0)..=(inode, u64::MAX)).next() {
