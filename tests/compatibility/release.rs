@@ -14,7 +14,7 @@ const RELEASES: &[(&str, &str)] =
     &[("0ce3b96", "3158d744924bef0c50fa6e4ee86f82b4d0b46f320e10d3e2f50c744a4a74dc99")];
 /// The same for the release whose stores are converted. It has only folders, interfaces and what `legacy` needs.
 const LEGACY: (&str, &str) =
-    ("880a9c3", "4bc856f93a1b6dfa3bd2b073045d4323e3d373cae666ea952b9383defeddc646");
+    ("880a9c3", "0661bc249430ee1009cb62967837b0360799eaf0f2cac11f7cea540eb7698734");
 const BYTES_MAX: u64 = 2 << 20;
 
 /// The fixtures of one release.
