@@ -93,6 +93,8 @@ struct Versions {
     /// The first state, and that after each requested change.
     states: Vec<State>,
     known: Known,
+    /// The directories that were created in a journal. Until they are logged, others find them only by name.
+    journaled: Vec<InodeId>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -117,7 +119,11 @@ impl Episode {
     pub fn begin(shared: &Shared, state: State, unsynced_at: Option<usize>) -> Episode {
         let known = Known { acknowledged: 0, floor: 0, unsynced_at };
         let index = shared.with(|history| {
-            history.episodes.all.push(Versions { states: vec![state], known });
+            history.episodes.all.push(Versions {
+                states: vec![state],
+                known,
+                journaled: Vec::new(),
+            });
             history.episodes.all.len() - 1
         });
         Episode { shared: shared.clone(), index }
@@ -130,6 +136,11 @@ impl Episode {
     /// Returns the newest state that was acknowledged.
     pub fn state(&self) -> State {
         self.with(|of| of.states[of.known.acknowledged].clone())
+    }
+
+    /// Records which directories were created in a journal.
+    pub fn mark_journaled(&self, directories: Vec<InodeId>) {
+        self.with(|of| of.journaled = directories);
     }
 
     /// Records that the creation of the objects is in the logs.
@@ -167,7 +178,10 @@ impl Episode {
                 return;
             }
             history.episodes.concurrent_reads += u64::from(begun.acknowledged < last);
-            let Versions { states, known } = &mut history.episodes.all[self.index];
+            let Versions { states, known, journaled } = &mut history.episodes.all[self.index];
+            if found.is_none() && begun.unsynced_at.is_some() && journaled.contains(&place.0) {
+                return;
+            }
             let allowed = &states[begun.floor..];
             match allowed.iter().position(|state| state.get(place) == found.as_ref()) {
                 Some(offset) => known.floor = known.floor.max(begun.floor + offset),

@@ -166,11 +166,12 @@ impl Writer {
 
     async fn run_episode(&self, rng: &mut SmallRng) -> Result<(), FsError> {
         let (client, began) = (&self.client, trace::tick());
-        let (mut state, mut directories) = (State::new(), Vec::new());
+        let (mut state, mut directories, mut journaled) = (State::new(), Vec::new(), Vec::new());
         for _ in 0..2 {
             let (at, new) = (self.new_place(&self.homes, rng), NewObject::directory(0o755));
             let inode = client.create(&me(), at.0, at.1.as_bytes(), new).await?.inode;
             directories.push(inode);
+            journaled.extend(client.held_leases().on(at.0).is_own.then_some(inode));
             state.insert(at, inode);
         }
         // New directories are own ones, so their files begin in a journal.
@@ -183,6 +184,7 @@ impl Writer {
         state.insert(at, file.inode());
 
         let episode = Episode::begin(&self.shared, state, Some(self.number));
+        episode.mark_journaled(journaled);
         let mut content = Vec::new();
         for step in 0..rng.random_range(CHANGES) {
             if step == 1 {
