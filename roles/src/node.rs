@@ -25,14 +25,14 @@ use ministry_transport::data_stream::DataStreams;
 use ministry_transport::{
     Connector, Dialer, Listener, Peers, Revocations, Security, Server, TimeSlices,
 };
+use ministry_types::check::{Probe, Probed};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::kv::Kv;
 use ministry_types::load::NodeLoad;
 use ministry_types::routing::Routing;
 use ministry_types::settings::RecoverySettings;
-use ministry_types::{Address, GroupId, InodeId, MinistryId, NodeId};
-use ministry_wire::node::DirectoryPage;
+use ministry_types::{Address, GroupId, MinistryId, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -41,7 +41,7 @@ use crate::cluster_log::ClusterLog;
 use crate::discovery::Discovery;
 use crate::disk_space::DiskSpace;
 use crate::folder_level::RaiseMarker;
-use crate::government::{Government, GovernmentMachine};
+use crate::government::{Government, GovernmentMachine, Order, OrderReply};
 use crate::load::{CpuSource, NodeMeter};
 use crate::ministry::ReplicaContext;
 use crate::network::PeerNetwork;
@@ -92,6 +92,8 @@ pub struct Parts {
     pub leased_inodes_max: usize,
     /// Whether a busy minister on this node sends clients to its clerks.
     pub clerk_reads: bool,
+    /// Whether the size of its disk counts instead of the weight in its profile.
+    pub disk_sets_weight: bool,
     /// Set if this node founds a cluster.
     pub founding: Option<Founding>,
     /// Addresses of other nodes, from the last run or from the operator.
@@ -174,7 +176,7 @@ impl Node {
             },
             Arc::new(move |reason: &str| fatal.report(reason)),
         ));
-        let disk = Arc::new(DiskSpace::default());
+        let disk = Arc::new(DiskSpace::new(parts.disk_sets_weight));
         let client_slices = Arc::new(TimeSlices::of_current_runtime());
         let load = Arc::new(NodeMeter::new(parts.cpu));
         let context = ReplicaContext {
@@ -289,10 +291,9 @@ impl Node {
         self.status.view()
     }
 
-    /// Returns the entries of a directory after a cookie. The newest changes may be missing. `None`: the directory does
-    /// not exist, or its ministry does not answer. Cancel safe.
-    pub fn list(&self, directory: InodeId, after: u64) -> BoxFuture<'_, Option<DirectoryPage>> {
-        self.calls.list(directory, after).boxed()
+    /// Returns an answer for each probe. The newest changes may be missing. Cancel safe.
+    pub fn probe(&self, probes: Vec<Probe>) -> BoxFuture<'_, Vec<Probed>> {
+        self.calls.probe(probes).boxed()
     }
 
     /// Returns whether the cluster is founded, so that the authority's key needs no other copy.
@@ -303,6 +304,12 @@ impl Node {
     /// Returns the government, as far as this node has applied the cluster log.
     pub fn government(&self) -> Arc<Government> {
         self.log.government()
+    }
+
+    /// Logs an order that no policy or operator has asked for, if this node is president. For simulations.
+    pub fn order(&self, order: Order, reason: String) -> BoxFuture<'static, Option<OrderReply>> {
+        let ordered = self.log.order(order, reason);
+        Box::pin(async move { ordered.await.ok() })
     }
 
     /// Returns the addresses of the other nodes, to save as seeds. Empty while the saved ones may be newer.
@@ -336,7 +343,16 @@ impl Node {
 
     /// Waits until the cluster refuses this node for good, and returns the reason.
     pub async fn refused(&self) -> String {
-        self.registration.refused().await
+        // Lost nodes that return after a revival could be a majority among themselves.
+        let revoked_in_office = async {
+            let reason = self.calls.peers.dialer().until_revoked().await;
+            self.log.government().why_needed(self.log.me).map(|_| reason)
+        };
+        tokio::select! {
+            biased;
+            reason = self.registration.refused() => reason,
+            Some(reason) = revoked_in_office => reason,
+        }
     }
 
     /// Shuts the node down: stops its services and groups, then flushes the state.

@@ -1,6 +1,6 @@
 //! Orders of the cluster log and their encoding.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ministry_types::balance::{BalanceOrder, Step};
 use ministry_types::format::{FeatureLevel, GOVERNMENT_FORMAT};
@@ -12,7 +12,7 @@ use ministry_types::migration::{
 use ministry_types::placement::GroupChange;
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{
-    ClusterId, Epoch, Incarnation, InodeId, MapVersion, MinistryId, NodeId, PgId, Timestamp,
+    ClusterId, Epoch, Incarnation, InodeId, MapVersion, MinistryId, NodeId, PgId, Term, Timestamp,
 };
 use ministry_wire::hello::{Role, Subject};
 use serde::{Deserialize, Serialize};
@@ -257,6 +257,30 @@ pub enum Order {
         /// The level.
         level: FeatureLevel,
     },
+    /// Splits placement groups in two. Each keeps its lower half, and the upper half gets the next free number.
+    SplitGroups {
+        /// The groups, each with the epoch for which this was decided. Those with another epoch stay.
+        groups: Vec<(PgId, Epoch)>,
+    },
+    /// Revokes lost nodes, and lets what has no majority without them go on from one survivor.
+    Revive(RevivalOrder),
+}
+
+/// A revival. See `docs/design/revival.md`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevivalOrder {
+    /// The version of the map when this was decided.
+    pub planned_at: MapVersion,
+    /// The lost nodes.
+    pub lost: BTreeSet<NodeId>,
+    /// The only elector, if the cluster log itself is revived.
+    pub elector: Option<NodeId>,
+    /// The only member of each revived ministry, and the term in which it goes on.
+    pub survivors: BTreeMap<MinistryId, (NodeId, Term)>,
+    /// Numbers whose newest records are not where the ownership map has them.
+    pub owners: BTreeMap<MinistryId, InodeSet>,
+    /// The first member of each placement group that has lost all.
+    pub empty_groups: BTreeMap<PgId, (NodeId, Incarnation)>,
 }
 
 /// A migration that is to begin.
@@ -292,7 +316,7 @@ pub struct NewPool {
 /// The replacement of a member of a ministry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
-    /// The member that leaves.
+    /// The member that leaves. If it is the one that joins, none leaves: a revived ministry grows.
     pub leaving: NodeId,
     /// The node that joins.
     pub joining: NodeId,
@@ -319,6 +343,7 @@ impl Order {
             Order::SetPlacement { .. } => "placement",
             Order::Revoke { .. } => "revoke",
             Order::ChangeGroups { .. } => "replicas",
+            Order::SplitGroups { .. } => "split-groups",
             Order::SetNodeDraining { .. } => "drain",
             Order::RemoveNode { .. } => "remove-node",
             Order::ReplaceMember { .. } => "replace-member",
@@ -326,6 +351,7 @@ impl Order {
             Order::SetDiverged { .. } => "diverged",
             Order::SetShare { .. } => "share",
             Order::SetReplication { .. } => "pool",
+            Order::Revive(_) => "revive",
             Order::Retire { .. } => "retire",
             Order::SetLevel { .. } => "level",
             Order::PrepareLevel { .. } => "finalize",

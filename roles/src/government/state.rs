@@ -12,6 +12,7 @@ mod ministries;
 mod nodes;
 mod pools;
 pub(super) mod records;
+mod revival;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -25,6 +26,7 @@ use ministry_types::government::{Divergence, Event};
 use ministry_types::ownership::OwnershipMap;
 use ministry_types::placement::PgMap;
 use ministry_types::pools::Pools;
+use ministry_types::revival::Revival;
 use ministry_types::upgrade::Upgrade;
 use ministry_types::{
     ClusterId, Epoch, Era, LogIndex, MapVersion, MinistryId, NodeId, PgId, Timestamp,
@@ -68,6 +70,8 @@ pub struct Government {
     pub(super) level: FeatureLevel,
     #[serde(skip)]
     has_ownership_record: bool,
+    #[serde(skip)]
+    has_group_records: bool,
     /// Number of inode ranges since level 2. `next_range` counts the earlier ones.
     #[serde(skip)]
     ranges_granted: u64,
@@ -83,6 +87,8 @@ pub struct Government {
     host_names: BTreeMap<NodeId, String>,
     #[serde(skip)]
     upgrade: Upgrade,
+    #[serde(skip)]
+    revivals: BTreeMap<MinistryId, Revival>,
 }
 
 impl Government {
@@ -120,7 +126,8 @@ impl Government {
     pub fn apply(&mut self, index: LogIndex, proposal: &Proposal) -> (OrderReply, Option<Event>) {
         let epoch_before = self.last_epoch;
         // The rules number what they create with the new version.
-        let version_before = std::mem::replace(&mut self.map_version, MapVersion(index.0));
+        let version_before = self.map_version;
+        self.map_version = self.version_at(index);
         let reply = self.carry_out(&proposal.order, proposal.time);
         assert!(self.last_epoch >= epoch_before, "epochs only grow");
         if let OrderReply::Refused(_)
@@ -167,6 +174,7 @@ impl Government {
             Order::SetElectors { electors } => self.set_electors(electors),
             Order::SetPlacement { groups } => self.set_placement(groups),
             Order::ChangeGroups { changes, losses } => self.change_groups(changes, losses),
+            Order::SplitGroups { groups } => self.split_groups(groups),
             Order::SetNodeDraining { node, draining } => self.set_draining(*node, *draining),
             Order::SetDiverged { ministry, diverged } => self.set_diverged(*ministry, *diverged),
             Order::SetShare { node, percent } => self.set_share(*node, *percent, time),
@@ -202,6 +210,7 @@ impl Government {
             Order::SetLearners { ministry, learners } => {
                 reply(self.set_learners(*ministry, learners))
             }
+            Order::Revive(order) => reply(self.revive(order)),
             Order::PrepareLevel { level } => reply(self.prepare_level(*level)),
             Order::RegisterNamed { node, profile, name } => {
                 self.register_named(*node, profile, name)

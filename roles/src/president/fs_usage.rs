@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use ministry_types::limits::{BLOCK_BYTES, REPLICAS};
+use ministry_types::limits::{BLOCK_BYTES, GROUPS_PER_SHARD_MAX, REPLICAS};
 use ministry_types::placement::PgMap;
-use ministry_types::pools::PoolId;
+use ministry_types::pools::{PoolId, Pools};
 use ministry_wire::minister::FsUsage;
 use ministry_wire::node::DiskReport;
 
@@ -19,7 +19,7 @@ const CHECKSUM_BYTES: u64 = 4;
 
 /// Returns the space in the whole file system, divided by the replicas of pool 0. A disk shared by
 /// several nodes counts once. `None` until a node has reported.
-pub fn usage(last_reports: &LastReports, placement: &PgMap) -> Option<FsUsage> {
+pub fn usage(last_reports: &LastReports, placement: &PgMap, pools: &Pools) -> Option<FsUsage> {
     let reports = last_reports.values().filter_map(|last| last.report.as_ref());
     let disks: BTreeMap<&str, &DiskReport> =
         reports.map(|report| (report.disk.device.as_str(), &report.disk)).collect();
@@ -27,13 +27,13 @@ pub fn usage(last_reports: &LastReports, placement: &PgMap) -> Option<FsUsage> {
         return None;
     }
     let sum = |of: fn(&DiskReport) -> u64| disks.values().map(|d| of(d)).sum::<u64>();
-    let members = placement.of_pool(PoolId::ROOT).iter().map(|group| group.members.len());
+    let members = pools.groups(placement, PoolId::ROOT).map(|(_, group)| group.members.len());
     // A group that has lost members gets new ones.
     let replicas = members.min().unwrap_or_default().max(REPLICAS) as u64;
     Some(FsUsage {
         total_bytes: sum(|disk| disk.total_bytes) / replicas,
         free_bytes: sum(|disk| disk.free_bytes) / replicas,
-        available_bytes: room_for_a_file(last_reports, placement)
+        available_bytes: room_for_a_file(last_reports, placement, pools)
             .unwrap_or_else(|| sum(|disk| disk.available_bytes) / replicas),
         inodes: objects(last_reports),
     })
@@ -41,17 +41,24 @@ pub fn usage(last_reports: &LastReports, placement: &PgMap) -> Option<FsUsage> {
 
 /// Returns how large a new file can become. Its chunks are spread over all placement groups, so the
 /// disk with the least space per replica is the limit. `None` without placement groups.
-fn room_for_a_file(last_reports: &LastReports, placement: &PgMap) -> Option<u64> {
+fn room_for_a_file(last_reports: &LastReports, placement: &PgMap, pools: &Pools) -> Option<u64> {
     let mut replicas: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-    for node in placement.of_pool(PoolId::ROOT).iter().flat_map(|group| &group.members) {
+    // In units of the smallest possible group.
+    let size = |pg| (pools.range(pg).share() * f64::from(GROUPS_PER_SHARD_MAX)) as u64;
+    let groups = || pools.groups(placement, PoolId::ROOT);
+    for (pg, node) in
+        groups().flat_map(|(pg, group)| group.members.iter().map(move |node| (pg, node)))
+    {
         let Some(report) = last_reports.get(node).and_then(|last| last.report.as_ref()) else {
             continue;
         };
         let disk = &report.disk;
-        replicas.entry(&disk.device).or_insert((disk.available_bytes, 0)).1 += 1;
+        replicas.entry(&disk.device).or_insert((disk.available_bytes, 0)).1 += size(pg);
     }
-    let groups = placement.of_pool(PoolId::ROOT).len() as u64;
-    let rooms = replicas.values().map(|(available, held)| available / held * groups);
+    let all: u64 = groups().map(|(pg, _)| size(pg)).sum();
+    let rooms = replicas
+        .values()
+        .map(|(available, held)| available / held * all + available % held * all / held);
     let block = BLOCK_BYTES as u64;
     let data = rooms.min()? / (block + CHECKSUM_BYTES) * block;
     Some(data.saturating_sub(OFFER_SLACK_BYTES))
@@ -73,7 +80,7 @@ mod tests {
     use std::time::Duration;
 
     use ministry_types::placement::PlacementGroup;
-    use ministry_types::{Epoch, Incarnation, LogIndex, NodeId};
+    use ministry_types::{Epoch, Incarnation, LogIndex, NodeId, PgId};
     use ministry_wire::node::{NodeReport, StorageReport};
 
     use super::super::view::LastReport;
@@ -90,6 +97,7 @@ mod tests {
                 total_bytes: 1 << 40,
                 free_bytes: 1 << 39,
                 available_bytes: available * MIB,
+                sets_weight: true,
             };
             let (cluster_applied, groups) = (LogIndex(1), Vec::new());
             let (incarnation, storage) = (Incarnation(1), StorageReport::default());
@@ -118,7 +126,10 @@ mod tests {
     }
 
     fn offered(disks: &[(&str, u64)], groups: &[[u8; 3]]) -> u64 {
-        usage(&last_reports(disks), &placement(groups)).unwrap().available_bytes.div_ceil(MIB)
+        usage(&last_reports(disks), &placement(groups), &Pools::default())
+            .unwrap()
+            .available_bytes
+            .div_ceil(MIB)
     }
 
     #[test]
@@ -135,8 +146,21 @@ mod tests {
     }
 
     #[test]
+    fn a_split_leaves_the_offer_as_it_is() {
+        let (disks, mut pools) =
+            ([("a", 4100), ("b", 4100), ("c", 1025), ("d", 1025)], Pools::default());
+        for (pg, half) in [PgId(0), PgId(2)].into_iter().zip(pools.range(PgId(0)).halves().unwrap())
+        {
+            pools.set_range(pg, half);
+        }
+        let usage =
+            usage(&last_reports(&disks), &placement(&[[0, 1, 2], [1, 0, 3], [0, 1, 2]]), &pools);
+        assert_eq!(usage.unwrap().available_bytes.div_ceil(MIB), 2044);
+    }
+
+    #[test]
     fn before_there_are_groups_the_mean_is_offered() {
         assert_eq!(offered(&[("a", 300), ("b", 300), ("c", 900)], &[]), 500);
-        assert_eq!(usage(&BTreeMap::new(), &PgMap::default()), None);
+        assert_eq!(usage(&BTreeMap::new(), &PgMap::default(), &Pools::default()), None);
     }
 }

@@ -55,7 +55,8 @@ impl Polling {
     fn ping_all(&mut self) {
         let now = Instant::now();
         let government = self.node.log.government();
-        let usage = usage(&self.node.failure_detector.snapshot(now), government.pgs());
+        let usage =
+            usage(&self.node.failure_detector.snapshot(now), government.pgs(), government.pools());
         let ping = Ping { usage, wants_load: self.node.balancer.wants_loads(now) };
         let nodes = || government.nodes().map(|(node, _, _)| node);
         let round = self.node.failure_detector.begin_round(now, nodes());

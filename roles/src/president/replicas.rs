@@ -258,9 +258,11 @@ impl<'a> Planner<'a> {
         if !is_complete {
             return None;
         }
+        let shard = self.view.government.pools().range(pg).shard;
         let has_all = |node: &NodeId| {
             let ended = self.view.report(*node).zip(group.in_sync.get(node));
-            ended.is_some_and(|(report, process)| !report.storage.unsynced.contains(pg, *process))
+            ended
+                .is_some_and(|(report, process)| !report.storage.unsynced.contains(shard, *process))
         };
         let complete = self.successor(&restarted.keys().copied().filter(has_all).collect());
         let master = complete.or_else(|| self.successor(&restarted.keys().copied().collect()))?;
@@ -294,10 +296,11 @@ impl<'a> Planner<'a> {
         let working =
             |node| self.view.report(node).filter(|report| report.storage.disk_stalled.is_none());
         // Only a process that was not restarted has the changes that were not synced.
+        let shard = self.view.government.pools().range(pg).shard;
         let has_all = |report: &&NodeReport| {
             let process = group.in_sync.get(&report.node);
             process.is_some_and(|process| {
-                *process == report.incarnation || !report.storage.unsynced.contains(pg, *process)
+                *process == report.incarnation || !report.storage.unsynced.contains(shard, *process)
             })
         };
         let is_running =

@@ -1,11 +1,13 @@
 mod catch_up;
 mod cluster;
+mod healing;
 mod lists;
 mod load;
 mod replica_reads;
 mod replicas;
 mod slow_disk;
 mod space;
+mod splits;
 #[path = "../../../tests/support/stalls.rs"]
 mod stalls;
 mod takeover;
@@ -19,7 +21,9 @@ use bytes::Bytes;
 use ministry_client::data_path::DataFailure;
 use ministry_client::progress::Progress;
 use ministry_transport::data_stream::router::DataQuestion;
-use ministry_types::{ClientId, Epoch, Incarnation, InodeId, ObjectId, PgId, TruncateMark};
+use ministry_types::{
+    ClientId, Epoch, Incarnation, InodeId, ObjectId, PgId, ShardId, TruncateMark,
+};
 use ministry_wire::data::{
     DataAction, DataError, DataOutcome, DataRequest, DataSource, Forwarded, checksums,
 };
@@ -75,7 +79,7 @@ async fn a_cut_reaches_every_member_and_older_senders_are_refused() {
     let minister = cluster.router(Subject::Node(node(4)));
     let marks = vec![mark(1, 5_000), mark(2, 10_000)];
     let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
-    let question = DataQuestion { pg: PgId(2), inode, truncates: marks.clone(), action };
+    let question = DataQuestion { shard: ShardId(2), inode, truncates: marks.clone(), action };
     let outcome = minister.ask(&question, &Bytes::new(), soon()).await.unwrap().outcome;
     assert_eq!(outcome, DataOutcome::Written { allocated_bytes: 8192 });
 
@@ -84,7 +88,7 @@ async fn a_cut_reaches_every_member_and_older_senders_are_refused() {
     let read = client.read(inode, 4_000, 4_000, CHUNK, &marks, soon()).await.unwrap();
     assert!(read[..1_000] == bytes(1, 20_000)[4_000..5_000]);
     assert!(read[1_000..].iter().all(|byte| *byte == 0));
-    let object = ObjectId { inode, pg: PgId(2) };
+    let object = ObjectId { inode, shard: ShardId(2) };
     for id in cluster.members(2) {
         let at = cluster.stores[&id].read(object, 0, 20_000, &marks).unwrap().data;
         assert!(at[5_000..].iter().all(|byte| *byte == 0));
@@ -97,7 +101,7 @@ async fn a_purged_inode_is_gone_everywhere_and_stays_so() {
     let (client, inode) = (cluster.client(1), cluster.inode_in(1));
     client.write(inode, 0, bytes(1, 9_000), CHUNK, &[], soon()).await.unwrap();
     let purge =
-        DataQuestion { pg: PgId(1), inode, truncates: Vec::new(), action: DataAction::Purge };
+        DataQuestion { shard: ShardId(1), inode, truncates: Vec::new(), action: DataAction::Purge };
     let client_router = cluster.router(Subject::Client(ClientId([2; 16])));
     let refused = client_router.ask(&purge, &Bytes::new(), soon()).await;
     assert!(matches!(refused, Err(DataFailure::Invalid(_))), "a client removes nothing");
@@ -418,6 +422,7 @@ async fn forwarded_requests_are_taken_from_the_master_of_the_group_only() {
         id: 0,
         source: DataSource::default(),
         pg: PgId(0),
+        shard: ShardId(0),
         epoch: Epoch(1),
         inode,
         truncates: Vec::new(),
@@ -471,7 +476,7 @@ async fn damage_on_the_way_is_noticed_and_writes_nothing() {
         checksums: wrong,
         sync: false,
     };
-    let question = DataQuestion { pg: PgId(0), inode, truncates: Vec::new(), action };
+    let question = DataQuestion { shard: ShardId(0), inode, truncates: Vec::new(), action };
     let router = cluster.router(Subject::Client(ClientId([1; 16])));
     let deadline = Instant::now() + Duration::from_secs(1);
     let asked = router.ask(&question, &payload, deadline).await;

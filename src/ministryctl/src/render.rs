@@ -160,7 +160,7 @@ pub fn ministries(all: &[MinistryOut], migrations: &[MigrationOut]) -> String {
 
 /// `pools`.
 pub fn pools(all: &PoolsOut) -> String {
-    let mut table = table(&["POOL", "REPLICAS", "MINIMUM", "IN SYNC", "DIRECTORIES"]);
+    let mut table = table(&["POOL", "REPLICAS", "MINIMUM", "IN SYNC", "DIRECTORIES", "PGS"]);
     for pool in &all.pools {
         let in_sync = match (pool.in_sync_min, pool.in_sync_max) {
             (min, max) if min == max => min.to_string(),
@@ -172,6 +172,7 @@ pub fn pools(all: &PoolsOut) -> String {
             pool.min_replicas.to_string(),
             in_sync,
             list(&pool.directories),
+            pool.placement_groups.to_string(),
         ]);
     }
     text(&table)
@@ -249,7 +250,7 @@ pub fn scrub(all: &[ScrubbedOut]) -> String {
 
 /// `pgs`.
 pub fn pgs(all: &[PgOut]) -> String {
-    let mut table = table(&["PG", "EPOCH", "MASTER", "SLAVES", "IN SYNC"]);
+    let mut table = table(&["PG", "EPOCH", "MASTER", "SLAVES", "IN SYNC", "POOL", "SHARD"]);
     for pg in all {
         let members = pg.slaves.len() + usize::from(pg.master.is_some());
         let in_sync = match pg.in_sync.len() == members {
@@ -262,6 +263,11 @@ pub fn pgs(all: &[PgOut]) -> String {
             short_or_dash(&pg.master),
             shorts(&pg.slaves),
             in_sync,
+            pg.pool.to_string(),
+            match pg.shard_fraction < 1.0 {
+                true => format!("1/{} of {}", pg.shard_fraction.recip(), pg.shard),
+                false => pg.shard.to_string(),
+            },
         ]);
     }
     text(&table)

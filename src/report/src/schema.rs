@@ -4,14 +4,18 @@
 //! [`SCHEMA`] and a note in the changelog. Ids are complete lower-case hexadecimal numbers, times
 //! RFC 3339 in UTC, sizes bytes. An absent value is `null`, never missing.
 
+mod check;
 mod migration;
+mod revival;
 mod upgrade;
 
 use ministry_types::text::printable_json;
 use serde::Serialize;
 
 use crate::text::short;
+pub use check::{CheckOut, DamageKindOut, DamageOut};
 pub use migration::{ClerksOut, MigrationOut, MigrationState, PreviewOut, RemovedOut, StayedOut};
+pub use revival::{LostNodeOut, RevivalOut, RevivalPlanOut, RevivedLogOut};
 pub use upgrade::{MinistryLevelOut, MountLevelOut, NodeLevelOut, UpgradeOut, UpgradeState};
 
 /// Version of the schema, in the field `schema` of every document.
@@ -188,6 +192,8 @@ pub struct PoolOut {
     pub in_sync_min: usize,
     /// The largest such number.
     pub in_sync_max: usize,
+    /// Number of its placement groups.
+    pub placement_groups: usize,
     /// The directories of the ministries that use it.
     pub directories: Vec<String>,
 }
@@ -300,17 +306,23 @@ pub struct EventOut {
 }
 
 /// `pgs`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct PgsOut {
     /// The placement groups.
     pub placement_groups: Vec<PgOut>,
 }
 
 /// A placement group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct PgOut {
     /// Number of the placement group.
     pub pg: u32,
+    /// Its pool.
+    pub pool: u8,
+    /// The shard of its objects, which is in the names of their files.
+    pub shard: u32,
+    /// Its part of the shard. Each split halves it.
+    pub shard_fraction: f64,
     /// Epoch of its composition.
     pub epoch: u64,
     /// The member that orders the writes.

@@ -167,15 +167,16 @@ fn added_clerks(status: &Status, ministry: MinistryId) -> impl Iterator<Item = N
 
 /// All pools.
 pub fn pools(map: &ClusterMap) -> PoolsOut {
-    let pools = map.pgs.pools().map(|pool| {
-        let in_sync = map.pgs.of_pool(pool).iter().map(|group| group.in_sync.len());
+    let pools = map.pools.ids(&map.pgs).map(|pool| {
+        let in_sync = || map.pools.groups(&map.pgs, pool).map(|(_, group)| group.in_sync.len());
         let users = map.ministries.values().filter(|ministry| ministry.pool == pool);
         PoolOut {
             pool: pool.0,
             replicas: map.pools.get(pool).max,
             min_replicas: map.pools.get(pool).min,
-            in_sync_min: in_sync.clone().min().unwrap_or_default(),
-            in_sync_max: in_sync.max().unwrap_or_default(),
+            placement_groups: in_sync().count(),
+            in_sync_min: in_sync().min().unwrap_or_default(),
+            in_sync_max: in_sync().max().unwrap_or_default(),
             directories: users.map(|ministry| ministry.path.clone()).collect(),
         }
     });
@@ -260,7 +261,12 @@ fn node(id: NodeId, entry: &NodeEntry, status: &Status) -> NodeOut {
         elector: entry.elector,
         draining: entry.draining,
         offers_metadata: profile.offers_metadata,
-        storage_weight: profile.storage_weight,
+        storage_weight: match status.weights.get(&id) {
+            Some(weight) if *weight != profile.storage_weight => {
+                (weight * 1e3).round().max(1.0) / 1e3
+            }
+            _ => profile.storage_weight,
+        },
         version: profile.version.clone(),
         answered_ms_ago: received.map(|received| received.age.as_millis() as u64),
         disk_total_bytes: disk.map(|disk| disk.total_bytes),
@@ -320,13 +326,16 @@ pub fn roles(status: &Status) -> Vec<RoleOut> {
 
 /// `pgs`.
 pub fn pgs(map: &ClusterMap) -> Vec<PgOut> {
-    let all = map.pgs.groups.iter().enumerate();
-    all.map(|(number, group)| pg(PgId(number as u32), group)).collect()
+    map.pgs.iter().map(|(number, group)| pg(map, number, group)).collect()
 }
 
-fn pg(number: PgId, group: &PlacementGroup) -> PgOut {
+fn pg(map: &ClusterMap, number: PgId, group: &PlacementGroup) -> PgOut {
+    let range = map.pools.range(number);
     PgOut {
         pg: number.0,
+        pool: map.pools.pool_of(number).0,
+        shard: range.shard.0,
+        shard_fraction: range.share(),
         epoch: group.epoch.0,
         master: Some(group.master.to_string()),
         slaves: group.slaves().map(|slave| slave.to_string()).collect(),

@@ -1,15 +1,15 @@
 //! File data on one node.
 //!
-//! The store keeps objects. An object is the part of a file that belongs to one placement group
-//! (PG). Each object has a sparse file with its chunks at their natural offsets in the file. Chunks
-//! of other groups are holes. Beside it, a second sparse file has a CRC-32C for each 4 KiB block:
+//! The store keeps objects. An object is the part of a file that belongs to one shard.
+//! Each object has a sparse file with its chunks at their natural offsets in the file. Chunks
+//! of other shards are holes. Beside it, a second sparse file has a CRC-32C for each 4 KiB block:
 //!
 //! ```text
-//! objects/ab/cd/<inode>.<pg>.data    the data
-//! objects/ab/cd/<inode>.<pg>.sum     header (magic, format, truncate sequence), then the checksums
+//! objects/ab/cd/<inode>.<shard>.data    the data
+//! objects/ab/cd/<inode>.<shard>.sum     header (magic, format, truncate sequence), then the checksums
 //! spoiled/<inode>.<block>            former data of spoiled blocks, for the operator
 //! intents                            regions whose checksums may be outdated (see that module)
-//! tombstones                         inodes that were purged
+//! tombstones                         inodes that were purged last
 //! processes                          the processes that have opened the store
 //! scrub                              the progress of the periodic scrub
 //! ```
@@ -28,7 +28,7 @@
 //! returned, all writes acknowledged before it began survive a loss of power. After
 //! [`ChunkStore::truncate`] has returned, the truncation of the object is permanent, and older
 //! requests for it are rejected. A confirmed purge is permanent, and late writes to any object of
-//! the inode are rejected. An unclean stop never makes blocks look damaged.
+//! the inode are rejected while its tombstone lasts. An unclean stop never makes blocks look damaged.
 //!
 //! # Failure modes
 //!
@@ -45,11 +45,13 @@
 mod block_files;
 mod checksums;
 mod folders;
+mod index;
 mod intents;
 pub mod legacy;
 mod levelling;
 mod object;
 mod processes;
+mod purge;
 mod record_log;
 mod recovery;
 mod salvage;
@@ -83,8 +85,8 @@ pub use intents::REGION_BYTES;
 use intents::Regions;
 use intents::{IntentGuard, Intents};
 pub use levelling::{Described, Digest, HOLE_DIGEST, Listed, folder_number};
-pub use object::{FOLDER_INODES, data_path};
-use object::{Object, ObjectState, Objects, Scope, folder_path, object_of_file, object_path};
+pub use object::{FOLDER_INODES, data_path, object_of_file};
+use object::{Object, ObjectState, Objects, Scope, folder_path, object_path};
 pub use salvage::{BlockTrust, SalvagedObject};
 pub use space::Searched;
 use tombstones::Tombstones;
@@ -230,6 +232,7 @@ pub struct ChunkStore {
     tombstones: Tombstones,
     objects: Objects,
     folders: Folders,
+    index: index::Index,
     maintenance: Mutex<()>,
     failed: OnceLock<ChunkError>,
     processes: processes::Processes,
@@ -261,6 +264,7 @@ impl ChunkStore {
             tombstones,
             objects: Objects::new(options.open_objects_max),
             folders: Folders::default(),
+            index: index::Index::default(),
             maintenance: Mutex::default(),
             failed: OnceLock::new(),
             processes,
@@ -415,41 +419,6 @@ impl ChunkStore {
         })
     }
 
-    /// Removes an object permanently. From now on, rejects requests for all objects of the inode,
-    /// whose files stay until they are purged too. May be repeated.
-    pub fn purge(&self, id: ObjectId) -> Result<(), ChunkError> {
-        self.watched(|| {
-            let inode = id.inode;
-            // The tombstone comes first, so that late writes cannot create the files again.
-            let again = self.tombstones.contains(inode);
-            if let Err(error) = self.tombstones.insert(inode) {
-                if error != ChunkError::NoSpace {
-                    return Err(error);
-                }
-                self.empty_objects(inode)?;
-                self.tombstones.insert(inode)?;
-            }
-            let object = self.objects.get(id);
-            let mut state = object.state.write();
-            *state = ObjectState { loaded: true, files: None, purged: true };
-            let path = object_path(id);
-            let mut removed = false;
-            for ending in ["data", "sum"] {
-                let path = format!("{path}.{ending}");
-                removed |= self.disk.remove(&path).map_err(ChunkError::from_io("remove", &path))?;
-            }
-            let folder = folder_path(inode);
-            let exists = self.disk.exists(&folder);
-            let exists = exists.map_err(ChunkError::from_io("check for", &folder))?;
-            // An earlier purge may have stopped between the removal and the sync.
-            if removed || (again && exists) {
-                self.disk.sync_dir(&folder).map_err(|error| ChunkError::sync(&folder, &error))?;
-            }
-            self.intents.forget(id);
-            Ok(())
-        })
-    }
-
     /// Removes the files of an object that belongs to other nodes now. Unlike after a purge, it can be
     /// written again.
     pub fn discard(&self, id: ObjectId) -> Result<(), ChunkError> {
@@ -461,31 +430,12 @@ impl ChunkStore {
                 let path = format!("{}.{ending}", object_path(id));
                 self.disk.remove(&path).map_err(ChunkError::from_io("remove", &path))?;
             }
+            self.index.remove(id);
             drop(state);
             self.intents.forget(id);
             // There is nothing left to sync.
             self.timed_sync(&object, Scope::Bytes)
         })
-    }
-
-    /// Frees the blocks of all objects of a removed inode, to make space for its tombstone. The
-    /// data is not needed any more, even if the tombstone fails.
-    fn empty_objects(&self, inode: InodeId) -> Result<(), ChunkError> {
-        let objects = self.objects_in(&folder_path(inode))?;
-        for id in objects.into_iter().filter(|id| id.inode == inode) {
-            let object = self.objects.get(id);
-            // The lock keeps other calls out. The next one opens the files again.
-            let mut state = object.state.write();
-            *state = ObjectState::default();
-            for ending in ["data", "sum"] {
-                let path = format!("{}.{ending}", object_path(id));
-                let file = self.disk.open(&path, false);
-                if let Some(file) = file.map_err(ChunkError::from_io("open", &path))? {
-                    file.set_size(0).map_err(ChunkError::from_io("truncate", &path))?;
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Returns the objects that have files in a folder.
@@ -549,6 +499,7 @@ impl ChunkStore {
             }
             self.intents.rotate();
             self.intents.shorten()?;
+            self.tombstones.shorten()?;
             metrics::gauge!("ministry_storage_intents").set(self.intents.objects() as f64);
             Ok(())
         })
@@ -645,6 +596,7 @@ impl ChunkStore {
         }
         if create {
             self.folders.make(&*self.disk, object.id.inode)?;
+            self.index.insert(object.id);
         }
         let opened = BlockFiles::open(&*self.disk, &object_path(object.id), create);
         match &opened {

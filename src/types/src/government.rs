@@ -3,14 +3,17 @@
 //! The state of the cluster log and its orders are in `roles`. The types here are sent to
 //! `ministryctl` and to clients, which cache the [`ClusterMap`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
 use crate::fencing::{Epoch, Era, LogIndex, MapVersion};
-use crate::ids::{ClusterId, InodeId, MinistryId, NodeId, PgId, StoresId};
+use crate::ids::{ClusterId, InodeId, MinistryId, NodeId, ObjectId, PgId, StoresId};
 use crate::inode::Timestamp;
+use crate::layout::ChunkNumber;
+use crate::limits::PLACEMENT_GROUPS;
 use crate::ownership::OwnershipMap;
 use crate::placement::PgMap;
 use crate::pools::{PoolId, Pools};
@@ -124,7 +127,8 @@ pub struct ClusterMap {
     pub pgs: PgMap,
     /// The epoch in which each group has last got a master that may lack acknowledged changes.
     pub losses: BTreeMap<PgId, Epoch>,
-    /// The replication of each pool.
+    /// The replication of each pool, and the objects of each group.
+    #[serde(with = "crate::pools::with_ranges")]
     pub pools: Pools,
     /// Number of nodes needed before the first ministry is formed.
     pub initial_nodes: u32,
@@ -137,6 +141,35 @@ impl ClusterMap {
             self.nodes.values().map(|entry| entry.profile.address).collect();
         addresses.sort();
         addresses
+    }
+
+    /// Returns the number of shards of a pool; 0 if it does not exist.
+    pub fn shards(&self, pool: PoolId) -> u32 {
+        self.pools.shards(&self.pgs).saturating_sub(pool.first_shard().0).min(PLACEMENT_GROUPS)
+    }
+
+    /// Returns the object that has a chunk; `None` if its pool has no groups. All later maps give the same.
+    pub fn object_of(&self, inode: InodeId, chunk: ChunkNumber) -> Option<ObjectId> {
+        let pool = PoolId::of_inode(inode);
+        Some(ObjectId { inode, shard: pool.shard_of(self.shards(pool), inode, chunk)? })
+    }
+
+    /// Returns the objects of a range of chunks.
+    pub fn objects_of(&self, inode: InodeId, chunks: Range<ChunkNumber>) -> BTreeSet<ObjectId> {
+        let (mut objects, shards) = (BTreeSet::new(), self.shards(PoolId::of_inode(inode)));
+        for chunk in chunks {
+            objects.extend(self.object_of(inode, chunk));
+            // A large file has chunks in all shards, so the loop can end early.
+            if objects.len() == shards as usize {
+                break;
+            }
+        }
+        objects
+    }
+
+    /// Returns the group of a chunk; `None` if its pool has no groups. A split can change it.
+    pub fn group_of(&self, inode: InodeId, chunk: ChunkNumber) -> Option<PgId> {
+        Some(self.pools.group_of(self.object_of(inode, chunk)?))
     }
 
     /// Returns the write verifier of a group, as in NFS (RFC 1813). If it has changed between the acknowledgements of a write

@@ -172,8 +172,13 @@ number_identity!(
     PgId,
     u32
 );
+number_identity!(
+    /// Number of a [shard](crate::shards), counted through all pools.
+    ShardId,
+    u32
+);
 
-/// The part of a file that belongs to one placement group: the unit that storage nodes store and
+/// The part of a file that belongs to one shard: the unit that storage nodes store and
 /// replicate. Files up to one chunk have one object.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default,
@@ -181,13 +186,13 @@ number_identity!(
 pub struct ObjectId {
     /// The file.
     pub inode: InodeId,
-    /// The placement group.
-    pub pg: PgId,
+    /// The shard.
+    pub shard: ShardId,
 }
 
 impl fmt::Display for ObjectId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.inode, self.pg)
+        write!(f, "{}/{}", self.inode, self.shard)
     }
 }
 

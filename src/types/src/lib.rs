@@ -13,6 +13,7 @@
 pub mod address;
 pub mod balance;
 pub mod caller;
+pub mod check;
 pub mod errors;
 pub mod fencing;
 pub mod format;
@@ -34,8 +35,10 @@ pub mod paths;
 pub mod placement;
 pub mod pools;
 pub mod regions;
+pub mod revival;
 pub mod routing;
 pub mod settings;
+pub mod shards;
 pub mod text;
 pub mod transactions;
 pub mod units;
@@ -47,7 +50,8 @@ pub use errors::{Errno, FsError};
 pub use fencing::{Epoch, Era, LogIndex, LogPosition, MapVersion, Term};
 pub use ids::{
     ClientId, ClusterId, GroupId, Incarnation, InodeId, MinistryId, NodeId, ObjectId, PgId,
-    SessionId, StoresId,
+    SessionId, ShardId, StoresId,
 };
 pub use inode::{Attributes, ChangeStamp, FileKind, Timestamp};
 pub use layout::{ChunkNumber, Layout, SpaceChange, TruncateMark, UncertainRegions};
+pub use shards::GroupRange;

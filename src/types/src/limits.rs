@@ -154,11 +154,15 @@ pub const CONNECTIONS_MAX: usize = 16_384;
 ///
 /// When met: as [`CONNECTIONS_MAX`], for all other callers.
 pub const CONNECTIONS_FOR_NODES: usize = 1_024;
-/// Connections to one node with the same client certificate, so that one client cannot use up the
+/// Connections to one node from one IP address with the same client certificate, so that one client cannot use up the
 /// connections of the others. A mount needs a handful.
 ///
 /// When met: a new connection is rejected with the reason; the caller retries after a pause.
 pub const CONNECTIONS_PER_CLIENT_MAX: usize = 1_024;
+/// Connections to one node from all machines that share a client certificate.
+///
+/// When met: as [`CONNECTIONS_PER_CLIENT_MAX`].
+pub const CONNECTIONS_PER_CERTIFICATE_MAX: usize = 12_288;
 /// Connections from one process to others.
 ///
 /// When met: closed connections are forgotten; if there are none, the call fails and is retried.
@@ -183,6 +187,12 @@ pub const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 pub const SESSION_TIMEOUT_IN_OVERLOAD: Duration = Duration::from_secs(30);
 /// Interval at which a client renews its sessions.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client may use its cache after it has sent a renewal of its read lease.
+pub const READ_LEASE: Duration = Duration::from_millis(400);
+/// How long changes wait for a client that does not confirm the recall of something that it only caches.
+pub const RECALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// A client closes a session without open files that no call has used for this long.
+pub const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval at which a minister logs the unlogged changes of files. A longer interval needs fewer
 /// log entries; with a shorter one, clients keep less.
 ///
@@ -204,10 +214,10 @@ pub const UNLOGGED_BYTES_MAX: usize = 64 << 20;
 ///
 /// When met: writes wait until the minister has logged some; no error.
 pub const UNLOGGED_BYTES_PER_SESSION_MAX: usize = 16 << 20;
-/// Inodes of one ministry on which clients have leases, at about 200 bytes each. The setting `leased_inodes_max`
+/// Leases of one ministry, one for each inode and client, at up to 200 bytes each. The setting `leased_inodes_max`
 /// changes it for the leases of caches.
 ///
-/// When met: the minister takes the oldest leases back, and clients ask it again; no error.
+/// When met: the minister takes the oldest leases of the largest holder back, which asks it again; no error.
 pub const LEASED_INODES_MAX: usize = 1 << 20;
 /// Inodes whose records a client caches for one ministry.
 ///
@@ -233,10 +243,10 @@ pub const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
 ///
 /// When met: as above.
 pub const UNWRITTEN_BYTES_PER_FILE_MAX: usize = 8 << 20;
-/// How long a new minister waits for sessions that do not answer: until they expire. The other
+/// How long a new minister holds back what a silent session has claimed: until it expires. The other
 /// clients send at once the writes that the previous minister had not logged.
 ///
-/// When met: the minister serves the other clients; writes of the missing session that were not
+/// When met: the minister serves these inodes too; writes of the missing session that were not
 /// synced may be lost.
 pub const RECLAIM_GRACE: Duration = SESSION_TIMEOUT;
 /// Timeout of a turn to append.
@@ -334,8 +344,12 @@ pub const REPLICAS_MAX: usize = 7;
 ///
 /// When met: `ministryctl ministry create --replicas` is refused.
 pub const POOLS_MAX: u8 = 16;
-/// Placement groups of each pool; a power of two.
+/// Shards of each pool, and its placement groups before any has split; a power of two.
 pub const PLACEMENT_GROUPS: u32 = 64;
+/// Placement groups into which one shard can split; a power of two.
+///
+/// When met: its groups grow instead, and data spreads less evenly.
+pub const GROUPS_PER_SHARD_MAX: u32 = 256;
 /// Orders in the history.
 ///
 /// When met: the oldest order is removed.

@@ -1,10 +1,7 @@
 //! Placement of chunks on storage nodes: computed, with no table of files.
 //!
-//! A hash of (inode, chunk number) selects the group of a chunk within its pool. Weighted rendezvous
-//! hashing over the failure domains selects the members of a group (Thaler and Ravishankar, 1998;
-//! the weighted form of Schindelhauer and Schomaker, 2005). Each node gets a score from (group,
-//! node) and its weight. The best node of each of the best domains becomes a member. When a node
-//! joins or leaves, only the groups that it gains or loses change.
+//! A hash of (inode, chunk number) selects the group of a chunk within its pool. The president
+//! chooses the members of each group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +11,8 @@ use crate::fencing::Epoch;
 use crate::ids::{Incarnation, InodeId, NodeId, PgId};
 use crate::layout::ChunkNumber;
 use crate::limits::PLACEMENT_GROUPS;
-use crate::pools::PoolId;
+use crate::pools::{PoolId, Pools};
+pub use crate::shards::mix;
 
 /// A placement group (PG): nodes that store the same part of the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -170,17 +168,20 @@ impl PlacementGroup {
 /// All placement groups of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct PgMap {
-    /// Indexed by [`PgId`]; pool after pool. Empty before there are enough nodes.
+    /// Indexed by [`PgId`]. Empty before there are enough nodes.
     pub groups: Vec<PlacementGroup>,
 }
 
+#[expect(deprecated, reason = "the deprecated methods use each other")]
 impl PgMap {
     /// Returns all pools.
+    #[deprecated(note = "wrong once a group has split: use `Pools::ids`")]
     pub fn pools(&self) -> impl Iterator<Item = PoolId> {
         (0..self.groups.len().div_ceil(PLACEMENT_GROUPS as usize) as u8).map(PoolId)
     }
 
     /// Returns the groups of a pool; none if it does not exist.
+    #[deprecated(note = "wrong once a group has split: use `Pools::groups`")]
     pub fn of_pool(&self, pool: PoolId) -> &[PlacementGroup] {
         self.groups.chunks(PLACEMENT_GROUPS as usize).nth(pool.0.into()).unwrap_or_default()
     }
@@ -191,14 +192,15 @@ impl PgMap {
     }
 
     /// Returns the group of a chunk; `None` if its pool has no groups.
+    #[deprecated(note = "wrong once a group has split: use `ClusterMap::group_of`")]
     pub fn group_of(&self, inode: InodeId, chunk: ChunkNumber) -> Option<PgId> {
         let pool = PoolId::of_inode(inode);
-        // A mask, so that doubling the number of groups splits each group in two.
-        let mask = (self.of_pool(pool).len() as u64).checked_sub(1)?;
-        Some(PgId(pool.first_group().0 + (mix(mix(inode.0) ^ chunk) & mask) as u32))
+        let shard = pool.shard_of(self.of_pool(pool).len() as u32, inode, chunk)?;
+        Some(PgId(shard.0))
     }
 
     /// Returns the placement groups of a range of chunks.
+    #[deprecated(note = "wrong once a group has split: use `ClusterMap::objects_of`")]
     pub fn groups_of(
         &self,
         inode: InodeId,
@@ -221,73 +223,30 @@ impl PgMap {
     }
 }
 
-/// A node that can store data.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Candidate {
-    /// Id of the node.
-    pub node: NodeId,
-    /// Failure domain, for example `rack1/host3`: nodes with the same label can fail together.
-    pub failure_domain: String,
-    /// Relative share of the data; the node gets none if this is not positive.
-    pub weight: f64,
-}
-
-/// Returns the `replicas` members of a group, master first. They are in distinct failure domains if
-/// there are enough, else on distinct nodes. With fewer candidates, there are fewer members.
-pub fn members<'a>(
-    pg: PgId,
-    candidates: impl IntoIterator<Item = &'a Candidate>,
-    replicas: usize,
-) -> Vec<NodeId> {
-    let mut scored: Vec<(f64, &Candidate)> = candidates
-        .into_iter()
-        .filter(|candidate| candidate.weight > 0.0)
-        .map(|candidate| (score(pg, candidate), candidate))
-        .collect();
-    scored.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.node.cmp(&b.1.node)));
-    let replicas = replicas.min(scored.len());
-    for chosen in 1..replicas {
-        let (before, rest) = scored.split_at_mut(chosen);
-        let is_used = |domain| before.iter().any(|(_, other)| other.failure_domain == domain);
-        let next =
-            rest.iter().position(|(_, candidate)| !is_used(candidate.failure_domain.as_str()));
-        rest[..=next.unwrap_or(0)].rotate_right(1);
+impl Pools {
+    /// Returns the number of shards of all pools.
+    pub fn shards(&self, pgs: &PgMap) -> u32 {
+        pgs.groups.len().saturating_sub(self.ranges().splits()) as u32
     }
-    scored[..replicas].iter().map(|(_, candidate)| candidate.node).collect()
-}
 
-/// Returns the node's score for the group: `-weight / ln(u)` with `u` uniform in (0, 1).
-fn score(pg: PgId, candidate: &Candidate) -> f64 {
-    let mut hash = mix(u64::from(pg.0).wrapping_add(0x9e37_79b9_7f4a_7c15));
-    for part in candidate.node.0.chunks_exact(8) {
-        hash = mix(hash ^ u64::from_le_bytes(part.try_into().expect("eight bytes")));
+    /// Returns the pools that exist.
+    pub fn ids(&self, pgs: &PgMap) -> impl Iterator<Item = PoolId> + use<> {
+        (0..self.shards(pgs).div_ceil(PLACEMENT_GROUPS) as u8).map(PoolId)
     }
-    let uniform = ((hash >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
-    -candidate.weight / uniform.ln()
-}
 
-/// The finaliser of SplitMix64: each input bit changes half of the output bits on average. It must
-/// never change, because the placement of existing data depends on it.
-pub fn mix(value: u64) -> u64 {
-    let mut z = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
+    /// Returns the groups of a pool; none if it does not exist.
+    pub fn groups<'a>(
+        &'a self,
+        pgs: &'a PgMap,
+        pool: PoolId,
+    ) -> impl Iterator<Item = (PgId, &'a PlacementGroup)> {
+        pgs.iter().filter(move |(pg, _)| self.pool_of(*pg) == pool)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn candidates(count: u8, domains: u8) -> Vec<Candidate> {
-        (0..count)
-            .map(|i| Candidate {
-                node: NodeId([i; 32]),
-                failure_domain: format!("rack{}", i % domains),
-                weight: 1.0,
-            })
-            .collect()
-    }
 
     fn group() -> PlacementGroup {
         let members = (1..=3).map(|i| (NodeId([i; 32]), Incarnation(u64::from(i)))).collect();
@@ -358,38 +317,5 @@ mod tests {
         assert!(!with(&[1, 2, 3, 4], 2), "the new master could not know the members");
         assert!(!with(&[1, 2, 3, 3], 1), "twice the same node");
         assert!(!with(&[1, 3], 1), "a node that is in sync is a member");
-    }
-
-    #[test]
-    fn replicas_stand_in_distinct_domains_while_there_are_enough() {
-        let nodes = candidates(9, 3);
-        for pg in 0..200 {
-            let chosen = members(PgId(pg), &nodes, 3);
-            let domains: BTreeSet<_> = chosen.iter().map(|node| node.0[0] % 3).collect();
-            assert_eq!(domains.len(), 3);
-        }
-        assert_eq!(members(PgId(0), &candidates(5, 1), 3).len(), 3);
-        assert_eq!(members(PgId(0), &candidates(2, 2), 3).len(), 2);
-    }
-
-    #[test]
-    fn a_lost_node_moves_only_the_groups_it_held() {
-        let all = candidates(7, 7);
-        let fewer: Vec<_> = all.iter().filter(|c| c.node.0[0] != 3).cloned().collect();
-        for pg in 0..200 {
-            let before = members(PgId(pg), &all, 3);
-            let after = members(PgId(pg), &fewer, 3);
-            if !before.contains(&NodeId([3; 32])) {
-                assert_eq!(before, after);
-            }
-        }
-    }
-
-    #[test]
-    fn shares_follow_the_weights() {
-        let mut nodes = candidates(4, 4);
-        nodes[0].weight = 3.0;
-        let won = (0..6_000).filter(|pg| members(PgId(*pg), &nodes, 1)[0] == nodes[0].node).count();
-        assert!((2_800..3_200).contains(&won), "half of 6,000 expected, got {won}");
     }
 }

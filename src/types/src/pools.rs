@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! The pool of a file never changes. Pool `n` has the [`PLACEMENT_GROUPS`] groups from `n × PLACEMENT_GROUPS` on.
+//! The pool of a file never changes. Pool `n` has the [`PLACEMENT_GROUPS`] shards from `n × PLACEMENT_GROUPS` on.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,8 +13,10 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{InodeId, PgId};
+use crate::ids::{InodeId, ObjectId, PgId, ShardId};
+use crate::layout::ChunkNumber;
 use crate::limits::{INODE_RANGE, PLACEMENT_GROUPS, POOLS_MAX, REPLICAS, REPLICAS_MAX};
+use crate::shards::{GroupRange, GroupRanges, mix};
 
 /// The least number of copies of an acknowledged change.
 pub const COPIES_MIN: usize = 2;
@@ -45,12 +47,35 @@ impl PoolId {
         PoolId((inode.0 / SPAN % u64::from(POOLS_MAX)) as u8)
     }
 
+    /// Returns the pool of a shard.
+    pub fn of_shard(shard: ShardId) -> PoolId {
+        PoolId((shard.0 / PLACEMENT_GROUPS) as u8)
+    }
+
+    /// Returns its first shard.
+    pub fn first_shard(self) -> ShardId {
+        ShardId(u32::from(self.0) * PLACEMENT_GROUPS)
+    }
+
+    /// Returns the shard of a chunk, if the pool has so many shards.
+    pub(crate) fn shard_of(
+        self,
+        shards: u32,
+        inode: InodeId,
+        chunk: ChunkNumber,
+    ) -> Option<ShardId> {
+        let mask = shards.checked_sub(1)?;
+        Some(ShardId(self.first_shard().0 + (mix(mix(inode.0) ^ chunk) as u32 & mask)))
+    }
+
     /// Returns the pool of a placement group.
+    #[deprecated(note = "wrong once a group has split: use `Pools::pool_of`")]
     pub fn of_group(pg: PgId) -> PoolId {
         PoolId((pg.0 / PLACEMENT_GROUPS) as u8)
     }
 
     /// Returns its first placement group.
+    #[deprecated(note = "wrong once a group has split: use `Pools::groups`")]
     pub fn first_group(self) -> PgId {
         PgId(u32::from(self.0) * PLACEMENT_GROUPS)
     }
@@ -117,9 +142,9 @@ impl fmt::Display for Replication {
     }
 }
 
-/// The replication of all pools.
+/// The replication of all pools, and the ranges of their groups. The stored encoding is fixed, and omits the ranges.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Pools(BTreeMap<PoolId, Replication>);
+pub struct Pools(BTreeMap<PoolId, Replication>, #[serde(skip)] GroupRanges);
 
 impl Pools {
     /// Returns the replication of a pool: the default, until another one is set.
@@ -129,12 +154,67 @@ impl Pools {
 
     /// Returns the replication of a placement group.
     pub fn of_group(&self, pg: PgId) -> Replication {
-        self.get(PoolId::of_group(pg))
+        self.get(self.pool_of(pg))
     }
 
     /// Sets the replication of a pool.
     pub fn set(&mut self, pool: PoolId, replication: Replication) {
         self.0.insert(pool, replication);
+    }
+
+    /// Returns the pool of a placement group.
+    pub fn pool_of(&self, pg: PgId) -> PoolId {
+        PoolId::of_shard(self.range(pg).shard)
+    }
+
+    /// Returns the objects of a placement group.
+    pub fn range(&self, pg: PgId) -> GroupRange {
+        self.1.get(pg)
+    }
+
+    /// Returns the placement group of an object. If its pool does not exist, no group has this number.
+    pub fn group_of(&self, object: ObjectId) -> PgId {
+        self.1.group_at(object.shard, object.split_hash())
+    }
+
+    /// Returns the object of a file in the shard of a placement group.
+    pub fn object(&self, pg: PgId, inode: InodeId) -> ObjectId {
+        ObjectId { inode, shard: self.range(pg).shard }
+    }
+
+    /// Returns the groups into which a range has split.
+    pub fn groups_within(&self, range: GroupRange) -> impl Iterator<Item = PgId> {
+        self.1.within(range)
+    }
+
+    /// Returns the ranges of all groups.
+    pub fn ranges(&self) -> &GroupRanges {
+        &self.1
+    }
+
+    /// Replaces the ranges of all groups.
+    pub fn set_ranges(&mut self, ranges: GroupRanges) {
+        self.1 = ranges;
+    }
+
+    /// See [`GroupRanges::set`].
+    pub fn set_range(&mut self, pg: PgId, range: GroupRange) {
+        self.1.set(pg, range);
+    }
+}
+
+/// Encodes [`Pools`] with their ranges, for `#[serde(with)]`.
+pub(crate) mod with_ranges {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::Pools;
+
+    pub fn serialize<S: Serializer>(pools: &Pools, target: S) -> Result<S::Ok, S::Error> {
+        (&pools.0, &pools.1).serialize(target)
+    }
+
+    pub fn deserialize<'a, D: Deserializer<'a>>(source: D) -> Result<Pools, D::Error> {
+        Deserialize::deserialize(source).map(|(replication, ranges)| Pools(replication, ranges))
     }
 }
 

@@ -20,8 +20,8 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX, DATA_STREAMS_PER_PEER};
 use ministry_types::{
-    ChunkNumber, Epoch, Incarnation, InodeId, MapVersion, NodeId, ObjectId, PgId, SpaceChange,
-    TruncateMark, UncertainRegions,
+    ChunkNumber, Epoch, Incarnation, InodeId, MapVersion, NodeId, ObjectId, PgId, ShardId,
+    SpaceChange, TruncateMark, UncertainRegions,
 };
 use serde::de::DeserializeOwned;
 
@@ -83,6 +83,8 @@ pub struct DataRequest {
     pub epoch: Epoch,
     /// The inode.
     pub inode: InodeId,
+    /// The shard of its object.
+    pub shard: ShardId,
     /// The truncations that the sender knows and storage has not confirmed.
     pub truncates: Vec<TruncateMark>,
     /// Identifies a change whose repetition must have no effect. The master forwards it.
@@ -99,11 +101,12 @@ pub struct DataRequest {
 
 impl DataRequest {
     /// Creates a request without truncations. The sending end numbers it.
-    pub fn new(object: ObjectId, epoch: Epoch, action: DataAction) -> DataRequest {
+    pub fn new(pg: PgId, object: ObjectId, epoch: Epoch, action: DataAction) -> DataRequest {
         DataRequest {
             id: 0,
             source: DataSource::default(),
-            pg: object.pg,
+            pg,
+            shard: object.shard,
             epoch,
             inode: object.inode,
             truncates: Vec::new(),
@@ -115,9 +118,23 @@ impl DataRequest {
         }
     }
 
+    /// Creates a request that is about no single object.
+    pub fn of_group(pg: PgId, epoch: Epoch, action: DataAction) -> DataRequest {
+        DataRequest::new(pg, ObjectId { inode: ALL_FILES, ..ObjectId::default() }, epoch, action)
+    }
+
+    /// Returns all inodes that the request is about.
+    pub fn inodes(&self) -> impl Iterator<Item = InodeId> {
+        let others = match &self.action {
+            DataAction::PurgeList { others } => &others[..],
+            _ => &[],
+        };
+        std::iter::once(self.inode).chain(others.iter().copied())
+    }
+
     /// Returns the object that the request is about.
     pub fn object(&self) -> ObjectId {
-        ObjectId { inode: self.inode, pg: self.pg }
+        ObjectId { inode: self.inode, shard: self.shard }
     }
 }
 
@@ -135,6 +152,9 @@ pub struct Forwarded {
 
 /// In place of the inode of a [`DataAction::Sync`]: all files of the placement group. No inode has this number.
 pub const ALL_FILES: InodeId = InodeId(0);
+
+/// Maximum number of inodes in a [`DataAction::PurgeList`]. Each may need the sync of a folder.
+pub const PURGE_LIST_MAX: usize = 64;
 
 /// The action of a data request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,6 +193,11 @@ pub enum DataAction {
     },
     /// Deletes the inode's data and rejects all later writes to it.
     Purge,
+    /// From a minister: as [`DataAction::Purge`], for up to [`PURGE_LIST_MAX`] inodes with one sync.
+    PurgeList {
+        /// The inodes after [`DataRequest::inode`]. Their objects have the same shard and group.
+        others: Vec<InodeId>,
+    },
     /// Changes the allocation of a range, which lies within one chunk.
     Space {
         /// Offset in the file.
@@ -217,12 +242,11 @@ pub enum DataAction {
     /// From a new master: ends all work for the previous one. The payload of the reply has the
     /// changes that may be missing at other members: a list of [`Unfinished`] in postcard.
     Settle,
-    /// From a master to a member that is not in sync: lists the objects in the first existing
-    /// folder from this one on, in the groups of this master. The payload of the reply has them: a
-    /// list of [`ObjectId`] in postcard.
+    /// From a master to a member that is not in sync: lists the first of these inodes that have an object in the
+    /// group. The payload of the reply has them: a list of [`InodeId`] in postcard.
     List {
-        /// Number of the folder.
-        folder: u16,
+        /// Numbers of the inodes.
+        inodes: Range<u64>,
     },
     /// From a master to a member that is not in sync: asks where its data may differ from that of the
     /// others. The payload of the reply has a [`Returning`] in postcard.
@@ -370,6 +394,11 @@ pub struct Unfinished {
     pub truncates: Vec<TruncateMark>,
 }
 
+impl Unfinished {
+    /// The empty range that marks a file of a [`DataAction::PurgeList`]. Its minister repeats it, so a new master need not.
+    pub const LISTED_PURGE: Range<u64> = Range { start: 1, end: 1 };
+}
+
 /// What a member that returns knows about its data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Returning {
@@ -424,7 +453,7 @@ impl DataAction {
             DataAction::Read { .. } => "read",
             DataAction::Sync { .. } => "sync",
             DataAction::Truncate { .. } => "truncate",
-            DataAction::Purge => "purge",
+            DataAction::Purge | DataAction::PurgeList { .. } => "purge",
             DataAction::Space { change, .. } => change.word(),
             DataAction::Seek { .. } => "seek",
             DataAction::Copy { .. } => "copy",
@@ -450,6 +479,7 @@ impl DataAction {
             | DataAction::WriteList { .. }
             | DataAction::Truncate { .. }
             | DataAction::Purge
+            | DataAction::PurgeList { .. }
             | DataAction::Space { .. }
             | DataAction::Copy { .. }
             | DataAction::Compare { .. }
@@ -532,10 +562,10 @@ pub enum DataOutcome {
         /// The loans that have not expired, with the milliseconds left.
         loans: Vec<(NodeId, u32)>,
     },
-    /// The payload has the objects of this folder. `None`: there is no further folder.
+    /// The payload has a page of inodes.
     Listed {
-        /// Number of the folder.
-        folder: Option<u16>,
+        /// The list is complete below this number.
+        end: u64,
     },
     /// The payload has the digests.
     Compared {
@@ -766,6 +796,7 @@ mod tests {
             id: 9,
             source: DataSource::default(),
             pg: PgId(3),
+            shard: ShardId(3),
             epoch: Epoch(4),
             inode: InodeId(5),
             truncates: vec![TruncateMark { sequence: 1, size: 2 }],

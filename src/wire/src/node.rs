@@ -7,16 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ministry_types::check::{Probe, Probed};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
 use ministry_types::load::NodeLoad;
 use ministry_types::migration::Survey;
-use ministry_types::operations::Entry;
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::{
     Address, Attributes, ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition,
-    MinistryId, NodeId, PgId, Term, mutant,
+    MinistryId, NodeId, PgId, ShardId, Term, mutant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,7 @@ use crate::clerks::{Validation, ValidationRequest};
 use crate::join::NodeAddress;
 use crate::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
 use crate::minister::{FsUsage, Refusal};
+use crate::revival::{Holdings, NodeLogs};
 use crate::transactions::{TransactionReply, TransactionRequest};
 
 /// Condition of a leader.
@@ -148,6 +149,8 @@ pub struct DiskReport {
     pub free_bytes: u64,
     /// Bytes that can still be written.
     pub available_bytes: u64,
+    /// The node has no `storage_weight`, so the size of this disk counts.
+    pub sets_weight: bool,
 }
 
 /// A master's request to the president: to add a member to the in-sync set of a placement group.
@@ -212,18 +215,18 @@ impl CatchUpReport {
 pub struct UnsyncedGroups {
     /// All, because it was creating files.
     pub all: bool,
-    /// Otherwise these.
-    pub some: BTreeSet<PgId>,
+    /// Otherwise those of these shards.
+    pub some: BTreeSet<ShardId>,
     /// The newest process that stopped in order. It has synced everything, also in these groups.
     pub closed_by: Option<Incarnation>,
 }
 
 impl UnsyncedGroups {
-    /// Returns whether changes that `process` made in a group may be lost.
-    pub fn contains(&self, pg: PgId, process: Incarnation) -> bool {
+    /// Returns whether changes that `process` made in a shard may be lost.
+    pub fn contains(&self, shard: ShardId, process: Incarnation) -> bool {
         self.closed_by
             .is_none_or(|closed| closed != process && !mutant!("any-orderly-stop-hides-a-loss"))
-            && (self.all || self.some.contains(&pg))
+            && (self.all || self.some.contains(&shard))
     }
 }
 
@@ -358,15 +361,6 @@ pub enum Handover {
     },
 }
 
-/// A part of a directory, with the attributes of its entries.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DirectoryPage {
-    /// The entries.
-    pub entries: Vec<Entry>,
-    /// There are no further entries.
-    pub end: bool,
-}
-
 /// Requests between nodes.
 #[tarpc::service]
 pub trait Node {
@@ -381,9 +375,8 @@ pub trait Node {
     async fn change_members(change: MemberChange) -> Result<(), NodeRefusal>;
     /// From the president: asks which of these nodes answer this one.
     async fn reach(nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId>;
-    /// To a member of a ministry: returns the entries of a directory after this cookie. Takes no lease back, so the
-    /// newest changes may be missing. `None`: the member does not have the directory.
-    async fn list(directory: InodeId, after: u64) -> Option<DirectoryPage>;
+    /// To a member of a ministry: answers probes, as far as it has applied the log.
+    async fn probe(ministry: MinistryId, probes: Vec<Probe>) -> Option<Vec<Probed>>;
     /// From a minister: closes the data connections of these clients, so that their delayed requests have no effect.
     async fn disconnect(clients: BTreeSet<ClientId>);
     /// From a minister that does not reach these nodes: passes `disconnect` on to them. Returns those that have answered.
@@ -403,7 +396,7 @@ pub trait Node {
         request: TransactionRequest,
         level: FeatureLevel,
     ) -> Result<(TransactionReply, FeatureLevel), Refusal>;
-    /// To a member of a ministry: returns the attributes of the remote inodes of one page of `list`, as far as it has them.
+    /// To a member of a ministry: returns the attributes of these inodes, as far as it has them.
     async fn attributes(ministry: MinistryId, inodes: Vec<InodeId>) -> Vec<Attributes>;
     /// From the president to the source's minister: freezes the open batch and copies it to the target.
     async fn migrate(request: BatchRequest) -> Result<BatchStatus, NodeRefusal>;
@@ -424,4 +417,8 @@ pub trait Node {
     async fn is_dismissed(ministry: MinistryId) -> bool;
     /// Tells the address of the caller. Returns that of this node, and those of others that have moved.
     async fn introduce(address: Address) -> (NodeAddress, Vec<Address>);
+    /// For a revival: describes the logs of this node.
+    async fn logs() -> Result<NodeLogs, NodeRefusal>;
+    /// For a revival: returns what a replica has. `commits`: it first applies its whole log, without a majority.
+    async fn holdings(ministry: MinistryId, commits: bool) -> Result<Holdings, NodeRefusal>;
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::placement::{GroupChange, PgMap, PlacementGroup};
-use ministry_types::{Epoch, Incarnation, NodeId, PgId};
+use ministry_types::{Epoch, GroupRange, Incarnation, NodeId, PgId};
 
 use super::{Government, refused};
 use crate::government::order::OrderReply;
@@ -21,6 +22,9 @@ impl Government {
     }
 
     pub(super) fn set_placement(&mut self, groups: &[Vec<(NodeId, Incarnation)>]) -> OrderReply {
+        if self.pools.ranges().splits() > 0 {
+            return refused("the placement groups have split");
+        }
         if !groups.len().is_power_of_two() {
             return refused("the number of placement groups must be a power of two");
         }
@@ -33,6 +37,48 @@ impl Government {
         self.last_epoch = epoch;
         self.pgs = PgMap { groups };
         OrderReply::Epoch(epoch)
+    }
+
+    /// Returns whether a group can split now. It must be whole and not moving, so that no member has to catch up with a
+    /// group that no longer exists.
+    pub fn can_split(&self, pg: PgId) -> bool {
+        let is_settled = |group: &PlacementGroup| {
+            group.is_whole() && group.members.len() <= self.pools.of_group(pg).max
+        };
+        self.level >= FeatureLevel(2)
+            && self.pgs.get(pg).is_some_and(is_settled)
+            && self.pools.range(pg).halves().is_some()
+    }
+
+    pub(super) fn split_groups(&mut self, groups: &[(PgId, Epoch)]) -> OrderReply {
+        let (epoch, before) = (self.last_epoch.next(), self.pgs.groups.len());
+        for &(pg, from) in groups {
+            if !self.can_split(pg) || self.pgs.groups[pg.0 as usize].epoch != from {
+                continue;
+            }
+            let [lower, upper] = self.pools.range(pg).halves().expect("it can split");
+            let group = &mut self.pgs.groups[pg.0 as usize];
+            // The master takes both halves over, which ends all requests for the whole group.
+            (group.epoch, group.master_since) = (epoch, epoch);
+            let half = group.clone();
+            self.pools.set_range(pg, lower);
+            let added = self.add_group(half, upper);
+            if let Some(&verifier) = self.losses.get(&pg) {
+                self.losses.insert(added, verifier);
+            }
+        }
+        if self.pgs.groups.len() == before {
+            return refused("none of these placement groups can split now");
+        }
+        self.last_epoch = epoch;
+        OrderReply::Epoch(epoch)
+    }
+
+    pub(super) fn add_group(&mut self, group: PlacementGroup, range: GroupRange) -> PgId {
+        let pg = PgId(self.pgs.groups.len() as u32);
+        self.pgs.groups.push(group);
+        self.pools.set_range(pg, range);
+        pg
     }
 
     pub(super) fn change_groups(

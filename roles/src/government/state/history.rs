@@ -16,6 +16,20 @@ impl Government {
             Order::Found { cluster: id, initial_nodes, .. } => {
                 (cluster(), format!("cluster {id} is founded for {initial_nodes} nodes"))
             }
+            Order::Revive(order) => {
+                let mut parts = vec![format!("nodes {} are lost", names(order.lost.iter()))];
+                parts.extend(
+                    order.elector.map(|at| format!("the cluster log goes on at {}", at.short())),
+                );
+                for (id, (at, _)) in &order.survivors {
+                    parts.push(format!("ministry {id} goes on at {}", at.short()));
+                }
+                if !order.empty_groups.is_empty() {
+                    parts
+                        .push(format!("{} placement groups begin empty", order.empty_groups.len()));
+                }
+                (cluster(), parts.join("; "))
+            }
             Order::PrepareLevel { level } => {
                 (cluster(), format!("programs below feature level {level} can no longer start"))
             }
@@ -99,6 +113,9 @@ impl Government {
             }
             Order::ReplaceMember { ministry, replacement } => {
                 let text = match replacement {
+                    Some(Replacement { leaving, joining }) if leaving == joining => {
+                        format!("{} begins to join", joining.short())
+                    }
                     Some(Replacement { leaving, joining }) => {
                         format!("{} begins to replace {}", joining.short(), leaving.short())
                     }
@@ -123,6 +140,14 @@ impl Government {
                 format!("node {}", node.short()),
                 format!("{percent} % of its storage weight are in effect"),
             ),
+            Order::SplitGroups { .. } => {
+                let halves = self.pgs.groups.iter().filter(|group| group.epoch == self.last_epoch);
+                let (count, total) = (halves.count() / 2, self.pgs.groups.len());
+                (
+                    format!("{count} placement groups"),
+                    format!("each has split in two; the cluster has {total}"),
+                )
+            }
             Order::ChangeGroups { .. } => {
                 let changed = || self.pgs.groups.iter().filter(|g| g.epoch == self.last_epoch);
                 let (count, whole) =

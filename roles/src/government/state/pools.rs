@@ -3,6 +3,7 @@
 use ministry_types::limits::{PLACEMENT_GROUPS, POOLS_MAX};
 use ministry_types::placement::PlacementGroup;
 use ministry_types::pools::{PoolId, Pools, Replication};
+use ministry_types::{GroupRange, ShardId};
 
 use super::{Government, refused};
 use crate::government::order::{NewPool, OrderReply};
@@ -25,8 +26,8 @@ impl Government {
         pool: &NewPool,
         create_ministry: impl FnOnce(&mut Government) -> OrderReply,
     ) -> OrderReply {
-        let first = pool.id.first_group().0 as usize;
-        if self.unused_pool() != Some(pool.id) || self.pgs.groups.len() < first {
+        let (first, shards) = (pool.id.first_shard().0, self.pools.shards(&self.pgs));
+        if self.unused_pool() != Some(pool.id) || shards < first {
             return refused("the pools have changed since this was decided; try again");
         }
         let epoch = self.last_epoch.next();
@@ -42,16 +43,18 @@ impl Government {
         let reply = create_ministry(self);
         if reply == OrderReply::Done {
             self.pools.set(pool.id, pool.replication);
-            if self.pgs.groups.len() == first {
+            if shards == first {
                 self.last_epoch = epoch;
-                self.pgs.groups.extend(groups);
+                for (shard, group) in (first..).zip(groups) {
+                    self.add_group(group, GroupRange::whole(ShardId(shard)));
+                }
             }
         }
         reply
     }
 
     pub(super) fn set_replication(&mut self, pool: PoolId, replication: Replication) -> OrderReply {
-        if self.pgs.of_pool(pool).is_empty() {
+        if self.pools.groups(&self.pgs, pool).next().is_none() {
             return refused(&format!("there is no pool {pool}: 'ministryctl pools' lists them"));
         }
         self.pools.set(pool, replication);

@@ -1,15 +1,16 @@
 //! Orders about ministries and tokens, and the records that they write.
 
-use ministry_types::InodeId;
 use ministry_types::balance::{BalanceOrder, Mode};
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::JOIN_TOKENS_MAX;
 use ministry_types::migration::{BatchNumber, MigrationKind};
+use ministry_types::pools::{PoolId, Replication};
+use ministry_types::{Incarnation, InodeId};
 use ministry_wire::hello::{Role, Subject};
 
 use super::*;
-use crate::government::NewMigration;
+use crate::government::{NewMigration, NewPool};
 
 fn profile() -> NodeProfile {
     NodeProfile {
@@ -170,14 +171,20 @@ fn maps_ranges_and_records_stay_right_from_level_1_on() {
         let (before, word) = (state.clone(), order.word());
         give(&mut state, order);
         let written = state.changed_records(&before);
-        assert_eq!(String::from_iter(written.iter().map(|(tag, _)| *tag as char)), tags, "{word}");
+        assert_eq!(
+            String::from_iter(written.iter().map(|((tag, _), _)| *tag as char)),
+            tags,
+            "{word}"
+        );
         store.extend(written);
         assert_eq!(
-            Government::from_records(FeatureLevel::SUPPORTED, |tag| Ok(store.get(&tag).cloned()))
-                .unwrap(),
+            Government::from_records(FeatureLevel::SUPPORTED, |tag, number| Ok(store
+                .get(&(tag, number))
+                .cloned()))
+            .unwrap(),
             state
         );
-        let changes = |known| state.map_since(known).unwrap().ownership;
+        let changes = |known| state.ownership.changes_since(state.base_of_update(known).unwrap());
         assert_eq!(changes(before.map_version).intervals().len(), intervals, "{word}");
         for old in &earlier {
             assert_eq!(old.ownership.with_changes(&changes(old.version)), state.ownership);
@@ -198,4 +205,50 @@ fn a_state_of_format_3_is_read() {
     bytes.truncate(bytes.len() - 6);
     assert!(bytes.ends_with(b"ab"), "the revoked certificates were its last field");
     assert_eq!(decode::<Government>(&bytes).unwrap(), state);
+}
+
+fn members_of_a_pool() -> Vec<Vec<(NodeId, Incarnation)>> {
+    vec![(0..3).map(|i| (NodeId([i; 32]), Incarnation(1))).collect(); 64]
+}
+
+fn split_first_group(government: &mut Government) -> bool {
+    // The second entry is outdated by the first.
+    let groups = vec![(PgId(0), government.pgs.groups[0].epoch); 2];
+    matches!(give(government, Order::SplitGroups { groups }), OrderReply::Epoch(_))
+}
+
+#[test]
+fn only_a_whole_group_splits_and_its_halves_inherit_from_it() {
+    let mut government = with_root_ministry();
+    give(&mut government, Order::SetPlacement { groups: members_of_a_pool() });
+    assert!(!split_first_group(&mut government), "level 1 has no splits");
+    give(&mut government, Order::SetLevel { level: FeatureLevel(2) });
+    government.losses.insert(PgId(0), Epoch(1));
+    let before = government.pgs.groups[0].clone();
+    assert!(split_first_group(&mut government));
+    let map = government.map();
+    let [lower, .., upper] = &map.pgs.groups[..] else { panic!("there are groups") };
+    assert!(lower == upper && upper.in_sync == before.in_sync && !upper.accepts(before.epoch));
+    assert_eq!((map.pgs.groups.len(), map.verifier(PgId(64))), (65, Epoch(1)));
+    government.pgs.groups[0].in_sync.pop_last();
+    assert!(!split_first_group(&mut government), "a member is not in sync");
+}
+
+#[test]
+fn a_pool_that_follows_a_split_has_groups_of_its_own() {
+    let mut government = with_root_ministry();
+    give(&mut government, Order::SetPlacement { groups: members_of_a_pool() });
+    give(&mut government, Order::SetLevel { level: FeatureLevel(2) });
+    assert!(split_first_group(&mut government));
+    let (id, replication) = (PoolId(1), Replication { min: 3, max: 5 });
+    let inode = id.inode_range(0).start;
+    assert_eq!(government.map().group_of(inode, 0), None);
+    let pool = NewPool { id, replication, groups: members_of_a_pool() };
+    assert_eq!(government.with_new_pool(&pool, |_| OrderReply::Done), OrderReply::Done);
+    let sent = postcard::to_stdvec(&government.map()).unwrap();
+    let map: ClusterMap = postcard::from_bytes(&sent).unwrap();
+    let used: BTreeSet<_> = (0..2000).map(|chunk| map.group_of(inode, chunk).unwrap().0).collect();
+    assert_eq!(used, (65..129).collect());
+    assert_eq!([64, 65, 128].map(|pg| map.pools.of_group(PgId(pg)).max), [3, 5, 5]);
+    assert_eq!(Vec::from_iter(map.pools.ids(&map.pgs)), [PoolId::ROOT, id]);
 }

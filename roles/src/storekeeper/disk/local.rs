@@ -9,7 +9,6 @@
 //! After a fatal error of the chunk store, no request gets a reply. The hook ends the process, and
 //! a restart finds out what is on the disk.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,12 +18,13 @@ use bytes::Bytes;
 use ministry_storage::chunk_store::ScrubState;
 use ministry_storage::{ChunkError, ChunkStore, Digest, Searched};
 use ministry_transport::trace::{self, Stage};
+use ministry_types::check::StoredObject;
 use ministry_types::government::ClusterMap;
 use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::settings::RecoverySettings;
 use ministry_types::{
-    Incarnation, InodeId, ObjectId, PgId, TruncateMark, UncertainRegions, mutant,
+    GroupRange, Incarnation, InodeId, ObjectId, TruncateMark, UncertainRegions, mutant,
 };
 use ministry_wire::data::{
     Alignment, DataAction, DataError, DataOutcome, DataRequest, Extent, checksums,
@@ -44,6 +44,9 @@ const SYNC_THREADS: usize = 16;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// All bytes that an object can have.
 pub const ALL_BYTES: Range<u64> = 0..u64::MAX;
+pub const ALL_INODES: Range<u64> = 0..u64::MAX;
+/// Objects that are listed at a time.
+pub const PAGE_OBJECTS: usize = 1024;
 /// Stands for the digest of a damaged block.
 pub const DAMAGED_DIGEST: Digest = [0xff; 16];
 /// Interval between two calls of [`ChunkStore::maintain`].
@@ -90,6 +93,8 @@ pub struct Local {
     threads: Threads,
     work: Arc<Permits>,
     syncs: Arc<Permits>,
+    /// Held during the scan of a folder, so that those who wait for the index block no threads.
+    scanning: tokio::sync::Mutex<()>,
     pub health: Arc<DiskHealth>,
     /// Where changes of the previous process may be lost.
     pub unsynced: UnsyncedGroups,
@@ -106,7 +111,7 @@ impl Local {
     ) -> Local {
         // Each unsynced change has an intent.
         let UncertainRegions { objects, inodes } = store.uncertain();
-        let some = objects.iter().map(|(object, _)| object.pg).collect();
+        let some = objects.iter().map(|(object, _)| object.shard).collect();
         Local {
             unsynced: UnsyncedGroups {
                 all: !inodes.is_empty(),
@@ -117,6 +122,7 @@ impl Local {
             threads,
             work: Permits::new(WORK_THREADS),
             syncs: Permits::new(SYNC_THREADS),
+            scanning: Default::default(),
             health: DiskHealth::new(limits),
             fatal,
             failed: AtomicBool::new(false),
@@ -147,6 +153,18 @@ impl Local {
         {
             tracing::warn!(%error, "the progress of the scrub could not be stored");
         }
+    }
+
+    /// Returns what the store has of an object.
+    pub async fn probe(&self, object: ObjectId) -> Result<StoredObject, DataError> {
+        let probe = move |store: &ChunkStore| match store.describe(object) {
+            Ok(Some(found)) => Ok(StoredObject::Present(found.truncate_sequence)),
+            Ok(None) => Ok(StoredObject::Absent),
+            Err(ChunkError::Purged) => Ok(StoredObject::Purged),
+            Err(ChunkError::Damaged { .. }) => Ok(StoredObject::Unreadable),
+            Err(error) => Err(error),
+        };
+        self.run(&self.work, Some(object.inode), probe).await
     }
 
     /// Syncs an object.
@@ -192,8 +210,10 @@ impl Local {
                 let allocated_bytes = self.run(&self.syncs, Some(inode), truncate).await?;
                 Ok(DataOutcome::Written { allocated_bytes })
             }
-            DataAction::Purge => {
-                self.purge(object).await?;
+            DataAction::Purge | DataAction::PurgeList { .. } => {
+                let all: Vec<_> =
+                    request.inodes().map(|inode| ObjectId { inode, ..object }).collect();
+                self.run(&self.syncs, Some(inode), move |store| store.purge_all(&all)).await?;
                 Ok(DataOutcome::Done)
             }
             DataAction::Space { offset, length, chunk, chunk_bytes, change } => {
@@ -292,7 +312,7 @@ impl Local {
         };
         let (object, truncates) = (request.object(), request.truncates.clone());
         let seek = move |store: &ChunkStore| {
-            let belongs = |chunk| map.pgs.group_of(object.inode, chunk) == Some(object.pg);
+            let belongs = |chunk| map.object_of(object.inode, chunk) == Some(object);
             store.seek(object, offset..end, hole, chunk_bytes, belongs, &truncates)
         };
         let Searched { at, found } = self.run(&self.work, Some(request.inode), seek).await?;
@@ -464,13 +484,34 @@ impl Local {
         self.run(&self.work, Some(object.inode), read).await.ok()?
     }
 
-    /// Returns the objects of these groups in the first existing folder from `folder` on.
-    pub async fn list(
+    /// Adds the objects of these inodes to the index, if that is not done yet.
+    pub async fn scan(&self, inodes: Range<u64>) -> Result<(), DataError> {
+        loop {
+            let (_one, inodes) = (self.scanning.lock().await, inodes.clone());
+            if !self.run(&self.work, None, move |store| store.scan_next(&inodes)).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the first `limit` of these inodes that have an object in a group.
+    pub async fn objects(
         &self,
-        folder: u16,
-        pgs: BTreeSet<PgId>,
-    ) -> Result<Option<(u16, Vec<ObjectId>)>, DataError> {
-        let list = move |store: &ChunkStore| store.list(folder, |pg| pgs.contains(&pg));
+        group: GroupRange,
+        inodes: Range<u64>,
+        limit: usize,
+    ) -> Result<Vec<InodeId>, DataError> {
+        self.scan(inodes.clone()).await?;
+        let wanted = move |object| group.contains(object);
+        self.run(&self.work, None, move |store| {
+            Ok(store.indexed(group.shard, inodes, wanted, limit))
+        })
+        .await
+    }
+
+    /// Returns the objects in the first existing folder from `folder` on.
+    pub async fn list(&self, folder: u16) -> Result<Option<(u16, Vec<ObjectId>)>, DataError> {
+        let list = move |store: &ChunkStore| store.list(folder, |_| true);
         let listed = self.run(&self.work, None, list).await?;
         Ok(listed.map(|listed| (listed.folder, listed.objects)))
     }

@@ -34,15 +34,16 @@ pub(super) async fn block(
         return Ok(false);
     }
     let offset = block * BLOCK_BYTES as u64;
-    let in_sync = replication.view.in_sync_slaves(object.pg, since);
-    let mut members = replication.groups.slaves_for_levelling(object.pg, since);
+    let pg = replication.view.group_of(object);
+    let in_sync = replication.view.in_sync_slaves(pg, since);
+    let mut members = replication.groups.slaves_for_levelling(pg, since);
     members.sort_by_key(|node| !in_sync.contains(node));
     let mut unconfirmed = 0;
     for node in members {
         let action = DataAction::Fetch { offset, length: BLOCK_BYTES as u32 };
         let request = DataRequest {
             truncates: truncates.to_vec(),
-            ..DataRequest::new(object, since, action)
+            ..DataRequest::new(pg, object, since, action)
         };
         let delivery = Delivery { replication, node, since, number: 0 };
         let copy = match deliver(&delivery, request, &Bytes::new(), |_| {}).await {
@@ -68,6 +69,10 @@ pub(super) async fn block(
         metrics::counter!("ministry_storekeeper_repaired_blocks_total").increment(1);
         return Ok(true);
     }
+    // After a split or a change of master, no member was asked.
+    if !replication.view.is_master_since(pg, since) {
+        return Err(DataError::WrongEpoch { current: replication.view.standing(pg).epoch });
+    }
     tracing::error!(inode = %object.inode, block, unconfirmed,
         "no member has a good copy of a damaged block");
     Ok(false)
@@ -82,7 +87,7 @@ pub async fn for_client(
     damaged: u64,
 ) -> Result<(), DataError> {
     let object = request.object();
-    let is_whole = replication.view.map().pgs.get(object.pg).is_none_or(PlacementGroup::is_whole);
+    let is_whole = replication.view.map().pgs.get(request.pg).is_none_or(PlacementGroup::is_whole);
     let is_list = matches!(request.action, DataAction::WriteList { .. });
     match block(replication, since, object, damaged, &request.truncates).await? {
         true => Ok(()),

@@ -4,6 +4,8 @@
 //! changes of its own have ended before all members had them. Until the first takeover has ended,
 //! the node rejects all requests for the group, and their senders repeat them.
 //!
+//! After a split, the master takes each half over from itself in the same way.
+//!
 //! 1. The node ends its own work for the previous master.
 //! 2. Every in-sync member does the same, and names the changes that may be incomplete
 //!    (`replication::unfinished`). From then on it rejects the previous master.
@@ -56,7 +58,7 @@ pub(super) async fn take_over(recovery: &Recovery, pg: PgId, since: Epoch) {
     let begun = Instant::now();
     let mut interrupted = replication.changes.interrupted(pg);
     if !replication.groups.serves(pg, since) {
-        replication.ranges.drained(pg).await;
+        replication.ranges.drained(replication.view.range(pg)).await;
         let Some(theirs) = settle_members(replication, pg, since).await else { return };
         interrupted = replication.changes.interrupted(pg);
         interrupted.changes.extend(theirs);
@@ -66,7 +68,7 @@ pub(super) async fn take_over(recovery: &Recovery, pg: PgId, since: Epoch) {
     }
     let files = by_file(&interrupted.changes).into_iter();
     let levelled = files.map(|(inode, (truncates, ranges))| async move {
-        let object = ObjectId { inode, pg };
+        let object = ObjectId { inode, shard: replication.view.range(pg).shard };
         let purpose = Purpose::Interrupted(truncates);
         let members = || replication.groups.slaves_for_levelling(pg, since);
         let levelling = Levelling { recovery, since, object, purpose, progress: None };
@@ -107,7 +109,7 @@ fn by_file(
     changes: &BTreeSet<Unfinished>,
 ) -> BTreeMap<InodeId, (Vec<TruncateMark>, Vec<Range<u64>>)> {
     let mut files = BTreeMap::<InodeId, (Vec<TruncateMark>, Vec<Range<u64>>)>::new();
-    for change in changes {
+    for change in changes.iter().filter(|of| (of.start..of.end) != Unfinished::LISTED_PURGE) {
         let (truncates, ranges) = files.entry(change.inode).or_default();
         if truncates.last() < change.truncates.last() {
             truncates.clone_from(&change.truncates);
@@ -205,8 +207,7 @@ async fn try_settle(
     node: NodeId,
 ) -> Result<(Vec<(NodeId, Duration)>, Vec<Unfinished>), String> {
     let address = replication.view.map().address(node).ok_or_else(|| "it is unknown".to_owned())?;
-    let object = ObjectId { pg, ..ObjectId::default() };
-    let request = DataRequest::new(object, since, DataAction::Settle);
+    let request = DataRequest::of_group(pg, since, DataAction::Settle);
     let asked =
         replication.streams.request(node, address, request, Bytes::new(), 2 * ANSWER_WITHIN);
     let (reply, payload) = asked.await.map_err(|error| error.to_string())?;
@@ -260,7 +261,7 @@ pub async fn answer(
     until: Instant,
 ) -> Result<(DataOutcome, Bytes), DataError> {
     let Some(given) = replication.loans.given() else { return Err(DataError::Busy) };
-    if timeout_at(until, replication.ranges.drained(pg)).await.is_err() {
+    if timeout_at(until, replication.ranges.drained(replication.view.range(pg))).await.is_err() {
         return Err(DataError::Busy);
     }
     let loans = given.into_iter().map(|(node, left)| (node, left.as_millis() as u32 + 1)).collect();

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, mutant};
+use ministry_types::{Epoch, GroupRange, InodeId, NodeId, ObjectId, PgId, mutant};
 use ministry_wire::data::{
     CHANGE_SLOTS_MAX, ChangeId, DataAction, DataError, DataOutcome, DataRequest,
 };
@@ -105,10 +105,10 @@ impl Effects {
     }
 
     /// Returns the changes of a placement group that were noted last. Some may be forgotten.
-    fn of_group(&self, pg: PgId) -> Vec<(InodeId, ChangeId)> {
+    fn of_group(&self, group: GroupRange) -> Vec<(InodeId, ChangeId)> {
         let (inner, mut changes) = (self.inner.lock(), Vec::new());
         for (sender, known) in &inner.senders {
-            for (slot, applied) in known.slots.iter().filter(|(_, of)| of.object.pg == pg) {
+            for (slot, applied) in known.slots.iter().filter(|(_, of)| group.contains(of.object)) {
                 let change = ChangeId { sender: *sender, slot: *slot, number: applied.number };
                 changes.push((applied.object.inode, change));
             }
@@ -133,15 +133,15 @@ pub async fn share(replication: &Replication, pg: PgId, since: Epoch, members: &
     if mutant!("ids-of-changes-are-not-shared") {
         return;
     }
-    let mut changes = replication.effects.of_group(pg);
+    let range = replication.view.range(pg);
+    let mut changes = replication.effects.of_group(range);
     // Some of them may not have reached the members yet.
-    replication.ranges.drained(pg).await;
+    replication.ranges.drained(range).await;
     changes.retain(|(inode, change)| {
-        let object = ObjectId { inode: *inode, pg };
+        let object = ObjectId { inode: *inode, shard: range.shard };
         !replication.changes.has_given_up_of(object) && replication.effects.has(object, *change)
     });
-    let request =
-        DataRequest::new(ObjectId { pg, ..ObjectId::default() }, since, DataAction::Remember);
+    let request = DataRequest::of_group(pg, since, DataAction::Remember);
     for part in changes.chunks(SHARED_AT_ONCE) {
         let payload = Bytes::from(postcard::to_stdvec(part).expect("plain data always encodes"));
         for node in members {
@@ -161,8 +161,9 @@ pub fn answer(
 ) -> Result<DataOutcome, DataError> {
     let changes: Vec<(InodeId, ChangeId)> =
         postcard::from_bytes(payload).map_err(|error| DataError::Invalid(error.to_string()))?;
+    let shard = replication.view.range(pg).shard;
     for (inode, change) in changes {
-        replication.effects.note(ObjectId { inode, pg }, change);
+        replication.effects.note(ObjectId { inode, shard }, change);
     }
     Ok(DataOutcome::Done)
 }
@@ -174,7 +175,7 @@ mod tests {
     #[test]
     fn the_newest_change_of_each_slot_is_remembered_until_its_object_is_compared() {
         let effects = Effects::default();
-        let object = |inode| ObjectId { inode: InodeId(inode), pg: PgId(1) };
+        let object = |inode| ObjectId { inode: InodeId(inode), shard: ministry_types::ShardId(1) };
         let change = |slot, number| ChangeId { sender: 7, slot, number };
         effects.note(object(1), change(0, 5));
         effects.note(object(2), change(1, 6));

@@ -58,7 +58,13 @@ struct State {
     /// In-sync members that keep a takeover from ending, with the epoch in which this node became master.
     unfit: BTreeMap<PgId, (Epoch, NodeId)>,
     /// Members with a task that brings them up to date.
-    returning: BTreeMap<NodeId, Arc<Progress>>,
+    returning: BTreeMap<NodeId, Returning>,
+}
+
+#[derive(Debug)]
+struct Returning {
+    groups: BTreeSet<PgId>,
+    progress: Arc<Progress>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -132,26 +138,23 @@ impl Groups {
         self.change(|state| state.taking.remove(&pg));
     }
 
-    /// Sends all further changes of these groups to the member too.
-    pub fn join(&self, pgs: &[PgId], node: NodeId, incarnation: Incarnation) {
-        let joining = Joining { incarnation, stage: Stage::Levelling };
+    /// Sends all further changes of the group to the member too.
+    pub fn join(&self, pg: PgId, node: NodeId, incarnation: Incarnation) {
         self.change(|state| {
-            state.refused.retain(|(pg, of, _)| *of != node || !pgs.contains(pg));
-            state.joining.extend(pgs.iter().map(|pg| ((*pg, node), joining)));
+            state.refused.retain(|(group, of, _)| (*group, *of) != (pg, node));
+            state.joining.insert((pg, node), Joining { incarnation, stage: Stage::Levelling });
         });
     }
 
-    /// The member has all data of the groups. From now on, it gets the syncs too. Returns the objects
+    /// The member has all data of the group. From now on, it gets the syncs too. Returns the files
     /// that must be compared again before that.
-    pub fn flush(&self, pgs: &[PgId], node: NodeId) -> Vec<ObjectId> {
+    pub fn flush(&self, pg: PgId, node: NodeId) -> Vec<InodeId> {
         self.change(|state| {
-            let is_of = |(pg, of, _): &(PgId, NodeId, InodeId)| *of == node && pgs.contains(pg);
-            let refused = state.refused.extract_if(.., is_of);
-            let refused: Vec<ObjectId> =
-                refused.map(|(pg, _, inode)| ObjectId { inode, pg }).collect();
+            let refused =
+                state.refused.extract_if(.., |(group, of, _)| (*group, *of) == (pg, node));
+            let refused: Vec<InodeId> = refused.map(|(_, _, inode)| inode).collect();
             if refused.is_empty() {
-                pgs.iter()
-                    .for_each(|pg| state.advance(*pg, node, Stage::Levelling, Stage::Flushing));
+                state.advance(pg, node, Stage::Levelling, Stage::Flushing);
             }
             refused
         })
@@ -183,7 +186,7 @@ impl Groups {
     }
 
     pub fn progress(&self, node: NodeId) -> Option<Arc<Progress>> {
-        self.state.lock().returning.get(&node).cloned()
+        self.state.lock().returning.get(&node).map(|returning| Arc::clone(&returning.progress))
     }
 
     /// Returns the progress with each member that is being brought up to date.
@@ -191,12 +194,19 @@ impl Groups {
         let state = self.state.lock();
         let is_joining = |node: &NodeId| state.joining.keys().any(|(_, joining)| joining == node);
         let returning = state.returning.iter().filter(|(node, _)| is_joining(node));
-        returning.map(|(node, progress)| progress.report(*node)).collect()
+        returning.map(|(node, work)| work.progress.report(*node, work.groups.len())).collect()
     }
 
-    /// The task that brings the member up to date has ended.
-    pub fn end_return(&self, node: NodeId) {
-        self.change(|state| state.returning.remove(&node));
+    /// The attempt to bring the member up to date in this group has ended.
+    pub fn end_return(&self, pg: PgId, node: NodeId) {
+        self.change(|state| {
+            if let Entry::Occupied(mut work) = state.returning.entry(node) {
+                work.get_mut().groups.remove(&pg);
+                if work.get().groups.is_empty() {
+                    work.remove();
+                }
+            }
+        });
     }
 
     /// Returns whether a member lacks a change that these other nodes have got. A node that has left
@@ -267,7 +277,7 @@ impl Groups {
         node: NodeId,
         since: Epoch,
     ) -> Result<(), DataError> {
-        let (pg, inode) = (object.pg, object.inode);
+        let (pg, inode) = (self.view.group_of(object), object.inode);
         let is_late = self.change(|state| {
             let stage = state.joining.get(&(pg, node)).map(|joining| joining.stage);
             if stage == Some(Stage::Levelling) {
@@ -283,7 +293,7 @@ impl Groups {
             .await;
         }
         match self.need(pg, since, node) {
-            Need::Replaced(current) if is_late => Err(DataError::WrongEpoch { current }),
+            Need::Replaced(current) => Err(DataError::WrongEpoch { current }),
             _ if mutant!("refused-change-is-acknowledged") => Ok(()),
             // The president had accepted the offer before.
             Need::Yes { is_joining: false, .. } => {
@@ -433,13 +443,15 @@ impl Groups {
                         .get(&node)
                         .is_some_and(|entry| entry.condition == NodeCondition::Alive);
                     if is_alive && !state.joining.contains_key(&(pg, node)) {
-                        to_return.entry(node).or_default().push(pg);
+                        let new = || Returning {
+                            groups: BTreeSet::new(),
+                            progress: Arc::new(Progress::begin()),
+                        };
+                        if state.returning.entry(node).or_insert_with(new).groups.insert(pg) {
+                            to_return.entry(node).or_default().push(pg);
+                        }
                     }
                 }
-            }
-            to_return.retain(|node, _| !state.returning.contains_key(node));
-            for (node, pgs) in &to_return {
-                state.returning.insert(*node, Arc::new(Progress::new(pgs.len())));
             }
         }
         Due { to_take, to_return }

@@ -33,7 +33,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_raft::Suspensions;
 use ministry_types::limits::LOAN;
-use ministry_types::{Epoch, Incarnation, MapVersion, NodeId, ObjectId, PgId, mutant};
+use ministry_types::{Epoch, Incarnation, MapVersion, NodeId, PgId, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -73,6 +73,8 @@ struct Held {
     asked: BTreeSet<NodeId>,
     /// Number of replies from each member.
     answers: BTreeMap<NodeId, u64>,
+    /// About the shortest of the recent times for a reply.
+    round_trips: BTreeMap<NodeId, Duration>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -191,6 +193,13 @@ pub(super) fn ask_for_loans(
     valid
 }
 
+/// Returns the longest round trip to these members, and keeps it up to date. Requests for loans wait for no disk.
+pub fn round_trip(replication: &Arc<Replication>, members: &[NodeId]) -> Duration {
+    ask_for_loans(replication, replication.view.map().version, members.iter().copied());
+    let held = replication.loans.held.lock();
+    members.iter().filter_map(|node| held.round_trips.get(node).copied()).max().unwrap_or_default()
+}
+
 /// Waits until a node has shown that it knows a cluster map. From then on, it answers no read of a group that this map
 /// gives to another master, whatever loans it holds. Cancel safe.
 pub async fn until_known(replication: &Arc<Replication>, node: NodeId, map: MapVersion) {
@@ -258,10 +267,15 @@ pub struct Lent {
 /// Sends a request for a loan.
 pub async fn lend(replication: &Replication, node: NodeId) -> Result<Lent, String> {
     let address = replication.view.map().address(node).ok_or_else(|| "it is unknown".to_owned())?;
-    let request = DataRequest::new(ObjectId::default(), Epoch::default(), DataAction::Lend);
+    let request = DataRequest::of_group(PgId::default(), Epoch::default(), DataAction::Lend);
+    let sent = Instant::now();
     let asked = replication.streams.request(node, address, request, Bytes::new(), LOAN);
     match asked.await.map_err(|error| error.to_string())?.0.result {
         Ok(DataOutcome::Lent { map, incarnation, is_stalled }) => {
+            let (mut held, time) = (replication.loans.held.lock(), sent.elapsed());
+            let known = held.round_trips.entry(node).or_insert(time);
+            // Rises slowly, so that a queue on the link is not taken for distance.
+            *known = time.min(*known + *known / 64 + Duration::from_micros(1));
             Ok(Lent { map, incarnation, is_stalled })
         }
         Ok(other) => Err(format!("unexpected reply {other:?} to a request for a loan")),

@@ -14,7 +14,7 @@ pub mod effects;
 pub mod forwarding;
 pub mod groups;
 pub mod loans;
-mod missed;
+pub mod missed;
 pub mod progress;
 pub mod range_locks;
 pub mod syncs;
@@ -65,8 +65,8 @@ impl Replication {
             view: view.clone(),
             local,
             streams,
+            changes: Arc::new(Changes::new(view.watch())),
             groups: Groups::new(view),
-            changes: Arc::default(),
             effects: Effects::default(),
             loans: Loans::new(),
             contacts: Contacts::default(),

@@ -1,13 +1,13 @@
 //! Locks byte ranges of inodes.
 //!
-//! Each request that reads or changes bytes enters the queue of its placement group and inode, and
+//! Each request that reads or changes bytes enters the queue of its object, and
 //! begins when no earlier request conflicts with it. A master keeps its place until every in-sync
 //! member has the change:
 //! - overlapping writes have the same order at all members, even if requests are repeated;
 //! - a read never sees bytes that an in-sync member lacks (as in CRAQ, reads wait).
 //!
 //! A slave keeps the place while it works, so that two threads never carry out the same repeated
-//! request at the same time. The key includes the placement group, because two groups may have the
+//! request at the same time. The key includes the shard, because two groups may have the
 //! same two nodes with opposite roles, which would then wait for each other.
 //!
 //! # Invariants
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ministry_types::placement::mix;
-use ministry_types::{InodeId, PgId};
+use ministry_types::{GroupRange, ObjectId};
 use ministry_wire::data::{DataAction, DataError, DataRequest};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -33,9 +33,6 @@ const PLACES_MAX: usize = 512;
 
 /// Interval at which [`RangeLocks::drained`] looks.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(2);
-
-/// Identifies a queue.
-pub type Key = (PgId, InodeId);
 
 /// The access that a request needs to an inode.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +53,11 @@ impl Claim {
         Claim { bytes: 0..u64::MAX, shared: false, cut: u64::MAX }
     }
 
+    /// As [`Claim::of_everything`], but other regions of the object can be levelled at the same time.
+    pub fn of_region(bytes: Range<u64>) -> Claim {
+        Claim { bytes, ..Claim::of_everything() }
+    }
+
     fn conflicts(&self, other: &Claim) -> bool {
         let overlap = self.bytes.start < other.bytes.end && other.bytes.start < self.bytes.end;
         self.cut != other.cut || (overlap && !(self.shared && other.shared))
@@ -64,7 +66,7 @@ impl Claim {
 
 /// The queues of all inodes in use.
 pub struct RangeLocks {
-    shards: [Mutex<BTreeMap<Key, Queue>>; SHARDS],
+    shards: [Mutex<BTreeMap<ObjectId, Queue>>; SHARDS],
     /// Number of the next place.
     numbers: AtomicU64,
 }
@@ -85,7 +87,7 @@ struct Entry {
 /// A place in a queue.
 pub struct Place {
     queues: Arc<RangeLocks>,
-    key: Key,
+    key: ObjectId,
     number: u64,
     /// `None` once granted.
     granted: Option<oneshot::Receiver<()>>,
@@ -100,7 +102,7 @@ impl RangeLocks {
     }
 
     /// Enters the queue. Fails with [`DataError::Busy`] if the queue is full.
-    pub fn enter(self: &Arc<Self>, key: Key, claim: Claim) -> Result<Place, DataError> {
+    pub fn enter(self: &Arc<Self>, key: ObjectId, claim: Claim) -> Result<Place, DataError> {
         let mut queues = self.shard(key).lock();
         let queue = queues.entry(key).or_default();
         if queue.places.len() >= PLACES_MAX {
@@ -121,16 +123,16 @@ impl RangeLocks {
     }
 
     /// Waits until every place of a placement group that is in use now was left.
-    pub async fn drained(&self, pg: PgId) {
-        let mut places: Vec<(Key, u64)> = Vec::new();
+    pub async fn drained(&self, group: GroupRange) {
+        let mut places: Vec<(ObjectId, u64)> = Vec::new();
         for shard in &self.shards {
             let queues = shard.lock();
-            let of_group = queues.iter().filter(|((group, _), _)| *group == pg);
+            let of_group = queues.iter().filter(|(object, _)| group.contains(**object));
             places.extend(
                 of_group.flat_map(|(key, queue)| queue.places.keys().map(|number| (*key, *number))),
             );
         }
-        let is_used = |(key, number): &(Key, u64)| {
+        let is_used = |(key, number): &(ObjectId, u64)| {
             let queues = self.shard(*key).lock();
             queues.get(key).is_some_and(|queue| queue.places.contains_key(number))
         };
@@ -146,17 +148,17 @@ impl RangeLocks {
     /// Returns the number of places in use, for tests.
     #[cfg(test)]
     pub fn len(&self) -> usize {
-        let places = |shard: &Mutex<BTreeMap<Key, Queue>>| -> usize {
+        let places = |shard: &Mutex<BTreeMap<ObjectId, Queue>>| -> usize {
             shard.lock().values().map(|queue| queue.places.len()).sum()
         };
         self.shards.iter().map(places).sum()
     }
 
-    fn shard(&self, (pg, inode): Key) -> &Mutex<BTreeMap<Key, Queue>> {
-        &self.shards[(mix(inode.0 ^ u64::from(pg.0)) % SHARDS as u64) as usize]
+    fn shard(&self, ObjectId { inode, shard }: ObjectId) -> &Mutex<BTreeMap<ObjectId, Queue>> {
+        &self.shards[(mix(inode.0 ^ u64::from(shard.0)) % SHARDS as u64) as usize]
     }
 
-    fn leave(&self, key: Key, number: u64) {
+    fn leave(&self, key: ObjectId, number: u64) {
         let mut queues = self.shard(key).lock();
         let queue = queues.get_mut(&key).expect("a place keeps its queue");
         let left = queue.places.remove(&number).expect("a place is left once").claim;
@@ -210,6 +212,8 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
             (*offset..offset + u64::from(*length), true)
         }
         DataAction::Truncate { .. } | DataAction::Purge => (0..u64::MAX, false),
+        // The other inodes need no lock: a purge in another group also ends their requests at any moment.
+        DataAction::PurgeList { .. } => (0..u64::MAX, false),
         DataAction::Space { offset, length, .. } => (*offset..offset + length, false),
         DataAction::Seek { offset, end, .. } => (*offset..*end, true),
         // Waits for what an earlier master has sent, and for copies of repeated requests.
@@ -235,10 +239,12 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
 
 #[cfg(test)]
 mod tests {
+    use ministry_types::{InodeId, ShardId};
+
     use super::*;
     use futures::FutureExt;
 
-    const KEY: Key = (PgId(1), InodeId(2));
+    const KEY: ObjectId = ObjectId { inode: InodeId(2), shard: ShardId(1) };
 
     fn claim(bytes: Range<u64>, shared: bool, cut: u64) -> Claim {
         Claim { bytes, shared, cut }
@@ -298,7 +304,11 @@ mod tests {
         let places: Vec<_> =
             (0..PLACES_MAX).map(|_| queues.enter(KEY, claim(0..1, true, 0)).unwrap()).collect();
         assert_eq!(queues.enter(KEY, claim(0..1, true, 0)).err(), Some(DataError::Busy));
-        assert!(queues.enter((PgId(2), InodeId(2)), claim(0..1, false, 0)).is_ok());
+        assert!(
+            queues
+                .enter(ObjectId { inode: InodeId(2), shard: ShardId(2) }, claim(0..1, false, 0))
+                .is_ok()
+        );
         drop(places);
         assert_eq!(queues.len(), 0);
     }

@@ -171,7 +171,7 @@ fn stalled(replication: &Replication, key: (PgId, Epoch, InodeId)) -> Option<Str
     {
         return Some(text);
     }
-    let object = ObjectId { inode: key.2, pg: key.0 };
+    let object = ObjectId { inode: key.2, shard: replication.view.range(key.0).shard };
     let since = replication.syncs.of_disk.progress(object)?.0.elapsed();
     let text = if replication.local.has_failed() {
         "has failed".to_owned()

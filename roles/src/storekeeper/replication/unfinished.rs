@@ -17,15 +17,20 @@
 //! A complete change that not all members have is added to [`Missed`]. A process that is not in sync
 //! removes no records of earlier masters, because nobody has levelled it: they tell its next master
 //! what to compare ([`Changes::doubts`]).
+//!
+//! When a group splits, each record goes to the half that has its object. Both halves then level it in their takeover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use ministry_types::government::ClusterMap;
 use ministry_types::limits::BLOCK_BYTES;
-use ministry_types::{InodeId, NodeId, ObjectId, PgId, mutant};
+use ministry_types::pools::Pools;
+use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, mutant};
 use ministry_wire::data::{DataAction, DataRequest, Forwarded, Unfinished};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
 
 use super::missed::Missed;
 use super::range_locks::claim;
@@ -39,8 +44,9 @@ type Master = (NodeId, u64);
 type Record = Vec<Unfinished>;
 
 /// The records of one node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Changes {
+    map: watch::Receiver<Arc<ClusterMap>>,
     inner: Mutex<Inner>,
 }
 
@@ -53,6 +59,50 @@ struct Inner {
     /// The changes that it ordered and that ended before all members had them.
     given_up: BTreeMap<(PgId, u64), Record>,
     groups: BTreeMap<PgId, OfGroup>,
+    /// The ranges by which the records are divided. Only those in `ordered` stay with the group that has ordered them.
+    pools: Pools,
+    /// Number of groups in the map of `pools`.
+    known_groups: usize,
+}
+
+/// Returns the present group of a change that was recorded for `pg`.
+fn heir(pools: &Pools, pg: PgId, change: &Unfinished) -> PgId {
+    if mutant!("split-forgets-unfinished-changes") {
+        return pg;
+    }
+    pools.group_of(pools.object(pg, change.inode))
+}
+
+impl Inner {
+    /// Divides the records of groups that have split.
+    fn follow(&mut self, map: &ClusterMap) {
+        (self.pools, self.known_groups) = (map.pools.clone(), map.pgs.groups.len());
+        for (key, record) in std::mem::take(&mut self.given_up) {
+            self.give_up(key, record);
+        }
+        let mut moved = Vec::new();
+        for (&pg, of_group) in &mut self.groups {
+            let mut stays = |change: &Unfinished| {
+                let heir = heir(&self.pools, pg, change);
+                moved.extend((heir != pg).then(|| (heir, change.clone())));
+                heir == pg
+            };
+            of_group.left.retain(&mut stays);
+            of_group.received.values_mut().for_each(|record| record.retain(&mut stays));
+            of_group
+                .aligned
+                .retain(|inode| self.pools.group_of(self.pools.object(pg, *inode)) == pg);
+        }
+        for (pg, change) in moved {
+            self.groups.entry(pg).or_default().left.insert(change);
+        }
+    }
+
+    fn give_up(&mut self, (pg, number): (PgId, u64), record: Record) {
+        for change in record {
+            self.given_up.entry((heir(&self.pools, pg, &change), number)).or_default().push(change);
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -66,8 +116,18 @@ struct OfGroup {
     standing: Standing,
     /// What members lack that are not in sync.
     missed: Missed,
+    /// For each member that this master has begun to compare.
+    checkpoints: BTreeMap<NodeId, Checkpoint>,
     /// Files that got a truncate sequence from their master while this process was not in sync.
     aligned: BTreeSet<InodeId>,
+}
+
+/// What the next attempt to bring a member up to date must compare.
+#[derive(Debug, Default)]
+struct Checkpoint {
+    /// The member's process and the group's epoch for which it is complete. `None` during an attempt.
+    valid_for: Option<(Incarnation, Epoch)>,
+    rest: Missed,
 }
 
 impl OfGroup {
@@ -79,6 +139,7 @@ impl OfGroup {
         self.standing = now;
         if now.is_whole {
             self.missed = Missed::default();
+            self.checkpoints.clear();
         }
         if now.is_in_sync {
             self.aligned.clear();
@@ -88,7 +149,15 @@ impl OfGroup {
     /// Removes a record whose change is complete.
     fn finish(&mut self, change: &Unfinished) {
         if !self.standing.is_whole {
-            self.missed.add(change);
+            self.miss(change);
+        }
+    }
+
+    /// Records a change that members may lack.
+    fn miss(&mut self, change: &Unfinished) {
+        self.missed.add(change);
+        if !mutant!("resumed-comparison-ignores-changes") {
+            self.checkpoints.values_mut().for_each(|checkpoint| checkpoint.rest.add(change));
         }
     }
 }
@@ -128,6 +197,10 @@ pub fn record_of(request: &DataRequest, payload: usize) -> Record {
             };
             return extents.iter().map(|extent| entry(extent.bytes())).collect();
         }
+        DataAction::PurgeList { .. } => {
+            let listed = |inode| Unfinished { inode, ..entry(Unfinished::LISTED_PURGE) };
+            return request.inodes().map(listed).collect();
+        }
         // The truncations are enough. The ministry repeats a removal until all members have it.
         DataAction::Truncate { .. } | DataAction::Purge => 0..0,
         DataAction::Restore { offset, length, .. } => *offset..offset + u64::from(*length),
@@ -161,9 +234,23 @@ fn of_group(
 }
 
 impl Changes {
+    pub(super) fn new(map: watch::Receiver<Arc<ClusterMap>>) -> Changes {
+        Changes { map, inner: Mutex::default() }
+    }
+
+    /// Locks the records, divided by a map that is at least as new as the caller's.
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        let mut inner = self.inner.lock();
+        let map = self.map.borrow();
+        if map.pgs.groups.len() != inner.known_groups {
+            inner.follow(&map);
+        }
+        inner
+    }
+
     /// Records a change that this node orders as master.
     pub fn order(self: &Arc<Self>, pg: PgId, change: Record, standing: Standing) -> Ordered {
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         inner.groups.entry(pg).or_default().see(standing);
         inner.last += 1;
         let number = inner.last;
@@ -173,7 +260,7 @@ impl Changes {
 
     /// Returns the number up to which (excluded) all changes of this node in the group are complete.
     pub(super) fn complete_below(&self, pg: PgId) -> u64 {
-        let inner = self.inner.lock();
+        let inner = self.lock();
         let first = |changes| of_group(changes, pg).next().map(|(number, _)| number);
         let next = inner.last + 1;
         first(&inner.ordered).unwrap_or(next).min(first(&inner.given_up).unwrap_or(next))
@@ -183,13 +270,17 @@ impl Changes {
     pub fn receive(
         &self,
         master: Master,
-        (pg, change): (PgId, Record),
+        (pg, mut change): (PgId, Record),
         forwarded: &Forwarded,
         levels: bool,
         standing: Standing,
     ) {
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         let inner = &mut *inner;
+        // The group may have split since the request was admitted.
+        for moved in change.extract_if(.., |entry| heir(&inner.pools, pg, entry) != pg) {
+            inner.groups.entry(heir(&inner.pools, pg, &moved)).or_default().left.insert(moved);
+        }
         let of_group = inner.groups.entry(pg).or_default();
         of_group.see(standing);
         if of_group.master != Some(master) {
@@ -214,38 +305,77 @@ impl Changes {
 
     /// Returns all unfinished changes of a group.
     pub fn interrupted(&self, pg: PgId) -> Interrupted {
-        let inner = self.inner.lock();
+        let inner = self.lock();
         let given_up = of_group(&inner.given_up, pg).map(|(number, _)| number).collect();
-        let mine = of_group(&inner.given_up, pg).chain(of_group(&inner.ordered, pg));
-        let mut changes: BTreeSet<Unfinished> = mine.map(|(_, change)| change.clone()).collect();
+        let mut changes: BTreeSet<Unfinished> =
+            of_group(&inner.given_up, pg).map(|(_, change)| change.clone()).collect();
+        for ((of, _), record) in &inner.ordered {
+            changes.extend(
+                record.iter().filter(|change| heir(&inner.pools, *of, change) == pg).cloned(),
+            );
+        }
         if let Some(of_group) = inner.groups.get(&pg) {
             changes.extend(of_group.received.values().flatten().chain(&of_group.left).cloned());
         }
         Interrupted { changes, given_up }
     }
 
-    /// Returns what members may lack that are not in sync, as byte ranges of files. `None`: it is not
-    /// known.
-    pub fn missed(&self, pg: PgId) -> Option<BTreeMap<InodeId, Vec<Range<u64>>>> {
+    /// Returns what members may lack that are not in sync.
+    pub fn missed(&self, pg: PgId) -> Missed {
         let interrupted = self.interrupted(pg).changes;
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         let missed = &mut inner.groups.entry(pg).or_default().missed;
         interrupted.iter().for_each(|change| missed.add(change));
-        missed.files()
+        missed.clone()
+    }
+
+    /// Begins to record what a member misses from now on. Returns what is left to compare, if an earlier attempt can go on.
+    pub fn resume(
+        &self,
+        pg: PgId,
+        node: NodeId,
+        process: Incarnation,
+        standing: Standing,
+    ) -> Option<Missed> {
+        let interrupted = self.interrupted(pg).changes;
+        let mut inner = self.lock();
+        let of_group = inner.groups.entry(pg).or_default();
+        of_group.see(standing);
+        let Checkpoint { valid_for, mut rest } =
+            of_group.checkpoints.insert(node, Checkpoint::default())?;
+        interrupted.iter().for_each(|change| rest.add(change));
+        (valid_for? == (process, standing.epoch) || mutant!("outdated-checkpoint-is-used"))
+            .then_some(rest)
+    }
+
+    /// Keeps what a failed attempt has not compared.
+    pub fn suspend(
+        &self,
+        pg: PgId,
+        node: NodeId,
+        valid_for: (Incarnation, Epoch),
+        mut rest: Missed,
+    ) {
+        let mut inner = self.lock();
+        if let Some(checkpoint) = inner.groups.entry(pg).or_default().checkpoints.get_mut(&node) {
+            rest.merge(std::mem::take(&mut checkpoint.rest));
+            *checkpoint = Checkpoint { valid_for: Some(valid_for), rest };
+        }
     }
 
     /// Returns the ranges in which this process may differ from the others, as far as it knows. After
     /// a restart, [`ministry_storage::ChunkStore::uncertain`] has more.
     pub fn doubts(&self, pg: PgId, standing: Standing) -> Vec<(ObjectId, Range<u64>)> {
         let interrupted = self.interrupted(pg).changes;
+        let shard = self.lock().pools.range(pg).shard;
         let mut doubts: Vec<(ObjectId, Range<u64>)> = interrupted
             .iter()
-            .map(|change| (ObjectId { inode: change.inode, pg }, change.start..change.end))
+            .map(|change| (ObjectId { inode: change.inode, shard }, change.start..change.end))
             .collect();
-        if let Some(of_group) = self.inner.lock().groups.get_mut(&pg) {
+        if let Some(of_group) = self.lock().groups.get_mut(&pg) {
             of_group.see(standing);
             let aligned = of_group.aligned.iter();
-            doubts.extend(aligned.map(|inode| (ObjectId { inode: *inode, pg }, ALL_BYTES)));
+            doubts.extend(aligned.map(|inode| (ObjectId { inode: *inode, shard }, ALL_BYTES)));
         }
         doubts
     }
@@ -253,8 +383,9 @@ impl Changes {
     /// Records that the master changes the truncate sequence of a file here. Until this process is in
     /// sync, the whole file must be compared.
     pub fn align(&self, object: ObjectId, standing: Standing) {
-        let mut inner = self.inner.lock();
-        let of_group = inner.groups.entry(object.pg).or_default();
+        let mut inner = self.lock();
+        let pg = inner.pools.group_of(object);
+        let of_group = inner.groups.entry(pg).or_default();
         of_group.see(standing);
         if !of_group.standing.is_in_sync {
             of_group.aligned.insert(object.inode);
@@ -263,25 +394,29 @@ impl Changes {
 
     /// Returns whether the whole file must be compared.
     pub fn is_aligned(&self, object: ObjectId) -> bool {
-        let inner = self.inner.lock();
-        inner.groups.get(&object.pg).is_some_and(|group| group.aligned.contains(&object.inode))
+        let inner = self.lock();
+        inner
+            .groups
+            .get(&inner.pools.group_of(object))
+            .is_some_and(|group| group.aligned.contains(&object.inode))
     }
 
     /// Returns whether this node has given up changes of the group.
     pub(super) fn has_given_up(&self, pg: PgId) -> bool {
-        of_group(&self.inner.lock().given_up, pg).next().is_some()
+        of_group(&self.lock().given_up, pg).next().is_some()
     }
 
     /// Returns whether this node has given up changes of an object.
     pub fn has_given_up_of(&self, object: ObjectId) -> bool {
-        let inner = self.inner.lock();
-        of_group(&inner.given_up, object.pg).any(|(_, change)| change.inode == object.inode)
+        let inner = self.lock();
+        of_group(&inner.given_up, inner.pools.group_of(object))
+            .any(|(_, change)| change.inode == object.inode)
     }
 
     /// Removes changes whose bytes this node has levelled as master. Members that are away may have
     /// them.
     pub fn levelled(&self, pg: PgId, interrupted: &Interrupted, standing: Standing) {
-        let mut inner = self.inner.lock();
+        let mut inner = self.lock();
         for number in &interrupted.given_up {
             inner.given_up.remove(&(pg, *number));
         }
@@ -305,23 +440,23 @@ impl Ordered {
     /// sync under `standing` may lack it.
     pub fn complete(mut self, is_missed: bool, standing: Standing) {
         self.is_complete = true;
-        let mut inner = self.changes.inner.lock();
+        let mut inner = self.changes.lock();
         let inner = &mut *inner;
         let of_group = inner.groups.entry(self.pg).or_default();
         of_group.see(standing);
         if let Some(record) = inner.ordered.get(&(self.pg, self.number)).filter(|_| is_missed) {
-            record.iter().for_each(|entry| of_group.missed.add(entry));
+            record.iter().for_each(|entry| of_group.miss(entry));
         }
     }
 }
 
 impl Drop for Ordered {
     fn drop(&mut self) {
-        let mut inner = self.changes.inner.lock();
+        let mut inner = self.changes.lock();
         let key = (self.pg, self.number);
         let Some(change) = inner.ordered.remove(&key) else { return };
         if !self.is_complete {
-            inner.given_up.insert(key, change);
+            inner.give_up(key, change);
         }
     }
 }
@@ -330,7 +465,15 @@ impl Drop for Ordered {
 mod tests {
     use ministry_types::{Epoch, Incarnation, InodeId};
 
+    use ministry_types::ShardId;
+
     use super::*;
+
+    impl Default for Changes {
+        fn default() -> Changes {
+            Changes::new(watch::Sender::default().subscribe())
+        }
+    }
 
     const PG: PgId = PgId(3);
     const WHOLE: Standing = Standing { epoch: Epoch(5), is_whole: true, is_in_sync: true };
@@ -386,7 +529,7 @@ mod tests {
             let to = Incarnation(1);
             let forwarded = Forwarded { to, number, complete_below: number };
             changes.receive(master, (PG, change(number)), &forwarded, false, standing);
-            let missed = changes.missed(PG).unwrap();
+            let missed = changes.missed(PG).files(usize::MAX);
             missed.into_keys().map(|inode| inode.0).collect::<Vec<_>>()
         };
         let one_away = Standing { epoch: Epoch(6), is_whole: false, ..WHOLE };
@@ -405,7 +548,7 @@ mod tests {
         let forwarded = Forwarded { to: Incarnation(1), number: 2, complete_below: 2 };
         changes.receive(first, (PG, change(2)), &forwarded, false, away);
         changes.receive((NodeId([2; 32]), 8), (PG, change(3)), &forwarded, false, away);
-        let object = |inode| ObjectId { inode: InodeId(inode), pg: PG };
+        let object = |inode| ObjectId { inode: InodeId(inode), shard: ShardId(PG.0) };
         changes.align(object(4), away);
         let doubts = |changes: &Changes| {
             let doubts = changes

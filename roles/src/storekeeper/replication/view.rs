@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{Epoch, Incarnation, NodeId, PgId};
+use ministry_types::{Epoch, GroupRange, Incarnation, NodeId, ObjectId, PgId};
 use ministry_wire::data::DataError;
 use tokio::sync::watch;
 
@@ -46,6 +46,15 @@ impl ClusterView {
     /// Returns a receiver of new maps. It may report the present one as new.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterMap>> {
         self.map.clone()
+    }
+
+    /// Returns the objects of a group. They become fewer with a split, which also gives it a new `master_since`.
+    pub fn range(&self, pg: PgId) -> GroupRange {
+        self.map.borrow().pools.range(pg)
+    }
+
+    pub fn group_of(&self, object: ObjectId) -> PgId {
+        self.map.borrow().pools.group_of(object)
     }
 
     /// Returns whether this process is the master of the group.

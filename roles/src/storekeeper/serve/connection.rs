@@ -179,7 +179,7 @@ fn place(
     }
     validate_request(&map, caller.peer(), request, payload)?;
     let claim = claim(request, payload);
-    claim.map(|claim| ranges.enter((request.pg, request.inode), claim)).transpose()
+    claim.map(|claim| ranges.enter(request.object(), claim)).transpose()
 }
 
 async fn send_answers(

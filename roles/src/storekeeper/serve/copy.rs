@@ -72,18 +72,19 @@ async fn read(
 ) -> Result<(Vec<u32>, Bytes), DataError> {
     let replication = &serving.replication;
     let map = replication.view.map();
-    let pg = map.pgs.group_of(source.inode, source.offset / source.chunk_bytes);
+    let pg = map.group_of(source.inode, source.offset / source.chunk_bytes);
     let known = pg.and_then(|pg| Some((pg, map.pgs.get(pg)?)));
     let Some((pg, group)) = known else {
         return Err(DataError::Waiting("there are no placement groups yet".to_owned()));
     };
+    let object = map.pools.object(pg, source.inode);
     let action = DataAction::Read { offset: source.offset, length };
     let is_here = replication.view.is_master(group);
     let (outcome, bytes) = if is_here {
         read_here(replication, pg, group, source, action, until).await?
     } else {
         let truncates = source.truncates.clone();
-        let question = DataQuestion { pg, inode: source.inode, truncates, action };
+        let question = DataQuestion { shard: object.shard, inode: source.inode, truncates, action };
         let asked = serving.router.ask(&question, &Bytes::new(), until).await;
         asked.map(|answer| (answer.outcome, answer.payload)).map_err(as_error)?
     };
@@ -105,11 +106,11 @@ async fn read_here(
     if !replication.groups.serves(pg, group.master_since) {
         return Err(DataError::Waiting("the source is being taken over".to_owned()));
     }
-    let object = ObjectId { inode: source.inode, pg };
+    let object = ObjectId { inode: source.inode, shard: replication.view.range(pg).shard };
     let truncates = source.truncates.clone();
-    let request = DataRequest { truncates, ..DataRequest::new(object, group.epoch, action) };
+    let request = DataRequest { truncates, ..DataRequest::new(pg, object, group.epoch, action) };
     let claim = claim(&request, 0).expect("a read has bytes to read");
-    let mut place = replication.ranges.enter((pg, source.inode), claim)?;
+    let mut place = replication.ranges.enter(object, claim)?;
     place.granted().await;
     let read = replication.local.read(&request).await?;
     confirm(replication, pg, group.epoch, until).await?;

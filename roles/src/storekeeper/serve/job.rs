@@ -117,7 +117,7 @@ impl Job {
         };
         self.request.action = fetched.action;
         self.payload = fetched.payload;
-        let key = (self.request.pg, self.request.inode);
+        let key = self.request.object();
         let claim = claim(&self.request, self.payload.len());
         self.place = claim.map(|claim| serving.replication.ranges.enter(key, claim)).transpose()?;
         Ok(Some(fetched.room))
@@ -240,14 +240,14 @@ async fn carry_out(
             return Ok(no_payload(DataOutcome::Lent { map, incarnation, is_stalled }));
         }
         (DataAction::Settle, _) => return takeover::answer(replication, request.pg, until).await,
-        (DataAction::List { folder }, _) => {
-            return catch_up::answer_list(replication, peer, *folder).await;
+        (DataAction::List { inodes }, _) => {
+            return catch_up::answer_list(replication, request.pg, inodes).await;
         }
         (DataAction::Compare { offset, blocks, align }, _) => {
             record(replication, work);
             return levelling::answer(replication, request, *offset, *blocks, *align).await;
         }
-        (DataAction::Review, _) => return catch_up::answer_review(replication, peer),
+        (DataAction::Review, _) => return catch_up::answer_review(replication, request.pg),
         (DataAction::Remember, _) => {
             return effects::answer(replication, request.pg, payload).map(no_payload);
         }

@@ -8,8 +8,10 @@ use ministry_types::limits::{
     BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX, FILE_BYTES_MAX, LIST_EXTENTS_MAX,
     TRUNCATE_MARKS_MAX,
 };
-use ministry_types::{ChunkNumber, Epoch, FsError, Incarnation, NodeId, TruncateMark};
-use ministry_wire::data::{ChangeId, DataAction, DataError, DataRequest, Extent};
+use ministry_types::{ChunkNumber, Epoch, FsError, Incarnation, NodeId, ObjectId, TruncateMark};
+use ministry_wire::data::{
+    ALL_FILES, ChangeId, DataAction, DataError, DataRequest, Extent, PURGE_LIST_MAX,
+};
 use ministry_wire::hello::PeerIdentity;
 
 /// End of the last block that a file can have.
@@ -76,6 +78,9 @@ pub(super) fn validate_request(
     payload: usize,
 ) -> Result<(), DataError> {
     check_marks(&request.truncates)?;
+    if request.inode != ALL_FILES && !map.pools.range(request.pg).contains(request.object()) {
+        return Err(invalid("the object belongs to another placement group"));
+    }
     let is_own = |change: &ChangeId| change.sender == request.source.incarnation;
     if request.forwarded.is_none() && !request.change.as_ref().is_none_or(is_own) {
         return Err(invalid("the id of a change must have the number of the sending process"));
@@ -115,13 +120,24 @@ pub(super) fn validate_request(
             Ok(())
         }
         DataAction::Sync { .. } => Ok(()),
-        DataAction::Truncate { .. } | DataAction::Purge if peer.node().is_none() => {
+        DataAction::Truncate { .. } | DataAction::Purge | DataAction::PurgeList { .. }
+            if peer.node().is_none() =>
+        {
             Err(invalid("only nodes can truncate and purge files"))
         }
         DataAction::Truncate { chunk, chunk_bytes } => {
             check_chunk(map, request, *chunk, *chunk_bytes)
         }
         DataAction::Purge => Ok(()),
+        DataAction::PurgeList { others } => {
+            let group = |inode| map.pools.group_of(ObjectId { inode, ..request.object() });
+            if others.len() >= PURGE_LIST_MAX || request.inodes().any(|of| group(of) != request.pg)
+            {
+                let text = format!("a purge must have 1 to {PURGE_LIST_MAX} files of its group");
+                return Err(invalid(&text));
+            }
+            Ok(())
+        }
         DataAction::Space { offset, length, chunk, chunk_bytes, .. } => {
             check_chunk(map, request, *chunk, *chunk_bytes)?;
             check_within(*offset, *length, *chunk, *chunk_bytes)?;
@@ -235,7 +251,7 @@ fn check_chunk(
     chunk_bytes: u64,
 ) -> Result<(), DataError> {
     check_chunk_bytes(chunk_bytes)?;
-    if map.pgs.group_of(request.inode, chunk) != Some(request.pg) {
+    if map.object_of(request.inode, chunk) != Some(request.object()) || request.inode == ALL_FILES {
         return Err(invalid("the chunk belongs to another placement group"));
     }
     Ok(())

@@ -2,7 +2,8 @@
 
 use ministry_storage::MemoryDisk;
 use ministry_storage::chunk_store::data_path;
-use ministry_types::{NodeId, ObjectId, PgId, SpaceChange};
+use ministry_types::{NodeId, ObjectId, ShardId, SpaceChange};
+use ministry_wire::data::PURGE_LIST_MAX;
 
 use super::*;
 use crate::storekeeper::recovery::catch_up::uncertain;
@@ -54,11 +55,12 @@ impl Absence {
         let range = seed * 8_192..(seed + 1) * 8_192;
         client.space(punched, range, SpaceChange::Punch, CHUNK, &[], soon()).await.unwrap();
         let minister = self.cluster.router(Subject::Node(node(1)));
-        let pgs = minister.groups_of(purged, 0..1).into_iter().chain(minister.groups_of(cut, 0..1));
+        let objects =
+            minister.objects_of(purged, 0..1).into_iter().chain(minister.objects_of(cut, 0..1));
         let actions = [DataAction::Purge, DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK }];
-        for ((pg, action), inode) in pgs.zip(actions).zip([purged, cut]) {
+        for (ObjectId { inode, shard }, action) in objects.zip(actions) {
             let truncates = vec![mark(seed, 3 << 20)];
-            let question = DataQuestion { pg, inode, truncates, action };
+            let question = DataQuestion { shard, inode, truncates, action };
             minister.ask(&question, &Bytes::new(), soon()).await.unwrap();
         }
     }
@@ -125,7 +127,7 @@ async fn a_write_that_only_the_old_master_had_is_undone_when_it_returns() {
         assert!(write.is_err());
         let keeper = Arc::clone(&cluster.network.nodes.lock()[&master]);
         let store = Arc::clone(&cluster.stores[&master]);
-        let object = ObjectId { inode, pg: PgId(0) };
+        let object = ObjectId { inode, shard: ShardId(0) };
         let begun = store.read(object, 3 << 20, 5_000, &[]).unwrap().data;
         assert!(begun == bytes(2, 5_000), "the old master has the write");
         let uncertain = uncertain(&keeper.replication);
@@ -162,7 +164,7 @@ async fn members_return_to_a_master_with_damaged_blocks_and_repair_only_what_is_
     }
     // The master is left alone, and has a newer block than the others.
     cluster.order(0, members[0], &members[..1]);
-    let (object, master) = (ObjectId { inode, pg: PgId(0) }, &cluster.stores[&members[0]]);
+    let (object, master) = (ObjectId { inode, shard: ShardId(0) }, &cluster.stores[&members[0]]);
     master.write(object, 32_768, &[7; 4096], None, &[]).unwrap();
     for (member, at) in [(0, 5_000), (0, 33_000), (1, 33_000)] {
         damage(&cluster, member, inode, at);
@@ -208,7 +210,7 @@ async fn a_change_fails_if_the_member_that_has_refused_it_is_in_sync_by_then() {
         sleep(Duration::from_millis(5)).await;
     }
     let since = cluster.map.borrow().pgs.groups[0].master_since;
-    let object = ObjectId { inode: cluster.inode_in(0), pg: PgId(0) };
+    let object = ObjectId { inode: cluster.inode_in(0), shard: ShardId(0) };
     let refused = tokio::time::timeout_at(
         soon(),
         keeper.replication.groups.refused(object, members[2], since),
@@ -237,7 +239,7 @@ async fn a_file_is_removed_everywhere_if_only_a_returning_member_knows_of_its_re
     let mut cluster = Cluster::new(3);
     cluster.govern();
     let (inode, away) = (cluster.inode_in(0), cluster.members(0)[2]);
-    cluster.stores[&away].purge(ObjectId { inode, pg: PgId(0) }).unwrap();
+    cluster.stores[&away].purge(ObjectId { inode, shard: ShardId(0) }).unwrap();
     cluster.kill(away);
     cluster.client(1).write(inode, 0, bytes(1, 100), CHUNK, &[], soon()).await.unwrap();
     cluster.start(away);
@@ -258,7 +260,7 @@ async fn an_empty_member_gets_neither_filled_holes_nor_damaged_blocks() {
     absence.cluster.disks.insert(away, MemoryDisk::default());
     absence.come_back().await;
     let allocated =
-        absence.cluster.stores[&away].allocated(ObjectId { inode, pg: PgId(0) }, 0, CHUNK);
+        absence.cluster.stores[&away].allocated(ObjectId { inode, shard: ShardId(0) }, 0, CHUNK);
     assert_eq!(allocated, Ok(FILE_BYTES as u64 - 4096));
 }
 
@@ -270,4 +272,34 @@ async fn a_member_that_never_has_the_newest_map_returns() {
     cluster.order(0, master, &[master, slave]);
     cluster.govern();
     cluster.until_whole().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_returning_member_learns_of_each_file_of_a_purged_list() {
+    let mut absence = Absence::new().await;
+    absence.leave().await;
+    let minister = absence.cluster.router(Subject::Node(node(1)));
+    let objects = absence.inodes.iter().flat_map(|inode| minister.objects_of(*inode, 0..1));
+    let mut objects: Vec<ObjectId> = objects.collect();
+    objects.sort_by_key(|object| object.shard);
+    let list = objects.chunk_by(|a, b| a.shard == b.shard).find(|list| list.len() > 1).unwrap();
+    let ObjectId { inode, shard } = list[0];
+    let purge = |others| DataQuestion {
+        shard,
+        inode,
+        truncates: Vec::new(),
+        action: DataAction::PurgeList { others },
+    };
+    let valid = purge(list[1..].iter().map(|object| object.inode).collect());
+    let client = absence.cluster.router(Subject::Client(ClientId([2; 16])));
+    for (sender, question) in [(&client, &valid), (&minister, &purge(vec![inode; PURGE_LIST_MAX]))]
+    {
+        let refused = sender.ask(question, &Bytes::new(), soon()).await;
+        assert!(matches!(refused, Err(DataFailure::Invalid(_))));
+    }
+    minister.ask(&valid, &Bytes::new(), soon()).await.unwrap();
+    absence.come_back().await;
+    for store in absence.cluster.stores.values() {
+        assert!(objects.iter().all(|of| store.is_purged(of.inode) == list.contains(of)));
+    }
 }

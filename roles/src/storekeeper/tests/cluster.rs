@@ -14,10 +14,11 @@ use ministry_storage::{ChunkStore, ChunkStoreOptions, HOLE_DIGEST, MemoryDisk};
 use ministry_transport::BoxedStream;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::data_stream::{DataConnector, DataStreams};
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, NodeProfile};
-use ministry_types::placement::{self, Candidate, GroupChange, PlacementGroup};
+use ministry_types::placement::{GroupChange, PlacementGroup};
 use ministry_types::{
-    ClientId, ClusterId, Incarnation, InodeId, LogIndex, NodeId, ObjectId, PgId, Timestamp,
+    ClientId, ClusterId, Incarnation, InodeId, LogIndex, NodeId, ObjectId, PgId, ShardId, Timestamp,
 };
 use ministry_wire::hello::{PeerIdentity, Subject};
 use ministry_wire::node::{DiskReport, NodeReport};
@@ -296,6 +297,17 @@ impl Cluster {
         self.publish();
     }
 
+    /// Splits a group. Returns the number of its upper half.
+    pub(super) fn split(&self, pg: u32) -> u32 {
+        let map = self.president.map();
+        self.president.give(Order::SetLevel { level: FeatureLevel(2) });
+        let groups = vec![(PgId(pg), map.pgs.groups[pg as usize].epoch)];
+        let reply = self.president.give(Order::SplitGroups { groups });
+        assert!(matches!(reply, OrderReply::Epoch(_)), "{reply:?}");
+        self.publish();
+        map.pgs.groups.len() as u32
+    }
+
     /// From now on, the map changes as often as in a migration, and a node is two versions behind.
     pub(super) fn restart_lagging(&mut self, id: NodeId) {
         let own = self.restart_without_news(id);
@@ -319,7 +331,8 @@ impl Cluster {
         self.president.give(Order::Revoke { identity: id.to_string() });
     }
 
-    fn launch(&mut self, id: NodeId) {
+    /// Starts a node, and leaves the groups as they are.
+    pub(super) fn launch(&mut self, id: NodeId) {
         self.launch_with(id, self.map.subscribe());
     }
 
@@ -398,7 +411,7 @@ impl Cluster {
                 }
                 Ok((known.map_or(0, |known| known.truncate_sequence), digests))
             };
-            let group = map.pgs.get(object.pg).unwrap();
+            let group = map.pgs.get(map.pools.group_of(object)).unwrap();
             let states: Vec<_> = group.members.iter().map(state).collect();
             let short: Vec<String> = states
                 .iter()
@@ -414,18 +427,16 @@ impl Cluster {
         }
     }
 
-    /// Waits until all groups lie on the nodes that the hashing selects.
-    pub(super) async fn until_moved(&self) {
-        let nodes = self.disks.keys().map(|node| Candidate {
-            node: *node,
-            failure_domain: String::new(),
-            weight: 1.0,
-        });
-        let nodes: Vec<Candidate> = nodes.collect();
+    /// Drains these nodes, and waits until all groups lie on others.
+    pub(super) async fn drain(&self, nodes: &[NodeId]) {
+        for node in nodes {
+            self.president.give(Order::SetNodeDraining { node: *node, draining: true });
+        }
         let is_moved = |map: &Arc<ClusterMap>| {
-            let mut groups = map.pgs.groups.iter().enumerate();
-            groups.all(|(pg, group)| {
-                group.members == placement::members(PgId(pg as u32), &nodes, 3) && group.is_whole()
+            map.pgs.groups.iter().all(|group| {
+                group.is_whole()
+                    && group.members.len() == 3
+                    && !nodes.iter().any(|node| group.members.contains(node))
             })
         };
         let mut map = self.map.subscribe();
@@ -467,7 +478,7 @@ impl Cluster {
     /// Returns an inode whose chunk 0 is in this placement group.
     pub(super) fn inode_in(&self, pg: u32) -> InodeId {
         let map = self.map.borrow();
-        let of = |inode: &InodeId| map.pgs.group_of(*inode, 0) == Some(PgId(pg));
+        let of = |inode: &InodeId| map.group_of(*inode, 0) == Some(PgId(pg));
         (100..).map(InodeId).find(of).unwrap()
     }
 
@@ -477,7 +488,7 @@ impl Cluster {
 
     /// Returns the bytes of an object at each member of its group.
     pub(super) fn replicas(&self, pg: u32, inode: InodeId, length: usize) -> Vec<Vec<u8>> {
-        let object = ObjectId { inode, pg: PgId(pg) };
+        let object = ObjectId { inode, shard: ShardId(pg) };
         let read = |id: &NodeId| self.stores[id].read(object, 0, length, &[]).unwrap().data;
         self.members(pg).iter().map(|id| read(id).to_vec()).collect()
     }

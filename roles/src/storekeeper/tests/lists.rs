@@ -34,7 +34,7 @@ async fn the_next_master_levels_each_extent_of_an_interrupted_list() {
     let [master, ahead, behind]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
     let (client, inode, (list, file)) = (cluster.client(1), cluster.inode_in(0), example());
     let has_file = |cluster: &Cluster, id: NodeId| {
-        let object = ObjectId { inode, pg: PgId(0) };
+        let object = ObjectId { inode, shard: ShardId(0) };
         cluster.stores[&id].read(object, 0, FILE_BYTES, &[]).unwrap().data == file
     };
     client.write_list(inode, &list[..1], CHUNK, &[], soon()).await.unwrap();
@@ -60,7 +60,7 @@ async fn an_invalid_or_damaged_list_writes_nothing() {
     let send = async |offsets: &[u64], payload: Vec<u8>, deadline| {
         let extents = offsets.iter().map(|offset| Extent::new(*offset, &[1, 1])).collect();
         let action = DataAction::WriteList { extents, chunk: 0, chunk_bytes: CHUNK };
-        let question = DataQuestion { pg: PgId(0), inode, truncates: Vec::new(), action };
+        let question = DataQuestion { shard: ShardId(0), inode, truncates: Vec::new(), action };
         router.ask(&question, &payload.into(), deadline).await
     };
     let too_many: Vec<u64> = (0..=LIST_EXTENTS_MAX as u64).map(|number| 4 * number).collect();

@@ -72,7 +72,7 @@ async fn a_slow_sync_is_made_once_for_all_who_ask_and_holds_up_nobody_else() {
     while gate.waiting() == 0 {
         sleep(Duration::from_millis(1)).await;
     }
-    let pg_of = |inode: &InodeId| cluster.map.borrow().pgs.group_of(*inode, 0);
+    let pg_of = |inode: &InodeId| cluster.map.borrow().group_of(*inode, 0);
     let other = (slow.0 + 1..).map(InodeId).find(|inode| pg_of(inode) == Some(PgId(0))).unwrap();
     client.write(other, 0, bytes(1, 20_000), CHUNK, &[], soon()).await.unwrap();
     client.sync(other, 0..1, &[], soon(), &Progress::default()).await.unwrap();
@@ -170,6 +170,7 @@ fn read_of(inode: InodeId, id: u64) -> DataRequest {
         id,
         source: DataSource { incarnation: 99, lane: 0, generation: 1 },
         pg: PgId(0),
+        shard: ShardId(0),
         epoch: Epoch(1),
         inode,
         truncates: Vec::new(),

@@ -1,7 +1,7 @@
 //! Reads at slaves.
 
 use ministry_client::data_path::DataPath;
-use ministry_types::{NodeId, ObjectId, PgId};
+use ministry_types::{NodeId, ObjectId, ShardId};
 
 use super::slow_disk::Hang;
 use super::*;
@@ -49,7 +49,7 @@ async fn a_read_that_meets_a_damaged_block_of_a_slave_repairs_it() {
     client.write(inode, 0, bytes(1, 20_000), CHUNK, &[], soon()).await.unwrap();
     damage(&cluster, 1, inode, 5_000);
     let store = &cluster.stores[&cluster.members(0)[1]];
-    let (object, deadline) = (ObjectId { inode, pg: PgId(0) }, soon());
+    let (object, deadline) = (ObjectId { inode, shard: ShardId(0) }, soon());
     while store.read_as_is(object, 0, 20_000).is_err() {
         // Three reads at once of a new client go to all members.
         let reader = cluster.client(2);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{NodeId, SpaceChange};
+use ministry_types::{NodeId, PgId, ShardId, SpaceChange};
 use parking_lot::Mutex;
 
 use super::stalls::Stalls;
@@ -64,7 +64,7 @@ async fn write_files(
                 if file.marks.len() > 2 {
                     let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
                     let truncates = file.marks.clone();
-                    let question = DataQuestion { pg, inode, truncates, action };
+                    let question = DataQuestion { shard: ShardId(pg.0), inode, truncates, action };
                     minister.ask(&question, &Bytes::new(), soon()).await.unwrap();
                     file.marks.drain(..2);
                 }
@@ -101,7 +101,8 @@ async fn write_files(
     }
     if !file.marks.is_empty() {
         let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
-        let question = DataQuestion { pg, inode, truncates: file.marks.clone(), action };
+        let question =
+            DataQuestion { shard: ShardId(pg.0), inode, truncates: file.marks.clone(), action };
         minister.ask(&question, &Bytes::new(), soon()).await.unwrap();
     }
     files.lock().insert(inode, file);
@@ -200,7 +201,7 @@ async fn groups_move_to_other_nodes_under_load() {
     {
         let cluster = load.cluster.read().await;
         cluster.president.moves_groups.store(true, Ordering::Relaxed);
-        cluster.until_moved().await;
+        cluster.drain(&[1, 2, 4].map(node)).await;
         let now = cluster.map.borrow().pgs.clone();
         let stay = |(a, b): &(&PlacementGroup, &PlacementGroup)| a.members == b.members;
         let stayed = before.groups.iter().zip(&now.groups).filter(stay).count();

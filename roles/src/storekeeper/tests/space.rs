@@ -31,7 +31,7 @@ async fn changes_of_room_are_the_same_at_every_member() {
     for replica in cluster.replicas(0, inode, 100_000) {
         assert!(replica == expected);
     }
-    let object = ObjectId { inode, pg: PgId(0) };
+    let object = ObjectId { inode, shard: ShardId(0) };
     for id in cluster.members(0) {
         let allocated = cluster.stores[&id].allocated(object, 0, CHUNK).unwrap();
         assert_eq!(allocated, (1 << 20) - 7 * 4096);
@@ -91,13 +91,13 @@ async fn copied_bytes_are_the_same_at_every_member_however_they_lie() {
     // Every replica has them, also after a power failure.
     client.sync(to, 0..8, &[], soon(), &Progress::default()).await.unwrap();
     let map = Arc::clone(&cluster.map.borrow());
-    let pg = map.pgs.group_of(to, 1).unwrap();
+    let pg = map.group_of(to, 1).unwrap();
     let group = map.pgs.get(pg).unwrap();
     for id in &group.members {
         cluster.disks[id].crash(None);
         let disk = Arc::new(cluster.disks[id].clone());
         let store = ChunkStore::open(disk, ChunkStoreOptions::new(Incarnation(1))).unwrap();
-        let at = store.read(ObjectId { inode: to, pg }, CHUNK, 1 << 20, &[]).unwrap().data;
+        let at = store.read(map.pools.object(pg, to), CHUNK, 1 << 20, &[]).unwrap().data;
         assert!(at == data[(CHUNK - 1_000) as usize..(CHUNK - 1_000) as usize + (1 << 20)]);
     }
 }
@@ -227,7 +227,7 @@ async fn requests_that_make_no_sense_are_refused() {
         seek(5, u64::MAX),
     ];
     for action in senseless {
-        let question = DataQuestion { pg: PgId(0), inode, truncates: Vec::new(), action };
+        let question = DataQuestion { shard: ShardId(0), inode, truncates: Vec::new(), action };
         let asked = router.ask(&question, &Bytes::new(), soon()).await;
         assert!(matches!(asked, Err(DataFailure::Invalid(_))), "{question:?}: {asked:?}");
     }

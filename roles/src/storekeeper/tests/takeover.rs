@@ -10,7 +10,7 @@ use super::*;
 
 /// Returns digests of the first blocks of an object at one node.
 fn blocks(cluster: &Cluster, id: NodeId, inode: InodeId) -> Vec<Digest> {
-    let object = ObjectId { inode, pg: PgId(0) };
+    let object = ObjectId { inode, shard: ShardId(0) };
     cluster.stores[&id].digests(object, 0..50).unwrap()
 }
 
@@ -22,7 +22,7 @@ async fn the_next_master_levels_what_was_interrupted() {
     let [master, ahead, behind]: [NodeId; 3] = cluster.members(0).try_into().unwrap();
     let (plain, shortened) = (cluster.inode_in(0), InodeId(cluster.inode_in(0).0 + 1));
     let shortened = (shortened.0..).map(InodeId);
-    let in_group = |inode: &InodeId| cluster.map.borrow().pgs.group_of(*inode, 0) == Some(PgId(0));
+    let in_group = |inode: &InodeId| cluster.map.borrow().group_of(*inode, 0) == Some(PgId(0));
     let shortened = shortened.into_iter().find(in_group).unwrap();
     let client = cluster.client(1);
     for inode in [plain, shortened] {
@@ -65,7 +65,8 @@ impl Repeater {
     /// Makes write 1, whose reply counts as lost.
     async fn begin(cluster: &Cluster) -> Repeater {
         let streams = cluster.streams(Subject::Client(ClientId([1; 16])));
-        let repeater = Repeater { streams, other: cluster.client(2), inode: cluster.inode_in(0) };
+        let inode = splits::files_of_half(cluster, 1).next().unwrap();
+        let repeater = Repeater { streams, other: cluster.client(2), inode };
         repeater.write(cluster, 1).await;
         repeater
     }
@@ -82,9 +83,10 @@ impl Repeater {
         };
         let change = Some(ChangeId { sender: self.streams.incarnation(), slot: 0, number });
         let (object, map) =
-            (ObjectId { inode: self.inode, pg: PgId(0) }, cluster.map.borrow().clone());
-        let group = &map.pgs.groups[0];
-        let request = DataRequest { change, ..DataRequest::new(object, group.epoch, action) };
+            (ObjectId { inode: self.inode, shard: ShardId(0) }, cluster.map.borrow().clone());
+        let pg = map.pools.group_of(object);
+        let group = map.pgs.get(pg).unwrap();
+        let request = DataRequest { change, ..DataRequest::new(pg, object, group.epoch, action) };
         let address = map.address(group.master).unwrap();
         loop {
             let (request, payload, limit) =
@@ -128,6 +130,15 @@ async fn a_write_that_is_repeated_at_the_next_master_has_its_effect_once() {
     let repeater = Repeater::begin(&cluster).await;
     cluster.kill(master);
     cluster.order(0, next, &[next, third]);
+    repeater.overwrite().await;
+    repeater.repeat(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_is_repeated_after_a_split_has_its_effect_once() {
+    let cluster = Cluster::new(3);
+    let repeater = Repeater::begin(&cluster).await;
+    cluster.split(0);
     repeater.overwrite().await;
     repeater.repeat(&cluster).await;
 }
@@ -178,7 +189,7 @@ async fn a_new_master_learns_from_a_member_that_a_file_was_removed() {
     let inode = cluster.inode_in(0);
     let client = cluster.client(1);
     client.write(inode, 0, bytes(1, 100), CHUNK, &[], soon()).await.unwrap();
-    cluster.stores[&third].purge(ObjectId { inode, pg: PgId(0) }).unwrap();
+    cluster.stores[&third].purge(ObjectId { inode, shard: ShardId(0) }).unwrap();
     cluster.kill(master);
     cluster.order(0, next, &[next, third]);
     let late = client.write(inode, 0, bytes(2, 100), CHUNK, &[], soon()).await;
@@ -235,7 +246,7 @@ async fn a_replaced_master_does_not_confirm_truncations_that_its_slaves_lack() {
     cluster.network.cut(master, next);
     cluster.network.cut(master, third);
     let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
-    let question = DataQuestion { pg: PgId(0), inode, truncates: vec![marks[0]], action };
+    let question = DataQuestion { shard: ShardId(0), inode, truncates: vec![marks[0]], action };
     let other = (1..=4).map(node).find(|id| !cluster.members(0).contains(id)).unwrap();
     let (minister, nothing) = (cluster.router(Subject::Node(other)), Bytes::new());
     let (answer, ()) = tokio::join!(minister.ask(&question, &nothing, soon()), async {
@@ -260,7 +271,7 @@ async fn a_member_that_cannot_open_an_object_leaves_the_in_sync_set_and_returns_
             .write(inode, 0, expected.clone().into(), CHUNK, &[mark(1, 0)], soon())
             .await
             .unwrap();
-        let (store, object) = (&cluster.stores[&id], ObjectId { inode, pg: PgId(0) });
+        let (store, object) = (&cluster.stores[&id], ObjectId { inode, shard: ShardId(0) });
         (0..3).for_each(|_| store.maintain().unwrap());
         let sums = ministry_storage::chunk_store::data_path(object).replace(".data", ".sum");
         (0..48).for_each(|at| assert!(cluster.disks[&id].damage(&sums, at, 0xff)));

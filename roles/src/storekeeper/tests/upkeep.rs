@@ -1,6 +1,6 @@
 //! The schedule of scrubs, and the limit of copies. In virtual time.
 
-use ministry_types::{ObjectId, PgId, Timestamp};
+use ministry_types::{ObjectId, ShardId, Timestamp};
 use tokio::time::sleep;
 
 use super::cluster::FixedClock;
@@ -33,7 +33,8 @@ async fn a_node_that_is_restarted_often_scrubs_every_week() {
         restart(&mut cluster).await;
         damage(&cluster, 1, inode, 5_000 + day as u64);
         sleep(Duration::from_secs(610)).await;
-        let read = cluster.stores[&slave].read_as_is(ObjectId { inode, pg: PgId(0) }, 0, 20_000);
+        let read =
+            cluster.stores[&slave].read_as_is(ObjectId { inode, shard: ShardId(0) }, 0, 20_000);
         assert_eq!(read.is_ok(), is_due, "day {day}");
     }
 }

@@ -16,7 +16,7 @@
 //!
 //! A [`DataFailure`]. After a failed write, any of its pieces may be on storage.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -26,13 +26,15 @@ use futures::{StreamExt, TryStreamExt, stream};
 pub use ministry_transport::data_stream::router::DataFailure;
 use ministry_transport::data_stream::router::{DataAnswer, DataQuestion, DataRouter};
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX};
-use ministry_types::{ChunkNumber, InodeId, ObjectId, PgId, SpaceChange, TruncateMark};
-use ministry_wire::data::{CopySource, DataAction, DataOutcome, Extent, checksums};
+use ministry_types::{
+    ChunkNumber, Epoch, GroupRange, InodeId, ObjectId, ShardId, SpaceChange, TruncateMark,
+};
+use ministry_wire::data::{ALL_FILES, CopySource, DataAction, DataOutcome, Extent, checksums};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::progress::Progress;
-use crate::storage::unsynced::UnsyncedObjects;
+use crate::storage::unsynced::{Scope, UnsyncedObjects};
 use crate::storage::verifiers::OpenVerifiers;
 
 /// Maximum number of concurrent pieces of a call: enough to keep a network and some disks busy.
@@ -342,10 +344,13 @@ impl DataPath {
         else {
             return self.read(inode, offset, length, chunk_bytes, truncates, deadline).await;
         };
-        let pg = self.router.group_of(inode, only.chunk, deadline).await?;
+        let shard = self.router.shard_of(inode, only.chunk, deadline).await?;
         let action = DataAction::Read { offset, length: only.length as u32 };
         self.router
-            .read_any(&DataQuestion { pg, inode, truncates: truncates.to_vec(), action }, deadline)
+            .read_any(
+                &DataQuestion { shard, inode, truncates: truncates.to_vec(), action },
+                deadline,
+            )
             .await
     }
 
@@ -360,10 +365,13 @@ impl DataPath {
         progress: &Progress,
     ) -> Result<(), DataFailure> {
         let Some(first) = chunks.clone().next() else { return Ok(()) };
-        self.router.group_of(inode, first, deadline).await?;
-        let groups: BTreeSet<PgId> = self.router.groups_of(inode, chunks);
-        let sync = |pg| self.sync_object(ObjectId { inode, pg }, truncates, deadline, progress);
-        stream::iter(groups).map(sync).buffer_unordered(PIECES_AT_ONCE).try_collect().await
+        self.router.shard_of(inode, first, deadline).await?;
+        let sync = |object| self.sync_object(object, truncates, deadline, progress);
+        stream::iter(self.router.objects_of(inode, chunks))
+            .map(sync)
+            .buffer_unordered(PIECES_AT_ONCE)
+            .try_collect()
+            .await
     }
 
     /// As [`DataPath::sync`], for all acknowledged changes of this client. Fails once if some may be lost.
@@ -372,9 +380,13 @@ impl DataPath {
         deadline: Instant,
         progress: &Progress,
     ) -> Result<(), DataFailure> {
-        let sync = |object| async move {
-            match self.sync_object(object, &[], deadline, progress).await {
-                Err(DataFailure::Purged) => self.unsynced.lock().forget(object),
+        let sync = |scope| async move {
+            let synced = match scope {
+                Scope::Object(object) => self.sync_object(object, &[], deadline, progress).await,
+                Scope::Group(range) => self.sync_group(range, deadline, progress).await,
+            };
+            match synced {
+                Err(DataFailure::Purged) => self.unsynced.lock().forget(scope),
                 other => other?,
             }
             progress.note();
@@ -396,24 +408,41 @@ impl DataPath {
         progress: &Progress,
     ) -> Result<(), DataFailure> {
         // A request with a ticket covers no more than the first one.
-        let (ObjectId { inode, pg }, covered) = (object, self.unsynced.lock().changes());
-        let (mut ticket, mut stalled) = (None, None);
-        loop {
-            let (truncates, action) = (truncates.to_vec(), DataAction::Sync { ticket });
-            let question = DataQuestion { pg, inode, truncates, action };
-            let until = progress.extended(deadline);
-            let answer = self.send_covering(&question, &Bytes::new(), covered, until).await;
-            match answer.map_err(|failure| failure.because_of(stalled.take()))?.0 {
-                DataOutcome::Done => return Ok(()),
-                DataOutcome::Syncing { ticket: given, stalled: why } => {
-                    (ticket, stalled) = (Some(given), why);
-                    if stalled.is_none() {
-                        progress.note();
-                    }
-                }
-                other => return Err(unexpected(&other)),
+        let (ObjectId { inode, shard }, covered) = (object, self.unsynced.lock().changes());
+        let ask = |action, until| async move {
+            let question = DataQuestion { shard, inode, truncates: truncates.to_vec(), action };
+            self.send_covering(&question, &Bytes::new(), covered, until).await.map(Some)
+        };
+        until_synced(ask, deadline, progress).await.map(drop)
+    }
+
+    /// Syncs all objects of a group, or of the groups into which it has split.
+    async fn sync_group(
+        &self,
+        whole: GroupRange,
+        deadline: Instant,
+        progress: &Progress,
+    ) -> Result<(), DataFailure> {
+        let covered = self.unsynced.lock().changes();
+        let (mut ranges, mut verifier) = (vec![whole], Epoch::default());
+        while let Some(range) = ranges.pop() {
+            let ask = |action, until| async move {
+                let question = DataQuestion {
+                    shard: range.shard,
+                    inode: ALL_FILES,
+                    truncates: Vec::new(),
+                    action,
+                };
+                self.router.ask_group(range, &question, &Bytes::new(), until).await
+            };
+            match until_synced(ask, deadline, progress).await? {
+                Some(of_range) => verifier = verifier.max(of_range),
+                None => ranges.extend(range.halves().expect("it has split")),
             }
+            progress.note();
         }
+        self.unsynced.lock().synced(Scope::Group(whole), verifier, covered);
+        Ok(())
     }
 
     /// Finds the first data, or the first hole, in a range. Returns `None` if there is none.
@@ -427,10 +456,10 @@ impl DataPath {
         deadline: Instant,
     ) -> Result<Option<u64>, DataFailure> {
         check(bytes.start, bytes.end.saturating_sub(bytes.start), chunk_bytes)?;
-        let search = async |pg: PgId, bytes: Range<u64>| {
+        let search = async |shard: ShardId, bytes: Range<u64>| {
             let (offset, end) = (bytes.start, bytes.end);
             let action = DataAction::Seek { offset, end, chunk_bytes, hole };
-            let question = DataQuestion { pg, inode, truncates: truncates.to_vec(), action };
+            let question = DataQuestion { shard, inode, truncates: truncates.to_vec(), action };
             match self.send(&question, &Bytes::new(), deadline).await?.0 {
                 DataOutcome::Searched { at, found } => Ok((at.min(end), found)),
                 other => Err(unexpected(&other)),
@@ -443,9 +472,9 @@ impl DataPath {
             let chunk = at / chunk_bytes;
             let end = if alone { (chunk + 1).saturating_mul(chunk_bytes) } else { bytes.end };
             let part = at..end.min(bytes.end);
-            self.router.group_of(inode, chunk, deadline).await?;
-            let groups = self.router.groups_of(inode, chunk..part.end.div_ceil(chunk_bytes));
-            let answers = stream::iter(groups).map(|pg| search(pg, part.clone()));
+            self.router.shard_of(inode, chunk, deadline).await?;
+            let objects = self.router.objects_of(inode, chunk..part.end.div_ceil(chunk_bytes));
+            let answers = stream::iter(objects).map(|object| search(object.shard, part.clone()));
             let answers: Vec<(u64, bool)> =
                 answers.buffer_unordered(PIECES_AT_ONCE).try_collect().await?;
             // Each group reports on its own chunks. Before the smallest position there is no match.
@@ -472,8 +501,8 @@ impl DataPath {
         payload: &Bytes,
         deadline: Instant,
     ) -> Result<(DataOutcome, Bytes), DataFailure> {
-        let pg = self.router.group_of(inode, chunk, deadline).await?;
-        let question = DataQuestion { pg, inode, truncates: truncates.to_vec(), action };
+        let shard = self.router.shard_of(inode, chunk, deadline).await?;
+        let question = DataQuestion { shard, inode, truncates: truncates.to_vec(), action };
         self.send(&question, payload, deadline).await
     }
 
@@ -484,7 +513,8 @@ impl DataPath {
         deadline: Instant,
     ) -> Result<(DataOutcome, Bytes), DataFailure> {
         let changes = self.unsynced.lock().changes();
-        self.send_covering(question, payload, changes, deadline).await
+        let answer = self.send_covering(question, payload, changes, deadline).await?;
+        Ok((answer.outcome, answer.payload))
     }
 
     /// Sends a request, and records the write verifier of its reply. If it syncs, that covers so many `changes`.
@@ -494,32 +524,56 @@ impl DataPath {
         payload: &Bytes,
         changes: u64,
         deadline: Instant,
-    ) -> Result<(DataOutcome, Bytes), DataFailure> {
-        let DataQuestion { pg, inode, ref action, .. } = *question;
+    ) -> Result<DataAnswer, DataFailure> {
+        let DataQuestion { shard, inode, ref action, .. } = *question;
         let is_relevant = action.is_change() || matches!(action, DataAction::Sync { .. });
         let files = self.open_files.as_ref().filter(|_| is_relevant);
         let file = files.and_then(|files| files.verifiers(inode));
         let covered = file.as_ref().map_or(0, |file| file.lock().changes());
-        let DataAnswer { outcome, payload, verifier } =
-            self.router.ask(question, payload, deadline).await?;
-        let object = ObjectId { inode, pg };
+        let answer = self.router.ask(question, payload, deadline).await?;
+        let DataAnswer { ref outcome, verifier, range, .. } = answer;
+        let object = question.object();
         match outcome {
-            DataOutcome::Written { .. } => self.unsynced.lock().changed(object, verifier),
+            DataOutcome::Written { .. } => self.unsynced.lock().changed(object, range, verifier),
             DataOutcome::Synced | DataOutcome::Done if is_relevant => {
-                self.unsynced.lock().synced(object, verifier, changes)
+                self.unsynced.lock().synced(Scope::Object(object), verifier, changes)
             }
             _ => {}
         }
-        match (file, &outcome) {
-            (Some(file), DataOutcome::Written { .. }) => file.lock().changed(pg, verifier),
+        match (file, outcome) {
+            (Some(file), DataOutcome::Written { .. }) => file.lock().changed(shard, verifier),
             (Some(file), DataOutcome::Synced | DataOutcome::Done)
-                if !file.lock().synced(pg, verifier, covered) =>
+                if !file.lock().synced(shard, verifier, covered) =>
             {
-                tracing::error!(%inode, %pg, "unsynced data may be lost: all its replicas have failed");
+                tracing::error!(%inode, %shard, "unsynced data may be lost: all its replicas have failed");
             }
             _ => {}
         }
-        Ok((outcome, payload))
+        Ok(answer)
+    }
+}
+
+/// Repeats a sync with its ticket until it is done. Returns the write verifier, or `None` if `ask` does.
+async fn until_synced<F: Future<Output = Result<Option<DataAnswer>, DataFailure>>>(
+    ask: impl Fn(DataAction, Instant) -> F,
+    deadline: Instant,
+    progress: &Progress,
+) -> Result<Option<Epoch>, DataFailure> {
+    let (mut ticket, mut stalled) = (None, None);
+    loop {
+        let answer = ask(DataAction::Sync { ticket }, progress.extended(deadline)).await;
+        let answer = answer.map_err(|failure| failure.because_of(stalled.take()))?;
+        let Some(DataAnswer { outcome, verifier, .. }) = answer else { return Ok(None) };
+        match outcome {
+            DataOutcome::Done => return Ok(Some(verifier)),
+            DataOutcome::Syncing { ticket: given, stalled: why } => {
+                (ticket, stalled) = (Some(given), why);
+                if stalled.is_none() {
+                    progress.note();
+                }
+            }
+            other => return Err(unexpected(&other)),
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! A group has a record from the acknowledgement of a change until that of a sync which was requested later.
+//! An object has a record from the acknowledgement of a change until that of a sync which was requested later.
 //!
 //! # Failure modes
 //!
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use ministry_types::{Epoch, InodeId, PgId};
+use ministry_types::{Epoch, InodeId, ShardId};
 use parking_lot::Mutex;
 
 /// The files that are open in a client.
@@ -25,10 +25,10 @@ pub(crate) trait OpenVerifiers: Debug + Send + Sync {
     fn verifiers(&self, inode: InodeId) -> Option<Arc<Mutex<Verifiers>>>;
 }
 
-/// The placement groups that have unsynced changes of one file.
+/// The shards that have unsynced changes of one file.
 #[derive(Debug, Default)]
 pub(crate) struct Verifiers {
-    groups: BTreeMap<PgId, Unsynced>,
+    shards: BTreeMap<ShardId, Unsynced>,
     /// Number of acknowledged changes.
     changes: u64,
     /// A sync has come too late, and the file does not know that yet.
@@ -50,22 +50,22 @@ impl Verifiers {
     }
 
     /// Records an acknowledged change that is not synced.
-    pub fn changed(&mut self, pg: PgId, verifier: Epoch) {
+    pub fn changed(&mut self, shard: ShardId, verifier: Epoch) {
         self.changes += 1;
-        let unsynced = self.groups.entry(pg).or_insert(Unsynced { verifier, newest: 0 });
+        let unsynced = self.shards.entry(shard).or_insert(Unsynced { verifier, newest: 0 });
         // Replies can overtake each other.
         *unsynced = Unsynced { verifier: verifier.min(unsynced.verifier), newest: self.changes };
     }
 
     /// Records an acknowledged sync that was requested after `covered` changes. Returns `false` if some may be lost.
     #[must_use]
-    pub fn synced(&mut self, pg: PgId, verifier: Epoch, covered: u64) -> bool {
-        let Some(unsynced) = self.groups.get_mut(&pg) else { return true };
+    pub fn synced(&mut self, shard: ShardId, verifier: Epoch, covered: u64) -> bool {
+        let Some(unsynced) = self.shards.get_mut(&shard) else { return true };
         let is_complete = verifier <= unsynced.verifier;
         self.has_loss |= !is_complete;
         unsynced.verifier = verifier.max(unsynced.verifier);
         if unsynced.newest <= covered {
-            self.groups.remove(&pg);
+            self.shards.remove(&shard);
         }
         is_complete
     }
@@ -80,35 +80,35 @@ impl Verifiers {
 mod tests {
     use super::*;
 
-    const GROUP: PgId = PgId(3);
+    const SHARD: ShardId = ShardId(3);
 
     #[test]
     fn a_loss_between_a_change_and_its_sync_is_reported_once() {
         let mut file = Verifiers::default();
-        file.changed(GROUP, Epoch(0));
-        file.changed(GROUP, Epoch(5));
-        assert!(file.synced(PgId(4), Epoch(5), file.changes()), "another group");
-        assert!(!file.synced(GROUP, Epoch(5), file.changes()));
+        file.changed(SHARD, Epoch(0));
+        file.changed(SHARD, Epoch(5));
+        assert!(file.synced(ShardId(4), Epoch(5), file.changes()), "another shard");
+        assert!(!file.synced(SHARD, Epoch(5), file.changes()));
         assert!(file.take_loss());
-        assert!(file.synced(GROUP, Epoch(5), file.changes()) && !file.take_loss());
+        assert!(file.synced(SHARD, Epoch(5), file.changes()) && !file.take_loss());
     }
 
     #[test]
     fn a_loss_after_the_sync_is_not_reported() {
         let mut file = Verifiers::default();
-        file.changed(GROUP, Epoch(0));
-        assert!(file.synced(GROUP, Epoch(0), file.changes()));
-        file.changed(GROUP, Epoch(5));
-        assert!(file.synced(GROUP, Epoch(5), file.changes()));
+        file.changed(SHARD, Epoch(0));
+        assert!(file.synced(SHARD, Epoch(0), file.changes()));
+        file.changed(SHARD, Epoch(5));
+        assert!(file.synced(SHARD, Epoch(5), file.changes()));
     }
 
     #[test]
     fn a_sync_does_not_cover_a_change_that_is_acknowledged_meanwhile() {
         let mut file = Verifiers::default();
-        file.changed(GROUP, Epoch(0));
+        file.changed(SHARD, Epoch(0));
         let covered = file.changes();
-        file.changed(GROUP, Epoch(0));
-        assert!(file.synced(GROUP, Epoch(0), covered));
-        assert!(!file.synced(GROUP, Epoch(5), file.changes()));
+        file.changed(SHARD, Epoch(0));
+        assert!(file.synced(SHARD, Epoch(0), covered));
+        assert!(!file.synced(SHARD, Epoch(5), file.changes()));
     }
 }

@@ -168,7 +168,7 @@ fn place(
     };
     let chunks_total = chunk_bytes.map_or(0, |chunk| attributes.size.div_ceil(chunk));
     let chunk = |number: u64| {
-        let pg = map.pgs.group_of(attributes.inode, number)?;
+        let pg = map.group_of(attributes.inode, number)?;
         let group = map.pgs.get(pg)?;
         let replica = |node: ministry_types::NodeId| ReplicaOut {
             node: node.to_string(),

@@ -161,8 +161,7 @@ async fn objects_below(
 
 fn objects_of(map: &ClusterMap, file: &Attributes) -> BTreeSet<ObjectId> {
     let Layout::Chunked { chunk_bytes, .. } = file.layout else { return BTreeSet::new() };
-    let groups = map.pgs.groups_of(file.inode, 0..file.size.div_ceil(chunk_bytes));
-    groups.into_iter().map(|pg| ObjectId { inode: file.inode, pg }).collect()
+    map.objects_of(file.inode, 0..file.size.div_ceil(chunk_bytes))
 }
 
 fn is_running(reports: &Reports) -> bool {

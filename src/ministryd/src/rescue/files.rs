@@ -21,7 +21,7 @@ use ministry_types::limits::{BLOCK_BYTES, LISTING_ENTRIES_MAX};
 use ministry_types::operations::{AccessTimes, Answer, Entry, Query};
 use ministry_types::text::{PathText, printable};
 use ministry_types::{
-    Attributes, Caller, ChunkNumber, FileKind, InodeId, Layout, ObjectId, Timestamp, TruncateMark,
+    Attributes, Caller, ChunkNumber, FileKind, InodeId, Layout, Timestamp, TruncateMark,
 };
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
 
@@ -273,10 +273,10 @@ impl Writer<'_> {
         chunk: ChunkNumber,
         truncates: &[TruncateMark],
     ) -> anyhow::Result<Replicas> {
-        let pgs = &self.metadata.map.pgs;
-        let pg = pgs.group_of(inode, chunk);
-        let (pg, group) = pg
-            .and_then(|pg| Some((pg, pgs.get(pg)?)))
+        let map = &self.metadata.map;
+        let (object, group) = map
+            .object_of(inode, chunk)
+            .and_then(|object| Some((object, map.pgs.get(map.pools.group_of(object))?)))
             .ok_or_else(|| anyhow!("the cluster has no placement groups"))?;
         let (mut objects, mut others, mut is_outdated) = (Vec::new(), Vec::new(), true);
         for source in self.sources {
@@ -284,7 +284,7 @@ impl Writer<'_> {
             let is_in_sync = group.in_sync.contains_key(&source.node);
             let opened = match source.is_legacy {
                 true => legacy::salvage(&chunks, inode, chunk, truncates),
-                false => SalvagedObject::open(&chunks, ObjectId { inode, pg }, truncates),
+                false => SalvagedObject::open(&chunks, object, truncates),
             };
             match opened {
                 Ok(found) if is_in_sync => {

@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use ministry_types::{InodeId, ObjectId, PgId, UncertainRegions, mutant};
+use ministry_types::{InodeId, ObjectId, ShardId, UncertainRegions, mutant};
 use parking_lot::Mutex;
 
 use super::ChunkError;
@@ -146,9 +146,9 @@ impl Declared {
         match *record {
             [first, end, NEW_FILES] => self.new_files.insert(Regions { first, end }),
             [inode, first, end] => {
-                let pg = PgId((first >> GROUP_SHIFT) as u32);
+                let shard = ShardId((first >> GROUP_SHIFT) as u32);
                 let regions = Regions { first: first & FIRST_REGION_MAX, end };
-                self.insert_regions(ObjectId { inode: InodeId(inode), pg }, regions);
+                self.insert_regions(ObjectId { inode: InodeId(inode), shard }, regions);
             }
         }
     }
@@ -191,7 +191,7 @@ impl Declared {
 fn record_of(object: ObjectId, regions: Regions) -> Record {
     // A lower first region would only cover more.
     let first = regions.first.min(FIRST_REGION_MAX);
-    [object.inode.0, u64::from(object.pg.0) << GROUP_SHIFT | first, regions.end]
+    [object.inode.0, u64::from(object.shard.0) << GROUP_SHIFT | first, regions.end]
 }
 
 #[derive(Debug, Default)]
@@ -504,11 +504,11 @@ mod tests {
     use super::*;
     use crate::memory_disk::MemoryDisk;
 
-    const OBJECT: ObjectId = ObjectId { inode: InodeId(5), pg: PgId(3) };
+    const OBJECT: ObjectId = ObjectId { inode: InodeId(5), shard: ShardId(3) };
 
     /// Returns the object of an inode in group 3.
     fn object(inode: u64) -> ObjectId {
-        ObjectId { inode: InodeId(inode), pg: PgId(3) }
+        ObjectId { inode: InodeId(inode), shard: ShardId(3) }
     }
 
     fn regions(first: u64, end: u64) -> Regions {
@@ -639,13 +639,13 @@ mod tests {
     fn a_new_object_of_an_inode_with_files_declares_itself_and_not_the_others() {
         let disk = MemoryDisk::default();
         let intents = open(&disk);
-        let of_group = |pg| ObjectId { inode: OBJECT.inode, pg: PgId(pg) };
-        drop(intents.begin_new(of_group(u32::MAX), || Ok(5)).unwrap());
-        drop(intents.begin(of_group(0), regions(7, 8)).unwrap());
+        let of_shard = |shard| ObjectId { inode: OBJECT.inode, shard: ShardId(shard) };
+        drop(intents.begin_new(of_shard(u32::MAX), || Ok(5)).unwrap());
+        drop(intents.begin(of_shard(0), regions(7, 8)).unwrap());
         disk.crash(None);
         let (_, left) = Intents::open(Arc::new(disk)).unwrap();
         assert!(left.new_files.is_empty());
-        let found: Vec<_> = left.regions.into_iter().map(|(id, set)| (id.pg.0, set.0)).collect();
+        let found: Vec<_> = left.regions.into_iter().map(|(id, set)| (id.shard.0, set.0)).collect();
         assert_eq!(found, [(0, vec![regions(7, 8)]), (u32::MAX, vec![Regions::WHOLE_FILE])]);
     }
 }

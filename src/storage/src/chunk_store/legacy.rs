@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::mix;
-use ministry_types::{ChunkNumber, InodeId, ObjectId, PgId, TruncateMark};
+use ministry_types::{ChunkNumber, InodeId, ObjectId, ShardId, TruncateMark};
 
 use super::checksums::{BLOCK, HEADER_USED, HOLE, SECTOR_BYTES, decode_sums, is_zero, sum_offset};
 use super::intents::{REGION_BYTES, RegionSet, Regions};
@@ -66,7 +66,7 @@ fn old_stem(inode: InodeId) -> String {
 }
 
 fn object_of(inode: InodeId, chunk: ChunkNumber) -> ObjectId {
-    ObjectId { inode, pg: PgId((mix(mix(inode.0) ^ chunk) % GROUPS) as u32) }
+    ObjectId { inode, shard: ShardId((mix(mix(inode.0) ^ chunk) % GROUPS) as u32) }
 }
 
 fn inode_of_file(name: &str) -> Option<InodeId> {

@@ -10,11 +10,12 @@
 //! No call here truncates. The master must keep other changes away from the blocks that it compares
 //! and copies, and from the whole object while it sets the truncate sequence.
 
+use std::collections::BTreeSet;
 use std::iter::repeat;
 use std::ops::Range;
 
 use ministry_types::limits::FILE_BYTES_MAX;
-use ministry_types::{InodeId, ObjectId, PgId, SpaceChange};
+use ministry_types::{InodeId, ObjectId, ShardId, SpaceChange};
 use ring::digest::{SHA256, digest};
 
 use super::checksums::{BLOCK, HOLE};
@@ -59,7 +60,7 @@ impl ChunkStore {
     pub fn list(
         &self,
         folder: u16,
-        wanted: impl Fn(PgId) -> bool,
+        wanted: impl Fn(ShardId) -> bool,
     ) -> Result<Option<Listed>, ChunkError> {
         self.watched(|| {
             let [first_high, first_low] = folder.to_be_bytes();
@@ -68,7 +69,8 @@ impl ChunkStore {
                 let upper = format!("objects/{high:02x}");
                 if let Some(low) = self.folders_in(&upper)?.find(|low| *low >= first_low) {
                     let objects = self.objects_in(&format!("{upper}/{low:02x}"))?;
-                    let objects = objects.into_iter().filter(|object| wanted(object.pg)).collect();
+                    let objects =
+                        objects.into_iter().filter(|object| wanted(object.shard)).collect();
                     return Ok(Some(Listed { folder: u16::from_be_bytes([high, low]), objects }));
                 }
             }
@@ -78,13 +80,16 @@ impl ChunkStore {
 
     /// Returns the number of folders that objects can be in.
     pub fn folders(&self) -> Result<u64, ChunkError> {
-        self.watched(|| {
-            let mut count = 0;
-            for high in self.folders_in("objects")? {
-                count += self.folders_in(&format!("objects/{high:02x}"))?.count() as u64;
-            }
-            Ok(count)
-        })
+        self.watched(|| Ok(self.folder_numbers()?.len() as u64))
+    }
+
+    pub(super) fn folder_numbers(&self) -> Result<BTreeSet<u16>, ChunkError> {
+        let mut numbers = BTreeSet::new();
+        for high in self.folders_in("objects")? {
+            let upper = format!("objects/{high:02x}");
+            numbers.extend(self.folders_in(&upper)?.map(|low| u16::from_be_bytes([high, low])));
+        }
+        Ok(numbers)
     }
 
     /// Returns the numbers of the folders in a folder, sorted.

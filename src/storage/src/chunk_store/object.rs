@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use ministry_types::{InodeId, ObjectId, PgId};
+use ministry_types::{InodeId, ObjectId, ShardId};
 use parking_lot::{Mutex, RwLock};
 
 use super::ChunkError;
@@ -46,8 +46,8 @@ pub(super) fn folder_path(inode: InodeId) -> String {
 
 /// Returns the path of an object's files, without extension.
 pub(super) fn object_path(object: ObjectId) -> String {
-    let ObjectId { inode, pg } = object;
-    format!("{}/{:016x}.{:04x}", folder_path(inode), inode.0, pg.0)
+    let ObjectId { inode, shard } = object;
+    format!("{}/{:016x}.{:04x}", folder_path(inode), inode.0, shard.0)
 }
 
 /// Returns the path of the file with an object's bytes, below the folder of the store.
@@ -61,11 +61,11 @@ pub(super) fn sync_folder(disk: &dyn Disk, path: &str) -> Result<(), ChunkError>
 }
 
 /// Returns the object that a file belongs to.
-pub(super) fn object_of_file(name: &str) -> Option<ObjectId> {
+pub fn object_of_file(name: &str) -> Option<ObjectId> {
     let name = name.strip_suffix(".data").or_else(|| name.strip_suffix(".sum"))?;
-    let (inode, pg) = name.split_once('.')?;
+    let (inode, shard) = name.split_once('.')?;
     let inode = InodeId(u64::from_str_radix(inode, 16).ok()?);
-    Some(ObjectId { inode, pg: PgId(u32::from_str_radix(pg, 16).ok()?) })
+    Some(ObjectId { inode, shard: ShardId(u32::from_str_radix(shard, 16).ok()?) })
 }
 
 /// Counts changes, and how many of them are synced.

@@ -155,7 +155,7 @@ fn read(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
 mod tests {
     use std::sync::Arc;
 
-    use ministry_types::{Incarnation, InodeId, PgId};
+    use ministry_types::{Incarnation, InodeId, ShardId};
 
     use super::*;
     use crate::{ChunkStore, ChunkStoreOptions, RealDisk};
@@ -164,7 +164,7 @@ mod tests {
     fn blocks_are_read_as_they_are_and_truncations_are_made_up_for() {
         use BlockTrust::{Damaged, Good, Hole, Unverified};
         let folder = tempfile::tempdir().unwrap();
-        let object = ObjectId { inode: InodeId(7), pg: PgId(3) };
+        let object = ObjectId { inode: InodeId(7), shard: ShardId(3) };
         let disk = Arc::new(RealDisk::new(folder.path()));
         let store = ChunkStore::open(disk, ChunkStoreOptions::new(Incarnation(1))).unwrap();
         store.write(object, 0, &[7; 10_000], None, &[]).unwrap();

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ministry_types::limits::BLOCK_BYTES;
-use ministry_types::{Incarnation, InodeId, ObjectId, PgId, SpaceChange, TruncateMark};
+use ministry_types::{Incarnation, InodeId, ObjectId, ShardId, SpaceChange, TruncateMark};
 
 use super::checksums::parts;
 use super::object::object_path;
@@ -21,13 +21,13 @@ mod returning_member;
 mod space;
 
 const INODE: InodeId = InodeId(0x1_0203);
-const OBJECT: ObjectId = ObjectId { inode: INODE, pg: PgId(5) };
+const OBJECT: ObjectId = ObjectId { inode: INODE, shard: ShardId(5) };
 const OPTIONS: ChunkStoreOptions =
     ChunkStoreOptions { open_objects_max: 4, process: Incarnation(1) };
 
 /// Returns the object of an inode in group 0.
 fn object(inode: u64) -> ObjectId {
-    ObjectId { inode: InodeId(inode), pg: PgId(0) }
+    ObjectId { inode: InodeId(inode), shard: ShardId(0) }
 }
 
 /// Returns all objects that have files.
@@ -195,6 +195,24 @@ fn what_a_killed_process_left_unsynced_is_synced_by_the_next() {
         let out = open(&disk).read(OBJECT, 0, 4, &marks).unwrap();
         assert_eq!(&out.data[..], b"kept");
     }
+}
+
+#[test]
+fn a_purge_of_many_objects_syncs_the_tombstones_and_each_folder_once() {
+    let disk = MemoryDisk::default();
+    let store = open(&disk);
+    let ids: Vec<ObjectId> = (0..2 * FOLDER_INODES).step_by(16).map(object).collect();
+    for id in &ids {
+        store.write(*id, 0, b"data", None, &[]).unwrap();
+    }
+    store.flush().unwrap();
+    let before = disk.syncs();
+    store.purge_all(&ids[1..]).unwrap();
+    assert_eq!(disk.syncs() - before, 3);
+    disk.crash(None);
+    let store = open(&disk);
+    assert_eq!(listed(&store), ids[..1]);
+    assert!(ids[1..].iter().all(|id| store.is_purged(id.inode)));
 }
 
 #[test]

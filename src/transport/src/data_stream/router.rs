@@ -24,7 +24,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_types::government::ClusterMap;
 use ministry_types::placement::{PlacementGroup, mix};
-use ministry_types::{ChunkNumber, Epoch, FsError, InodeId, NodeId, ObjectId, PgId, TruncateMark};
+use ministry_types::{
+    ChunkNumber, Epoch, FsError, GroupRange, InodeId, NodeId, ObjectId, PgId, ShardId,
+    TruncateMark, mutant,
+};
 use ministry_wire::data::{ChangeId, DataAction, DataError, DataOutcome, DataRequest, checksums};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -105,14 +108,21 @@ impl From<DataFailure> for FsError {
 /// A request to the master of a placement group.
 #[derive(Debug, Clone)]
 pub struct DataQuestion {
-    /// The placement group.
-    pub pg: PgId,
+    /// The shard of the object. Each attempt looks its group up, which may have split.
+    pub shard: ShardId,
     /// The inode.
     pub inode: InodeId,
     /// The truncations that the caller knows and storage has not confirmed.
     pub truncates: Vec<TruncateMark>,
     /// The action.
     pub action: DataAction,
+}
+
+impl DataQuestion {
+    /// Returns the object that the request is about.
+    pub fn object(&self) -> ObjectId {
+        ObjectId { inode: self.inode, shard: self.shard }
+    }
 }
 
 /// The reply of a master.
@@ -124,6 +134,8 @@ pub struct DataAnswer {
     pub payload: Bytes,
     /// The write verifier of the group when the master answered ([`ClusterMap::verifier`]).
     pub verifier: Epoch,
+    /// The objects of the group at that time.
+    pub range: GroupRange,
 }
 
 /// Routes data requests; see the module documentation. Clones share their state.
@@ -179,17 +191,17 @@ impl DataRouter {
         DataRouter { suspects, ..self }
     }
 
-    /// Returns the placement group of a chunk. Waits until there are placement groups.
-    pub async fn group_of(
+    /// Returns the shard of a chunk. Waits until there are placement groups.
+    pub async fn shard_of(
         &self,
         inode: InodeId,
         chunk: ChunkNumber,
         deadline: Instant,
-    ) -> Result<PgId, DataFailure> {
+    ) -> Result<ShardId, DataFailure> {
         let mut map = self.map.clone();
         loop {
-            if let Some(pg) = map.borrow_and_update().pgs.group_of(inode, chunk) {
-                return Ok(pg);
+            if let Some(object) = map.borrow_and_update().object_of(inode, chunk) {
+                return Ok(object.shard);
             }
             self.map_wanted.notify_one();
             let changed = timeout_at(deadline, map.changed()).await;
@@ -200,9 +212,9 @@ impl DataRouter {
         }
     }
 
-    /// Returns the placement groups of a range of chunks.
-    pub fn groups_of(&self, inode: InodeId, chunks: Range<ChunkNumber>) -> BTreeSet<PgId> {
-        self.map.borrow().pgs.groups_of(inode, chunks)
+    /// Returns the objects of a range of chunks.
+    pub fn objects_of(&self, inode: InodeId, chunks: Range<ChunkNumber>) -> BTreeSet<ObjectId> {
+        self.map.borrow().objects_of(inode, chunks)
     }
 
     /// Sends a request, with retries until `deadline`. Verifies the payload of a read.
@@ -215,6 +227,30 @@ impl DataRouter {
         payload: &Bytes,
         deadline: Instant,
     ) -> Result<DataAnswer, DataFailure> {
+        let answer = self.ask_while(None, question, payload, deadline).await?;
+        Ok(answer.expect("an object has a group after each split"))
+    }
+
+    /// As [`DataRouter::ask`], for a request about several objects of the group with this range. `None`: the group has
+    /// split, and the caller must ask its halves.
+    pub async fn ask_group(
+        &self,
+        range: GroupRange,
+        question: &DataQuestion,
+        payload: &Bytes,
+        deadline: Instant,
+    ) -> Result<Option<DataAnswer>, DataFailure> {
+        self.ask_while(Some(range), question, payload, deadline).await
+    }
+
+    async fn ask_while(
+        &self,
+        unsplit: Option<GroupRange>,
+        question: &DataQuestion,
+        payload: &Bytes,
+        deadline: Instant,
+    ) -> Result<Option<DataAnswer>, DataFailure> {
+        let hash = unsplit.map_or_else(|| question.object().split_hash(), |range| range.first);
         let mut map = self.map.clone();
         let mut failures = 0;
         let mut damaged = 0;
@@ -224,17 +260,27 @@ impl DataRouter {
         let mut tried = None;
         loop {
             let current = Arc::clone(&map.borrow_and_update());
-            let epoch = current.pgs.get(question.pg).map(|group| group.epoch);
+            let pg = current.pools.ranges().group_at(question.shard, hash);
+            let range = current.pools.range(pg);
+            if unsplit.is_some_and(|unsplit| range.last < unsplit.last)
+                && !mutant!("half-answers-for-its-group")
+            {
+                return Ok(None);
+            }
+            let epoch = current.pgs.get(pg).map(|group| group.epoch);
             if std::mem::replace(&mut tried, epoch) != epoch {
                 // A new master is ready within milliseconds.
                 failures = 0;
             }
-            let passing = match self.try_once(&current, question, change, payload, deadline).await {
+            let passing = match self
+                .try_once(&current, pg, question, change, payload, deadline)
+                .await
+            {
                 Ok(Ok((outcome, bytes))) => match verify(question, &outcome, &bytes) {
                     // A master with a newer verifier rejects the epoch of this map.
                     Ok(()) => {
-                        let verifier = current.verifier(question.pg);
-                        return Ok(DataAnswer { outcome, payload: bytes, verifier });
+                        let verifier = current.verifier(pg);
+                        return Ok(Some(DataAnswer { outcome, payload: bytes, verifier, range }));
                     }
                     Err(reason) => {
                         damaged += 1;
@@ -247,7 +293,7 @@ impl DataRouter {
                 Ok(Err(failure)) => return Err(failure),
                 Err(passing) => passing,
             };
-            tracing::debug!(inode = %question.inode, pg = %question.pg, cause = %passing.cause,
+            tracing::debug!(inode = %question.inode, %pg, cause = %passing.cause,
                 action = question.action.word(), "retrying");
             let pause_ends =
                 Instant::now() + pause(failures, self.streams.incarnation() ^ question.inode.0);
@@ -258,9 +304,13 @@ impl DataRouter {
             let _waiting = trace::waiting(Stage::Retry);
             if passing.wants_map {
                 self.map_wanted.notify_one();
-                // If the map's owner has ended, `changed` returns at once: sleep to avoid a busy
+                // If the map's owner has ended, the wait returns at once: sleep to avoid a busy
                 // loop.
-                if !matches!(timeout_at(pause_ends, map.changed()).await, Ok(Ok(()))) {
+                let helps = map.wait_for(|new| {
+                    new.pgs.get(pg) != current.pgs.get(pg) || new.nodes != current.nodes
+                });
+                let has_come = matches!(timeout_at(pause_ends, helps).await, Ok(Ok(_)));
+                if !has_come {
                     tokio::time::sleep_until(pause_ends).await;
                 }
             } else {
@@ -286,7 +336,8 @@ impl DataRouter {
 
     async fn read_hedged(&self, question: &DataQuestion) -> Option<Bytes> {
         let map = Arc::clone(&self.map.borrow());
-        let group = map.pgs.get(question.pg)?;
+        let pg = map.pools.group_of(question.object());
+        let group = map.pgs.get(pg)?;
         let members = || [group.master].into_iter().chain(group.in_sync.keys().copied());
         let first = self.read_times.begin(members())?;
         let (asked, patience) = (first.node, first.patience);
@@ -300,7 +351,7 @@ impl DataRouter {
             biased;
             answer = first => answer,
             answer = self.read_member(&map, question, second) => answer,
-            () = self.replaced(question.pg, group) => None,
+            () = self.replaced(pg, group) => None,
         }
     }
 
@@ -311,16 +362,16 @@ impl DataRouter {
         reading: Reading<'_>,
     ) -> Option<Bytes> {
         let DataAction::Read { offset, length } = question.action else { return None };
-        let (node, group) = (reading.node, map.pgs.get(question.pg)?);
+        let pg = map.pools.group_of(question.object());
+        let (node, group) = (reading.node, map.pgs.get(pg)?);
         let action = if node == group.master {
             question.action.clone()
         } else {
             DataAction::ReadReplica { offset, length }
         };
-        let object = ObjectId { inode: question.inode, pg: question.pg };
         let request = DataRequest {
             truncates: question.truncates.clone(),
-            ..DataRequest::new(object, group.epoch, action)
+            ..DataRequest::new(pg, question.object(), group.epoch, action)
         };
         let answer =
             self.streams.request(node, map.address(node)?, request, Bytes::new(), LAST_TRY).await;
@@ -355,29 +406,29 @@ impl DataRouter {
     async fn try_once(
         &self,
         map: &ClusterMap,
+        pg: PgId,
         question: &DataQuestion,
         change: Option<ChangeId>,
         payload: &Bytes,
         deadline: Instant,
     ) -> Try {
-        let Some(group) = map.pgs.get(question.pg) else {
+        let Some(group) = map.pgs.get(pg) else {
             return Err(TransientError::with_map("the placement group is not known"));
         };
         let Some((master, address)) = master_of(map, group) else {
             return Err(TransientError::with_map("the master of the placement group is not known"));
         };
-        let object = ObjectId { inode: question.inode, pg: question.pg };
         let request = DataRequest {
             truncates: question.truncates.clone(),
             change,
-            ..DataRequest::new(object, group.epoch, question.action.clone())
+            ..DataRequest::new(pg, question.object(), group.epoch, question.action.clone())
         };
         let patience = deadline.saturating_duration_since(Instant::now());
         let asked = self.streams.request(master, address, request, payload.clone(), patience);
         let asked = tokio::select! {
             biased;
             asked = asked => asked,
-            () = self.replaced(question.pg, group) => {
+            () = self.replaced(pg, group) => {
                 let text = format!("node {} was replaced as master", master.short());
                 return Err(TransientError::later(text));
             }
@@ -455,7 +506,10 @@ fn verify(
             DataOutcome::Written { .. },
         )
         | (DataAction::Write { sync: true, .. }, DataOutcome::Synced)
-        | (DataAction::Sync { .. } | DataAction::Purge, DataOutcome::Done)
+        | (
+            DataAction::Sync { .. } | DataAction::Purge | DataAction::PurgeList { .. },
+            DataOutcome::Done,
+        )
         | (DataAction::Sync { .. }, DataOutcome::Syncing { .. })
         | (DataAction::Seek { .. }, DataOutcome::Searched { .. }) => Ok(()),
         _ => Err("the reply does not match the request"),

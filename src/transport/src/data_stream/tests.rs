@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use futures::FutureExt;
 use ministry_types::government::{ClusterMap, NodeCondition, NodeEntry, NodeProfile};
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{Epoch, Incarnation, PgId};
+use ministry_types::{Epoch, Incarnation, PgId, ShardId};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, encode_head};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{mpsc, watch};
@@ -105,6 +105,7 @@ fn request(inode: u64, action: DataAction) -> DataRequest {
         id: 0,
         source: DataSource::default(),
         pg: PgId(0),
+        shard: ShardId(0),
         epoch: Epoch(1),
         inode: InodeId(inode),
         truncates: Vec::new(),
@@ -279,7 +280,7 @@ async fn a_change_that_cannot_be_made_in_time_does_not_break_its_connection() {
     let deadline = Instant::now() + Duration::from_secs(10);
     let asked = tokio::spawn(async move {
         let action = DataAction::Purge;
-        let question = DataQuestion { pg: PgId(0), inode, truncates: Vec::new(), action };
+        let question = DataQuestion { shard: ShardId(0), inode, truncates: Vec::new(), action };
         router.ask(&question, &Bytes::new(), deadline).await
     });
     let mut far = bench.far().await;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const OTHER: ObjectId = ObjectId { inode: INODE, pg: PgId(0x1_0006) };
+const OTHER: ObjectId = ObjectId { inode: INODE, shard: ShardId(0x1_0006) };
 
 #[test]
 fn objects_of_one_inode_have_their_own_bytes_and_cuts() {
@@ -52,7 +52,7 @@ fn a_purge_on_a_full_disk_uses_the_room_of_every_object_of_the_inode() {
         store.write(full, 0, &data, None, &[]).unwrap();
         disk.set_capacity(Some((1 << 40) - disk.usage().unwrap().free));
         // This group has no data of the inode.
-        store.purge(ObjectId { pg: PgId(1), ..full }).unwrap();
+        store.purge(ObjectId { shard: ShardId(1), ..full }).unwrap();
         store.purge(full).unwrap();
         disk.set_capacity(None);
     }
@@ -63,13 +63,13 @@ fn a_walk_finds_the_objects_of_the_wanted_groups_in_order() {
     let store = open(&MemoryDisk::default());
     assert_eq!(store.list(0, |_| true), Ok(None));
     let ids = [(0x3_0000, 7), (0x3_0001, 1), (0x3_0001, 7), (0x3_0500, 1), (0xff_ffff, 7)];
-    let ids = ids.map(|(inode, pg)| ObjectId { inode: InodeId(inode), pg: PgId(pg) });
+    let ids = ids.map(|(inode, shard)| ObjectId { inode: InodeId(inode), shard: ShardId(shard) });
     for id in ids {
         store.write(id, 0, b"x", None, &[]).unwrap();
     }
     assert_eq!(listed(&store), ids);
     let list = |folder| {
-        let listed = store.list(folder, |pg| pg == PgId(7)).unwrap()?;
+        let listed = store.list(folder, |shard| shard == ShardId(7)).unwrap()?;
         Some((listed.folder, listed.objects))
     };
     assert_eq!(list(0), Some((0x300, vec![ids[0], ids[2]])));
@@ -169,9 +169,9 @@ fn a_levelling_master_reads_and_writes_whatever_was_cut() {
 fn a_new_object_of_a_large_file_does_not_make_recovery_read_the_others() {
     let disk = MemoryDisk::default();
     let store = open(&disk);
-    let of_group = |pg| ObjectId { inode: INODE, pg: PgId(pg) };
-    for pg in 0..20 {
-        store.write(of_group(pg), 0, b"bytes", None, &[]).unwrap();
+    let of_shard = |shard| ObjectId { inode: INODE, shard: ShardId(shard) };
+    for shard in 0..20 {
+        store.write(of_shard(shard), 0, b"bytes", None, &[]).unwrap();
         store.maintain().unwrap();
     }
     disk.crash(None);
@@ -230,4 +230,27 @@ fn the_data_of_a_spoiled_block_survives_a_second_spoiling_and_a_loss_of_power() 
     let file = disk.open(&format!("spoiled/{name}"), false).unwrap().unwrap();
     file.read_into(&mut kept, 0, 2 * BLOCK_BYTES).unwrap();
     assert_eq!(kept, data);
+}
+
+#[test]
+fn the_index_reads_each_folder_once_and_follows_changes() {
+    let disk = MemoryDisk::default();
+    let id = |inode| ObjectId { inode: InodeId(inode), ..OBJECT };
+    let store = open(&disk);
+    for inode in [5, 0x300, 0xff_ffff, 0x100_0001] {
+        store.write(id(inode), 0, b"x", None, &[]).unwrap();
+    }
+    store.close().unwrap();
+    let store = open(&disk);
+    let list = |inodes: std::ops::Range<u64>, limit| {
+        let folders = (0..9).take_while(|_| store.scan_next(&inodes).unwrap()).count();
+        let found = store.indexed(OBJECT.shard, inodes, |_| true, limit);
+        (folders, Vec::from_iter(found.iter().map(|inode| inode.0)))
+    };
+    assert_eq!(list(0xff_fff0..0x100_0002, 9), (2, vec![0xff_ffff, 0x100_0001]));
+    assert_eq!(list(0..u64::MAX, 2), (1, vec![5, 0x300]));
+    store.purge(id(5)).unwrap();
+    store.discard(id(0x300)).unwrap();
+    store.adopt(id(0x700), 1).unwrap();
+    assert_eq!(list(0..0x100_0000, 9), (0, vec![0x700, 0xff_ffff]));
 }

@@ -16,7 +16,7 @@ const REGION: u64 = 16;
 const END: u64 = 320;
 
 fn objects() -> [ObjectId; 3] {
-    [object(1), ObjectId { pg: PgId(7), ..object(1) }, object(2)]
+    [object(1), ObjectId { shard: ShardId(7), ..object(1) }, object(2)]
 }
 
 #[derive(Debug, Clone)]
