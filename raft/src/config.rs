@@ -37,7 +37,7 @@ pub struct Timings {
     /// How long a ministry's leader may delay a new commit index when it has no entries to send.
     /// Must be less than a heartbeat, which carries the commit index too.
     pub commit_patience: Duration,
-    /// How long the receiver of a snapshot may be silent after the last block. The install itself may take longer.
+    /// How long the receiver of a snapshot may be silent. The install itself may take longer.
     pub install: Duration,
 }
 

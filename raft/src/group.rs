@@ -27,6 +27,7 @@ use crate::heartbeats::Heartbeats;
 use crate::monitor::LastPosition;
 use crate::network::Silent;
 use crate::proposer::{Answer, OldestProposal, Proposal, Waiting};
+use crate::purge_pause::PurgePause;
 use crate::status::{GroupStatus, status};
 use crate::suspension::Suspensions;
 use crate::type_config::{Peer, Raft, TypeConfig};
@@ -66,6 +67,7 @@ pub(crate) struct Shared {
     pub oldest_proposal: OldestProposal,
     pub suspensions: Suspensions,
     pub silent: Arc<Silent>,
+    pub purge_pause: Arc<PurgePause>,
 }
 
 type MemberResult = Result<
@@ -249,6 +251,11 @@ impl Group {
     /// Returns for how long all calls of this node to a member have failed. `None`: it answers, or is not being called.
     pub fn member_silence(&self, member: NodeId) -> Option<Duration> {
         self.shared.silent.duration(member)
+    }
+
+    /// Returns for how long a member has been receiving or installing its present snapshot.
+    pub fn snapshot_duration(&self, member: NodeId) -> Option<Duration> {
+        self.shared.purge_pause.duration(member)
     }
 
     /// Waits until this node leads. Never returns if the group stops before. Cancel safe.

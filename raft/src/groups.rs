@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ministry_types::{GroupId, NodeId};
+use ministry_types::{GroupId, NodeId, mutant};
 use ministry_wire::raft::{RaftRefusal, RaftReply, RaftRequest};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -29,6 +29,7 @@ use crate::log_store_memory::MemoryLog;
 use crate::monitor::{self, LastPosition};
 use crate::network::{Callers, RaftNetwork};
 use crate::proposer::{self, OldestProposal};
+use crate::purge_pause::Transfer;
 use crate::refill::{self, Fetch, FetchedState, StateSource};
 use crate::snapshot_receiver::Receiver;
 use crate::snapshot_spool::SnapshotSpool;
@@ -214,6 +215,15 @@ impl Groups {
         groups.collect()
     }
 
+    /// Returns the commands in the last entries of a group's log, as far as they can be read.
+    pub fn last_commands(&self, group: GroupId, entries: u64) -> BoxFuture<'_, Vec<bytes::Bytes>> {
+        async move {
+            let Some(running) = self.running(group) else { return Vec::new() };
+            running.log.clone().last_commands(entries).await.unwrap_or_default()
+        }
+        .boxed()
+    }
+
     /// Stops a group. Its data stays on disk. Does nothing if the group is not running.
     ///
     /// Returns when nothing writes to its log or state any more, so that it can be started again.
@@ -305,8 +315,12 @@ impl Groups {
             transfer: inner.transfers.fetch_add(1, Ordering::Relaxed),
         };
         async move {
-            let mut status = self.get(group).ok_or_else(|| refill::failed(NOT_RUNNING))?.watch();
+            let member = self.get(group).ok_or_else(|| refill::failed(NOT_RUNNING))?;
+            let mut status = member.watch();
+            let pause = (!mutant!("log-is-purged-during-a-refill"))
+                .then(|| member.shared.purge_pause.begin(leader));
             let fetched = fetch.run(group, leader).await?;
+            pause.into_iter().for_each(Transfer::complete);
             let index = fetched.index;
             let applied = status.wait_for(|status| status.applied >= index);
             match tokio::time::timeout(inner.settings.timings.install, applied).await {
@@ -473,6 +487,7 @@ impl Inner {
             votes_from,
             handed_over: AtomicU64::new(0),
             oldest_proposal: OldestProposal::default(),
+            purge_pause: started.purge_pause(),
             suspensions: Suspensions::new(),
             silent,
         };

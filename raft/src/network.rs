@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::Stream;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, FuturesOrdered};
+use futures::{Stream, StreamExt};
 use ministry_types::{GroupId, NodeId, format::SNAPSHOT_FORMAT, mutant};
 use ministry_wire::raft::{self as mirror, AppendOutcome, RaftReply, RaftRequest};
 use openraft::alias::SnapshotOf;
@@ -41,6 +41,7 @@ use crate::config::Timings;
 use crate::convert;
 use crate::errors::NetworkError;
 use crate::purge_pause::PurgePause;
+use crate::snapshot_window::Window;
 use crate::state_machine::Blocks;
 use crate::state_machine_adapter::{SnapshotData, run_blocking};
 use crate::type_config::{Peer, TypeConfig, Vote};
@@ -200,39 +201,73 @@ impl Caller {
         &self,
         vote: mirror::Vote,
         applied: mirror::Applied,
-        mut blocks: Blocks,
+        blocks: Blocks,
     ) -> Result<Vote, StreamingError<TypeConfig>> {
         let transfer = self.transfers.fetch_add(1, Ordering::Relaxed);
         let format = SNAPSHOT_FORMAT;
         let begin = RaftRequest::SnapshotBegin { vote, transfer, format, applied };
-        let call = |request, timeout| self.call(RPCTypes::InstallSnapshot, request, timeout);
-        match call(begin, self.timings.call).await? {
+        match self.call(RPCTypes::InstallSnapshot, begin, self.timings.call).await? {
             RaftReply::SnapshotTaken => {}
             RaftReply::SnapshotInstalled { vote } => return Ok(convert::raft_vote(&vote)),
             other => return Err(unexpected(&other).into()),
         }
-        let pause = self.purge_pause.begin();
-        let (mut number, mut whole) = (0, 0);
-        loop {
-            let next: Option<Bytes>;
-            (blocks, next) = self.next_block(blocks).await?;
-            let Some(bytes) = next else { break };
-            if bytes.is_empty() {
-                continue;
-            }
-            whole = crc32c::crc32c_append(whole, &bytes);
-            let checksum = crc32c::crc32c(&bytes);
-            let block = RaftRequest::SnapshotBlock { transfer, number, checksum, bytes };
-            match call(block, self.timings.call * 4).await? {
-                RaftReply::SnapshotTaken => number += 1,
-                other => return Err(unexpected(&other).into()),
-            }
-        }
-        let finish =
-            RaftRequest::SnapshotFinish { vote, transfer, blocks: number, checksum: whole };
+        let pause = self.purge_pause.begin(self.to);
+        let (blocks, checksum) = self.send_blocks(transfer, blocks).await?;
+        let finish = RaftRequest::SnapshotFinish { vote, transfer, blocks, checksum };
         let vote = self.finish_snapshot(finish).await?;
         pause.complete();
         Ok(vote)
+    }
+
+    /// Returns the number of blocks and their common checksum.
+    async fn send_blocks(
+        &self,
+        transfer: u64,
+        blocks: Blocks,
+    ) -> Result<(u64, u32), StreamingError<TypeConfig>> {
+        let (mut number, mut whole) = (0, 0);
+        let (mut window, mut in_flight) = (Window::new(), FuturesOrdered::new());
+        let mut reading = Box::pin(self.next_block(blocks));
+        loop {
+            let (rest, next) = tokio::select! {
+                biased;
+                Some(time) = in_flight.next() => {
+                    window.record(time?);
+                    continue;
+                }
+                read = &mut reading, if in_flight.len() < window.blocks() => read?,
+            };
+            let Some(bytes) = next else { break };
+            reading.set(self.next_block(rest));
+            if !bytes.is_empty() {
+                whole = crc32c::crc32c_append(whole, &bytes);
+                in_flight.push_back(self.send_block(transfer, number, bytes));
+                number += 1;
+            }
+        }
+        while in_flight.next().await.transpose()?.is_some() {}
+        Ok((number, whole))
+    }
+
+    /// Repeats a block until the member has it, so that a short fault does not undo a long transfer. Returns how long
+    /// that took.
+    async fn send_block(
+        &self,
+        transfer: u64,
+        number: u64,
+        bytes: Bytes,
+    ) -> Result<Duration, CallError> {
+        let (began, checksum) = (Instant::now(), crc32c::crc32c(&bytes));
+        let block = RaftRequest::SnapshotBlock { transfer, number, checksum, bytes };
+        loop {
+            match self.call(RPCTypes::InstallSnapshot, block.clone(), self.timings.call * 4).await {
+                Ok(RaftReply::SnapshotTaken) => return Ok(began.elapsed()),
+                Ok(other) => return Err(unexpected(&other)),
+                Err(error) if began.elapsed() >= self.timings.install => return Err(error),
+                Err(error) if mutant!("snapshot-block-is-not-repeated") => return Err(error),
+                Err(_) => sleep(self.timings.heartbeat).await,
+            }
+        }
     }
 
     /// Repeats the last request of a transfer until the member has installed the snapshot. Returns the member's vote.

@@ -1,4 +1,4 @@
-//! Keeps the log of a leader while it sends a snapshot.
+//! Keeps the log of a leader while it sends a snapshot, and of a member while it fetches a state.
 //!
 //! The receiver needs all entries after the snapshot. openraft would purge them during a long transfer, and then send
 //! another snapshot, for as long as the load lasts. It purges only after it has built a snapshot of its own, so
@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use ministry_types::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -26,7 +27,8 @@ pub(crate) struct PurgePause {
 
 #[derive(Debug, Default)]
 struct Inner {
-    transfers: usize,
+    /// The other side, and the beginning.
+    transfers: Vec<(NodeId, Instant)>,
     until: Option<Instant>,
     skipped: u32,
 }
@@ -34,21 +36,29 @@ struct Inner {
 /// A transfer that a member has accepted.
 pub(crate) struct Transfer<'a> {
     pause: &'a PurgePause,
+    peer: NodeId,
     began: Instant,
 }
 
 impl PurgePause {
     /// Keeps the log until the result is dropped.
-    pub fn begin(&self) -> Transfer<'_> {
-        self.inner.lock().transfers += 1;
-        Transfer { pause: self, began: Instant::now() }
+    pub fn begin(&self, peer: NodeId) -> Transfer<'_> {
+        let began = Instant::now();
+        self.inner.lock().transfers.push((peer, began));
+        Transfer { pause: self, peer, began }
+    }
+
+    /// Returns for how long a transfer with this node has been running.
+    pub fn duration(&self, peer: NodeId) -> Option<Duration> {
+        let inner = self.inner.lock();
+        inner.transfers.iter().find(|(node, _)| *node == peer).map(|(_, began)| began.elapsed())
     }
 
     /// Returns whether a compaction that is due must be left out.
     pub fn skips_compaction(&self) -> bool {
         let mut inner = self.inner.lock();
         let is_needed =
-            inner.transfers > 0 || inner.until.is_some_and(|until| Instant::now() < until);
+            !inner.transfers.is_empty() || inner.until.is_some_and(|until| Instant::now() < until);
         let skips = is_needed && inner.skipped < SKIPPED_MAX;
         inner.skipped = if skips { inner.skipped + 1 } else { 0 };
         skips
@@ -65,7 +75,12 @@ impl Transfer<'_> {
 
 impl Drop for Transfer<'_> {
     fn drop(&mut self) {
-        self.pause.inner.lock().transfers -= 1;
+        self.pause
+            .inner
+            .lock()
+            .transfers
+            .extract_if(.., |one| *one == (self.peer, self.began))
+            .next();
     }
 }
 
@@ -76,9 +91,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_log_is_kept_for_a_transfer_but_not_for_ever() {
         let pause = PurgePause::default();
-        drop(pause.begin());
+        drop(pause.begin(NodeId([1; 32])));
         assert!(!pause.skips_compaction(), "it has failed");
-        let transfer = pause.begin();
+        let transfer = pause.begin(NodeId([1; 32]));
         assert!((0..SKIPPED_MAX).all(|_| pause.skips_compaction()));
         assert!(!pause.skips_compaction());
         transfer.complete();

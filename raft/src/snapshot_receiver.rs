@@ -1,11 +1,13 @@
 //! Receives a snapshot that another node sends block by block.
 //!
-//! Each group has at most one transfer. A new one replaces it if its term is not lower. A damaged
-//! or out-of-order block ends the transfer, and the sender starts again.
+//! Each group has at most one transfer. A new one replaces it if its term is not lower. Blocks may
+//! overtake each other within the sender's window, and may be repeated. After a damaged one, the sender starts again.
 //!
 //! The install runs in a task of its own, because it takes as long as the state is large. The sender asks for its result
 //! repeatedly. No transfer begins meanwhile.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::snapshot_spool::{FinishedSpool, SnapshotSpool, SpoolWriter};
+use crate::snapshot_window::BLOCKS_MAX;
 use crate::state_machine_adapter::run_blocking;
 
 /// A transfer in progress.
@@ -25,10 +28,39 @@ struct Transfer {
     number: u64,
     vote: Vote,
     applied: Applied,
+    /// Locked while a block is written. `None` after an error.
+    assembly: Arc<Mutex<Option<Assembly>>>,
+}
+
+/// Writes the blocks of a transfer in their order.
+struct Assembly {
     next: u64,
     checksum: u32,
+    early: BTreeMap<u64, Bytes>,
     writer: Box<dyn SpoolWriter>,
 }
+
+impl Assembly {
+    fn add(mut self, block: u64, bytes: Bytes) -> io::Result<Assembly> {
+        if block >= self.next + BLOCKS_MAX as u64 {
+            return Err(io::Error::other(format!(
+                "received block {block}, expected {}",
+                self.next
+            )));
+        }
+        if block >= self.next {
+            self.early.insert(block, bytes);
+        }
+        while let Some(bytes) = self.early.remove(&self.next) {
+            self.writer.write(&bytes)?;
+            self.checksum = crc32c::crc32c_append(self.checksum, &bytes);
+            self.next += 1;
+        }
+        Ok(self)
+    }
+}
+
+const UNKNOWN: &str = "unknown transfer";
 
 /// A complete snapshot, ready to be installed.
 pub(crate) struct Received {
@@ -96,19 +128,10 @@ impl Receiver {
         }
         let (spool, group, header) = (Arc::clone(&self.spool), self.group, applied.clone());
         let writer = self.run(move || spool.begin(group, &header)).await?;
-        let transfer = Transfer { from, number, vote, applied, next: 0, checksum: 0, writer };
-        *self.transfer.lock() = Some(transfer);
+        let assembly = Assembly { next: 0, checksum: 0, early: BTreeMap::new(), writer };
+        let assembly = Arc::new(Mutex::new(Some(assembly)));
+        *self.transfer.lock() = Some(Transfer { from, number, vote, applied, assembly });
         Ok(())
-    }
-
-    /// Removes the transfer from its slot, so that no lock is held while its file is written.
-    fn take(&self, from: NodeId, number: u64) -> Result<Transfer, Again> {
-        let mut slot = self.transfer.lock();
-        match &*slot {
-            Some(transfer) if transfer.from == from && transfer.number == number => {}
-            _ => return Err("unknown transfer".to_owned()),
-        }
-        slot.take().ok_or_else(|| "unknown transfer".to_owned())
     }
 
     /// Writes a block.
@@ -123,27 +146,19 @@ impl Receiver {
         if bytes.is_empty() || bytes.len() > limits::SNAPSHOT_BLOCK_BYTES {
             return Err(format!("invalid block size: {} bytes", bytes.len()));
         }
-        let mut transfer = self.take(from, number)?;
-        if transfer.next != block {
-            return Err(format!("received block {block}, expected {}", transfer.next));
-        }
         if crc32c::crc32c(&bytes) != checksum {
             return Err(format!("checksum mismatch in block {block}"));
         }
-        transfer.next += 1;
-        transfer.checksum = crc32c::crc32c_append(transfer.checksum, &bytes);
-        let transfer = self
-            .run(move || {
-                transfer.writer.write(&bytes)?;
-                Ok(transfer)
-            })
-            .await?;
-        let mut slot = self.transfer.lock();
-        if slot.is_some() {
-            return Err("replaced by another transfer".to_owned());
-        }
-        *slot = Some(transfer);
-        Ok(())
+        let assembly = match &*self.transfer.lock() {
+            Some(open) if (open.from, open.number) == (from, number) => Arc::clone(&open.assembly),
+            _ => return Err(UNKNOWN.to_owned()),
+        };
+        let write = move || {
+            let mut slot = assembly.lock();
+            *slot = Some(slot.take().ok_or_else(|| io::Error::other(UNKNOWN))?.add(block, bytes)?);
+            Ok(())
+        };
+        self.run(write).await
     }
 
     /// Completes a transfer, and verifies the snapshot. The result makes it durable.
@@ -154,12 +169,15 @@ impl Receiver {
         blocks: u64,
         checksum: u32,
     ) -> Result<impl Future<Output = Result<Received, Again>> + use<>, Again> {
-        let transfer = self.take(from, number)?;
-        if (transfer.next, transfer.checksum) != (blocks, checksum) {
+        let transfer =
+            self.transfer.lock().take_if(|open| (open.from, open.number) == (from, number));
+        let Transfer { applied, assembly, .. } = transfer.ok_or(UNKNOWN)?;
+        let assembly = assembly.lock().take().ok_or(UNKNOWN)?;
+        if (assembly.next, assembly.checksum) != (blocks, checksum) {
             return Err("checksum mismatch in the snapshot".to_owned());
         }
-        let Transfer { applied, writer, .. } = transfer;
-        let finished = run_blocking(self.blocking_threads, move || writer.finish());
+
+        let finished = run_blocking(self.blocking_threads, move || assembly.writer.finish());
         Ok(async move {
             let finished = finished.await.flatten().map_err(|error| error.to_string())?;
             Ok(Received { applied, finished })
@@ -246,9 +264,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lost_repeated_or_damaged_block_ends_the_transfer() {
+    async fn blocks_may_overtake_each_other_and_be_repeated() {
+        let (receiver, spool) = begun().await;
+        for (number, bytes) in [(1, b"two"), (1, b"two"), (0, b"one"), (0, b"one")] {
+            send(&receiver, number, bytes).await.unwrap();
+        }
+        let received = receiver.finish(FROM, 7, 2, crc32c::crc32c(b"onetwo")).unwrap().await;
+        received.unwrap().finished.mark().unwrap();
+        let blocks = spool.marked(GROUP).unwrap().unwrap().blocks.map(Result::unwrap);
+        assert_eq!(blocks.collect::<Vec<_>>(), ["one", "two"]);
+    }
+
+    #[tokio::test]
+    async fn a_block_that_is_damaged_or_beyond_the_window_is_refused() {
         let (receiver, _) = begun().await;
-        assert!(send(&receiver, 1, b"two").await.is_err());
+        assert!(send(&receiver, BLOCKS_MAX as u64, b"two").await.is_err());
         assert!(send(&receiver, 0, b"one").await.is_err(), "it has ended");
 
         let (receiver, _) = begun().await;

@@ -576,6 +576,37 @@ async fn the_leader_keeps_the_entries_that_follow_a_slow_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_snapshot_has_many_blocks_in_flight_and_outlasts_a_cut() {
+    let (cluster, trip) =
+        (Cluster::appointed(small_log(), &[1, 2, 3, 4]).await, Duration::from_millis(200));
+    cluster.propose(1, 0..3000).await;
+    cluster.switch.slow_down_snapshots(trip);
+    cluster.group(1).add_learner(id(4), false, SOON).await.unwrap();
+    sleep(7 * trip / 2).await;
+    assert!((7..30).contains(&cluster.switch.blocks()), "{} blocks", cluster.switch.blocks());
+    cluster.switch.cut_off(id(4), true);
+    sleep(5 * trip).await;
+    assert!(cluster.group(1).snapshot_duration(id(4)) > Some(7 * trip));
+    cluster.switch.cut_off(id(4), false);
+    cluster.all_have(&[4], 3000).await;
+    assert_eq!(cluster.switch.blocks(), 30);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_keeps_its_log_during_a_slow_refill() {
+    let cluster = Cluster::appointed(small_log(), &[1, 2, 3]).await;
+    cluster.propose(1, 0..500).await;
+    cluster.switch.slow_down_snapshots(Duration::from_secs(2));
+    let groups = cluster.nodes[&2].groups.as_ref().unwrap();
+    let writes = async {
+        sleep(Duration::from_secs(3)).await;
+        cluster.propose(1, 500..800).await;
+    };
+    let (fetched, ()) = tokio::join!(groups.fetch_state(GROUP, id(1)), writes);
+    groups.stop_and_replace_state(fetched.unwrap()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_install_that_was_interrupted_is_done_again_at_the_next_start() {
     let mut cluster = Cluster::appointed(small_log(), &[1, 2, 3, 4]).await;
     cluster.propose(1, 0..1000).await;

@@ -124,6 +124,7 @@ struct Lines {
     nodes: BTreeMap<NodeId, ministry_raft::Groups>,
     cut_off: BTreeSet<NodeId>,
     snapshots: usize,
+    blocks: usize,
     /// Additional latency of the blocks of snapshots.
     block_time: Duration,
     calls: usize,
@@ -153,6 +154,11 @@ impl Switch {
 
     pub fn calls(&self) -> usize {
         self.inner.lock().calls
+    }
+
+    /// Returns the number of delivered blocks of states.
+    pub fn blocks(&self) -> usize {
+        self.inner.lock().blocks
     }
 
     pub fn snapshots(&self) -> usize {
@@ -185,7 +191,8 @@ impl RaftNetwork for Line {
         let cut = lines.cut_off.contains(&to) || lines.cut_off.contains(&self.node);
         let target = lines.nodes.get(&to).filter(|_| !cut).cloned();
         let (from, mut latency) = (self.node, self.switch.latency);
-        if matches!(request, RaftRequest::SnapshotBlock { .. }) {
+        if matches!(request, RaftRequest::SnapshotBlock { .. } | RaftRequest::FetchState { .. }) {
+            lines.blocks += usize::from(!cut);
             latency += lines.block_time;
         }
         async move {

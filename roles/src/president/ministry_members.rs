@@ -13,7 +13,8 @@
 //!
 //! # Invariants
 //!
-//! A ministry replaces one member at a time. The number of members stays the same.
+//! A ministry replaces one member at a time. The number of members stays the same, except that a revived
+//! ministry grows back.
 //!
 //! # Failure modes
 //!
@@ -23,13 +24,18 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use ministry_types::limits::MINISTRY_MEMBERS;
 use ministry_types::{MinistryId, NodeId};
 use ministry_wire::node::GroupReport;
 
-use super::group_members::has_room;
+use super::storage_nodes::has_room;
 use super::view::{Decision, View, first_cause, not_chosen, why_unreached};
 use crate::government::{Ministry, Order, Replacement};
+
+/// A cautious rate of snapshots, which allows for inline files.
+const COPIED_OBJECTS_PER_SECOND: u64 = 50_000;
 
 /// Returns the orders that are due.
 pub fn plan(view: &View<'_>) -> Vec<Decision> {
@@ -55,6 +61,7 @@ fn resume(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Decisi
     let leaving = members.iter().copied().max_by_key(|node| {
         (!voters.contains(node), !view.answers(*node), ministry.minister != Some(*node))
     })?;
+    let leaving = if members.len() < MINISTRY_MEMBERS { joining } else { leaving };
     let replacement = Some(Replacement { leaving, joining });
     let reason = format!("the minister has already made node {} a voter", joining.short());
     Some(Decision { order: Order::ReplaceMember { ministry: id, replacement }, reason })
@@ -96,17 +103,34 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
         // That change comes first, see `resume`.
         return None;
     }
+    if members.len() < MINISTRY_MEMBERS {
+        let (joining, others) = choose(view, report, &members, None)?;
+        let replacement = Some(Replacement { leaving: joining, joining });
+        let reason = format!("it has {} of {MINISTRY_MEMBERS} members{others}", members.len());
+        return Some(Decision {
+            order: Order::ReplaceMember { ministry: id, replacement },
+            reason,
+        });
+    }
     // The minister last, because another member must take over from it.
     let others = members.iter().copied().filter(|node| *node != minister);
+    let others = others.filter(|node| !is_awaited(view, report, *node));
     let leaving = others.chain([minister]).find_map(|node| Some((node, why_leave(view, node)?)));
     let (leaving, why) = leaving.or_else(|| lagging_clerk(view, report))?;
-    let (joining, others) = choose(view, report, &members, leaving)?;
+    let (joining, others) = choose(view, report, &members, Some(leaving))?;
     if leaving == minister {
         return hand_over(view, id, ministry, why);
     }
     let replacement = Some(Replacement { leaving, joining });
     let order = Order::ReplaceMember { ministry: id, replacement };
     Some(Decision { order, reason: why + &others })
+}
+
+/// Returns whether a member has been silent for less time than a copy of the state would take. It may only be rebooting.
+fn is_awaited(view: &View<'_>, minister: &GroupReport, node: NodeId) -> bool {
+    let copy = Duration::from_secs(minister.objects / COPIED_OBJECTS_PER_SECOND);
+    !view.government.is_draining(node)
+        && view.silence(node) < copy.min(view.recovery.move_data_after.get())
 }
 
 /// Returns why a member must be replaced.
@@ -151,10 +175,10 @@ fn choose(
     view: &View<'_>,
     minister: &GroupReport,
     members: &BTreeSet<NodeId>,
-    leaving: NodeId,
+    leaving: Option<NodeId>,
 ) -> Option<(NodeId, String)> {
     let domain = |node| view.government.profile(node).map(|profile| &profile.failure_domain);
-    let others = members.iter().filter(|node| **node != leaving);
+    let others = members.iter().filter(|node| Some(**node) != leaving);
     let taken: BTreeSet<_> = others.filter_map(|node| domain(*node)).collect();
     let roles = |node: NodeId| {
         let has_role = |ministry: &&Ministry| ministry.wanted_members().contains(&node);

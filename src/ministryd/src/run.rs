@@ -193,7 +193,8 @@ async fn start(
     })?;
     let stores = {
         let (folder, fatal) = (Arc::clone(folder), fatal.clone());
-        spawn_blocking(move || Stores::open(&folder, fatal))
+        let cache_mib = settings.state_cache_mib;
+        spawn_blocking(move || Stores::open(&folder, state_cache_bytes(cache_mib), fatal))
             .await
             .context("opening the stores")??
     };
@@ -221,6 +222,7 @@ async fn start(
         recovery: settings.recovery,
         leased_inodes_max: settings.leased_inodes_max,
         clerk_reads: settings.clerk_reads,
+        disk_sets_weight: settings.storage_weight.is_none(),
         founding: folder.founding()?,
         seeds: folder.addresses(),
         host_name: address.host_name().is_some().then_some(address),
@@ -231,6 +233,15 @@ async fn start(
         fatal,
     };
     Ok((Node::start(parts).await?, renewal))
+}
+
+/// Resolves the setting `state_cache_mib`. The share is small, because a machine can have a node for each disk.
+fn state_cache_bytes(setting: u32) -> usize {
+    let sample = || ministry_telemetry::process::Sampler::new().ok()?.sample();
+    match setting {
+        0 => sample().map_or(0, |sample| sample.machine_memory_bytes / 32) as usize,
+        mib => (mib as usize) << 20,
+    }
 }
 
 /// The stores on the node's disk.
@@ -245,9 +256,9 @@ struct Stores {
 
 impl Stores {
     /// Opens the stores and creates those that do not exist. Blocks.
-    fn open(folder: &DataFolder, fatal: Fatal) -> anyhow::Result<Stores> {
+    fn open(folder: &DataFolder, cache_bytes: usize, fatal: Fatal) -> anyhow::Result<Stores> {
         let log = RocksLog::open(&folder.make_store("log")?, fatal)?;
-        let state = RocksKv::open(&folder.make_store("state")?)?;
+        let state = RocksKv::with_cache(&folder.make_store("state")?, cache_bytes)?;
         let process = Incarnation(rand::random());
         let disk = RealDisk::new(&folder.make_store("chunks")?);
         let chunks = ChunkStore::open(Arc::new(disk), ChunkStoreOptions::new(process))?;

@@ -37,10 +37,10 @@ use rocksdb::{
 /// mebibytes for its state, and a small memtable makes a short flush.
 const WRITE_BUFFER_BYTES: usize = 8 << 20;
 const WRITE_BUFFERS: i32 = 2;
-/// Size of the cache for blocks, indexes and filters.
+/// Smallest size of the cache for blocks, indexes and filters.
 const CACHE_BYTES: usize = 16 << 20;
-/// Maximum number of open table files.
-const OPEN_FILES_MAX: i32 = 128;
+/// The number of open table files: one for each MiB of the cache, within this range.
+const OPEN_FILES: (usize, usize) = (128, 8192);
 
 /// The state store. Clones share the database.
 #[derive(Clone)]
@@ -106,9 +106,9 @@ impl Store {
     }
 }
 
-fn options() -> Options {
+fn options(cache_bytes: usize) -> Options {
     let mut tables = BlockBasedOptions::default();
-    tables.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
+    tables.set_block_cache(&Cache::new_lru_cache(cache_bytes.max(CACHE_BYTES)));
     tables.set_cache_index_and_filter_blocks(true);
     tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
     tables.set_bloom_filter(10.0, false);
@@ -127,11 +127,15 @@ fn options() -> Options {
     // Half of all lookups are for missing keys, such as new names or inode numbers.
     options.set_memtable_prefix_bloom_ratio(0.05);
     options.set_memtable_whole_key_filtering(true);
-    options.set_max_open_files(OPEN_FILES_MAX);
+    options.set_max_open_files((cache_bytes >> 20).clamp(OPEN_FILES.0, OPEN_FILES.1) as i32);
     options.set_paranoid_checks(true);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_max_background_jobs(2);
     options.set_level_compaction_dynamic_level_bytes(true);
+    // Each compaction of the flushed files rewrites the whole level below them, so it must be about as small as they are.
+    options.set_max_bytes_for_level_base(WRITE_BUFFER_BYTES as u64);
+    options.set_target_file_size_base(WRITE_BUFFER_BYTES as u64 / 4);
+    options.set_target_file_size_multiplier(2);
     // Write flushes and compactions to the disk gradually, so that syncs of the log do not wait
     // behind megabytes.
     options.set_bytes_per_sync(1 << 20);
@@ -144,7 +148,12 @@ fn options() -> Options {
 impl RocksKv {
     /// Opens the state in `folder`, or creates it.
     pub fn open(folder: &Path) -> Result<RocksKv, KvError> {
-        let db = DB::open(&options(), folder).map_err(|error| {
+        RocksKv::with_cache(folder, CACHE_BYTES)
+    }
+
+    /// Like [`RocksKv::open`], with a larger cache.
+    pub fn with_cache(folder: &Path, cache_bytes: usize) -> Result<RocksKv, KvError> {
+        let db = DB::open(&options(cache_bytes), folder).map_err(|error| {
             KvError(format!("cannot open the state in {}: {error}", folder.text()))
         })?;
         Ok(RocksKv { store: Arc::new(Store { db, folder: folder.to_owned() }) })
@@ -153,7 +162,7 @@ impl RocksKv {
     /// Reads a whole state that is not open, and returns what is damaged. Errors of the operating system are no
     /// damage. Changes nothing. Blocks.
     pub fn find_damage(folder: &Path) -> Option<String> {
-        let mut options = options();
+        let mut options = options(CACHE_BYTES);
         options.create_if_missing(false);
         let read = DB::open_for_read_only(&options, folder, false).and_then(|db| {
             db.iterator(rocksdb::IteratorMode::Start).try_for_each(|record| record.map(drop))

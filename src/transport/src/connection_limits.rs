@@ -8,7 +8,7 @@
 //!
 //! [`CONNECTIONS_FOR_NODES`] of the connections, and [`HANDSHAKES_FOR_NODES`] additional
 //! handshakes, are reserved for the addresses of nodes. One certificate that is not a node's has at
-//! most [`CONNECTIONS_PER_CLIENT_MAX`] connections.
+//! most [`CONNECTIONS_PER_CLIENT_MAX`] connections from each machine, and [`CONNECTIONS_PER_CERTIFICATE_MAX`] in all.
 //!
 //! # Failure modes
 //!
@@ -19,8 +19,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ministry_types::limits::{
-    CONNECTIONS_FOR_NODES, CONNECTIONS_MAX, CONNECTIONS_PER_CLIENT_MAX, HANDSHAKES_FOR_NODES,
-    HANDSHAKES_MAX,
+    CONNECTIONS_FOR_NODES, CONNECTIONS_MAX, CONNECTIONS_PER_CERTIFICATE_MAX,
+    CONNECTIONS_PER_CLIENT_MAX, HANDSHAKES_FOR_NODES, HANDSHAKES_MAX,
 };
 use ministry_wire::hello::{PeerIdentity, Refusal, RefusalKind, Subject};
 use parking_lot::Mutex;
@@ -41,8 +41,8 @@ pub(crate) struct ConnectionLimits {
 struct Known {
     /// Addresses from which nodes have connected.
     nodes: BTreeSet<IpAddr>,
-    /// Number of connections of each caller that is not a node.
-    others: BTreeMap<Subject, usize>,
+    /// Number of connections of each caller that is not a node, by address.
+    others: BTreeMap<Subject, BTreeMap<IpAddr, usize>>,
 }
 
 /// The permit of an authenticated connection. Dropping it releases the connection.
@@ -50,7 +50,7 @@ struct Known {
 pub(crate) struct ConnectionPermit {
     limits: Arc<ConnectionLimits>,
     /// `None` for a node, which is not counted.
-    of: Option<Subject>,
+    of: Option<(Subject, IpAddr)>,
 }
 
 impl ConnectionLimits {
@@ -101,23 +101,30 @@ impl ConnectionLimits {
             known.nodes.insert(address);
             return Ok(ConnectionPermit { limits: Arc::clone(self), of: None });
         }
-        let count = known.others.entry(peer.subject).or_default();
-        if *count >= CONNECTIONS_PER_CLIENT_MAX {
+        let counts = known.others.entry(peer.subject).or_default();
+        let count: usize = counts.values().sum();
+        if count >= CONNECTIONS_PER_CERTIFICATE_MAX
+            || counts.get(&address) >= Some(&CONNECTIONS_PER_CLIENT_MAX)
+        {
             let text = format!("{} has {count} connections here, the maximum", peer.subject);
             return Err(Refusal::new(RefusalKind::Overloaded, text));
         }
-        *count += 1;
-        Ok(ConnectionPermit { limits: Arc::clone(self), of: Some(peer.subject) })
+        *counts.entry(address).or_default() += 1;
+        Ok(ConnectionPermit { limits: Arc::clone(self), of: Some((peer.subject, address)) })
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let Some(subject) = self.of else { return };
+        let Some((subject, address)) = self.of else { return };
         let mut known = self.limits.known.lock();
-        let count = known.others.get_mut(&subject).expect("every permit is counted");
+        let counts = known.others.get_mut(&subject).expect("every permit is counted");
+        let count = counts.get_mut(&address).expect("every permit is counted");
         *count -= 1;
         if *count == 0 {
+            counts.remove(&address);
+        }
+        if counts.is_empty() {
             known.others.remove(&subject);
         }
     }
@@ -152,6 +159,10 @@ mod tests {
         let [one, other] = [1, 2].map(|id| peer(Subject::Client(ClientId([id; 16]))));
         let mut permits: Vec<_> =
             (0..CONNECTIONS_PER_CLIENT_MAX).map(|_| limits.admit(one, ABROAD).unwrap()).collect();
+        assert_eq!(limits.admit(one, ABROAD).unwrap_err().kind, RefusalKind::Overloaded);
+        for number in CONNECTIONS_PER_CLIENT_MAX..CONNECTIONS_PER_CERTIFICATE_MAX {
+            permits.push(limits.admit(one, [127, 0, 9, number as u8 % 20].into()).unwrap());
+        }
         assert_eq!(limits.admit(one, HOME).unwrap_err().kind, RefusalKind::Overloaded);
         limits.admit(other, ABROAD).unwrap();
         permits.pop();

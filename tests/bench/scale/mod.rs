@@ -5,10 +5,15 @@
 
 mod automatic;
 mod callers;
+mod crowd;
+mod failover;
+mod files;
 mod latency;
+mod orphans;
 mod plot;
 mod quotas;
 mod rig;
+mod spread;
 mod throughput;
 mod validation;
 
@@ -37,7 +42,7 @@ impl Scale {
 /// Returns rows of figures.
 type Part = fn(&Scale) -> Result<Vec<Value>>;
 
-const PARTS: [(&str, Part); 7] = [
+const PARTS: &[(&str, Part)] = &[
     ("writes", throughput::writes),
     ("reads", throughput::reads),
     ("validation", validation::run),
@@ -45,6 +50,11 @@ const PARTS: [(&str, Part); 7] = [
     ("split", latency::split),
     ("remove", latency::remove),
     ("rename", latency::rename),
+    ("orphans", orphans::run),
+    ("spread", spread::run),
+    ("failover", failover::run),
+    ("files", files::run),
+    ("crowd", crowd::run),
 ];
 
 /// Runs the parts whose name contains `only`.
@@ -58,7 +68,8 @@ pub fn run(scale: &Scale, only: &str, as_json: bool) -> Result<()> {
         }
         parts.insert((*name).to_owned(), rows.into());
     }
-    ensure!(!parts.is_empty(), "--only '{only}': give {}", PARTS.map(|(name, _)| name).join(", "));
+    let names: Vec<&str> = PARTS.iter().map(|(name, _)| *name).collect();
+    ensure!(!parts.is_empty(), "--only '{only}': give {}", names.join(", "));
     let context = context::collect(&std::env::temp_dir(), before);
     match as_json {
         true => println!("{:#}", json!({"quick": scale.quick, "context": context, "scale": parts})),

@@ -74,12 +74,21 @@ impl Rig {
 
     /// Changes a setting of all nodes.
     pub fn restart_with(&mut self, name: &str, value: &str) {
-        self.cluster.kill_all(false);
         (0..self.cluster.nodes()).for_each(|node| self.cluster.set(node, name, value));
+        self.restart();
+    }
+
+    /// Kills all nodes, and waits until they serve again.
+    pub fn restart(&mut self) {
+        self.cluster.kill_all(false);
         self.cluster.start_all();
         self.cluster.wait_until_healthy();
         self.processes =
             (0..self.cluster.nodes()).map(|node| self.cluster.running(node).id()).collect();
+    }
+
+    pub fn nodes_cpu_seconds(&self) -> Result<f64> {
+        self.processes.iter().map(|id| cpu_seconds(*id)).sum()
     }
 
     pub fn client(&self, cache: Caching) -> Result<Client> {

@@ -18,12 +18,13 @@ const REPORTED_FROM: Duration = Duration::from_secs(1);
 pub(super) struct ClerkLag(BTreeMap<NodeId, (LogIndex, Instant)>);
 
 impl ClerkLag {
-    /// Returns for how long each clerk has lacked an entry. The time in which its node is down does not count.
-    /// Must be called regularly.
+    /// Returns for how long each clerk has lacked an entry. The time in which its node is down does not count,
+    /// nor that of a running snapshot. Failed snapshots do. Must be called regularly.
     pub fn update(
         &mut self,
         status: &GroupStatus,
         is_up: impl Fn(NodeId) -> bool,
+        snapshot_duration: impl Fn(NodeId) -> Option<Duration>,
     ) -> BTreeMap<NodeId, Duration> {
         let lacks = |node: &NodeId, index: LogIndex| {
             let reached = status.replication.get(node);
@@ -38,7 +39,11 @@ impl ClerkLag {
             self.0.entry(*node).or_insert_with(|| (last, Instant::now()));
         }
         let lags = self.0.iter().map(|(node, (_, since))| (*node, since.elapsed()));
-        lags.filter(|(_, lag)| *lag >= REPORTED_FROM).collect()
+        let counted = |(node, lag): (NodeId, Duration)| {
+            let excused = snapshot_duration(node).unwrap_or_default();
+            (node, lag.saturating_sub(excused).max(REPORTED_FROM))
+        };
+        lags.filter(|(_, lag)| *lag >= REPORTED_FROM).map(counted).collect()
     }
 }
 
@@ -55,7 +60,8 @@ mod tests {
             tokio::time::advance(Duration::from_secs(60)).await;
             status.last_log.index = LogIndex(last);
             status.replication.insert(clerk, LogIndex(reached));
-            lag.update(&status, |_| reached != 0).get(&clerk).map(Duration::as_secs)
+            let snapshot = |_| (last == 800).then_some(Duration::from_secs(50));
+            lag.update(&status, |_| reached != 0, snapshot).get(&clerk).map(Duration::as_secs)
         };
         assert_eq!(after_a_minute(100, 50).await, None);
         assert_eq!(after_a_minute(200, 60).await, Some(60));
@@ -64,5 +70,7 @@ mod tests {
         assert_eq!(after_a_minute(500, 499).await, None);
         assert_eq!(after_a_minute(600, 0).await, None, "it is down");
         assert_eq!(after_a_minute(700, 499).await, None);
+        assert_eq!(after_a_minute(800, 499).await, Some(10), "it receives a snapshot");
+        assert_eq!(after_a_minute(900, 499).await, Some(120), "that has failed");
     }
 }

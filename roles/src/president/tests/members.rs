@@ -5,7 +5,7 @@ use crate::president::{electors, group_members, ministry_members};
 
 impl World {
     /// Registers a node that answers, or moves one.
-    fn put_in_rack(&mut self, i: u8, rack: u8) {
+    pub(super) fn put_in_rack(&mut self, i: u8, rack: u8) {
         let profile = self.government.profile(node(0)).expect("the first node").clone();
         let profile = NodeProfile { failure_domain: format!("rack{rack}"), ..profile };
         self.give(Order::Register { node: node(i), profile });
@@ -66,6 +66,17 @@ fn only_electors_that_answer_stay_when_their_number_is_reduced() {
     [1, 2].into_iter().for_each(|i| world.silence(i, SUSPECT_AFTER));
     world.give(electors::plan(&world.view()).expect("there are too many").order);
     assert_eq!(*world.government.electors(), BTreeSet::from([0, 3, 4].map(node)));
+}
+
+#[test]
+fn a_silent_clerk_of_a_large_ministry_is_awaited_as_long_as_a_copy_would_take() {
+    let (mut world, minister, [clerk, _], epoch) = World::governed();
+    let report = group(MinistryId::ROOT, 5, 10, Some(epoch), epoch);
+    world.answer(minister, vec![GroupReport { objects: 10_000_000, ..report }]);
+    for (seconds, orders) in [(199, 0), (200, 1)] {
+        world.silence(clerk, Duration::from_secs(seconds));
+        assert_eq!(ministry_members::plan(&world.view()).len(), orders, "after {seconds} s");
+    }
 }
 
 #[test]
