@@ -72,6 +72,8 @@ impl Way {
 pub enum Fault {
     /// A node crashes and restarts.
     Crash(Victim, u64),
+    /// The minister crashes, and this client stops at the same moment, for twice as long.
+    CrashWithClient(usize, u64),
     /// The minister crashes while this client is cut off. So does its successor, which waits for that client's reclaim.
     Successions(usize, u64),
     /// All nodes lose power at once.
@@ -162,8 +164,12 @@ impl Faults {
     ) -> Faults {
         let mut rng = SmallRng::seed_from_u64(seed);
         // Every run has these faults; the others are random.
+        let down: u64 = rng.random_range(300..4_000);
         let mut wanted = vec![
-            Fault::Crash(Victim::Minister(0), rng.random_range(300..4_000)),
+            match seed % 2 {
+                0 => Fault::CrashWithClient(down as usize % clients.len(), down),
+                _ => Fault::Crash(Victim::Minister(0), down),
+            },
             Fault::CutOff(draw_victim(&mut rng), draw_way(&mut rng), rng.random_range(500..8_000)),
             Fault::Pause(draw_victim(&mut rng), rng.random_range(500..8_000)),
             Fault::Storm(rng.random_range(2_000..6_000)),
@@ -301,6 +307,10 @@ impl Faults {
                     Victim::Master => "crash of a master",
                     Victim::Node(_) => "crash of a node",
                 })
+            }
+            Fault::CrashWithClient(client, time) => {
+                self.begin(world, Fault::Crash(Victim::Minister(0), time))
+                    && self.begin(world, Fault::PauseClient(client, 2 * time))
             }
             Fault::Successions(client, time) => {
                 let Some(node) = self.find(world, Victim::Minister(0)) else { return false };
@@ -475,7 +485,7 @@ impl Faults {
             let map = world.newest_map();
             let in_sync = map
                 .iter()
-                .filter_map(|map| map.pgs.get(object.pg))
+                .filter_map(|map| map.pgs.get(map.pools.group_of(object)))
                 .flat_map(|group| &group.in_sync);
             let mut others = in_sync.filter(|(id, _)| **id != world.id(node));
             let is_alone = !others.any(|(id, process)| world.is_running(*id, *process));
@@ -509,10 +519,10 @@ impl Faults {
         let Some(map) = (0..node_count()).find_map(|node| world.map(node)) else {
             return BTreeSet::new();
         };
-        let master = |pg| Some(map.pgs.get(pg)?.master);
+        let master = |object| Some(map.pgs.get(map.pools.group_of(object))?.master);
         self.shared.with(|history| match history.workloads.contains(&Workload::Files) {
             true => history.files.being_written().filter_map(master).collect(),
-            false => history.files.groups().filter_map(master).collect(),
+            false => history.files.objects().filter_map(master).collect(),
         })
     }
 

@@ -20,6 +20,7 @@
 //! a fault found no victim fails, because it proves nothing.
 
 mod appends;
+mod checker;
 mod clients;
 mod clock;
 mod counters;
@@ -27,6 +28,7 @@ mod episodes;
 mod faults;
 mod files;
 mod fsck;
+mod group_splits;
 mod handovers;
 mod history;
 mod lock_holder;
@@ -152,8 +154,11 @@ const WANTED: &[&str] = &[
     "ministries removed",
     "names read during their change",
     "one-way cut-off",
+    "orphans released",
     "placement groups moved",
+    "placement groups split",
     "reads of regions",
+    "recalls timed out",
     "replies lost",
     "rift",
     "runs with seven nodes",
@@ -408,8 +413,23 @@ fn a_drain_ends_although_the_president_dies_after_each_step() {
 }
 
 #[test]
+fn placement_groups_split_under_load_and_faults() {
+    play(Scenario::GroupSplits);
+}
+
+#[test]
 fn a_nearly_full_node_passes_data_on_and_frees_its_space() {
     play(Scenario::FullDisk);
+}
+
+#[test]
+fn healing_uses_half_of_a_link_with_long_round_trips() {
+    play(Scenario::DistantHealing);
+}
+
+#[test]
+fn a_node_whose_healing_is_interrupted_gets_all_data() {
+    play(Scenario::InterruptedHealing);
 }
 
 #[test]
@@ -425,6 +445,16 @@ fn orders_of_other_nodes_and_late_handovers_are_rejected() {
 #[test]
 fn a_write_that_arrives_after_its_session_has_ended_changes_nothing() {
     play(Scenario::LateWrites);
+}
+
+#[test]
+fn an_open_orphan_survives_a_failover_and_holds_up_no_other() {
+    play(Scenario::OrphanQueue);
+}
+
+#[test]
+fn failed_groups_delay_neither_other_purges_nor_the_end_of_a_session() {
+    play(Scenario::BlockedPurge);
 }
 
 #[test]
@@ -469,6 +499,11 @@ fn requests_that_wait_for_a_reclaim_leave_room_for_other_ministries() {
 }
 
 #[test]
+fn a_new_minister_waits_only_for_what_silent_clients_claim() {
+    play(Scenario::SilentClients);
+}
+
+#[test]
 fn a_transaction_survives_crashes_after_each_phase() {
     play(Scenario::InterruptedTransactions);
 }
@@ -487,6 +522,11 @@ fn concurrent_moves_across_ministries_form_no_loop() {
 fn a_migration_survives_crashes_after_each_phase() {
     // A seed has one of the five victims for each phase.
     play_seeds(Scenario::InterruptedMigrations, ministry_tests::sizes::size(SCENARIO_SEEDS, 1, 5));
+}
+
+#[test]
+fn a_check_raises_no_false_alarm() {
+    play(Scenario::OnlineCheck);
 }
 
 #[test]
@@ -515,6 +555,11 @@ fn unlogged_writes_migrate_with_their_file() {
 }
 
 #[test]
+fn read_leases_are_renewed_ahead_and_end_before_a_change() {
+    play(Scenario::ReadLeases);
+}
+
+#[test]
 fn no_lease_outlasts_a_migration() {
     play(Scenario::MigratingLeases);
 }
@@ -532,6 +577,21 @@ fn files_can_be_created_after_a_cancelled_merge() {
 #[test]
 fn cached_data_is_not_used_under_the_lease_of_another_ministry() {
     play(Scenario::CutOffCache);
+}
+
+#[test]
+fn a_revived_ministry_drops_what_has_migrated() {
+    play(Scenario::RevivedSource);
+}
+
+#[test]
+fn a_revival_gives_inodes_to_the_ministry_that_has_them() {
+    play(Scenario::RevivedMinistries);
+}
+
+#[test]
+fn a_cluster_goes_on_after_it_has_lost_three_of_five_nodes() {
+    play(Scenario::RevivedCluster);
 }
 
 #[test]

@@ -2,15 +2,22 @@
 
 mod balancing;
 mod clerks;
+mod group_splits;
+mod healing;
 mod interrupted_append;
 mod interrupted_migrations;
 mod late_writes;
 mod many_migrations;
 mod migrations;
 mod new_minister;
+mod online_check;
+mod orphans;
 mod pauses;
 mod programs;
+mod read_leases;
 mod recoveries;
+mod revival;
+mod silent_clients;
 mod slow_read;
 mod stray_orders;
 mod transactions;
@@ -47,6 +54,12 @@ pub enum Scenario {
     DamagedStates,
     /// The minister's node is drained under load. The president crashes after every step of that.
     DyingPresidents,
+    /// Placement groups split under load. Masters, slaves and all nodes fail right afterwards.
+    GroupSplits,
+    /// A node gets a large file over a link with long round trips, under load.
+    DistantHealing,
+    /// A node with a new disk is cut off whenever it gets data, under load.
+    InterruptedHealing,
     /// The disk of one node is nearly full.
     FullDisk,
     /// The clients are partitioned from the minister's node, and then from a master, under load. All nodes reach each other.
@@ -69,8 +82,12 @@ pub enum Scenario {
     PlannedSuccession,
     /// More requests wait for a new minister than its node admits. The node also serves another ministry.
     CrowdedReclaim,
+    /// Ministers change beside silent clients that read, write or are idle.
+    SilentClients,
     /// A read reaches storage after a truncation, and after the next write of another client.
     SlowRead,
+    /// A reader is busy and then idle, also on slow links. Another one confirms no recall.
+    ReadLeases,
     /// The coordinator's minister, a participant's minister and all nodes are killed after each phase of a transaction.
     InterruptedTransactions,
     /// The result of a transaction reaches a participant late. The commit of another one reaches the log late.
@@ -81,6 +98,8 @@ pub enum Scenario {
     InterruptedMigrations,
     /// Random migrations scatter a tree. Then all ministries are merged.
     ManyMigrations,
+    /// The name space is checked during transactions, truncations and migrations.
+    OnlineCheck,
     /// The reply to a change is lost. Its directory migrates before the client repeats it.
     LostReply,
     /// A directory migrates while a client fills it with numbers of its reservation.
@@ -97,6 +116,10 @@ pub enum Scenario {
     CancelledMerge,
     /// A client that caches a file is cut from its ministry. The file migrates, and is overwritten.
     CutOffCache,
+    /// The minister fails while clients check removed files. One of these is open.
+    OrphanQueue,
+    /// Files are removed while some of their placement groups do not serve, and a client stops.
+    BlockedPurge,
     /// A modelled load comes and goes. The president fails after its first split.
     Balancing,
     /// Clerks are asked for what only the minister or another client knows.
@@ -107,14 +130,23 @@ pub enum Scenario {
     RollingUpgrade,
     /// The same under load.
     BusyUpgrade,
+    /// Two ministries are revived. The source of a migration has lost it.
+    RevivedSource,
+    /// The same, and its target has lost it too.
+    RevivedMinistries,
+    /// The same, and so has the cluster log.
+    RevivedCluster,
 }
 
 impl Scenario {
-    const ALL: [Scenario; 34] = [
+    const ALL: [Scenario; 45] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
         Scenario::DyingPresidents,
+        Scenario::GroupSplits,
+        Scenario::DistantHealing,
+        Scenario::InterruptedHealing,
         Scenario::FullDisk,
         Scenario::ClientsCutOff,
         Scenario::StrayOrders,
@@ -126,12 +158,15 @@ impl Scenario {
         Scenario::InterruptedAppend,
         Scenario::PlannedSuccession,
         Scenario::CrowdedReclaim,
+        Scenario::SilentClients,
         Scenario::SlowRead,
+        Scenario::ReadLeases,
         Scenario::InterruptedTransactions,
         Scenario::SlowTransactions,
         Scenario::CrossedMoves,
         Scenario::InterruptedMigrations,
         Scenario::ManyMigrations,
+        Scenario::OnlineCheck,
         Scenario::LostReply,
         Scenario::MigratingJournal,
         Scenario::MigratingOpenFile,
@@ -140,11 +175,16 @@ impl Scenario {
         Scenario::LaggingTarget,
         Scenario::CancelledMerge,
         Scenario::CutOffCache,
+        Scenario::OrphanQueue,
+        Scenario::BlockedPurge,
         Scenario::Balancing,
         Scenario::Clerks,
         Scenario::ChangingClerks,
         Scenario::RollingUpgrade,
         Scenario::BusyUpgrade,
+        Scenario::RevivedSource,
+        Scenario::RevivedMinistries,
+        Scenario::RevivedCluster,
     ];
 
     /// Returns its name for the environment variable.
@@ -154,6 +194,9 @@ impl Scenario {
             Scenario::SlowOrders => "slow-orders",
             Scenario::DamagedStates => "damaged-states",
             Scenario::DyingPresidents => "dying-presidents",
+            Scenario::GroupSplits => "group-splits",
+            Scenario::DistantHealing => "distant-healing",
+            Scenario::InterruptedHealing => "interrupted-healing",
             Scenario::FullDisk => "full-disk",
             Scenario::ClientsCutOff => "clients-cut-off",
             Scenario::StrayOrders => "stray-orders",
@@ -165,12 +208,15 @@ impl Scenario {
             Scenario::InterruptedAppend => "interrupted-append",
             Scenario::PlannedSuccession => "planned-succession",
             Scenario::CrowdedReclaim => "crowded-reclaim",
+            Scenario::SilentClients => "silent-clients",
             Scenario::SlowRead => "slow-read",
+            Scenario::ReadLeases => "read-leases",
             Scenario::InterruptedTransactions => "interrupted-transactions",
             Scenario::SlowTransactions => "slow-transactions",
             Scenario::CrossedMoves => "crossed-moves",
             Scenario::InterruptedMigrations => "interrupted-migrations",
             Scenario::ManyMigrations => "many-migrations",
+            Scenario::OnlineCheck => "online-check",
             Scenario::LostReply => "lost-reply",
             Scenario::MigratingJournal => "migrating-journal",
             Scenario::MigratingOpenFile => "migrating-open-file",
@@ -179,11 +225,16 @@ impl Scenario {
             Scenario::LaggingTarget => "lagging-target",
             Scenario::CancelledMerge => "cancelled-merge",
             Scenario::CutOffCache => "cut-off-cache",
+            Scenario::OrphanQueue => "orphan-queue",
+            Scenario::BlockedPurge => "blocked-purge",
             Scenario::Balancing => "balancing",
             Scenario::Clerks => "clerks",
             Scenario::ChangingClerks => "changing-clerks",
             Scenario::RollingUpgrade => "rolling-upgrade",
             Scenario::BusyUpgrade => "busy-upgrade",
+            Scenario::RevivedSource => "revived-source",
+            Scenario::RevivedMinistries => "revived-ministries",
+            Scenario::RevivedCluster => "revived-cluster",
         }
     }
 
@@ -199,9 +250,15 @@ impl Scenario {
             Scenario::SlowOrders => slow_orders(run),
             Scenario::DamagedStates => recoveries::damaged_states(run),
             Scenario::DyingPresidents => recoveries::dying_presidents(run),
+            Scenario::GroupSplits => group_splits::play(run),
+            Scenario::DistantHealing => healing::distant(run),
+            Scenario::InterruptedHealing => healing::interrupted(run),
             Scenario::FullDisk => recoveries::full_disk(run),
             Scenario::ClientsCutOff => recoveries::clients_cut_off(run),
             Scenario::StrayOrders => stray_orders::play(run),
+            Scenario::RevivedSource => revival::play(run, revival::Loss::Source).is_some(),
+            Scenario::RevivedMinistries => revival::play(run, revival::Loss::Both).is_some(),
+            Scenario::RevivedCluster => revival::play(run, revival::Loss::All).is_some(),
             Scenario::LateWrites => late_writes::play(run),
             Scenario::BothLeaders => both_leaders(run),
             Scenario::UnreachableLearner => recoveries::unreachable_learner(run),
@@ -210,12 +267,15 @@ impl Scenario {
             Scenario::InterruptedAppend => interrupted_append::play(run),
             Scenario::PlannedSuccession => new_minister::planned_succession(run),
             Scenario::CrowdedReclaim => new_minister::crowded_reclaim(run),
+            Scenario::SilentClients => silent_clients::play(run),
             Scenario::SlowRead => slow_read::play(run),
+            Scenario::ReadLeases => read_leases::play(run),
             Scenario::InterruptedTransactions => transactions::crashes(run),
             Scenario::SlowTransactions => transactions::delays(run),
             Scenario::CrossedMoves => transactions::loops(run),
             Scenario::InterruptedMigrations => interrupted_migrations::play(run, seed),
             Scenario::ManyMigrations => many_migrations::play(run, seed),
+            Scenario::OnlineCheck => online_check::play(run, seed),
             Scenario::LostReply => migrations::lost_reply(run),
             Scenario::MigratingJournal => migrations::journal(run),
             Scenario::MigratingOpenFile => migrations::open_file(run),
@@ -224,6 +284,8 @@ impl Scenario {
             Scenario::LaggingTarget => migrations::lagging_target(run),
             Scenario::CancelledMerge => migrations::cancelled_merge(run),
             Scenario::CutOffCache => migrations::cached_data(run),
+            Scenario::OrphanQueue => orphans::queue(run),
+            Scenario::BlockedPurge => orphans::blocked_purge(run),
             Scenario::Balancing => balancing::play(run),
             Scenario::Clerks => clerks::play(run),
             Scenario::ChangingClerks => clerks::changes(run),
@@ -297,7 +359,7 @@ fn slow_orders(run: &mut Run) -> bool {
 
 /// Returns the number of ministries whose minister serves in the latest epoch.
 fn governed(run: &Run) -> usize {
-    let Some(map) = run.world.map(0) else { return 0 };
+    let Some(map) = run.world.map(0).or_else(|| run.world.newest_map()) else { return 0 };
     let serves = |id: &MinistryId, minister: Option<NodeId>| {
         let number = minister.and_then(|node| run.world.number(node));
         let status = number.and_then(|number| run.world.status(number));

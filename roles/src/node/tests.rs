@@ -18,6 +18,8 @@ use ministry_types::{ClientId, ClusterId, Epoch, Incarnation, LogIndex, SessionI
 use ministry_wire::minister::Refusal;
 use tokio::time::sleep;
 
+use ministry_types::InodeId;
+
 use super::*;
 use crate::government::Order;
 use crate::ministry::Replica;
@@ -92,6 +94,7 @@ async fn start_at(log: &MemoryLog, kv: Arc<dyn Kv>, level: FeatureLevel) -> Node
         recovery: RecoverySettings::default(),
         leased_inodes_max: 64,
         clerk_reads: true,
+        disk_sets_weight: true,
         founding: Some(Founding { cluster, authority: "none".to_owned(), initial_nodes: 1 }),
         seeds: Vec::new(),
         host_name: None,
@@ -153,6 +156,6 @@ async fn a_minister_does_not_serve_in_the_next_reign_of_its_node() {
     first.open_session(session, client).await.unwrap();
     carry_out(&node, REAPPOINT).await;
     let second = replica.minister().unwrap();
-    assert!(matches!(first.serving_for(session, client).await, Err(Refusal::NotMinister { .. })));
-    assert!(matches!(second.serving_for(session, client).await, Err(Refusal::ReclaimFirst { .. })));
+    assert!(matches!(first.serving_for(session, client), Err(Refusal::NotMinister { .. })));
+    assert!(matches!(second.serving_for(session, client), Err(Refusal::ReclaimFirst { .. })));
 }

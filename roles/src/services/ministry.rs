@@ -16,7 +16,8 @@ use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
     JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, MapUpdate, Ministry,
     NotPresident, ObjectLeases, OwnReply, OwnRequest, QueryReply, QueryRequest, RecallsReply,
-    RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, WriteRightsReply, WriteRightsRequest,
+    RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, WriteRightsReply,
+    WriteRightsRequest,
 };
 use tarpc::context::Context;
 use tokio::time::timeout;
@@ -81,10 +82,11 @@ impl MinistryService {
         self.find(ministry)?.await_minister().await
     }
 
-    /// Admits a request when the minister serves its session.
+    /// Admits a request when the minister serves its session and its inode.
     async fn admit(
         &self,
         (ministry, session): (MinistryId, SessionId),
+        inode: InodeId,
         cost: Cost,
     ) -> Result<(Arc<Minister>, Admitted), Refusal> {
         let replica = self.find(ministry)?;
@@ -93,7 +95,8 @@ impl MinistryService {
             None => {
                 let _room = self.shared.waiting.admit(cost.bytes)?;
                 let minister = replica.await_minister().await?;
-                Box::pin(minister.serving_for(session, self.client())).await?;
+                minister.serving_for(session, self.client())?;
+                minister.await_reports(&[inode]).await?;
                 minister
             }
         };
@@ -179,8 +182,13 @@ impl Ministry for MinistryService {
         let operation = request.operation.word();
         let served = Box::pin(async {
             let cost = Cost::of_change(&request.operation);
-            let (minister, _room) =
-                self.admit((request.ministry, request.id.session), cost).await?;
+            let (minister, _room) = self
+                .admit(
+                    (request.ministry, request.id.session),
+                    request.operation.routing_inode(),
+                    cost,
+                )
+                .await?;
             self.activity.count(request.caller.uid, request.operation.routing_inode(), |load| {
                 load.changes += 1
             });
@@ -214,7 +222,9 @@ impl Ministry for MinistryService {
         let operation = request.query.word();
         let served = Box::pin(async {
             let cost = Cost::of_query(&request.query);
-            let (minister, _room) = self.admit((request.ministry, request.session), cost).await?;
+            let (minister, _room) = self
+                .admit((request.ministry, request.session), request.query.routing_inode(), cost)
+                .await?;
             self.activity
                 .count(request.caller.uid, request.query.routing_inode(), |load| load.queries += 1);
             minister.meter().count_query(request.query.routing_inode());
@@ -291,6 +301,16 @@ impl Ministry for MinistryService {
 
     async fn recalls(self, _: Context, request: RecallsRequest) -> Result<RecallsReply, Refusal> {
         self.minister(request.ministry).await?.recalls(request, self.client()).await
+    }
+
+    async fn renew_read_lease(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        session: SessionId,
+        reign: ReignId,
+    ) -> Result<Duration, Refusal> {
+        self.minister(ministry).await?.renew_read_lease(session, reign, self.client()).await
     }
 
     async fn leases(

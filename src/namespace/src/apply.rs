@@ -21,6 +21,7 @@ use ministry_types::{
 };
 
 use crate::acl_attributes::AclsKept;
+use crate::claims::Claim;
 use crate::command::{Command, CommandReply, encode};
 use crate::create::New;
 use crate::data::MovedOut;
@@ -225,10 +226,16 @@ impl Namespace {
             return Ok(self.redirect(state, (session, slot, sequence)));
         }
         let attempt = self.attempt(state, change.caller, change.stamp, |work| {
-            if change.has_room {
-                return work.carry_out(session, change.operation);
+            let outcome = match change.has_room {
+                true => work.carry_out(session, change.operation)?,
+                false => work.carry_out_without_room(session, change.operation)?,
+            };
+            if Claim::comes_with(change.operation)
+                && let Some(claim) = Claim::of_outcome(&outcome)
+            {
+                work.add_claim(session, claim)?;
             }
-            work.carry_out_without_room(session, change.operation)
+            Ok(outcome)
         });
         let reply = match attempt? {
             Ok(outcome) => Ok(outcome),
@@ -264,6 +271,7 @@ impl Work<'_> {
                 self.time = *time;
                 return self.take_apart(step);
             }
+            Command::Revival { step, .. } => self.revive(step)?,
             Command::SetLevel { level, .. } => self.set_level(*level)?,
             Command::Found { time, .. } => self.found(*time)?,
             Command::AddRanges { ranges, .. } => self.add_ranges(ranges)?,
@@ -278,6 +286,7 @@ impl Work<'_> {
                     self.close_orphan(*session, *inode)?;
                 }
             }
+            Command::ReleaseOrphans { end, open, .. } => self.release_orphans(*end, open)?,
             Command::TruncatesDone { done, .. } => {
                 for (inode, sequence) in done {
                     self.confirm_cuts(*inode, *sequence)?;
@@ -294,6 +303,13 @@ impl Work<'_> {
             }
             Command::Adopt { record, generation, .. } => self.adopt(record, *generation)?,
             Command::Fence { inode, .. } => self.fence(*inode)?,
+            Command::Claims { session, add, remove, .. } => {
+                if !self.records().has_session(*session)? {
+                    return Ok(CommandReply::UnknownSession);
+                }
+                add.iter().try_for_each(|claim| self.add_claim(*session, *claim))?;
+                remove.iter().for_each(|claim| self.remove_claim(*session, *claim));
+            }
             Command::CatchUp { session, .. } => self.catch_up(*session)?,
             Command::BeginWithout { epoch, sessions } => {
                 for session in sessions {

@@ -8,6 +8,8 @@
 //! Both types are stored on disk and sent between versions. Their variants never change. New ones
 //! are appended, under a new feature level. Bytes that do not decode are rejected.
 
+use std::collections::BTreeMap;
+
 use ministry_types::format::{FeatureLevel, NAMESPACE_FORMAT};
 use ministry_types::operations::{ChangeResult, JournalStep, Operation};
 use ministry_types::transactions::Prepared;
@@ -18,11 +20,14 @@ use ministry_types::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::claims::Claim;
 use crate::unlogged::Unlogged;
 pub use migration::{MigrationStep, RemovalStep};
+pub use revival::{RevivalStep, Revived};
 pub use transaction::{Commit, CommitRecord, RequestKey, TransactionStep};
 
 mod migration;
+mod revival;
 mod transaction;
 
 /// One entry of a ministry's log. Every variant except [`Command::Reign`] contains the epoch of the
@@ -265,6 +270,33 @@ pub enum Command {
         /// The changes.
         steps: Vec<JournalStep>,
     },
+    /// Takes the first orphans out of their queue, because all sessions have checked them.
+    ReleaseOrphans {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The first place that stays.
+        end: u64,
+        /// The sessions that have an orphan open, by its place. It waits for their [`Command::ConfirmClosed`].
+        open: BTreeMap<u64, Vec<SessionId>>,
+    },
+    /// A step of a revival.
+    Revival {
+        /// Epoch of the minister.
+        epoch: Epoch,
+        /// The step.
+        step: RevivalStep,
+    },
+    /// Changes the claims of an open session.
+    Claims {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The session.
+        session: SessionId,
+        /// The claims that it gets.
+        add: Vec<Claim>,
+        /// The claims that it loses afterwards.
+        remove: Vec<Claim>,
+    },
 }
 
 impl Command {
@@ -302,7 +334,8 @@ impl Command {
         // The variant follows the format. Positions are stored, so they never change.
         const MIGRATION: u8 = 22;
         const REMOVAL: u8 = 24;
-        matches!(bytes.get(1), Some(&(MIGRATION | REMOVAL)))
+        const RELEASE_ORPHANS: u8 = 26;
+        matches!(bytes.get(1), Some(&(MIGRATION | REMOVAL | RELEASE_ORPHANS)))
     }
 
     /// Returns the epoch of the reign that proposed it; for [`Command::Reign`] the epoch of the new
@@ -326,15 +359,30 @@ impl Command {
             | Command::WithoutRoom { epoch, .. }
             | Command::BeginWithout { epoch, .. }
             | Command::CatchUp { epoch, .. }
+            | Command::Claims { epoch, .. }
             | Command::SetLevel { epoch, .. }
             | Command::Transaction { epoch, .. }
             | Command::Migration { epoch, .. }
             | Command::Redirect { epoch, .. }
             | Command::Removal { epoch, .. }
+            | Command::Revival { epoch, .. }
             | Command::CompareStates { epoch }
             | Command::JournalAt { epoch, .. }
+            | Command::ReleaseOrphans { epoch, .. }
             | Command::Journal { epoch, .. } => *epoch,
             Command::Traced { command, .. } => command.epoch(),
+        }
+    }
+
+    /// Returns when it was made, if it has a time.
+    pub fn time(&self) -> Option<Timestamp> {
+        match self.untraced() {
+            Command::Reign { time, .. } | Command::Change { time, .. } => Some(*time),
+            Command::Journal { steps, .. } | Command::JournalAt { steps, .. } => {
+                Some(steps.last()?.time)
+            }
+            Command::Settle { then, .. } => then.as_ref()?.time(),
+            _ => None,
         }
     }
 }

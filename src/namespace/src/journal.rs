@@ -27,6 +27,7 @@ use ministry_types::{
 
 use crate::acl_attributes::AclKind;
 use crate::apply::Refused;
+use crate::claims::Claim;
 use crate::command::encode;
 use crate::data::is_large_inline;
 use crate::keys;
@@ -366,6 +367,9 @@ impl Work<'_> {
                 return Err(FsError::Invalid.into());
             }
             self.number = Some(number);
+            if matches!(step.operation, Operation::Create { kind: FileKind::Directory, .. }) {
+                self.add_claim(session, Claim::Directory(number))?;
+            }
         }
         let outcome = self.carry_out_step(session, &step.operation)?;
         if digest(&outcome) == step.digest { Ok(()) } else { Err(FsError::Damaged.into()) }

@@ -44,6 +44,9 @@ const TRUNCATED: u8 = 0x18;
 const GIVEN: u8 = 0x19;
 const ADOPTED: u8 = 0x1a;
 const DETACHED: u8 = 0x1b;
+const ORPHAN_QUEUE: u8 = 0x1c;
+const QUEUED: u8 = 0x1d;
+const ORPHAN_WAIT: u8 = 0x1e;
 const ACL_ACCESS: u8 = 0x20;
 const ACL_DEFAULT: u8 = 0x21;
 const XATTR: u8 = 0x22;
@@ -53,6 +56,8 @@ const LOCK_COUNT: u8 = 0x32;
 const LOCK_WAIT: u8 = 0x33;
 const LOCK_TOTAL: u8 = 0x34;
 const LATE: u8 = 0x38;
+const CLAIM: u8 = 0x3c;
+const REVIVED: u8 = 0x50;
 
 /// The records that migrate with their inode, in the order of their keys.
 const MIGRATING: [u8; 10] = [
@@ -193,6 +198,16 @@ impl Keys {
         [&self.keyspace.to_be_bytes(), portable].concat()
     }
 
+    /// The last completed revival.
+    pub(crate) fn revived(self) -> Vec<u8> {
+        self.key(REVIVED, &[])
+    }
+
+    /// The announced files of all sessions.
+    pub(crate) fn all_staged(self) -> (Vec<u8>, Vec<u8>) {
+        self.tag_range(STAGED)
+    }
+
     /// The newest batch of a migration.
     pub(crate) fn migration(self) -> Vec<u8> {
         self.key(MIGRATION, &[])
@@ -262,6 +277,19 @@ impl Keys {
 
     pub(crate) fn late_sessions(self) -> (Vec<u8>, Vec<u8>) {
         self.tag_range(LATE)
+    }
+
+    /// An encoded claim of a session.
+    pub(crate) fn claim(self, session: SessionId, claim: &[u8]) -> Vec<u8> {
+        self.key(CLAIM, &[&session.0, claim])
+    }
+
+    pub(crate) fn claims_of(self, session: SessionId) -> (Vec<u8>, Vec<u8>) {
+        (self.claim(session, &[]), self.claim(session, &[0xff]))
+    }
+
+    pub(crate) fn claims(self) -> (Vec<u8>, Vec<u8>) {
+        self.tag_range(CLAIM)
     }
 
     pub(crate) fn session_count(self) -> Vec<u8> {
@@ -371,8 +399,26 @@ impl Keys {
         self.numbered(ORPHAN, inode.0)
     }
 
+    /// The places that are in the queue of orphans.
+    pub(crate) fn orphan_queue(self) -> Vec<u8> {
+        self.key(ORPHAN_QUEUE, &[])
+    }
+
+    /// The inode at a place of that queue.
+    pub(crate) fn queued(self, place: u64) -> Vec<u8> {
+        self.numbered(QUEUED, place)
+    }
+
+    pub(crate) fn orphan_wait(self, inode: InodeId) -> Vec<u8> {
+        self.numbered(ORPHAN_WAIT, inode.0)
+    }
+
     pub(crate) fn purge(self, inode: InodeId) -> Vec<u8> {
         self.numbered(PURGE, inode.0)
+    }
+
+    pub(crate) fn is_purge(key: &[u8]) -> bool {
+        key.get(KEYSPACE_BYTES) == Some(&PURGE)
     }
 
     pub(crate) fn purges(self) -> (Vec<u8>, Vec<u8>) {
@@ -460,10 +506,12 @@ mod tests {
 
     #[test]
     fn each_kind_of_record_either_migrates_or_stays() {
-        let of_sessions = [SESSION, SESSION_COUNT, SLOT, AWAITED, RESERVED, STAGED, ORPHAN, LATE];
+        let of_sessions =
+            [SESSION, SESSION_COUNT, SLOT, AWAITED, RESERVED, STAGED, ORPHAN, LATE, CLAIM];
         let of_locks = [LOCKS, LOCKED, LOCK_COUNT, LOCK_WAIT, LOCK_TOTAL, TRANSACTIONS, COMMIT];
-        let of_numbers = [RANGE, OWNED, GIVEN, ADOPTED, MIGRATION];
-        let others = [APPLIED, REIGN, OBJECT_COUNT, LEVEL, PURGE];
+        let of_numbers = [RANGE, OWNED, GIVEN, ADOPTED, MIGRATION, REVIVED];
+        let others =
+            [APPLIED, REIGN, OBJECT_COUNT, LEVEL, PURGE, ORPHAN_QUEUE, QUEUED, ORPHAN_WAIT];
         let mut listed = [&MIGRATING[..], &of_sessions, &of_locks, &of_numbers, &others].concat();
         listed.sort_unstable();
         let tag =

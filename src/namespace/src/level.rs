@@ -59,8 +59,12 @@ impl Records<'_> {
 impl Work<'_> {
     /// Raises the level.
     pub(crate) fn set_level(&mut self, level: FeatureLevel) -> Result<(), KvError> {
-        if level > self.records().level()? {
+        let before = self.records().level()?;
+        if level > before {
             self.write(self.keys.level(), &level);
+            if before < FeatureLevel::TRANSACTIONS {
+                self.begin_claims()?;
+            }
         }
         Ok(())
     }

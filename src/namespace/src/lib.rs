@@ -26,6 +26,8 @@ mod acl;
 mod acl_attributes;
 mod apply;
 mod attributes;
+mod check;
+mod claims;
 mod create;
 mod data;
 mod frozen;
@@ -38,6 +40,7 @@ mod lock_lease;
 mod lock_table;
 mod locks;
 mod migration;
+mod orphan_queue;
 mod orphans;
 mod ownership;
 mod paths;
@@ -48,6 +51,7 @@ mod records;
 mod remove;
 mod remove_tree;
 mod rename;
+mod revival;
 mod sessions;
 mod staging;
 mod transactions;
@@ -57,9 +61,10 @@ mod xattrs;
 #[cfg(test)]
 mod tests;
 
+pub use claims::Claim;
 pub use command::{
     Command, CommandReply, Commit, CommitRecord, DecodeError, MigrationStep, RemovalStep,
-    RequestKey, TransactionStep,
+    RequestKey, RevivalStep, Revived, TransactionStep,
 };
 pub use frozen::FrozenBatch;
 pub use journal::{Rehearsed, announcement};

@@ -69,7 +69,7 @@ impl Records<'_> {
         })
     }
 
-    fn session_count(&self) -> Ruled<u64> {
+    pub(crate) fn session_count(&self) -> Ruled<u64> {
         Ok(self.read(&self.keys.session_count())?.unwrap_or(0))
     }
 }
@@ -104,6 +104,7 @@ impl Work<'_> {
             self.close_orphan(session, inode)?;
         }
         self.end_locks(session)?;
+        self.end_claims(session)?;
         self.end_staged(session, InodeId(u64::MAX))?;
         let mut slots = Vec::new();
         self.records().each(&self.keys.slots(session), |key, _| {

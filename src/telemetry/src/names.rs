@@ -202,6 +202,12 @@ metrics_table! {
         "Files whose data clients may change at storage, so that no other client caches it.";
     "ministry_minister_leased_inodes" Gauge Count Stable []
         "Inodes on which clients have leases.";
+    "ministry_minister_leases" Gauge Count Stable []
+        "Leases of caches, one for each inode and client. The setting leased_inodes_max limits them.";
+    "ministry_minister_read_renewals_total" Counter Count Stable []
+        "Requests for a read lease. A client that uses its cache sends 5 to 20 a second.";
+    "ministry_minister_recall_timeouts_total" Counter Count Stable []
+        "Recalls whose change went on without a confirmation, after the read lease had ended.";
     "ministry_minister_grants_total" Counter Count Stable []
         "Leases that were granted or confirmed with an answer.";
     "ministry_minister_region_read_grants_total" Counter Count Stable []
@@ -211,9 +217,11 @@ metrics_table! {
     "ministry_minister_recalls_total" Counter Count Stable []
         "Leases that changes had to take back from other clients.";
     "ministry_minister_evictions_total" Counter Count Stable []
-        "Inodes whose leases were taken back because too many were leased.";
+        "Leases that were taken back because there were too many.";
     "ministry_minister_own_inodes" Gauge Count Stable []
         "Directories and files that a client has for itself.";
+    "ministry_minister_claim_commits_total" Counter Count Stable []
+        "Commits of claims for which a request for own directories, names or write rights has waited.";
     "ministry_minister_own_grants_total" Counter Count Stable []
         "Existing directories, and names of files, that were given to a client for itself.";
     "ministry_minister_transactions_total" Counter Count Stable ["result"]
@@ -228,6 +236,14 @@ metrics_table! {
         "How long the minister has seen its frozen batch; 0 without one, and at clerks.";
     "ministry_minister_tree_entries_removed_total" Counter Count Stable []
         "Entries that were removed in the background after 'ministryctl rm'.";
+    "ministry_minister_orphans_queued" Gauge Count Stable ["ministry"]
+        "Removed files that not all mounts have checked yet; 0 at clerks.";
+    "ministry_minister_orphans_released_total" Counter Count Stable []
+        "Removed files that all mounts have checked, so that they have left the queue.";
+    "ministry_minister_files_purged_total" Counter Count Stable []
+        "Removed files whose data storage has deleted.";
+    "ministry_minister_cleanup_requests_total" Counter Count Stable ["action", "outcome"]
+        "Requests to storage to purge or truncate files: done, or failed and repeated later.";
     "ministry_minister_validation_batch_reads" Histogram Count Stable []
         "Answers of a clerk that the minister validates in one call.";
     "ministry_minister_rejected_reads_total" Counter Count Stable ["reason"]

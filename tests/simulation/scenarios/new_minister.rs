@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{pending, try_join_all};
-use ministry_client::{Client, OpenFlags};
+use ministry_client::{Caching, Client, NewObject, OpenFlags};
 use ministry_types::limits::{
     ATTEMPT_TIMEOUT, CLIENT_REQUESTS_PER_NODE_MAX, QUESTIONS_PER_SESSION,
 };
 use ministry_types::{FsError, InodeId, MinistryId, NodeId};
 use tokio::time::sleep;
 
-use super::programs::{MINISTRIES, create_ministries, drain, start, stop, until_working};
+use super::programs::{
+    MINISTRIES, create_ministries, drain, start, start_with, stop, until_working,
+};
 use super::serving;
 use crate::clients::me;
 use crate::run::Run;
@@ -80,15 +82,19 @@ pub fn crowded_reclaim(run: &mut Run) -> bool {
     if !until_working(run, 0) {
         return false;
     }
-    let silent = start(run, "silent", |client| async move {
-        client.getattr(&me(), InodeId::ROOT).await?;
+    let claimed = Arc::new(AtomicU64::new(0));
+    let created = Arc::clone(&claimed);
+    let silent = start_with(run, "silent", Caching::Full, |client| async move {
+        let own = client.create(&me(), InodeId::ROOT, b"own", NewObject::directory(0o755)).await?;
+        created.store(own.inode.0, Ordering::Relaxed);
         pending().await
     });
     let is_reclaiming = Arc::new(AtomicBool::new(false));
     for number in 0..CROWD {
         start(run, &format!("crowd-{number}"), {
             let is_reclaiming = Arc::clone(&is_reclaiming);
-            |client| crowd(client, is_reclaiming)
+            let claimed = Arc::clone(&claimed);
+            |client| crowd(client, is_reclaiming, claimed)
         });
     }
     let have_sessions = run.steps(BEGINS);
@@ -115,14 +121,18 @@ pub fn crowded_reclaim(run: &mut Run) -> bool {
         && until_working(run, 0)
 }
 
-/// Opens a session, because a new one would wait without a place. Later sends as many queries as it may.
-async fn crowd(client: Client, is_reclaiming: Arc<AtomicBool>) -> Result<Client, FsError> {
+/// Opens a session. Later sends as many queries as it may, about the directory of the silent client.
+async fn crowd(
+    client: Client,
+    is_reclaiming: Arc<AtomicBool>,
+    claimed: Arc<AtomicU64>,
+) -> Result<Client, FsError> {
     let caller = me();
     client.getattr(&caller, InodeId::ROOT).await?;
     while !is_reclaiming.load(Ordering::Relaxed) {
         sleep(Duration::from_millis(10)).await;
     }
-    try_join_all((0..QUESTIONS_PER_SESSION).map(|_| client.getattr(&caller, InodeId::ROOT)))
-        .await?;
+    let claimed = InodeId(claimed.load(Ordering::Relaxed));
+    try_join_all((0..QUESTIONS_PER_SESSION).map(|_| client.getattr(&caller, claimed))).await?;
     Ok(client)
 }

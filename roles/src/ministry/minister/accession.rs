@@ -16,8 +16,8 @@ use super::state::sessions::Sessions;
 use crate::ministry::member::Member;
 
 impl Minister {
-    /// Logs the first entries of a reign, and returns its minister. That accepts only the reports
-    /// of clients until [`Minister::reclaim_all`] returns. `before`: the last one on this node.
+    /// Logs the first entries of a reign, and returns its minister. The caller must run
+    /// [`Minister::reclaim_all`]. `before`: the last one on this node.
     pub(in crate::ministry) async fn begin(
         member: &Arc<Member>,
         epoch: Epoch,
@@ -43,7 +43,9 @@ impl Minister {
         follow_cluster(member, epoch).await?;
         found(member, epoch).await?;
         take_ranges(member, epoch).await?;
+        super::revival::complete(member, epoch).await?;
         let known = machine.namespace().sessions(machine.reader()).map_err(|_| Refusal::Unknown)?;
+        let claims = machine.namespace().claims(machine.reader()).map_err(|_| Refusal::Unknown)?;
         let incarnation = match before.filter(|before| before.epoch == epoch) {
             Some(before) => before.state.reign.incarnation.wrapping_add(1),
             None => context.incarnation,
@@ -53,7 +55,7 @@ impl Minister {
             member: Arc::clone(member),
             epoch,
             sessions: Sessions::new(known, before.map(|before| &before.sessions), Instant::now()),
-            state: ReignState::new(reign, unheard, context.leased_inodes_max),
+            state: ReignState::new(reign, unheard, claims, context.leased_inodes_max),
             has_resigned: AtomicBool::new(false),
         })
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ministry_namespace::{Command, CommandReply};
+use ministry_namespace::{Command, CommandReply, RevivalStep};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Attributes, ClientId, FsError, InodeId, SessionId};
 use ministry_wire::minister::{AppendTurn, ChangeRequest, Refusal, RequestId};
@@ -25,7 +25,8 @@ impl Minister {
         inode: InodeId,
         client: ClientId,
     ) -> Result<Result<AppendTurn, FsError>, Refusal> {
-        self.serving_for(session, client).await?;
+        self.serving_for(session, client)?;
+        self.await_reports(&[inode]).await?;
         self.await_unblocked(&[inode]).await?;
         let deadline = Instant::now() + ATTEMPT_TIMEOUT / 2;
         let Some(given) = self.state.append_turns.take(inode, session, deadline).await else {
@@ -106,11 +107,20 @@ impl Minister {
 
     /// Fences a file: storage then rejects data that was sent before.
     pub(super) async fn fence(&self, inode: InodeId) -> Result<(), Refusal> {
+        self.log_fence(inode, Command::Fence { epoch: self.epoch, inode }).await
+    }
+
+    /// Fences a file above the truncate marks that storage has, and that a revival has lost here.
+    pub async fn renew_marks(&self, inode: InodeId) -> Result<(), Refusal> {
+        let step = RevivalStep::Fence(inode, self.member.context.clock.now());
+        self.log_fence(inode, Command::Revival { epoch: self.epoch, step }).await
+    }
+
+    async fn log_fence(&self, inode: InodeId, fence: Command) -> Result<(), Refusal> {
         // The fence is in the layout of the file.
         let mut change = self.begin_change(vec![inode], Author::Fence).await?;
         // A client that may only rename the file has its old layout. Storage rejects that, so nobody waits.
         self.state.leases.recall_journaled(inode);
-        let fence = Command::Fence { epoch: self.epoch, inode };
         let reply = self.settle_then(inode, fence).await;
         change.end_logging(&reply);
         match reply? {
@@ -128,7 +138,7 @@ impl Minister {
         turn: u64,
         client: ClientId,
     ) -> Result<(), Refusal> {
-        self.serving_for(session, client).await?;
+        self.serving_for(session, client)?;
         self.state.append_turns.end(inode, session, turn, false);
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_namespace::{Affected, Command, CommandReply};
+use ministry_namespace::{Affected, Claim, Command, CommandReply};
 use ministry_types::format::FeatureLevel;
 use ministry_types::operations::{ChangeResult, JournalStep, Operation, Outcome};
 use ministry_types::{ClientId, FileKind, FsError, LogIndex, SessionId, Timestamp, mutant};
@@ -29,8 +29,9 @@ impl Minister {
         request: ChangeRequest,
         client: ClientId,
     ) -> Result<ChangeReply, Refusal> {
-        self.serving_for(request.id.session, client).await?;
+        self.serving_for(request.id.session, client)?;
         let inode = request.operation.routing_inode();
+        self.await_reports(&[inode]).await?;
         self.await_unblocked(&[inode]).await?;
         if mutant!("ownership-is-checked-before-the-slot") {
             self.check_ownership(&[inode])?;
@@ -133,6 +134,7 @@ impl Minister {
             _ => self.state.unlogged.begin(request.operation.settles()),
         };
         let without_room = self.is_without_room(&request.operation);
+        let brings_claim = Claim::comes_with(&request.operation);
         let mut change = Command::Change {
             epoch: self.epoch,
             session,
@@ -157,6 +159,12 @@ impl Minister {
         begun.logged();
         match reply {
             CommandReply::Change(result) => {
+                if brings_claim
+                    && let Some(claim) = result.as_ref().ok().and_then(Claim::of_outcome)
+                {
+                    // Counts as a use.
+                    drop(self.state.claims.pin(session, claim));
+                }
                 let done = matches!(result, Ok(Outcome::Written { .. }));
                 if let Some(turn) = turn.filter(|_| done) {
                     self.state.append_turns.end(inode, session, turn, true);
@@ -178,7 +186,8 @@ impl Minister {
             result,
             reign: self.state.reign,
             unlogged: None,
-            logged_until: self.state.unlogged.logged_until(),
+            // Until then, it depends on the session.
+            logged_until: if self.is_open() { self.state.unlogged.logged_until() } else { 0 },
             leases: None,
             own: None,
             has_waited: false,
@@ -196,6 +205,9 @@ impl Minister {
         if self.member.context.disk.is_short() || self.sessions.renewed(session).is_none() {
             return Ok(None);
         }
+        let Some(_claim) = self.claimed(session, Claim::Directory(created.inode))? else {
+            return Ok(None);
+        };
         let since = self.state.leases.now();
         let namespace = *self.member.machine.namespace();
         let record = self.member.machine.read(|state| {
@@ -220,7 +232,7 @@ impl Minister {
     ) -> Result<JournalReply, Refusal> {
         let JournalRequest { id: RequestId { session, slot, sequence }, steps, level, .. } =
             request;
-        self.serving_for(session, client).await?;
+        self.serving_for(session, client)?;
         // A slow log must not make the client lose its session.
         self.state.leases.has_journaled(session);
         let now = self.member.context.clock.now();
@@ -243,6 +255,7 @@ impl Minister {
             created.push(number.filter(|_| kind == Some(FileKind::Directory)));
         }
         let (epoch, level) = (self.epoch, level.min(self.level()?));
+        self.state.claims.touch(session, inodes.iter().copied());
         let mut change = self.begin_journal(session, inodes).await?;
         let journal = match level > FeatureLevel::BASELINE {
             true => Command::JournalAt { epoch, level, request: (session, slot, sequence), steps },
@@ -254,8 +267,11 @@ impl Minister {
             tracing::error!(ministry = %self.member.ministry, "unexpected reply to a journal");
             return Err(Refusal::Unknown);
         };
-        let created = created.into_iter().take(done as usize).flatten();
-        self.state.leases.keep_own(session, created);
+        let created: Vec<_> = created.into_iter().take(done as usize).flatten().collect();
+        self.state.leases.keep_own(session, created.iter().copied());
+        // The entry has logged these claims, but a repeated request can come after their removal.
+        let claims = created.into_iter().map(Claim::Directory).collect();
+        self.claim(session, claims).await.map_err(|_| Refusal::Unknown)?;
         self.state.leases.has_journaled(session);
         if self.member.context.disk.is_short() {
             // These changes were accepted before. Further ones must be rejected in time.
@@ -275,8 +291,6 @@ impl Minister {
             Handover::Give { inode, .. } => vec![*inode],
             Handover::Take { .. } => Vec::new(),
         };
-        // Until all clients have reported, nobody knows whether one of them has the directory for itself.
-        self.opened().await.map_err(|_| NodeRefusal::NotServing(self.member.ministry))?;
         let change = self.begin_change(given, Author::Any).await;
         let mut change = change.map_err(|_| NodeRefusal::NotServing(self.member.ministry))?;
         let is_known = |to| self.member.context.map.borrow().ministries.contains_key(&to);

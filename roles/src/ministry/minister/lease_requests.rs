@@ -1,6 +1,7 @@
 //! Requests about leases, and changes of the minister that take leases back.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ministry_namespace::Affected;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SESSION_TIMEOUT};
@@ -9,7 +10,7 @@ use ministry_types::operations::Operation;
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{
     ChangeRequest, LeaseKind, LeaseReport, LeasesRequest, LockReport, ObjectLeases, RecallsReply,
-    RecallsRequest, Refusal,
+    RecallsRequest, Refusal, ReignId,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -22,7 +23,7 @@ impl Minister {
         Some(self.sessions.renewed(session)? + SESSION_TIMEOUT)
     }
 
-    /// Takes leases back for a change, as [`Change::take_back`]. Returns whether a client had one of the inodes for
+    /// Takes leases back for a change, as [`Change::take_back`]. Returns whether a client may have had one of the inodes for
     /// itself. None of them leaves the ministry until the change ends.
     pub(super) async fn take_back(
         &self,
@@ -47,12 +48,22 @@ impl Minister {
         by: Author<'_>,
         deadline: Instant,
     ) -> Result<bool, Refusal> {
+        let mut has_waited = false;
+        if !self.is_open() {
+            let directories = change.affected.names.iter().map(|(directory, _)| *directory);
+            let inodes: Vec<InodeId> = directories.chain(objects.iter().copied()).collect();
+            has_waited = self.await_reports(&inodes).await?;
+            // Nobody else has a lease on what a client changes in its journal.
+            if !inodes.is_empty() && !matches!(by, Author::Journal(_)) {
+                has_waited |= self.await_read_leases().await?;
+            }
+        }
         let lapses = |session| self.lapses(session);
         let taken = change.take_back(objects, by, lapses, deadline).await?;
         for recall in taken.silent {
             self.end_silent_owner(recall).await?;
         }
-        Ok(taken.had_own)
+        Ok(taken.had_own || has_waited)
     }
 
     /// Begins a change of objects by the log that no request names. The caller must end the logging when the
@@ -154,7 +165,7 @@ impl Minister {
             wait,
             ..
         } = request;
-        self.serving_for(session, client).await?;
+        self.serving_for(session, client)?;
         let table = &self.state.leases;
         table.begin_cache(session, cache);
         if reign == self.state.reign {
@@ -183,6 +194,23 @@ impl Minister {
         }
     }
 
+    /// Returns for how long a client may use what it has cached in `reign`.
+    pub async fn renew_read_lease(
+        &self,
+        session: SessionId,
+        reign: ReignId,
+        client: ClientId,
+    ) -> Result<Duration, Refusal> {
+        self.serving_for(session, client)?;
+        if reign != self.state.reign {
+            return Err(Refusal::ReclaimFirst { reign: self.state.reign });
+        }
+        metrics::counter!("ministry_minister_read_renewals_total").increment(1);
+        // So the request was sent before the next reign began, which waits for one read lease.
+        self.linearize().await?;
+        Ok(self.state.leases.read_lease(session))
+    }
+
     /// Returns the leases and locks on an object.
     pub async fn leases(
         &self,
@@ -190,7 +218,7 @@ impl Minister {
         client: ClientId,
     ) -> Result<Option<ObjectLeases>, Refusal> {
         let LeasesRequest { session, inode, name, .. } = request;
-        self.serving_for(session, client).await?;
+        self.serving_for(session, client)?;
         self.check_ownership(&[inode])?;
         self.linearize().await?;
         let namespace = *self.member.machine.namespace();

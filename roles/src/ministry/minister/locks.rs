@@ -38,7 +38,7 @@ impl Minister {
         mut request: AwaitLockRequest,
         client: ClientId,
     ) -> Result<Vec<LockProgress>, Refusal> {
-        self.serving_for(request.session, client).await?;
+        self.serving_for(request.session, client)?;
         let started = Instant::now();
         let deadline = started + request.wait.min(ATTEMPT_TIMEOUT);
         self.linearize().await?;
@@ -62,7 +62,7 @@ impl Minister {
         metrics::histogram!("ministry_minister_lock_wait_seconds")
             .record(started.elapsed().as_secs_f64());
         // Ending a session settles its requests without granting them.
-        self.serving_for(request.session, client).await?;
+        self.serving_for(request.session, client)?;
         Ok(progress)
     }
 

@@ -8,18 +8,24 @@
 mod accession;
 mod appends;
 mod changes;
+mod check;
 mod chunk_cleanup;
+mod claims;
+mod cleanup_rounds;
 mod lease_requests;
 mod level;
 mod load;
 mod locks;
 mod maintenance;
 mod migration;
+mod orphans;
 mod own_requests;
 mod peers;
 mod queries;
 mod read_validation;
+mod reclaim;
 mod removal;
+mod revival;
 mod session_requests;
 mod state;
 mod transactions;
@@ -40,6 +46,7 @@ use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, timeout};
 
 use super::member::Member;
+pub(super) use cleanup_rounds::CleanupKind;
 pub(super) use removal::RemovalCursor;
 use state::ReignState;
 use state::sessions::Sessions;
@@ -109,16 +116,16 @@ impl Minister {
         read.ok_or(Refusal::Unknown)?.map_err(|error| self.member.unreadable(&error))
     }
 
-    /// Waits until the session is served, unless it is refused.
-    pub async fn serving_for(&self, session: SessionId, client: ClientId) -> Result<(), Refusal> {
+    /// Fails unless the session is served.
+    pub fn serving_for(&self, session: SessionId, client: ClientId) -> Result<(), Refusal> {
         self.known_session(session, client)?;
         if !self.state.reclaim.was_heard(session) {
             return Err(Refusal::ReclaimFirst { reign: self.state.reign });
         }
-        self.opened().await
+        Ok(())
     }
 
-    /// Like [`Minister::serving_for`], but also before the reclaim is complete.
+    /// Like [`Minister::serving_for`], but also before the session has reported.
     fn known_session(&self, session: SessionId, client: ClientId) -> Result<(), Refusal> {
         self.check_serves()?;
         if !self.sessions.heard(session, client, Instant::now()) {
@@ -132,9 +139,9 @@ impl Minister {
         self.state.reclaim.is_open()
     }
 
-    /// Waits until the minister serves all clients.
+    /// Waits until the reclaim is complete.
     async fn opened(&self) -> Result<(), Refusal> {
-        let opened = timeout(ATTEMPT_TIMEOUT, self.state.reclaim.opened()).await;
+        let opened = timeout(ATTEMPT_TIMEOUT, self.state.reclaim.until(|| false)).await;
         opened.map_err(|_| Refusal::Busy { retry_after: Duration::from_millis(20) })
     }
 }

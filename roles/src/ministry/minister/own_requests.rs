@@ -13,6 +13,7 @@
 //! An object that cannot be given is missing in the reply, and the client sends its changes to the minister. If the
 //! reply is lost, the next change of the object first recalls it.
 
+use ministry_namespace::Claim;
 use ministry_types::leases::OwnRecords;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, OWN_ENTRIES_MAX, OWN_NAMES_AT_ONCE_MAX};
 use ministry_types::{ClientId, FileKind, InodeId, SessionId};
@@ -34,7 +35,7 @@ impl Minister {
     /// Cancel safe. It has the effect of a lost reply.
     pub async fn own(&self, request: OwnRequest, client: ClientId) -> Result<OwnReply, Refusal> {
         let OwnRequest { session, mut inodes, entries_max, .. } = request;
-        self.serving_for(session, client).await?;
+        self.serving_for(session, client)?;
         let ReignState { leases, unlogged, writers, .. } = &self.state;
         let (started, entries_max) = (Instant::now(), entries_max.min(OWN_ENTRIES_MAX));
         inodes.truncate(OWN_NAMES_AT_ONCE_MAX);
@@ -44,6 +45,12 @@ impl Minister {
         let wanted = self.ownable(session, &inodes, entries_max)?;
         let inodes: Vec<InodeId> = wanted.iter().map(|(inode, _)| *inode).collect();
 
+        let claims = wanted.iter().map(|(inode, kind)| match kind {
+            OwnKind::Directory => Claim::Directory(*inode),
+            _ => Claim::file(*inode),
+        });
+        let _claims = self.claim(session, claims.collect()).await?;
+        self.await_read_leases().await?;
         let deadline = started + ATTEMPT_TIMEOUT;
         let mut change = leases.begin(Vec::new(), deadline).await?;
         let by = Author::Journal(session);

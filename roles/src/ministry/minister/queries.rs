@@ -34,7 +34,8 @@ impl Minister {
         request: QueryRequest,
         client: ClientId,
     ) -> Result<QueryReply, Refusal> {
-        self.serving_for(request.session, client).await?;
+        self.serving_for(request.session, client)?;
+        self.await_reports(&[request.query.routing_inode()]).await?;
 
         let started = Instant::now();
         if let Query::TestLock { inode, .. } = request.query {
@@ -55,11 +56,21 @@ impl Minister {
         let asker = asker.filter(|_| regions.is_none());
         let (mut sharing, mut is_noted) = (None, false);
         let (since, index, answer) = loop {
-            let takings = self.state.leases.takings();
+            let (takings, progress) = (self.state.leases.takings(), self.state.reclaim.progress());
             let Some(answer) = self.answer(&request).await? else {
                 Box::pin(self.await_thaw()).await?;
                 continue;
             };
+            if progress.is_some()
+                && let Ok(recorded) = &answer.2
+            {
+                let has_waited =
+                    self.await_reports(&Vec::from_iter(self.inodes_of(recorded))).await?;
+                if has_waited || self.state.reclaim.progress() != progress {
+                    // The answer may lack what was reported.
+                    continue;
+                }
+            }
             let depends_on = || {
                 let inodes = match &answer.2 {
                     Ok(recorded) if regions.is_none() => self.inodes_of(recorded),
@@ -134,7 +145,7 @@ impl Minister {
         let (Query::GetAttributes { inode } | Query::Open { inode, .. }) = *query else {
             return Ok(Vec::new());
         };
-        if !leases.has_own()
+        if !self.may_have_owners()
             || namespace.attributes(view, inode)?.is_none_or(|of| of.kind == FileKind::Directory)
         {
             return Ok(Vec::new());
@@ -179,7 +190,7 @@ impl Minister {
         let (namespace, query) = (self.member.machine.namespace(), &request.query);
         let directories = self.directories_of_new_file(view, query)?;
         let recorder = Recorder::new(view);
-        let is_recorded = request.cache.is_some() || self.state.leases.has_own();
+        let is_recorded = request.cache.is_some() || self.may_have_owners();
         let mut answer =
             namespace.query(if is_recorded { &recorder } else { view }, &request.caller, query)?;
         // All other answers show that the inode is here.
@@ -195,9 +206,13 @@ impl Minister {
         })
     }
 
+    fn may_have_owners(&self) -> bool {
+        !self.is_open() || self.state.leases.has_own()
+    }
+
     /// Returns the inodes that an answer depends on, if any client has or had inodes for itself.
     fn inodes_of(&self, answer: &RecordedAnswer) -> BTreeSet<InodeId> {
-        if !self.state.leases.has_own() {
+        if !self.may_have_owners() {
             return BTreeSet::new();
         }
         let namespace = self.member.machine.namespace();

@@ -43,7 +43,7 @@ impl Minister {
         request: ValidationRequest,
         clerk: NodeId,
     ) -> Result<Validation, Refusal> {
-        if !self.is_open() && !mutant!("clerk-answers-during-the-reclaim") {
+        if !self.can_validate() {
             return Err(busy());
         }
         if request.machine.is_some() && request.machine == self.member.context.load.machine() {
@@ -71,6 +71,10 @@ impl Minister {
         };
         let verdicts = request.reads.iter().map(verdict).collect();
         Ok(Validation { reign: self.state.reign, index, clerks: self.referred_clerks(), verdicts })
+    }
+
+    fn can_validate(&self) -> bool {
+        self.is_open() || mutant!("clerk-answers-during-the-reclaim")
     }
 
     /// Returns why this minister might answer differently, as the label of a metric.
@@ -134,7 +138,7 @@ impl Minister {
 
     /// Returns the clerks that should get the next queries of a client.
     pub(super) fn referred_clerks(&self) -> Vec<NodeId> {
-        if !self.member.context.clerk_reads {
+        if !self.member.context.clerk_reads || !self.can_validate() {
             return Vec::new();
         }
         self.state.referrals.clerks(|| self.situation())

@@ -100,7 +100,9 @@ impl Minister {
     }
 
     pub(super) async fn log_removal(&self, step: RemovalStep) -> Result<(), Refusal> {
-        self.opened().await?;
+        if matches!(step, RemovalStep::DropLinks(_)) {
+            self.check_orphan_backlog()?;
+        }
         let mut change = self.begin_change(step.inodes(), Author::Any).await?;
         let time = self.member.context.clock.now();
         let reply = self.member.command(&Command::Removal { epoch: self.epoch, time, step }).await;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ministry_namespace::{Command, CommandReply};
 use ministry_types::limits::SESSION_TIMEOUT;
-use ministry_types::{ClientId, InodeId, SessionId};
-use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, Refusal};
+use ministry_types::{ClientId, SessionId};
+use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, OrphanPage, Refusal};
 use tokio::time::Instant;
 
 use super::Minister;
@@ -47,11 +47,11 @@ impl Minister {
         if !self.state.reclaim.was_heard(session) {
             return Err(Refusal::ReclaimFirst { reign: self.state.reign });
         }
-        self.opened().await?;
         // Added before it is logged: if the outcome is never known, the session expires.
         if !self.sessions.add(session, client, Instant::now()) {
             return Err(Refusal::UnknownSession);
         }
+        self.skip_older_orphans(session)?;
         let (_, reply) = self
             .member
             .command(&Command::OpenSession { epoch: self.epoch, session, client })
@@ -59,14 +59,15 @@ impl Minister {
         if reply != CommandReply::Done {
             // The limit was reached in the log in the meantime.
             self.sessions.remove(session);
+            self.state.orphans.forget(session);
             return Err(Refusal::Busy { retry_after: Duration::from_secs(1) });
         }
-        self.alive(session)
+        self.alive(session, false)
     }
 
     /// Ends a session.
     pub async fn close_session(&self, session: SessionId, client: ClientId) -> Result<(), Refusal> {
-        self.serving_for(session, client).await?;
+        self.serving_for(session, client)?;
         // The client has written everything.
         self.state.leases.forget_files(session, &self.state.leases.files_of(session));
         self.state.writers.forget_session(session);
@@ -83,7 +84,7 @@ impl Minister {
         client: ClientId,
     ) -> Result<KeepAliveReply, Refusal> {
         let session = request.session;
-        self.serving_for(session, client).await?;
+        self.serving_for(session, client)?;
         if self.state.leases.is_overdue(session) {
             // A change waits until it gives up its leases or they lapse.
             return Err(Refusal::Busy { retry_after: Duration::from_millis(50) });
@@ -102,40 +103,26 @@ impl Minister {
             tracing::info!(ministry = %self.member.ministry, %session, "a late session has caught up");
         }
         if !request.closed.is_empty() {
-            let inodes = request.closed.clone();
-            self.member
-                .command(&Command::ConfirmClosed { epoch: self.epoch, session, inodes })
-                .await?;
-            self.state.leases.forget_objects(session, &self.without_names(&request.closed)?);
+            self.confirm_closed(session, &request.closed).await?;
         }
         // The client relies on this reply, so a replaced minister must not send it.
         self.linearize().await?;
-        self.alive(session)
+        let reply = self.alive(session, !request.closed.is_empty())?;
+        let queued = request.checked.map(|answer| self.state.orphans.checked(session, &answer));
+        Ok(KeepAliveReply { queued: queued.unwrap_or_default(), ..reply })
     }
 
-    /// Selects the inodes that have no name. A file that was created without one may have been linked since.
-    fn without_names(&self, inodes: &[InodeId]) -> Result<Vec<InodeId>, Refusal> {
+    fn alive(&self, session: SessionId, is_confirming: bool) -> Result<KeepAliveReply, Refusal> {
+        let logged_until = self.logged_until(session);
         let namespace = self.member.machine.namespace();
-        self.read(|state| {
-            let mut selected = Vec::new();
-            for inode in inodes {
-                if namespace.attributes(state, *inode)?.is_none_or(|of| of.links == 0) {
-                    selected.push(*inode);
-                }
-            }
-            Ok(selected)
-        })
-    }
-
-    fn alive(&self, session: SessionId) -> Result<KeepAliveReply, Refusal> {
-        let logged_until = self.state.unlogged.logged_until();
-        let namespace = self.member.machine.namespace();
-        let cursor = self.sessions.orphan_cursor(session).ok_or(Refusal::UnknownSession)?;
+        let cursor = self.sessions.orphan_cursor(session, is_confirming, Instant::now());
         let read = |from, max| {
             namespace.orphans_awaiting(self.member.machine.reader(), session, from, max)
         };
         let orphans = cursor
-            .next_page(ORPHANS_PER_KEEP_ALIVE, |inode| *inode, read)
+            .map_or(Ok(Vec::new()), |cursor| {
+                cursor.next_page(ORPHANS_PER_KEEP_ALIVE, |inode| *inode, read)
+            })
             .map_err(|_| Refusal::Unknown)?;
         let reign = self.state.reign;
         if !self.sessions.renew(session, Instant::now()) {
@@ -145,6 +132,7 @@ impl Minister {
             level: self.level()?,
             epoch: self.epoch,
             orphans,
+            queued: OrphanPage::default(),
             lives_for: SESSION_TIMEOUT,
             reign,
             logged_until,

@@ -1,5 +1,6 @@
 //! Gives clients the right to change the data of files at storage, see [`super::state::writers`].
 
+use ministry_namespace::Claim;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{Ownership, Refusal, WriteRightsReply, WriteRightsRequest};
@@ -22,12 +23,14 @@ impl Minister {
         client: ClientId,
     ) -> Result<WriteRightsReply, Refusal> {
         let WriteRightsRequest { session, number, inodes, alone, regions, .. } = request;
-        self.serving_for(session, client).await?;
+        self.serving_for(session, client)?;
 
         let writers = &self.state.writers;
         if !writers.has_room() {
             return Err(busy());
         }
+        let _claims =
+            self.claim(session, inodes.iter().copied().map(Claim::file).collect()).await?;
         let record = || {
             let wanted = regions.filter(|_| inodes.len() == 1);
             let given =

@@ -25,32 +25,9 @@ const ELECTION_WAIT_MAX: Duration = Duration::from_millis(640);
 const HOLD_MAX: Duration = Duration::from_secs(1);
 /// Time after which a member that has not begun its reign gives up. The president appoints anew.
 const GIVE_UP: Duration = Duration::from_secs(10);
-/// Additional time for a member that has begun its reign and collects the clients' reports.
-const RECLAIM_MAX: Duration = Duration::from_secs(20);
 
 /// A newer appointment is known.
 struct Withdrawn;
-
-/// A reign that has begun and does not serve all clients yet. If it ends here, the node must not
-/// report that it serves: nobody would be appointed in its place.
-struct Accession<'a> {
-    minister: &'a Minister,
-    is_complete: bool,
-}
-
-impl Accession<'_> {
-    fn complete(mut self) {
-        self.is_complete = true;
-    }
-}
-
-impl Drop for Accession<'_> {
-    fn drop(&mut self) {
-        if !self.is_complete {
-            self.minister.resign();
-        }
-    }
-}
 
 impl Replica {
     /// Records an appointment. Returns the newest epoch known before.
@@ -81,7 +58,7 @@ impl Replica {
         let begun = Instant::now();
         tokio::select! {
             _ = withdrawn => tracing::info!(%ministry, %epoch, "withdrawn: newer appointment"),
-            () = self.overdue(epoch) => tracing::warn!(%ministry, %epoch, "not elected in time"),
+            () = sleep(GIVE_UP) => tracing::warn!(%ministry, %epoch, "not elected in time"),
             () = self.become_minister(appointment) => {
                 let millis = begun.elapsed().as_millis() as u64;
                 tracing::info!(%ministry, %epoch, millis, "the reign has begun");
@@ -124,18 +101,13 @@ impl Replica {
         }
     }
 
-    /// Waits until a member that stands for election must give up.
-    async fn overdue(&self, epoch: Epoch) {
-        sleep(GIVE_UP).await;
-        let has_begun = |last: Arc<Minister>| last.epoch() == epoch && !last.has_resigned();
-        if self.last_minister.load_full().is_some_and(has_begun) {
-            sleep(RECLAIM_MAX).await;
-        }
-    }
-
     async fn become_minister(&self, appointment: &Appointment) {
         let ministry = self.member.ministry;
         self.await_map(appointment.epoch).await;
+        while let Err(error) = self.fork_if_due(appointment).await {
+            tracing::debug!(%ministry, %error, "the log could not be revived; retrying");
+            sleep(TRY_AGAIN).await;
+        }
         let mut wait = TRY_AGAIN;
         loop {
             let (next, term) = (Instant::now() + TRY_AGAIN, self.member.group.status().term);
@@ -209,15 +181,12 @@ impl Replica {
         }
     }
 
-    /// Begins a reign and publishes its minister. Returns when that serves all clients.
+    /// Begins a reign and publishes its minister.
     async fn begin(&self, epoch: Epoch) -> Result<(), Refusal> {
         let before = self.last_minister.load_full();
         let minister = Arc::new(Minister::begin(&self.member, epoch, before.as_deref()).await?);
-        self.last_minister.store(Some(Arc::clone(&minister)));
+        self.last_minister.store(Some(minister));
         self.began.notify_waiters();
-        let accession = Accession { minister: &minister, is_complete: false };
-        minister.reclaim_all().await?;
-        accession.complete();
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use super::Replica;
 
 /// Interval between two rounds.
 const ROUND: Duration = Duration::from_millis(200);
-/// The same while the ministry has no sessions and no work.
+/// The same while the ministry has no sessions.
 const IDLE_ROUND: Duration = Duration::from_secs(1);
 
 impl Replica {
@@ -32,11 +32,13 @@ impl Replica {
         tokio::join!(
             self.keep_rounds(),
             self.keep_settled(),
+            self.keep_claims(),
             self.member.coordinator.run(),
             self.recover_transactions(),
             self.run_migrations(),
             self.finish_batches(),
             self.remove_trees(),
+            self.run_cleanup(),
             self.track_popularity(),
             digests
         );
@@ -50,7 +52,7 @@ impl Replica {
         let mut ticks = interval(ROUND);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut map = self.member.context.map.clone();
-        // The state and the map in which a round has found no work.
+        // The state and the map of the last complete round.
         let mut idle_at = None;
         // A new epoch ends each wait, because the clients of the next minister wait until this node has handed over.
         let mut newest_epoch = self.newest.subscribe();
@@ -79,13 +81,35 @@ impl Replica {
                 done = minister.round(idle_at == now) => done,
             };
             match done {
-                Ok(is_idle) => idle_at = now.filter(|_| is_idle),
+                Ok(()) => idle_at = now,
                 Err(refusal) => {
                     tracing::debug!(ministry = %self.member.ministry, %refusal, "maintenance failed")
                 }
             }
             if idle_at == now && minister.session_count() == 0 {
                 let _new_map = timeout(IDLE_ROUND, map.changed()).await.is_ok();
+            }
+        }
+    }
+
+    /// Runs the reclaim of each reign, and then removes its unused claims.
+    async fn keep_claims(&self) {
+        loop {
+            let (began, last) = (self.began.notified(), self.last_minister.load_full());
+            let reign = async {
+                if let Some(minister) = last {
+                    match minister.is_open() || minister.reclaim_all().await.is_ok() {
+                        true => minister.expire_claims().await,
+                        // Else nobody would be appointed in its place.
+                        false => minister.resign(),
+                    }
+                }
+                pending().await
+            };
+            tokio::select! {
+                biased;
+                () = began => {}
+                () = reign => {}
             }
         }
     }

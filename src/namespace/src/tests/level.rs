@@ -2,7 +2,7 @@
 
 use ministry_types::format::FeatureLevel;
 
-use super::world::{ROOT, World};
+use super::world::{ROOT, SESSION, World};
 use crate::{Command, CommandReply};
 
 fn set_level(world: &World, level: u32) -> Command {
@@ -13,6 +13,8 @@ fn set_level(world: &World, level: u32) -> Command {
 fn the_level_is_one_new_record_and_is_never_lowered() {
     let mut world = World::new();
     world.file(ROOT, "old");
+    // It would get a claim.
+    world.must(&Command::EndSession { epoch: world.epoch, session: SESSION });
     assert_eq!(world.rules.level(&world.kv).unwrap(), FeatureLevel(1));
     let mut expected = world.dump();
     expected.push((vec![0, 0, 0, 0, 0, 0, 0, 1, 0x0b], vec![8, 2]));

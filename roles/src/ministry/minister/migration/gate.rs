@@ -40,7 +40,9 @@ impl Drop for Withheld<'_> {
 impl Minister {
     /// Returns whether no client may get a lease on an inode, or get it for itself.
     pub(in crate::ministry) fn is_withheld(&self, inode: InodeId) -> bool {
-        (self.is_locked(inode) && !mutant!("lease-on-a-locked-inode")) || self.is_migrating(inode)
+        (self.is_locked(inode) && !mutant!("lease-on-a-locked-inode"))
+            || self.is_migrating(inode)
+            || (self.awaits_report(inode) && !mutant!("clerk-answers-during-the-reclaim"))
     }
 
     /// Returns whether an inode is in a batch that is being prepared, or is frozen.

@@ -1,9 +1,12 @@
 //! The tables that a minister keeps in memory. They send no messages and log nothing.
 
 pub mod append_turns;
+pub mod claims;
+pub mod cleanup_pacing;
 pub mod cursor;
 pub mod leases;
 pub mod migration;
+pub mod orphan_checks;
 pub mod reclaim;
 pub mod referrals;
 pub mod sessions;
@@ -13,13 +16,15 @@ pub mod writers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ministry_namespace::Claim;
 use ministry_types::{ClientId, SessionId};
 use ministry_wire::minister::ReignId;
 
 use append_turns::AppendTurns;
-use cursor::CleanupCursors;
+use claims::ClaimTable;
 use leases::LeaseTable;
 use migration::MigrationState;
+use orphan_checks::OrphanChecks;
 use reclaim::Reclaim;
 use referrals::Referrals;
 use unlogged::UnloggedTable;
@@ -35,14 +40,16 @@ pub(super) struct ReignState {
     pub leases: LeaseTable,
     /// Who changes file data at storage.
     pub writers: Writers,
+    /// The use of the claims in the log.
+    pub claims: ClaimTable,
     /// The migration of which this ministry is the source.
     pub migration: MigrationState,
     /// Reports of writes that the previous minister had not logged.
     pub reclaim: Reclaim,
     /// The clerks to which clients are sent.
     pub referrals: Referrals,
-    /// The progress of purges and truncations.
-    pub cleanup: CleanupCursors,
+    /// Which removed files the sessions have checked.
+    pub orphans: OrphanChecks,
     /// The reign.
     pub reign: ReignId,
 }
@@ -52,6 +59,7 @@ impl ReignState {
     pub fn new(
         reign: ReignId,
         sessions: BTreeMap<SessionId, ClientId>,
+        claims: Vec<(SessionId, Claim)>,
         leased_inodes_max: usize,
     ) -> ReignState {
         ReignState {
@@ -60,10 +68,11 @@ impl ReignState {
             append_turns: Arc::default(),
             leases: LeaseTable::new(leased_inodes_max),
             writers: Writers::default(),
-            cleanup: CleanupCursors::default(),
+            orphans: OrphanChecks::default(),
             migration: MigrationState::default(),
             referrals: Referrals::default(),
-            reclaim: Reclaim::new(reign, sessions),
+            claims: ClaimTable::default(),
+            reclaim: Reclaim::new(reign, sessions, claims),
         }
     }
 }

@@ -59,8 +59,6 @@ struct Inner {
     bytes: usize,
     /// Number of writes numbered in this reign.
     numbered: u64,
-    /// Set when all writes of earlier reigns are in this table or in the log.
-    is_reclaimed: bool,
     logged_until: u64,
     /// The next round also settles the access times.
     are_accesses_due: bool,
@@ -244,12 +242,6 @@ impl UnloggedTable {
         }))
     }
 
-    /// Records that all reported writes of earlier reigns are in this table or in the log.
-    pub fn reclaimed(&self) {
-        self.inner.lock().is_reclaimed = true;
-        self.dirty.notify_one();
-    }
-
     /// Records the access time of an object. Skipped while a change is in progress, because it is
     /// not worth a wait, and if many files were read, because writes need the space. Settling is no change.
     pub fn access(&self, inode: InodeId, now: Timestamp) {
@@ -308,9 +300,7 @@ impl UnloggedTable {
         let mut inner = self.inner.lock();
         let accesses = std::mem::take(&mut inner.are_accesses_due) || accesses;
         let wanted = inner.unlogged.iter().filter(|(_, one)| accesses || one.is_written());
-        // Clients drop their reported writes once this reaches the reported number.
-        let until = if inner.is_reclaimed { inner.last_number() } else { 0 };
-        (until, wanted.map(|(inode, _)| *inode).collect())
+        (inner.last_number(), wanted.map(|(inode, _)| *inode).collect())
     }
 
     /// Records that all writes up to `number` are logged.

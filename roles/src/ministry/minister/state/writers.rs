@@ -192,6 +192,12 @@ impl Writers {
         });
     }
 
+    /// Returns all rights, in any order.
+    pub fn all(&self) -> Vec<(SessionId, InodeId)> {
+        let files = self.files.lock();
+        files.iter().flat_map(|(inode, all)| all.iter().map(|of| (of.session, *inode))).collect()
+    }
+
     /// Returns the files whose data a session may change.
     pub fn files_of(&self, session: SessionId) -> Vec<InodeId> {
         let files = self.files.lock();

@@ -96,8 +96,6 @@ impl Minister {
 
     /// Begins a change of a set. Returns when no client has a lease on it.
     async fn recall_set(&self, set: &LockSet, is_locked: bool) -> Result<Change<'_>, Refusal> {
-        // Until all clients have reported, nobody knows what they have for themselves.
-        self.opened().await?;
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let mut change = self.state.leases.begin(set.names.clone(), deadline).await?;
         let inodes = set.inodes.iter().copied().collect();

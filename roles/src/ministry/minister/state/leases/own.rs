@@ -5,9 +5,9 @@
 //! An inode has one owner, or only owners of regions. [`crate::ministry::minister::state::writers`] has their bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use ministry_namespace::Claim;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::{LEASED_INODES_MAX, SESSION_TIMEOUT};
 use ministry_types::{InodeId, SessionId, mutant};
@@ -15,7 +15,7 @@ use ministry_wire::minister::Refusal;
 use tokio::time::Instant;
 
 use super::recalls::Recall;
-use super::{Held, Inner, LeaseTable};
+use super::{Inner, LeaseTable, keys_of};
 
 /// How long the minister remembers that a client had an inode for itself: longer than an attempt of a call.
 const TAKEN_FOR: Duration = Duration::from_secs(4);
@@ -69,10 +69,6 @@ impl Own {
     pub fn is_file(&self) -> bool {
         matches!(self.kind, OwnKind::File | OwnKind::Regions)
     }
-}
-
-fn keys_of(inode: InodeId) -> RangeInclusive<(InodeId, SessionId)> {
-    (inode, SessionId([0; 16]))..=(inode, SessionId([u8::MAX; 16]))
 }
 
 impl Inner {
@@ -131,6 +127,7 @@ impl Inner {
             let (session, is_file) = (is_the_only.then_some(session), own.is_file());
             let taken = Taken { session, is_file, at: now, number: self.takings };
             self.taken.insert(inode, taken);
+            self.holders.unpin(inode, own.session);
             self.count_own();
         }
     }
@@ -154,9 +151,7 @@ impl LeaseTable {
     pub fn give(&self, session: SessionId, directory: InodeId, since: u64) -> bool {
         let mut inner = self.inner.lock();
         let inner = &mut *inner;
-        let is_others =
-            |held: &Held| held.session != session && !Inner::has_ended(&inner.sessions, held);
-        let is_used = inner.holders.get(&directory).is_some_and(|held| held.iter().any(is_others));
+        let is_used = inner.holders.of(directory).any(|(holder, _)| holder != session);
         // If this is a repeated request, another client may have found the directory and requested it.
         let is_used = is_used || inner.owners(directory).any(|own| own.session != session);
         let is_changing = inner.changing.contains_key(&directory)
@@ -352,6 +347,25 @@ impl LeaseTable {
         for inode in inodes {
             inner.recall_own(inode, |own| own.session != session);
         }
+    }
+
+    /// Returns whether a client has something for itself under a claim. `is_idle`: also takes such directories and
+    /// names back, without waiting.
+    pub fn has_own_under(&self, session: SessionId, claim: Claim, is_idle: bool) -> bool {
+        let (mut inner, (first, last)) = (self.inner.lock(), claim.numbers().into_inner());
+        let is_directory = matches!(claim, Claim::Directory(_));
+        let own = inner.own.range(*keys_of(first).start()..=*keys_of(last).end());
+        let mut own = own.filter(|(_, own)| {
+            own.session == session && (own.kind == OwnKind::Directory) == is_directory
+        });
+        if !is_idle {
+            return own.next().is_some();
+        }
+        let inodes: Vec<InodeId> = own.map(|((inode, _), _)| *inode).collect();
+        for inode in &inodes {
+            inner.recall_own(*inode, |own| own.session != session || own.is_file());
+        }
+        !inodes.is_empty()
     }
 
     /// Returns whether any client has an inode for itself, or had one a moment ago.

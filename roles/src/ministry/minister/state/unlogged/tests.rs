@@ -179,9 +179,6 @@ fn a_write_that_a_failed_successor_has_accepted_does_not_hide_later_writes() {
 fn clients_may_forget_writes_only_when_the_log_has_them() {
     let world = World::new();
     world.write_again(ONE, 500, &append(world.file, "told"));
-    world.settle();
-    assert_eq!(world.unlogged.logged_until(), 0, "others may still tell");
-    world.unlogged.reclaimed();
     let outcome = world.write(id(ONE, 2), &append(world.file, "new"));
     let WriteOutcome::Answered(_, Some(mark)) = outcome else { panic!("{outcome:?}") };
     assert!(mark.number > RECLAIMED_WRITES);
@@ -200,7 +197,7 @@ fn a_write_that_is_answered_during_the_reclaim_has_a_number_of_its_own() {
     let WriteOutcome::Answered(_, Some(mark)) = outcome else { panic!("{outcome:?}") };
     assert!(mark.number > RECLAIMED_WRITES);
     world.settle();
-    assert_eq!(world.unlogged.logged_until(), 0, "others may still tell");
+    assert_eq!(world.unlogged.logged_until(), mark.number);
 }
 
 #[test]
