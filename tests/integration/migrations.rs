@@ -77,7 +77,7 @@ fn open_files_numbers_handles_and_listings_survive_a_split_a_move_and_a_merge() 
     );
 
     // A few keep-alives, after which a minister purges the files that no session has claimed.
-    std::thread::sleep(Duration::from_secs(3));
+    std::thread::sleep(Duration::from_secs(4));
     for file in files {
         file.write_all_at(b"more", data.len() as u64).and_then(|()| file.sync_all()).unwrap();
         assert!(content(&file) == [&data[..], b"more"].concat());

@@ -159,6 +159,8 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     cluster.add_mount_with(&format!("metrics={address},cache=full"));
     let mut prometheus = Prometheus::start(&cluster, &address);
     work(&cluster);
+    fs::remove_file(cluster.mount(0).join("file")).unwrap();
+    work(&cluster);
     prometheus.wait_for("sum(up) == 4");
     let node = cluster.id(0)[..8].to_owned();
     queries(&node, false).for_each(|query| prometheus.wait_for(&query));

@@ -76,7 +76,7 @@ impl Work<'_> {
         self.check_may_add(&directory)?;
         let new = New { kind: FileKind::Regular, permissions, umask, device: 0, target: &[] };
         let made = self.make_inode(&directory, &new, 0)?;
-        self.await_sessions(made.inode, &[session]);
+        self.await_holders(made.inode, vec![session]);
         Ok(Outcome::Attributes(made))
     }
 
@@ -270,7 +270,7 @@ impl Work<'_> {
         }
         let (mut record, mut directory) = self.records().directory(parent)?;
         if directory.numbers_next >= directory.numbers_end
-            || self.has_migrated(directory.numbers_next)?
+            || self.is_unusable(directory.numbers_next)?
         {
             (directory.numbers_next, directory.numbers_end) = self.take_block(INODE_BLOCK)?;
         }
@@ -282,11 +282,13 @@ impl Work<'_> {
         Ok(number)
     }
 
-    /// Returns whether an unused number has left the ministry, or may do so.
-    fn has_migrated(&self, number: InodeId) -> Ruled<bool> {
+    /// Returns whether an unused number has left the ministry or may do so, or was abandoned by a revival.
+    fn is_unusable(&self, number: InodeId) -> Ruled<bool> {
         let Some(migration) = self.records().migration()? else { return Ok(false) };
         let is_frozen = migration.is_frozen(number) && !mutant!("frozen-number-is-assigned");
-        Ok(is_frozen || !self.records().owns(number)?)
+        let is_abandoned = number < self.records().revived()?.first_number
+            && !mutant!("revived-directory-keeps-its-numbers");
+        Ok(is_frozen || is_abandoned || !self.records().owns(number)?)
     }
 
     /// Takes up to `count` numbers from the first range that has free ones.

@@ -8,17 +8,20 @@
 //! until it confirms that the orphan is closed, or ends. Then the orphan and all its records are
 //! removed. For a chunked file, a new record asks storage to remove its data.
 //!
-//! A file that was created without a name is an orphan too, until it is linked. A transaction may be doing that, so
-//! an orphan stays while it is locked.
+//! Several sessions first check it in a queue ([`crate::orphan_queue`]). Only those that have it open get a record.
+//!
+//! A file that was created without a name is an orphan too, until it is linked. A transaction or its next owner may be
+//! doing that, so an orphan stays while it is locked or frozen.
 
 use std::ops::{ControlFlow, Range};
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::KvError;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::{InodeId, Layout, SessionId, mutant};
 
 use crate::keys;
-use crate::records::{Fault, InodeRecord, OrphanRecord, PurgeRecord, Ruled, Work};
+use crate::records::{Fault, InodeRecord, OrphanRecord, OrphanWait, PurgeRecord, Ruled, Work};
 use crate::transactions::TransactionTable;
 
 impl Work<'_> {
@@ -26,6 +29,13 @@ impl Work<'_> {
     pub(crate) fn make_orphan(&mut self, record: &InodeRecord) -> Ruled<()> {
         assert!(record.is_orphan(), "an orphan has no names");
         let inode = record.attributes.inode;
+        // A single session, as in a client's copy, needs fewer records and messages without the queue.
+        if self.records().session_count()? > 1
+            && self.records().level()? >= FeatureLevel::ORPHAN_QUEUE
+            && !mutant!("each-session-has-a-record-of-each-orphan")
+        {
+            return self.queue_orphan(inode);
+        }
         let sessions = self.open_sessions()?;
         if sessions.is_empty() {
             return self.remove_object(inode);
@@ -34,8 +44,13 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Keeps a new orphan until these sessions have closed it.
-    pub(crate) fn await_sessions(&mut self, inode: InodeId, sessions: &[SessionId]) {
+    /// Keeps an orphan until the sessions that have it open have closed it.
+    pub(crate) fn await_holders(&mut self, inode: InodeId, holders: Vec<SessionId>) {
+        self.await_sessions(inode, &holders);
+        self.write(self.keys.orphan_wait(inode), &OrphanWait::Holders(holders));
+    }
+
+    fn await_sessions(&mut self, inode: InodeId, sessions: &[SessionId]) {
         let awaited = u32::try_from(sessions.len()).expect("the number of sessions is bounded");
         self.write(self.keys.orphan(inode), &OrphanRecord { awaited });
         for session in sessions {
@@ -45,7 +60,28 @@ impl Work<'_> {
 
     /// Stops waiting for an orphan that gets a name.
     pub(crate) fn keep_orphan(&mut self, inode: InodeId) -> Result<(), KvError> {
-        self.forget_orphans(&(inode..InodeId(inode.0 + 1)))
+        let key = self.keys.orphan_wait(inode);
+        let Some(OrphanWait::Holders(holders)) = self.records().read(&key)? else {
+            return self.forget_orphans(&(inode..InodeId(inode.0 + 1)));
+        };
+        holders
+            .into_iter()
+            .for_each(|session| self.state.delete(self.keys.awaited(session, inode)));
+        self.state.delete(self.keys.orphan(inode));
+        self.state.delete(key);
+        Ok(())
+    }
+
+    /// Removes an orphan that no session has open, unless it may be getting a name.
+    pub(crate) fn free_orphan(&mut self, inode: InodeId) -> Ruled<()> {
+        if self.is_in_transaction(inode)? {
+            self.await_holders(inode, Vec::new());
+            return Ok(());
+        }
+        if self.records().has_frozen([&inode])? && !mutant!("frozen-orphan-is-removed") {
+            return self.queue_orphan(inode);
+        }
+        self.remove_object(inode)
     }
 
     /// Removes an orphan that only the lock of a transaction has kept.
@@ -76,6 +112,10 @@ impl Work<'_> {
     /// Stops waiting for orphans that have migrated. Their new owner waits for its own sessions.
     pub(crate) fn forget_orphans(&mut self, numbers: &Range<InodeId>) -> Result<(), KvError> {
         let keys = self.keys;
+        let waits = (keys.orphan_wait(numbers.start), keys.orphan_wait(numbers.end));
+        for inode in self.records().numbers(&waits, usize::MAX)? {
+            self.state.delete(keys.orphan_wait(inode));
+        }
         let range = (keys.orphan(numbers.start), keys.orphan(numbers.end));
         let orphans = self.records().numbers(&range, usize::MAX)?;
         if orphans.is_empty() {
@@ -104,12 +144,20 @@ impl Work<'_> {
             return Err(Fault::Kv(KvError(format!("inode {inode} is awaited but no orphan"))));
         };
         orphan.awaited = orphan.awaited.saturating_sub(1);
-        if orphan.awaited > 0 || self.is_in_transaction(inode)? {
+        if orphan.awaited > 0 {
             self.write(key, &orphan);
             return Ok(());
         }
         self.state.delete(key);
-        self.remove_object(inode)
+        self.free_orphan(inode)
+    }
+
+    /// Even the deletion of an absent record leaves a marker in the store, which scans have to pass.
+    fn delete_if_present(&mut self, key: Vec<u8>) -> Result<(), KvError> {
+        if self.records().state.get(&key)?.is_some() {
+            self.state.delete(key);
+        }
+        Ok(())
     }
 
     /// Removes an inode and all its records.
@@ -118,12 +166,13 @@ impl Work<'_> {
         assert!(record.is_orphan(), "an inode with names is not removed");
         self.state.delete(self.keys.inode(inode));
         self.state.delete(self.keys.content(inode));
+        self.delete_if_present(self.keys.orphan_wait(inode))?;
         self.take_xattrs(&record)?;
         self.forget_acls(&record);
         self.remove_locks(inode)?;
         self.count_objects(-1)?;
         if let Layout::Chunked { chunk_bytes, .. } = record.attributes.layout {
-            self.state.delete(self.keys.truncated(inode));
+            self.delete_if_present(self.keys.truncated(inode))?;
             self.clear_allocations(inode)?;
             let purge = PurgeRecord { chunk_bytes, data_end: record.data_end };
             self.write(self.keys.purge(inode), &purge);

@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use ministry_types::kv::{KvError, KvRead};
+use ministry_types::kv::{Batch, KvError, KvRead, Step};
 use ministry_types::{ClientId, Epoch, InodeId, Layout, NodeId, SessionId, TruncateMark};
 
 use crate::Namespace;
@@ -89,6 +89,11 @@ impl Namespace {
         Ok(sessions)
     }
 
+    /// Returns whether a session is open.
+    pub fn is_session_open(&self, state: &dyn KvRead, session: SessionId) -> Result<bool, KvError> {
+        self.records(state).has_session(session)
+    }
+
     /// Returns the number of inodes, including orphans.
     pub fn objects(&self, state: &dyn KvRead) -> Result<u64, KvError> {
         Ok(self.records(state).read(&self.keys.object_count())?.unwrap_or(0))
@@ -116,6 +121,15 @@ impl Namespace {
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(ranges)
+    }
+
+    /// Returns the lowest inode for which these writes add a pending purge.
+    pub fn lowest_purge(&self, writes: &Batch) -> Option<InodeId> {
+        let added = writes.steps.iter().filter_map(|step| match step {
+            Step::Put(key, _) if keys::Keys::is_purge(key) => keys::last_number(key),
+            _ => None,
+        });
+        added.min().map(InodeId)
     }
 
     /// Returns at most `max` removed files whose data storage has to remove, from a number on.
@@ -184,6 +198,16 @@ impl Namespace {
             return Ok(None);
         };
         Ok(Some(PendingTruncate { inode, chunk_bytes, data_end: record.data_end, truncates }))
+    }
+
+    /// Returns whether an orphan waits for this session, outside of the queue.
+    pub fn awaits(
+        &self,
+        state: &dyn KvRead,
+        orphan: InodeId,
+        session: SessionId,
+    ) -> Result<bool, KvError> {
+        Ok(state.get(&self.keys.awaited(session, orphan))?.is_some())
     }
 
     /// Returns at most `max` orphans that wait for this session, from a number on.

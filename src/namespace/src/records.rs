@@ -14,7 +14,8 @@ use std::ops::ControlFlow;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::operations::{ChangeResult, Name};
 use ministry_types::{
-    Attributes, Caller, ClientId, Epoch, FileKind, FsError, InodeId, MinistryId, NodeId, Timestamp,
+    Attributes, Caller, ClientId, Epoch, FileKind, FsError, InodeId, MinistryId, NodeId, SessionId,
+    Timestamp,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -186,6 +187,15 @@ pub(crate) struct DentryRecord {
 pub(crate) struct OrphanRecord {
     /// Number of sessions that have not confirmed that it is closed. Each has a key of its own.
     pub(crate) awaited: u32,
+}
+
+/// What an orphan waits for. Without this record, that can be any session.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum OrphanWait {
+    /// For the release of this place of the queue. It has no [`OrphanRecord`] until then.
+    Queued(u64),
+    /// For no other sessions than these.
+    Holders(Vec<SessionId>),
 }
 
 /// A removed file whose chunks storage still has to remove.

@@ -116,19 +116,24 @@ impl Work<'_> {
 
     /// Decrements the link count. Returns whether the inode became an orphan.
     pub(crate) fn drop_link(&mut self, inode: InodeId) -> Ruled<bool> {
-        let time = self.time;
-        let record = self.edit_inode(inode, |record| {
-            assert!(record.attributes.links > 0, "the removed name was counted");
-            // The second link of a directory is its own `.` entry.
-            let last = record.is_directory();
-            record.attributes.links = if last { 0 } else { record.attributes.links - 1 };
-            record.touch(time);
-        })?;
+        let record = self.uncount_link(inode)?;
         // Its owner knows the sessions that may have it open.
         if record.is_orphan() && !self.remote.inodes.contains(&inode) {
             self.make_orphan(&record)?;
         }
         Ok(record.is_orphan())
+    }
+
+    /// The part of [`Work::drop_link`] that changes the inode.
+    pub(crate) fn uncount_link(&mut self, inode: InodeId) -> Ruled<InodeRecord> {
+        let time = self.time;
+        self.edit_inode(inode, |record| {
+            assert!(record.attributes.links > 0, "the removed name was counted");
+            // The second link of a directory is its own `.` entry.
+            let last = record.is_directory();
+            record.attributes.links = if last { 0 } else { record.attributes.links - 1 };
+            record.touch(time);
+        })
     }
 }
 

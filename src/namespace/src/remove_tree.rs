@@ -85,11 +85,20 @@ impl Work<'_> {
         let backlink = self.keys.backlink(inode, directory, cookie);
         if self.state.get(&backlink)?.is_some() {
             self.state.delete(backlink);
-            return self.drop_link(inode).map(drop);
+            return self.drop_link_in_tree(inode);
         }
         match self.records().inode_here(inode)?.and_then(|record| record.directory) {
             Some(child) if child.parent == directory => self.detach(inode),
             _ => Ok(()),
+        }
+    }
+
+    /// Uses the queue even beside a single session, because its length paces the removal.
+    fn drop_link_in_tree(&mut self, inode: InodeId) -> Ruled<()> {
+        match self.uncount_link(inode)?.is_orphan() {
+            false => Ok(()),
+            true if self.records().session_count()? == 0 => self.free_orphan(inode),
+            true => self.queue_orphan(inode),
         }
     }
 
@@ -108,7 +117,7 @@ impl Work<'_> {
         }
         if self.records().inode(directory)?.entries() == 0 {
             self.state.delete(key);
-            self.drop_link(directory)?;
+            self.drop_link_in_tree(directory)?;
         }
         Ok(())
     }

@@ -58,6 +58,9 @@ impl FeatureLevel {
     /// From this level on, a change of names can span ministries.
     pub const TRANSACTIONS: FeatureLevel = FeatureLevel(2);
 
+    /// From this level on, the sessions of a ministry share one queue of orphans.
+    pub const ORPHAN_QUEUE: FeatureLevel = FeatureLevel(2);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

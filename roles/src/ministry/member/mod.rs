@@ -4,6 +4,7 @@ mod access;
 mod coordinator;
 mod digests;
 mod lock_waits;
+mod purge_floor;
 mod state_machine;
 mod write_history;
 

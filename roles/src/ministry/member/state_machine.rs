@@ -15,7 +15,7 @@ use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, Stat
 use ministry_types::format::{FeatureLevel, NAMESPACE_FORMAT};
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
 use ministry_types::transactions::{Completion, TransactionId};
-use ministry_types::{Epoch, LogIndex, MinistryId, NodeId, mutant};
+use ministry_types::{Epoch, InodeId, LogIndex, MinistryId, NodeId, mutant};
 use ministry_wire::trace::TraceId;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -23,6 +23,7 @@ use tokio::sync::{Notify, watch};
 
 use super::digests::Digests;
 use super::lock_waits::LockWaits;
+use super::purge_floor::PurgeFloor;
 use super::write_history::WriteHistory;
 use crate::snapshot::{self, kv_failed};
 
@@ -38,6 +39,9 @@ pub struct NamespaceMachine {
     pub(in crate::ministry) frozen: watch::Sender<Option<Arc<FrozenBatch>>>,
     /// Signals that a directory was detached, or has migrated here.
     pub(in crate::ministry) detached: Notify,
+    /// Signals each change of the state.
+    pub(in crate::ministry) changes: watch::Sender<()>,
+    purge_floor: PurgeFloor,
     /// Calls that wait for a lock.
     pub(in crate::ministry) lock_waits: LockWaits,
     /// Digests of the state, for the comparison with the other members.
@@ -83,6 +87,8 @@ impl NamespaceMachine {
             transactions: watch::Sender::default(),
             frozen: watch::Sender::default(),
             detached: Notify::new(),
+            changes: watch::Sender::default(),
+            purge_floor: PurgeFloor::default(),
             lock_waits: LockWaits::default(),
             digests: Digests::default(),
             history: WriteHistory::default(),
@@ -101,6 +107,8 @@ impl NamespaceMachine {
         *self.applied.lock() = applied;
         self.reign.send_replace(reign);
         self.lock_waits.wake_all();
+        self.purge_floor.lower(InodeId(0));
+        self.changes.send_replace(());
         self.load_frozen()?;
         self.load_transactions()
     }
@@ -159,6 +167,13 @@ impl NamespaceMachine {
         let mut overlay = Overlay::new(self.reader());
         self.namespace.finish(&mut overlay, completion)?;
         self.kv.write(overlay.into_batch())
+    }
+
+    /// Returns the lowest inode with a pending purge. May block. Only one task may call this.
+    pub(in crate::ministry) fn first_purge(&self) -> Result<Option<InodeId>, KvError> {
+        self.purge_floor.raise(|from| {
+            Ok(self.namespace.pending_purges(self.reader(), from, 1)?.first().map(|of| of.inode))
+        })
     }
 
     /// Returns the last applied reign.
@@ -301,11 +316,16 @@ impl NamespaceMachine {
         }
         writes.put(self.namespace.applied_key(), encode_applied(&applied));
         let detaches = self.namespace.detaches(&writes);
+        let lowest_purge = self.namespace.lowest_purge(&writes);
         if !write(writes).map_err(kv_failed)? {
             return Ok(None);
         }
         *self.applied.lock() = applied;
         self.lock_waits.settled(&settled);
+        if let Some(inode) = lowest_purge {
+            self.purge_floor.lower(inode);
+        }
+        self.changes.send_replace(());
         for (trace, index) in traced {
             tracing::info!(%trace, ministry = %self.namespace.ministry(), %index, "applied");
         }
@@ -498,7 +518,8 @@ mod tests {
     #[test]
     fn a_batch_counts_as_frozen_before_its_records_are_stored() {
         let (machine, batch, numbers) = (empty(), BatchNumber(1), InodeSet::of([InodeId(5)]));
-        let step = MigrationStep::Import { batch, numbers, part: 0, records: Vec::new() };
+        let step =
+            MigrationStep::Import { batch, is_last: true, numbers, part: 0, records: Vec::new() };
         let entry = first_entry(&Command::Migration { epoch: Epoch(0), step });
         let mut frozen = None;
         let write = |writes| {

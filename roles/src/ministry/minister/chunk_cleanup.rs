@@ -10,100 +10,151 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_namespace::{PendingPurge, PendingTruncate};
 use ministry_transport::data_stream::DataStreams;
-use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, UNWRITTEN_BYTES_PER_FILE_MAX};
 use ministry_types::pools::PoolId;
 use ministry_types::routing::Routing;
-use ministry_types::{ChunkNumber, InodeId, ObjectId, PgId, TruncateMark};
-use ministry_wire::data::{DataAction, DataError, DataRequest};
+use ministry_types::{ChunkNumber, Epoch, InodeId, ObjectId, PgId};
+use ministry_wire::data::{DataAction, DataError, DataRequest, PURGE_LIST_MAX};
+
+use super::state::cleanup_pacing::CleanupFailure;
 
 /// How far behind the reported data a client that has died may have written: kept data, or a write of a mount.
 const UNREPORTED_BYTES_MAX: u64 = 2 * UNWRITTEN_BYTES_PER_FILE_MAX as u64;
+/// A larger file ends its list, because a disk needs time to free its blocks.
+const LISTED_FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Returns one chunk of the file for each placement group that may have any.
-fn groups(
-    map: &ClusterMap,
-    inode: InodeId,
-    chunk_bytes: u64,
-    data_end: u64,
-) -> Option<BTreeMap<PgId, ChunkNumber>> {
-    let chunks = data_end.div_ceil(chunk_bytes.max(1)).max(1);
-    let mut groups = BTreeMap::new();
-    for chunk in 0..chunks {
-        groups.entry(map.pgs.group_of(inode, chunk)?).or_insert(chunk);
-        // All groups are included already.
-        if groups.len() == map.pgs.of_pool(PoolId::of_inode(inode)).len() {
-            break;
+/// What storage has to do for one file.
+pub(super) enum Cleanup {
+    Purge(PendingPurge),
+    Truncate(PendingTruncate),
+}
+
+impl Cleanup {
+    pub fn inode(&self) -> InodeId {
+        match self {
+            Cleanup::Purge(of) => of.inode,
+            Cleanup::Truncate(of) => of.inode,
         }
     }
-    Some(groups)
+
+    fn chunks(&self) -> u64 {
+        let (end, chunk_bytes) = match self {
+            Cleanup::Purge(of) => (of.data_end + UNREPORTED_BYTES_MAX, of.chunk_bytes),
+            Cleanup::Truncate(of) => (of.data_end, of.chunk_bytes),
+        };
+        end.div_ceil(chunk_bytes.max(1)).max(1)
+    }
 }
 
 /// Sends requests to the masters of placement groups.
-#[derive(Clone)]
 pub(super) struct ChunkCleanup {
     pub map: Arc<Routing>,
     pub data: Arc<DataStreams>,
 }
 
 impl ChunkCleanup {
-    /// Purges the inode at all storage nodes that may have it. Returns whether all have done so.
-    pub async fn purge(&self, purge: &PendingPurge) -> bool {
-        let (inode, chunk_bytes) = (purge.inode, purge.chunk_bytes);
-        let Some(groups) =
-            groups(&self.map, inode, chunk_bytes, purge.data_end + UNREPORTED_BYTES_MAX)
-        else {
-            return false;
-        };
-        for pg in groups.into_keys() {
-            if !self.ask(pg, inode, Vec::new(), DataAction::Purge).await {
-                return false;
+    /// Returns whether the map has the file's pool. If not, there are no requests for it.
+    pub fn knows(&self, work: &Cleanup) -> bool {
+        self.map.object_of(work.inode(), 0).is_some()
+    }
+
+    /// Returns the groups that may have data of the file.
+    pub fn groups(&self, work: &Cleanup) -> impl Iterator<Item = (PgId, Epoch)> {
+        self.objects(work).into_keys().map(|object| self.group(object))
+    }
+
+    /// Returns the requests for each group. Small files share their purges.
+    pub fn requests(&self, page: &[Cleanup]) -> BTreeMap<(PgId, Epoch), Vec<DataRequest>> {
+        let mut all = BTreeMap::<_, (Vec<DataRequest>, bool)>::new();
+        for work in page {
+            for (object, chunk) in self.objects(work) {
+                let (pg, epoch) = self.group(object);
+                let (requests, is_open) = all.entry((pg, epoch)).or_default();
+                let new = |action| DataRequest::new(pg, object, epoch, action);
+                match (work, requests.last_mut().map(|last| &mut last.action)) {
+                    (Cleanup::Purge(_), Some(DataAction::PurgeList { others }))
+                        if *is_open && others.len() + 1 < PURGE_LIST_MAX =>
+                    {
+                        others.push(object.inode);
+                    }
+                    (Cleanup::Purge(_), _) => {
+                        requests.push(new(DataAction::PurgeList { others: Vec::new() }));
+                    }
+                    (Cleanup::Truncate(of), _) => requests.push(DataRequest {
+                        truncates: of.truncates.clone(),
+                        ..new(DataAction::Truncate { chunk, chunk_bytes: of.chunk_bytes })
+                    }),
+                }
+                *is_open =
+                    matches!(work, Cleanup::Purge(of) if of.data_end <= LISTED_FILE_BYTES_MAX);
             }
         }
-        true
+        all.into_iter().map(|(group, (requests, _))| (group, requests)).collect()
     }
 
     /// Truncates the file at all storage nodes that may have it. Returns whether all have done so.
     pub async fn truncate(&self, pending: &PendingTruncate) -> bool {
-        let (inode, chunk_bytes) = (pending.inode, pending.chunk_bytes);
-        let Some(groups) = groups(&self.map, inode, chunk_bytes, pending.data_end) else {
-            return false;
-        };
-        for (pg, chunk) in groups {
-            let action = DataAction::Truncate { chunk, chunk_bytes };
-            if !self.ask(pg, inode, pending.truncates.clone(), action).await {
+        let work = Cleanup::Truncate(pending.clone());
+        for request in self.requests(std::slice::from_ref(&work)).into_values().flatten() {
+            if self.send(&request).await.is_err() {
                 return false;
             }
         }
-        true
+        self.knows(&work)
     }
 
-    async fn ask(
-        &self,
-        pg: PgId,
-        inode: InodeId,
-        truncates: Vec<TruncateMark>,
-        action: DataAction,
-    ) -> bool {
-        let Some(group) = self.map.pgs.get(pg) else { return false };
-        let Some(address) = self.map.address(group.master) else { return false };
-        let word = action.word();
-        let object = ObjectId { inode, pg };
-        let request = DataRequest { truncates, ..DataRequest::new(object, group.epoch, action) };
-        match self.data.request(group.master, address, request, Bytes::new(), ATTEMPT_TIMEOUT).await
-        {
+    /// Makes one attempt.
+    pub async fn send(&self, request: &DataRequest) -> Result<(), CleanupFailure> {
+        let master = self.map.pgs.get(request.pg).ok_or(CleanupFailure::Unavailable)?.master;
+        let address = self.map.address(master).ok_or(CleanupFailure::Unavailable)?;
+        let (inode, word) = (request.inode, request.action.word());
+        let sent =
+            self.data.request(master, address, request.clone(), Bytes::new(), ATTEMPT_TIMEOUT);
+        let result = match sent.await.map(|(reply, _)| reply.result) {
+            Ok(Ok(_)) => Ok(()),
             // A later truncation or the purge includes this one.
-            Ok((reply, _)) => match reply.result {
-                Ok(_) | Err(DataError::Purged | DataError::StaleTruncate { .. }) => true,
-                Err(error) => {
-                    tracing::debug!(%inode, word, %error, "rejected by storage; retrying");
-                    false
-                }
-            },
+            Ok(Err(DataError::Purged | DataError::StaleTruncate { .. }))
+                if matches!(request.action, DataAction::Truncate { .. }) =>
+            {
+                Ok(())
+            }
+            Ok(Err(error)) => {
+                tracing::debug!(%inode, word, %error, "rejected by storage; retrying");
+                Err(match error {
+                    DataError::WrongEpoch { .. }
+                    | DataError::Restarted
+                    | DataError::Waiting(_)
+                    | DataError::Busy => CleanupFailure::Unavailable,
+                    _ => CleanupFailure::Refused,
+                })
+            }
             Err(error) => {
                 tracing::debug!(%inode, word, %error, "storage is unreachable; retrying");
-                false
+                Err(CleanupFailure::Unavailable)
+            }
+        };
+        let outcome = if result.is_ok() { "done" } else { "failed" };
+        metrics::counter!("ministry_minister_cleanup_requests_total", "action" => word, "outcome" => outcome)
+            .increment(1);
+        result
+    }
+
+    /// Returns the objects that the file may have, each with one of its chunks.
+    fn objects(&self, work: &Cleanup) -> BTreeMap<ObjectId, ChunkNumber> {
+        let shards = self.map.shards(PoolId::of_inode(work.inode())) as usize;
+        let mut objects = BTreeMap::new();
+        for chunk in 0..work.chunks() {
+            let Some(object) = self.map.object_of(work.inode(), chunk) else { break };
+            objects.entry(object).or_insert(chunk);
+            if objects.len() == shards {
+                break;
             }
         }
+        objects
+    }
+
+    fn group(&self, object: ObjectId) -> (PgId, Epoch) {
+        let pg = self.map.pools.group_of(object);
+        (pg, self.map.pgs.get(pg).map_or(Epoch(0), |group| group.epoch))
     }
 }

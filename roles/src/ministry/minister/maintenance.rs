@@ -1,4 +1,4 @@
-//! Periodic tasks of a minister: expired sessions, inode ranges, truncates and purges of file data.
+//! Periodic tasks of a minister: expired sessions and inode ranges. They never wait for storage.
 //!
 //! Each replica has one task, owned by the node. The work of each round is bounded. Unfinished work
 //! stays in the replicated state, where the next minister finds it too.
@@ -9,9 +9,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt};
-use ministry_namespace::{Command, PendingPurge, PendingTruncate};
+use futures::{StreamExt, TryStreamExt};
+use ministry_namespace::Command;
 use ministry_types::limits::{SESSION_TIMEOUT, SESSION_TIMEOUT_IN_OVERLOAD};
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::Refusal;
@@ -24,31 +23,22 @@ use super::level::follow_cluster;
 use super::state::leases::{Recall, busy};
 use crate::disconnect;
 
-/// Files truncated or purged in one round.
-const FILES_PER_ROUND: usize = 512;
-/// Files truncated or purged concurrently.
+/// Sessions that are ended concurrently, and files of each that are fenced concurrently.
 const CLEANUPS_AT_ONCE: usize = 16;
 
-/// Runs the tasks, [`CLEANUPS_AT_ONCE`] at a time. Returns the results of those that succeeded.
-async fn done<T>(cleanup: impl Iterator<Item = BoxFuture<'static, Option<T>>>) -> Vec<T> {
-    let running = futures::stream::iter(cleanup).buffer_unordered(CLEANUPS_AT_ONCE);
-    running.filter_map(|done| async move { done }).collect().await
-}
-
 impl Minister {
-    /// Returns whether the state has no work. `is_idle`: that is known already.
-    pub(in crate::ministry) async fn round(&self, is_idle: bool) -> Result<bool, Refusal> {
+    /// `is_idle`: the state and the map are those of the last round.
+    pub(in crate::ministry) async fn round(&self, is_idle: bool) -> Result<(), Refusal> {
         self.end_silent_sessions().await?;
         if self.member.machine.digests.is_due(self.member.context.compare_every) {
             self.member.command(&Command::CompareStates { epoch: self.epoch }).await?;
         }
         if is_idle {
-            return Ok(true);
+            return Ok(());
         }
         self.measure_locks();
         follow_cluster(&self.member, self.epoch).await?;
-        take_ranges(&self.member, self.epoch).await?;
-        Ok(self.purge().await? + self.truncate().await? == 0)
+        take_ranges(&self.member, self.epoch).await
     }
 
     async fn end_silent_sessions(&self) -> Result<(), Refusal> {
@@ -67,10 +57,12 @@ impl Minister {
             return Ok(());
         }
         // Includes sessions of earlier rounds whose end could not be logged.
-        for session in self.sessions.ending() {
-            match self.end_session(session).await {
+        let end = |session| async move { (session, self.end_session(session).await) };
+        let ends = futures::stream::iter(self.sessions.ending().into_iter().map(end));
+        for (session, ended) in ends.buffer_unordered(CLEANUPS_AT_ONCE).collect::<Vec<_>>().await {
+            match ended {
                 Ok(()) => {}
-                // Storage must first confirm earlier truncations, which this round triggers.
+                // Storage must first confirm earlier truncations.
                 Err(refusal @ Refusal::Busy { .. }) => {
                     tracing::debug!(ministry = %self.member.ministry, %session, %refusal, "not ended yet");
                 }
@@ -147,6 +139,7 @@ impl Minister {
         }
         self.member.command(&Command::EndSession { epoch: self.epoch, session }).await?;
         self.sessions.remove(session);
+        self.state.orphans.forget(session);
         self.state.leases.forget_own(session);
         self.state.migration.notices.forget(session);
         self.state.writers.forget_session(session);
@@ -166,57 +159,5 @@ impl Minister {
     pub(super) fn cleanup(&self) -> ChunkCleanup {
         let map = self.member.context.map.borrow().clone();
         ChunkCleanup { map, data: Arc::clone(&self.member.context.data) }
-    }
-
-    /// Returns the number of files that were due.
-    async fn purge(&self) -> Result<usize, Refusal> {
-        let namespace = self.member.machine.namespace();
-        let read = |from, max| namespace.pending_purges(self.member.machine.reader(), from, max);
-        let pending = self.state.cleanup.purges.next_page(
-            FILES_PER_ROUND,
-            |of: &PendingPurge| of.inode,
-            read,
-        );
-        let pending = pending.map_err(|_| Refusal::Unknown)?;
-        let count = pending.len();
-        let cleanup = self.cleanup();
-        let purges = pending.into_iter().map(|purge| {
-            let cleanup = cleanup.clone();
-            async move { cleanup.purge(&purge).await.then_some(purge.inode) }.boxed()
-        });
-        let inodes = done(purges).await;
-        if !inodes.is_empty() {
-            self.member.command(&Command::PurgesDone { epoch: self.epoch, inodes }).await?;
-        }
-        Ok(count)
-    }
-
-    /// Returns the number of files that were due.
-    async fn truncate(&self) -> Result<usize, Refusal> {
-        let namespace = self.member.machine.namespace();
-        let read = |from, max| namespace.pending_truncates(self.member.machine.reader(), from, max);
-        let pending = self.state.cleanup.truncates.next_page(
-            FILES_PER_ROUND,
-            |of: &PendingTruncate| of.inode,
-            read,
-        );
-        let pending = pending.map_err(|_| Refusal::Unknown)?;
-        let count = pending.len();
-        let cleanup = self.cleanup();
-        let cuts = pending.into_iter().map(|cut| {
-            let cleanup = cleanup.clone();
-            async move {
-                let newest = cut.truncates.last()?.sequence;
-                cleanup.truncate(&cut).await.then_some((cut.inode, newest))
-            }
-            .boxed()
-        });
-        let mut done = done(cuts).await;
-        // The next owner repeats these.
-        done.retain(|(inode, _)| self.check_unblocked(&[*inode]).is_ok());
-        if !done.is_empty() {
-            self.member.command(&Command::TruncatesDone { epoch: self.epoch, done }).await?;
-        }
-        Ok(count)
     }
 }

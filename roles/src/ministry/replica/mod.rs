@@ -1,5 +1,6 @@
 //! One ministry on one node, in either role.
 
+mod cleanup;
 mod clerk_lag;
 mod clerk_reads;
 mod election;
@@ -7,6 +8,7 @@ mod load;
 mod membership;
 mod migration;
 mod removal;
+mod revival;
 mod stale_reads;
 mod tasks;
 mod transactions;
@@ -117,7 +119,8 @@ impl Replica {
             let map = self.member.context.map.borrow();
             map.nodes.get(&node).is_some_and(|entry| entry.condition == NodeCondition::Alive)
         };
-        let lagging = self.clerk_lag.lock().update(&status, is_up);
+        let snapshot = |node| self.member.group.snapshot_duration(node);
+        let lagging = self.clerk_lag.lock().update(&status, is_up, snapshot);
         let silence = |node: &NodeId| Some((*node, self.member.group.member_silence(*node)?));
         GroupReport {
             group: self.member.ministry.group(),

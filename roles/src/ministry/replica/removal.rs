@@ -13,14 +13,22 @@ use crate::ministry::minister::RemovalCursor;
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Number of detached directories up to which they are counted.
 const COUNTED_MAX: usize = 1000;
+/// Interval at which they are counted during a pass. Each count reads over those that are removed already.
+const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Replica {
     /// Cancel safe. Every step can be repeated.
     pub(super) async fn remove_trees(&self) {
         let mut cursor = RemovalCursor::default();
+        let (mut count, mut counted) = (0, Instant::now());
         loop {
             let (began, minister) = (self.began.notified(), self.minister());
-            let count = if minister.is_some() { self.count_detached().await } else { 0 };
+            let is_in_pass = count > 0 && cursor != RemovalCursor::default();
+            if minister.is_none() {
+                count = 0;
+            } else if !is_in_pass || counted.elapsed() >= COUNT_INTERVAL {
+                (count, counted) = (self.count_detached().await, Instant::now());
+            }
             self.unfinished.lock().detached = count as u64;
             let Some(minister) = minister.filter(|_| count > 0) else {
                 tokio::select! {

@@ -497,6 +497,19 @@ impl OpenTable {
         closed
     }
 
+    /// Returns those of these orphans that are open. The others cannot be opened any more.
+    pub fn give_up_closed(&self, orphans: &[InodeId]) -> BTreeSet<InodeId> {
+        let (mut inner, mut open) = (self.inner.lock(), BTreeSet::new());
+        for inode in orphans {
+            if inner.open.contains_key(inode) && !mutant!("open-orphan-is-not-named") {
+                open.insert(*inode);
+            } else {
+                inner.give_up(*inode);
+            }
+        }
+        open
+    }
+
     /// Drops the other pending confirmations. A minister that waits for one asks again.
     pub fn retain_confirmations(&self, wanted: impl Fn(InodeId) -> bool) {
         self.inner.lock().to_confirm.retain(|inode| wanted(*inode));

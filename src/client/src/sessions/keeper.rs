@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Sessions;
 use super::notices::Notices;
+use super::orphan_check::OrphanCheck;
 use super::session::{CONFIRMATION_DELAY, Session};
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
@@ -39,6 +40,7 @@ impl Keeper {
         let mut due = Instant::now() + KEEP_ALIVE_INTERVAL;
         let mut told = self.ministries.epoch(self.ministry);
         let mut reported = None;
+        let mut orphans = OrphanCheck::default();
         let mut cached_since = self.leases.now();
         loop {
             let confirm = tokio::select! {
@@ -62,7 +64,7 @@ impl Keeper {
                 }
             }
             let sent = Instant::now();
-            if !self.renew(&mut reported).await {
+            if !self.renew(&mut reported, &mut orphans).await {
                 return;
             }
             let now = self.leases.now();
@@ -73,14 +75,18 @@ impl Keeper {
                 cached_since = now;
             }
             // The minister names a bounded number of removed files at a time.
-            let more = self.has_closed();
+            let more = orphans.take_urgency() || self.has_closed();
             due = sent + if more { CONFIRMATION_DELAY } else { KEEP_ALIVE_INTERVAL };
         }
     }
 
     /// Sends one keep-alive, with retries. Returns `false` if the session has ended. `reported`: the open
     /// files that a reign knows.
-    async fn renew(&self, reported: &mut Option<(ReignId, Vec<InodeId>)>) -> bool {
+    async fn renew(
+        &self,
+        reported: &mut Option<(ReignId, Vec<InodeId>)>,
+        orphans: &mut OrphanCheck,
+    ) -> bool {
         let mut backoff = Backoff::new();
         loop {
             let Some(session) = self.session.upgrade() else { return false };
@@ -91,6 +97,8 @@ impl Keeper {
             closed.retain(|inode| !session.journal.has(*inode));
             // The minister may remove them without taking leases back.
             session.cache.recall(&closed);
+            let checked = orphans.answer(&session, &self.open_files);
+            let wants_page = checked.is_some();
             let (returned, requested) = session.write_rights.return_idle(&self.behind.unwritten());
             let released = session.cache.take_released();
             let caught_up = session.caught_up();
@@ -107,6 +115,7 @@ impl Keeper {
                 ministry,
                 session: id,
                 closed: closed.clone(),
+                checked,
                 returned: returned.clone(),
                 requested,
                 open: known_to.is_none().then(|| open.clone()),
@@ -133,6 +142,9 @@ impl Keeper {
                         sessions.reclaim_if_due(&session, reply.reign).await;
                     }
                     self.heard(&reply);
+                    if wants_page {
+                        *orphans = OrphanCheck::new(reply.queued, &self.open_files);
+                    }
                     return true;
                 }
                 Attempt::NotDone(refused) if self.ministries.is_end(ministry, refused) => {

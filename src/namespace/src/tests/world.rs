@@ -88,6 +88,14 @@ impl World {
         self.must(&Command::OpenSession { epoch, session, client });
     }
 
+    /// Releases the queue up to a place. `open`: places, each with a session that has the orphan open.
+    pub(super) fn release_orphans(&mut self, end: u64, open: &[(u64, SessionId)]) {
+        let open = open.iter().map(|(place, session)| (*place, vec![*session])).collect();
+        let release = Command::ReleaseOrphans { epoch: self.epoch, end, open };
+        assert!(Command::is_bulk(&release.encode()));
+        self.must(&release);
+    }
+
     /// Returns the next change of the session in slot 0.
     pub(super) fn command(&mut self, caller: &Caller, operation: Operation) -> Command {
         self.sequence += 1;

@@ -22,7 +22,6 @@ impl Minister {
         batch: BatchNumber,
         numbers: &InodeSet,
     ) -> Result<u64, Refusal> {
-        // One view for all parts, because a frozen orphan can still be removed.
         let (namespace, mut view) = (*self.member.machine.namespace(), self.member.machine.view());
         let (mut next, mut part, mut inodes) = (Some(Vec::new()), 0, 0);
         while let Some(from) = next {
@@ -32,8 +31,9 @@ impl Minister {
             (exported, view) = self.member.context.threads.call(read).await.ok_or_else(busy)?;
             let exported = exported.map_err(|error| self.member.unreadable(&error))?;
             let (numbers, records) = (numbers.clone(), exported.records);
+            let is_last = exported.next.is_none();
             let request =
-                ImportRequest { target, batch, numbers, part, records, level: self.level()? };
+                ImportRequest { target, batch, numbers, part, records, is_last, level: self.level()? };
             self.call_minister(target, |node, context| async move {
                 node.import(context, request).await
             })
@@ -45,7 +45,7 @@ impl Minister {
 
     /// Logs a part of a batch for this ministry. Cancel safe: the source then has the batch aborted.
     pub(in crate::ministry) async fn import(&self, request: ImportRequest) -> Result<(), Refusal> {
-        let ImportRequest { batch, numbers, part, records, level, .. } = request;
+        let ImportRequest { batch, numbers, part, records, is_last, level, .. } = request;
         // The clients of the batch would wait for the reclaim.
         if !self.is_open() || self.member.context.disk.is_short() {
             return Err(busy());
@@ -54,7 +54,7 @@ impl Minister {
         if part == 0 {
             self.await_thaw().await?;
         }
-        let step = MigrationStep::Import { batch, numbers, part, records };
+        let step = MigrationStep::Import { batch, numbers, part, records, is_last };
         let is_stored = self.log_migration(step).await?;
         (is_stored && self.has_numbers().await?).then_some(()).ok_or_else(busy)
     }

@@ -9,6 +9,11 @@ use ministry_types::InodeId;
 pub struct Cursor(AtomicU64);
 
 impl Cursor {
+    /// Returns whether the last page was not full.
+    pub fn is_at_start(&self) -> bool {
+        self.0.load(Relaxed) == 0
+    }
+
     /// Returns the next `max` items. `read` gets the first number and a count. After the end of the list comes its
     /// beginning, so the result is empty only if the list is.
     pub fn next_page<T, E>(
@@ -26,13 +31,6 @@ impl Cursor {
         self.0.store(page.get(max - 1).map_or(0, |last| inode(last).0 + 1), Relaxed);
         Ok(page)
     }
-}
-
-/// Where the next round of work for storage begins.
-#[derive(Debug, Default)]
-pub struct CleanupCursors {
-    pub purges: Cursor,
-    pub truncates: Cursor,
 }
 
 #[cfg(test)]

@@ -14,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_types::limits::{REPORTED_OPEN_FILES_MAX, SESSIONS_PER_MINISTRY_MAX};
+use ministry_types::limits::{
+    KEEP_ALIVE_INTERVAL, REPORTED_OPEN_FILES_MAX, SESSIONS_PER_MINISTRY_MAX,
+};
 use ministry_types::{ClientId, InodeId, SessionId, mutant};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -34,11 +36,20 @@ struct SessionState {
     open: Vec<InodeId>,
     /// The removed files about which it is asked next.
     orphans: Arc<Cursor>,
+    /// When it was last asked in the reply to a confirmation.
+    asked: Instant,
 }
 
 impl SessionState {
     fn new(client: ClientId, now: Instant) -> SessionState {
-        SessionState { client, heard: now, renewed: now, open: Vec::new(), orphans: Arc::default() }
+        SessionState {
+            client,
+            heard: now,
+            renewed: now,
+            open: Vec::new(),
+            orphans: Arc::default(),
+            asked: now,
+        }
     }
 }
 
@@ -133,9 +144,23 @@ impl Sessions {
         self.inner.lock().living.get(&session).map(|state| state.client)
     }
 
-    /// Returns the position of a session among the removed files that wait for it.
-    pub fn orphan_cursor(&self, session: SessionId) -> Option<Arc<Cursor>> {
-        self.inner.lock().living.get(&session).map(|state| Arc::clone(&state.orphans))
+    /// Returns the position of a session among the removed files that wait for it, if it is to be asked about them. One
+    /// that `is_confirming` calls often and knows most of them, and each search passes all that it has confirmed lately.
+    pub fn orphan_cursor(
+        &self,
+        session: SessionId,
+        is_confirming: bool,
+        now: Instant,
+    ) -> Option<Arc<Cursor>> {
+        let mut inner = self.inner.lock();
+        let state = inner.living.get_mut(&session)?;
+        if is_confirming && state.orphans.is_at_start() && now < state.asked + KEEP_ALIVE_INTERVAL {
+            return None;
+        }
+        if is_confirming {
+            state.asked = now;
+        }
+        Some(Arc::clone(&state.orphans))
     }
 
     /// Records the open files of a session.

@@ -164,7 +164,7 @@ impl Cluster {
         while let Some(from) = next {
             let exported = rules.export_part(kv, &of.numbers, &from).unwrap();
             let (batch, numbers, part) = (of.number, of.numbers.clone(), steps.len() as u32);
-            steps.push(MigrationStep::Import { batch, numbers, part, records: exported.records });
+            steps.push(MigrationStep::Import { batch, numbers, part, records: exported.records, is_last: exported.next.is_none() });
             next = exported.next;
         }
         steps
@@ -194,6 +194,7 @@ impl Cluster {
     pub fn close(&mut self, inode: InodeId) {
         let (world, inodes) = (self.at(self.owner(inode)), vec![inode]);
         world.must(&Command::ConfirmClosed { epoch: world.epoch, session: SESSION, inodes });
+        world.release_orphans(u64::MAX, &[]);
     }
 
     pub fn make(&mut self, parent: InodeId, name: &str, kind: FileKind) -> InodeId {

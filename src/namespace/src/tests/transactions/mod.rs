@@ -3,5 +3,6 @@
 mod cluster;
 mod equivalence;
 mod migration;
+mod orphan_queue;
 mod remove_tree;
 mod steps;

@@ -318,6 +318,7 @@ fn an_orphan_waits_for_the_sessions_of_its_owner() {
     let (commit, reader) = (cluster.begin(unlink(west, "file")), SessionId([2; 16]));
     cluster.at(EAST).open_session(reader);
     assert_eq!(cluster.complete(&commit), Ok(Outcome::Unlinked { inode: file, orphan: true }));
+    cluster.at(EAST).release_orphans(1, &[(0, reader)]);
     for session in [SESSION, reader] {
         assert!(cluster.exists(file));
         cluster.at(EAST).must(&Command::EndSession { epoch: Epoch(1), session });

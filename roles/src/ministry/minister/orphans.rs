@@ -1,0 +1,98 @@
+//! Frees the removed files that no client has open.
+//!
+//! Each session checks the queue of orphans with its keep-alives ([`super::state::orphan_checks`]). An orphan that it has
+//! open then waits for that session alone, and holds up no other.
+
+use ministry_namespace::Command;
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::{InodeId, SessionId};
+use ministry_wire::minister::Refusal;
+
+use super::Minister;
+use super::state::leases::busy;
+use super::state::orphan_checks::{Release, WINDOW};
+
+impl Minister {
+    /// Releases the orphans that all sessions have checked, and offers new ones to them. Returns the length of the queue.
+    /// Only one task may call this. Cancel safe.
+    pub(in crate::ministry) async fn release_orphans(&self) -> Result<u64, Refusal> {
+        let (namespace, checks) = (self.member.machine.namespace(), &self.state.orphans);
+        loop {
+            let queue = self.read(|state| namespace.orphan_queue(state))?;
+            let released = checks.advance(queue.start);
+            let gone = self.select(&released, |state, inode| Ok(!namespace.exists(state, inode)?));
+            self.state.leases.forget_inodes(&gone?);
+            if queue.is_empty() {
+                return Ok(0);
+            }
+            let missing = checks.missing(queue.end);
+            // An expired session counts until its end is logged, because the next minister would let it go on.
+            let read = self.scan(|namespace, state| {
+                Ok((namespace.queued_orphans(state, missing)?, namespace.sessions(state)?))
+            });
+            let (inodes, sessions) = read.await?;
+            checks.extend(inodes);
+            let sessions = sessions.into_iter().map(|(session, _)| session);
+            let Some(Release { end, open }) = checks.releasable(sessions) else {
+                return Ok(queue.end - queue.start);
+            };
+            self.member.command(&Command::ReleaseOrphans { epoch: self.epoch, end, open }).await?;
+            metrics::counter!("ministry_minister_orphans_released_total")
+                .increment(end - queue.start);
+            // Frozen orphans return to the queue at once.
+            if end == queue.end || self.member.machine.frozen.borrow().is_some() {
+                return Ok(queue.end - end);
+            }
+        }
+    }
+
+    /// Refuses background work that adds orphans, while the sessions are far behind.
+    pub(super) fn check_orphan_backlog(&self) -> Result<(), Refusal> {
+        let queue = self.read(|state| self.member.machine.namespace().orphan_queue(state))?;
+        if queue.end - queue.start < WINDOW { Ok(()) } else { Err(busy()) }
+    }
+
+    /// Spares a session that is about to be logged the present orphans.
+    pub(super) fn skip_older_orphans(&self, session: SessionId) -> Result<(), Refusal> {
+        let namespace = self.member.machine.namespace();
+        let (is_open, queue) = self.read(|state| {
+            Ok((namespace.is_session_open(state, session)?, namespace.orphan_queue(state)?))
+        })?;
+        if !is_open {
+            self.state.orphans.begin(session, queue.end);
+        }
+        Ok(())
+    }
+
+    /// Logs that a session has closed these orphans, if any waits for it.
+    pub(super) async fn confirm_closed(
+        &self,
+        session: SessionId,
+        closed: &[InodeId],
+    ) -> Result<(), Refusal> {
+        let namespace = self.member.machine.namespace();
+        let inodes = self.select(closed, |state, inode| namespace.awaits(state, inode, session))?;
+        if !inodes.is_empty() {
+            self.member
+                .command(&Command::ConfirmClosed { epoch: self.epoch, session, inodes })
+                .await?;
+        }
+        // A file that was created without a name may have been linked since.
+        let unnamed = self.select(closed, |state, inode| {
+            Ok(namespace.attributes(state, inode)?.is_none_or(|of| of.links == 0))
+        })?;
+        self.state.leases.forget_objects(session, &unnamed);
+        Ok(())
+    }
+
+    fn select(
+        &self,
+        inodes: &[InodeId],
+        is_wanted: impl Fn(&dyn KvRead, InodeId) -> Result<bool, KvError>,
+    ) -> Result<Vec<InodeId>, Refusal> {
+        self.read(|state| {
+            let wanted = |inode| is_wanted(state, inode).map(|is| is.then_some(inode)).transpose();
+            inodes.iter().copied().filter_map(wanted).collect()
+        })
+    }
+}
