@@ -35,7 +35,9 @@ fn the_package_has_programs_that_run_and_their_pages() {
     {
         assert!(top.join("usr/share/doc/ministry").join(page).exists(), "{page}");
     }
-    for unit in ["ministryd.service", "ministry-mount@.service"] {
+    for unit in
+        ["ministryd.service", "ministryd@.service", "ministryd.target", "ministry-mount@.service"]
+    {
         assert!(top.join("lib/systemd/system").join(unit).exists(), "{unit}");
     }
 }

@@ -13,6 +13,7 @@ use ministry_tests::{Cluster, Plan, Program, sandbox};
 use crate::{MINUTE, errno, text};
 
 const NODE: &str = include_str!("../../deploy/systemd/ministryd.service");
+const DISK: &str = include_str!("../../deploy/systemd/ministryd@.service");
 const MOUNT: &str = include_str!("../../deploy/systemd/ministry-mount@.service");
 
 /// Returns the values of a key in one section. systemd ignores the key in any other.
@@ -40,12 +41,23 @@ fn run(key: &str, directory: &Path) {
 
 #[test]
 fn units_never_give_up_and_a_mount_stops_before_the_local_node() {
-    for unit in [NODE, MOUNT] {
+    for unit in [NODE, DISK, MOUNT] {
         assert_eq!(values(unit, "Unit", "StartLimitIntervalSec"), ["0"]);
         assert_eq!(values(unit, "Service", "Restart"), ["always"]);
         assert_eq!(values(unit, "Service", "Type"), ["notify"]);
     }
     assert!(lists(MOUNT, "Unit", "After", "ministryd.service"));
+}
+
+#[test]
+fn the_unit_of_a_disk_is_that_of_a_node_and_waits_for_its_file_system() {
+    let service =
+        |unit: &str| unit.split_once("[Service]").unwrap().1.replace("%f", "/var/lib/ministry");
+    assert_eq!(service(DISK), service(NODE));
+    assert!(!DISK.contains("/var/lib") && lists(DISK, "Unit", "RequiresMountsFor", "%f"));
+    for (unit, key) in [(DISK, "Wants"), (DISK, "Before"), (MOUNT, "After")] {
+        assert!(lists(unit, "Unit", key, "ministryd.target"), "{key}");
+    }
 }
 
 #[test]
