@@ -65,10 +65,9 @@ impl ClusterLog {
         self.machine.routing()
     }
 
-    /// See [`Government::map_since`].
+    /// See [`GovernmentMachine::map_since`].
     pub fn map_since(&self, known: MapVersion) -> Option<MapUpdate> {
-        let government = self.government();
-        Some(MapUpdate { map: government.map_since(known)?, host_names: government.host_names() })
+        self.machine.map_since(known)
     }
 
     /// Returns whether this node leads the cluster log.

@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
-use ministry_types::LogIndex;
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, Event};
 use ministry_types::kv::{Batch, Kv};
 use ministry_types::limits::HISTORY_MAX;
 use ministry_types::routing::Routing;
+use ministry_types::{LogIndex, MapVersion};
+use ministry_wire::map_update::{MapHistory, MapUpdate};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
@@ -59,6 +60,7 @@ pub struct GovernmentMachine {
     events: Mutex<VecDeque<u64>>,
     map: watch::Sender<Arc<ClusterMap>>,
     routing: watch::Sender<Arc<Routing>>,
+    map_history: RwLock<MapHistory>,
     max_level: FeatureLevel,
 }
 
@@ -81,14 +83,15 @@ impl GovernmentMachine {
             events: Mutex::default(),
             map: watch::Sender::new(Arc::default()),
             routing: watch::Sender::new(Arc::default()),
+            map_history: RwLock::default(),
         };
         machine.load()?;
         Ok(machine)
     }
 
     fn load(&self) -> Result<(), StateError> {
-        let state = Government::from_records(self.max_level, |tag| {
-            self.kv.get(&key(tag, 0)).map_err(kv_failed)
+        let state = Government::from_records(self.max_level, |tag, number| {
+            self.kv.get(&key(tag, number)).map_err(kv_failed)
         })?;
         let applied: Applied = self.read(&applied_key())?.unwrap_or_default();
         let mut events = VecDeque::new();
@@ -101,6 +104,7 @@ impl GovernmentMachine {
             })
             .map_err(kv_failed)?;
         let routing = state.routing();
+        *self.map_history.write() = MapHistory::new(state.map(), state.host_names());
         *self.state.write() = Arc::new(state);
         *self.applied.lock() = applied;
         *self.events.lock() = events;
@@ -135,6 +139,14 @@ impl GovernmentMachine {
     /// Subscribes to the cluster map.
     pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
         self.map.subscribe()
+    }
+
+    /// Returns what has changed in the cluster map after a version, if anything.
+    pub fn map_since(&self, known: MapVersion) -> Option<MapUpdate> {
+        let government = self.government();
+        let base = government.base_of_update(known)?;
+        // The history is ahead while orders are applied.
+        self.map_history.read().since(base).filter(|update| update.era == government.era())
     }
 
     /// Subscribes to the cluster map with what only nodes need.
@@ -194,6 +206,7 @@ impl StateMachine for GovernmentMachine {
                         let (answer, event) =
                             state.apply_logged(committed.position.index, &bytes)?;
                         check_level(state.level, self.max_level)?;
+                        self.map_history.write().push(state.map(), state.host_names());
                         if let Some(event) = event {
                             events.push_back(event.index);
                             writes.put(event_key(event.index), encode(&event));
@@ -209,8 +222,8 @@ impl StateMachine for GovernmentMachine {
                 writes.delete(event_key(oldest));
             }
         }
-        for (tag, record) in state.changed_records(&self.government()) {
-            writes.put(key(tag, 0), record);
+        for ((tag, number), record) in state.changed_records(&self.government()) {
+            writes.put(key(tag, number), record);
         }
         writes.put(applied_key(), encode(&applied));
         self.kv.write(writes).map_err(kv_failed)?;

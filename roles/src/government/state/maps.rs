@@ -1,8 +1,8 @@
 //! The parts of the state that clients and nodes route by.
 
-use ministry_types::MapVersion;
 use ministry_types::government::{ClusterMap, MinistryEntry, NodeEntry};
 use ministry_types::routing::Routing;
+use ministry_types::{Era, MapVersion};
 
 use super::Government;
 
@@ -43,12 +43,17 @@ impl Government {
         }
     }
 
-    /// Returns the cluster map if it is newer than `known`, with only the intervals that have changed since.
-    pub fn map_since(&self, known: MapVersion) -> Option<ClusterMap> {
-        // At level 1, generations are no versions.
-        let since = if self.can_migrate() { known } else { MapVersion(0) };
-        (self.map_version > known)
-            .then(|| ClusterMap { ownership: self.ownership.changes_since(since), ..self.map() })
+    /// Returns the era of the cluster.
+    pub fn era(&self) -> Era {
+        self.era
+    }
+
+    /// Returns the version after which a client with `known` needs all changes. `None`: it has them.
+    pub fn base_of_update(&self, known: MapVersion) -> Option<MapVersion> {
+        // At level 1, generations are no versions. A map of an earlier era may have lost orders.
+        let is_comparable = self.can_migrate() && known >= self.version_at(Default::default());
+        let since = if is_comparable { known } else { MapVersion(0) };
+        (self.map_version > known).then_some(since)
     }
 
     /// Returns the cluster map with what only nodes need.
@@ -59,6 +64,7 @@ impl Government {
             migrations: self.migrations.clone(),
             learners: self.learners.clone(),
             last_ministry: self.last_ministry,
+            revivals: self.revivals.clone(),
             level: self.level,
             folder_level: self.folder_level(),
         }

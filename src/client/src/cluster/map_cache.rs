@@ -2,7 +2,7 @@
 //!
 //! [`crate::Client`] owns one [`MapCache`] and two pollers. Each poller sends a *long poll* for the
 //! map to a node. When a minister is appointed, the reply comes at once, and all requests that wait
-//! for the old minister go to the new one. There are two pollers, on different nodes, because the
+//! for the old minister go to the new one. There are two pollers, on different random nodes, because the
 //! node that one of them polls may be the one that has just failed.
 //!
 //! # Invariants
@@ -23,9 +23,10 @@ use ministry_transport::{
 };
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{Address, MapVersion, mutant};
+use ministry_types::{Address, HostNames, MapVersion, mutant};
 use ministry_wire::minister::{MapUpdate, MinistryClient};
 use parking_lot::Mutex;
+use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::sync::{Notify, watch};
 
@@ -47,18 +48,20 @@ pub(crate) struct MapCache {
     /// Where to ask besides the nodes of the map.
     seeds: Mutex<Vec<Address>>,
     reassignments: AtomicU64,
+    host_names: Mutex<HostNames>,
 }
 
 impl MapCache {
     /// Starts with the map that a node returned. Keeps `peers` and `revocations` up to date with
     /// the nodes that have left or were revoked.
     pub fn new(
-        first: MapUpdate,
+        update: MapUpdate,
         seeds: Vec<Address>,
         peers: Peers,
         revocations: Revocations,
     ) -> MapCache {
-        let MapUpdate { map: first, host_names } = first;
+        let (mut first, mut host_names) = Default::default();
+        update.apply(&mut first, &mut host_names);
         peers.dialer().book().follow(&first, &host_names);
         revocations.set(revoked(&first));
         let newest = watch::Sender::new(Arc::new(first));
@@ -70,6 +73,7 @@ impl MapCache {
             polled: Mutex::default(),
             seeds: Mutex::new(seeds),
             reassignments: AtomicU64::new(0),
+            host_names: Mutex::new(host_names),
         }
     }
 
@@ -151,8 +155,8 @@ impl MapCache {
         false
     }
 
-    /// Stores a map if it is newer. It has only the intervals that changed after a version which this client had.
-    fn offer(&self, MapUpdate { mut map, host_names }: MapUpdate) {
+    /// Applies an update if it is newer. It has what changed after a version which this client had.
+    fn offer(&self, map: MapUpdate) {
         let taken = self.newest.send_if_modified(|newest| {
             if map.cluster != newest.cluster {
                 tracing::error!(ours = %newest.cluster, theirs = %map.cluster,
@@ -165,9 +169,9 @@ impl MapCache {
                 let has_changes =
                     !map.ownership.intervals().is_empty() && !mutant!("read-beside-a-move-counts");
                 self.reassignments.fetch_add(has_changes.into(), Ordering::Relaxed);
-                map.ownership = newest.ownership.with_changes(&map.ownership);
-                self.peers.dialer().book().follow(&map, &host_names);
-                *newest = Arc::new(map);
+                let mut host_names = self.host_names.lock();
+                map.apply(Arc::make_mut(newest), &mut host_names);
+                self.peers.dialer().book().follow(newest, &host_names);
             }
             newer
         });
@@ -261,7 +265,10 @@ impl Poller {
     }
 
     fn next_target(&self) -> Target {
-        self.maps.polled.lock().advance(self.number, &self.maps.targets())
+        let all = self.maps.targets();
+        let random = self.rng.lock().random_range(0..all.len().max(1));
+        let random = if mutant!("clients-poll-the-same-nodes") { 0 } else { random };
+        self.maps.polled.lock().advance(self.number, &all, random)
     }
 }
 
@@ -280,10 +287,10 @@ impl Polled {
     }
 
     /// Moves a poller to the next node that no other one polls. If both waited for a node that hangs, the
-    /// client would not hear of its successor.
-    fn advance(&mut self, poller: usize, all: &[Target]) -> Target {
+    /// client would not hear of its successor. A poller without a node begins at `start`.
+    fn advance(&mut self, poller: usize, all: &[Target], start: usize) -> Target {
         let present = all.iter().position(|target| self.0[poller] == Some(*target));
-        let mut lap = all.iter().cycle().skip(present.map_or(0, |at| at + 1)).take(all.len());
+        let mut lap = all.iter().cycle().skip(present.map_or(start, |at| at + 1)).take(all.len());
         let free = lap.find(|target| !self.is_of_another(poller, **target));
         *self.0[poller].insert(*free.or(all.first()).expect("a client has at least one address"))
     }
@@ -307,9 +314,9 @@ mod tests {
         let all: Vec<Target> =
             (0..5).map(|port| Target::any(([10, 0, 0, 1], port).into())).collect();
         let mut polled = Polled::default();
-        assert_eq!(polled.advance(0, &all[..1]), polled.advance(1, &all[..1]));
+        assert_eq!(polled.advance(0, &all[..1], 0), polled.advance(1, &all[..1], 0));
         assert!(!polled.may_stay(1, &all), "the cluster has grown");
-        let visited: Vec<u16> = (0..6).map(|_| polled.advance(1, &all).address.port()).collect();
+        let visited: Vec<u16> = (0..6).map(|_| polled.advance(1, &all, 3).address.port()).collect();
         assert_eq!(visited, [1, 2, 3, 4, 1, 2]);
         assert!(polled.may_stay(0, &all) && !polled.may_stay(0, &all[1..]));
     }

@@ -235,10 +235,13 @@ impl Ministries {
                 let told = told.mul_f64(self.rng.lock().random_range(1.0..1.5));
                 tokio::time::sleep(backoff.wait(&self.rng).max(told)).await;
             }
-            Refused::WrongMinistry(version) => self.pause(version, backoff).await,
+            Refused::WrongMinistry(version) => {
+                self.pause(|_, map| map.version >= version, backoff).await
+            }
+            Refused::NobodyKnown => self.pause(|old, map| map.version > old.version, backoff).await,
             // The caller has sent the unlogged writes meanwhile.
             Refused::ReclaimFirst(_) if backoff.follow_hint() => {}
-            _ => self.pause(self.maps.newest().version.next(), backoff).await,
+            _ => self.pause(has_other_routes, backoff).await,
         }
     }
 
@@ -248,17 +251,18 @@ impl Ministries {
         metrics::counter!("ministry_client_retries_total", "reason" => doubt.word()).increment(1);
         match doubt {
             UnknownReason::Moved => *backoff = Backoff::new(),
-            _ => self.pause(self.maps.newest().version.next(), backoff).await,
+            _ => self.pause(has_other_routes, backoff).await,
         }
     }
 
-    /// Waits for the backoff, or until a map of `version` arrives.
-    async fn pause(&self, version: MapVersion, backoff: &mut Backoff) {
+    /// Waits for the backoff, or until a map arrives that `helps`, compared with the present one.
+    async fn pause(&self, helps: impl Fn(&ClusterMap, &ClusterMap) -> bool, backoff: &mut Backoff) {
         self.maps.doubt();
         let mut maps = self.maps.watch();
         let wait = backoff.wait(&self.rng);
-        let is_awaited = maps.borrow().version < version;
-        let has_come = timeout(wait, maps.wait_for(|map| map.version >= version)).await.is_ok();
+        let old = self.maps.newest();
+        let is_awaited = !helps(&old, &old);
+        let has_come = timeout(wait, maps.wait_for(|map| helps(&old, map))).await.is_ok();
         if is_awaited && has_come {
             // A new minister may get this map a moment later than the client.
             *backoff = Backoff::new();
@@ -330,4 +334,11 @@ impl Ministries {
             Refusal::Unknown => return Attempt::Unknown(UnknownReason::Unresolved),
         })
     }
+}
+
+/// Most orders, such as those about batches and placement groups, give no reason to call a minister again.
+fn has_other_routes(old: &ClusterMap, new: &ClusterMap) -> bool {
+    old.ministries != new.ministries
+        || old.nodes != new.nodes
+        || (ministry_types::mutant!("any-map-resets-the-backoff") && old.version != new.version)
 }

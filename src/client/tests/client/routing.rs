@@ -9,7 +9,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, Fault, node, root};
+use crate::cluster::{Call, Cluster, Fault, node, root};
 use crate::network::Network;
 
 const ROOT: InodeId = InodeId::ROOT;
@@ -144,4 +144,35 @@ fn calls_can_be_sent_to_other_threads() {
         sent(&client.shutdown());
     }
     let _ = calls;
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_poll_all_nodes_for_the_map() {
+    let (cluster, mut clients) = (Cluster::start(), Vec::new());
+    for _ in 0..60 {
+        clients.push(cluster.client().await);
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let polls = [1, 2, 3].map(|number| cluster.answered(Call::Poll(node(number))));
+    assert!(polls.iter().all(|polls| (15..50).contains(polls)), "{polls:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_of_a_migration_do_not_reset_the_backoff() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    cluster.inject(&[Fault::DoneButUnknown; 300]);
+    let batches = async {
+        for inode in 1000..1200 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            cluster.publish_owner(InodeId(inode), MinistryId::ROOT);
+        }
+    };
+    let caller = root();
+    tokio::select! {
+        _ = client.create(&caller, ROOT, b"a", NewObject::file(0o644)) => {}
+        () = batches => {}
+    }
+    let attempts = 300 - cluster.faults_left();
+    assert!((5..15).contains(&attempts), "{attempts} attempts in a second");
 }
