@@ -59,6 +59,13 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
+    /// See [`DiskReport::sets_weight`].
+    pub fn new(sets_weight: bool) -> DiskSpace {
+        DiskSpace {
+            seen: Mutex::new((DiskReport { sets_weight, ..DiskReport::default() }, Level::Fine)),
+        }
+    }
+
     /// Polls the usage of the disk `device` until dropped. The query can block, and a report must not.
     pub async fn poll(self: Arc<Self>, device: String, chunks: Arc<ChunkStore>, threads: Threads) {
         loop {
@@ -77,6 +84,7 @@ impl DiskSpace {
             total_bytes: usage.total,
             free_bytes: usage.free,
             available_bytes: usage.available_for_files(),
+            ..self.report()
         };
         metrics::gauge!("ministry_node_disk_bytes").set(report.total_bytes as f64);
         metrics::gauge!("ministry_node_disk_available_bytes").set(report.available_bytes as f64);

@@ -15,7 +15,7 @@ use crate::cluster_log::ClusterLog;
 use crate::discovery::Discovery;
 use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
-use crate::president::{Balancer, View, group_members};
+use crate::president::{Balancer, View, group_members, storage_nodes};
 use crate::reporter::KnownUsage;
 
 /// The sources of the cluster's status.
@@ -37,9 +37,9 @@ impl StatusSource {
             let reports = view.last_reports.values().filter_map(|last| {
                 Some(ReceivedReport { report: last.report.as_deref()?.clone(), age: last.silence })
             });
-            (reports.collect(), group_members::queued(view))
+            (reports.collect(), group_members::queued(view), storage_nodes::weights(view))
         };
-        let (reports, queued_groups) =
+        let (reports, queued_groups, weights) =
             if raft.is_leader { self.with_view(of_president) } else { Default::default() };
         let government = self.log.government();
         let routing = government.routing();
@@ -51,6 +51,7 @@ impl StatusSource {
             applied: self.log.machine.applied_index(),
             reports,
             queued_groups,
+            weights,
             usage: self.usage.get(),
             migrations: routing.migrations.into_values().collect(),
             learners: routing.learners,

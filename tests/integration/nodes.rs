@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::time::Duration;
 
 use ministry_tests::load::{Kind, Load};
-use ministry_tests::{Cluster, Plan, sizes, tree, wait};
+use ministry_tests::{Cluster, Plan, Program, sizes, tree, wait};
 use serde_json::Value;
 
 /// Time limit for moving the data of a node.
@@ -135,4 +135,23 @@ fn a_returning_node_gets_only_what_has_changed() {
     let percent = 100.0 * (copied(&cluster) - before) / bytes as f64;
     println!("1 % was changed, {percent:.2} % copied");
     assert!((1.0..5.0).contains(&percent), "{percent} % were copied");
+}
+
+#[test]
+fn weights_follow_the_disks_unless_they_are_set() {
+    let plan = Plan { nodes: 3, mounts: 0, disk_bytes: Some(1 << 30), ..Default::default() };
+    let mut cluster = Cluster::with(plan);
+    cluster.kill_all(false);
+    cluster.set(2, "storage_weight", "1");
+    Program::new("mount").args(["-o", "remount,size=3G"]).arg(cluster.data(0)).ok();
+    cluster.start_all();
+    wait::until_true(MOVES, "the weights are shown", || {
+        let status = cluster.wait_until_healthy();
+        let mut weights = [None; 3];
+        for node in status["nodes"].as_array().unwrap() {
+            weights[cluster.node_of(node["node"].as_str().unwrap())] =
+                node["storage_weight"].as_f64();
+        }
+        weights == [1.5, 0.5, 1.0].map(Some)
+    });
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_raft::{Compaction, Fatal, MemoryLog, MemorySpool, NodeLog, Settings};
 use ministry_roles::clock::Clock;
+use ministry_roles::government::Order;
 use ministry_roles::load::{CostModel, CpuSource};
 use ministry_roles::node::{Node, NodeStatus};
 use ministry_roles::storekeeper::Threads;
@@ -258,6 +259,12 @@ impl World {
         machine.disk = MemoryDisk::default();
     }
 
+    /// Removes the file data of a node that is powered off.
+    pub fn replace_data_disk(&mut self, number: usize) {
+        assert!(!self.is_up(number), "the node is powered off");
+        self.machines[number].disk = MemoryDisk::default();
+    }
+
     /// Returns the virtual time in milliseconds.
     pub fn tick(&self) -> u64 {
         self.tick
@@ -388,6 +395,8 @@ impl World {
             host_name: None,
             device: name,
             clerk_reads: true,
+            // A simulated disk fills up by getting smaller.
+            disk_sets_weight: false,
             cpu: CpuSource::Modelled(self.costs),
             history: Arc::new(MemoryDisk::default()),
             fatal: machine.fatal.clone(),
@@ -497,6 +506,18 @@ impl World {
     /// Returns the status of a node, or `None` if it is not running.
     pub fn status(&self, number: usize) -> Option<NodeStatus> {
         self.machines[number].running.lock().as_ref().map(Node::status)
+    }
+
+    /// Lets each node that takes itself for the president log an order.
+    pub fn order(&self, order: &Order) {
+        for (machine, host) in self.machines.iter().zip(&self.hosts) {
+            if let (Some(node), Some(runtime)) = (&*machine.running.lock(), &host.runtime)
+                && node.status().president
+            {
+                let _inside = runtime.enter();
+                runtime.spawn(node.order(order.clone(), "the simulation asked for it".to_owned()));
+            }
+        }
     }
 
     /// The cluster map as a node knows it.

@@ -17,7 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::balance::Rounds;
 use super::context::PresidentContext;
 use super::gauges::Gauges;
-use super::plan::plan;
+use super::pace::Pace;
+use super::plan::{plan, plan_data};
 use super::polling::poll_nodes;
 use super::reconciler::Reconciler;
 use super::succession;
@@ -41,6 +42,7 @@ struct President {
     reconciler: Reconciler,
     balancing: Rounds,
     gauges: Gauges,
+    pace: Pace,
 }
 
 impl President {
@@ -56,6 +58,7 @@ impl President {
             vacancies: Vacancies::default(),
             reconciler,
             gauges: Gauges::new(),
+            pace: Pace::new(since),
         }
     }
 
@@ -138,8 +141,17 @@ impl President {
         self.gauges.update(&view);
         let mut decisions = plan(&view);
         decisions.extend(self.balancing.plan(&view, now, &decisions));
-        if self.give(decisions).await {
-            self.reconcile();
+        if !self.give(decisions).await {
+            return;
+        }
+        self.reconcile();
+        // Last, so that a failover does not wait for it.
+        let (government, version) =
+            (self.node.log.government(), self.node.log.map().borrow().version);
+        if self.pace.admits(now, version, government.pgs().groups.len()) {
+            let view = View { government: &government, ..view };
+            self.gauges.update_catch_up(&view);
+            self.give(plan_data(&view)).await;
         }
     }
 

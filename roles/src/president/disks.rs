@@ -17,17 +17,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ministry_types::placement::{Candidate, members};
+use ministry_types::placement::PlacementGroup;
 use ministry_types::{NodeId, Timestamp};
 
-use super::group_members::{candidates, has_room};
+use super::layout::StorageNode;
+use super::storage_nodes::{self, TAKES_FROM, has_room};
 use super::view::{Decision, View};
 use crate::government::Order;
 
 /// Time between two changes of shares. A node needs it to remove what it has passed on.
 pub const SHARES_APART: Duration = Duration::from_secs(60);
-/// Percent of a disk that must be available for it to take data from a nearly full one.
-const TAKES_FROM: u64 = 20;
 /// Percent of a disk that must be available for its share to grow again.
 const GROWS_FROM: u64 = 40;
 /// Percent by which a share changes, and the smallest share.
@@ -35,8 +34,7 @@ const STEP: u8 = 5;
 
 /// Returns the order that is due.
 pub fn plan(view: &View<'_>) -> Option<Decision> {
-    let mut storing = candidates(view);
-    storing.retain(|candidate| candidate.weight > 0.0);
+    let storing = storage_nodes::all(view);
     drain_slow(view, &storing).or_else(|| change_share(view, &storing))
 }
 
@@ -50,18 +48,18 @@ fn can_take(view: &View<'_>, node: NodeId) -> bool {
     available(view, node).is_some_and(|percent| percent >= TAKES_FROM)
 }
 
-fn drain_slow(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
-    let slow_for = |of: &Candidate| Some((of.node, view.report(of.node)?.storage.disk_slow?));
+fn drain_slow(view: &View<'_>, storing: &[StorageNode]) -> Option<Decision> {
+    let slow_for = |of: &StorageNode| Some((of.id, view.report(of.id)?.storage.disk_slow?));
     let [(node, time)] = storing.iter().filter_map(slow_for).collect::<Vec<_>>()[..] else {
         return None;
     };
-    let takers = || storing.iter().filter(|other| other.node != node && can_take(view, other.node));
-    let spare = |of: &Candidate| {
-        view.report(of.node)
+    let takers = || storing.iter().filter(|other| other.id != node && can_take(view, other.id));
+    let spare = |of: &StorageNode| {
+        view.report(of.id)
             .map(|report| report.disk.available_bytes.saturating_sub(report.disk.total_bytes / 10))
     };
     let disk = &view.report(node)?.disk;
-    let pools = view.government.pgs().pools();
+    let pools = view.government.pools().ids(view.government.pgs());
     let replicas = pools.map(|pool| view.government.pools().get(pool).max).max()?;
     let is_due = time >= view.recovery.drain_slow_disk_after.get()
         && takers().count() >= replicas
@@ -76,21 +74,30 @@ fn drain_slow(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
 }
 
 /// Returns the number of failure domains of these nodes.
-fn domains<'a>(nodes: impl Iterator<Item = &'a Candidate>) -> usize {
-    nodes.map(|node| &node.failure_domain).collect::<BTreeSet<_>>().len()
+fn domains<'a>(nodes: impl Iterator<Item = &'a StorageNode>) -> usize {
+    nodes.map(|node| node.domain).collect::<BTreeSet<_>>().len()
 }
 
-fn change_share(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
+fn change_share(view: &View<'_>, storing: &[StorageNode]) -> Option<Decision> {
     // In both directions, because the clock of an earlier president may have been ahead.
     let is_recent =
         |time: Timestamp| Duration::from_nanos(view.now.0.abs_diff(time.0)) < SHARES_APART;
     let (mut groups, pools) = (view.government.pgs().iter(), view.government.pools());
-    let is_settled =
-        groups.all(|(pg, group)| group.is_whole() && group.members.len() <= pools.of_group(pg).max);
-    if !is_settled || view.government.shares_set().any(is_recent) {
+    // A group that only waits for an absent member does not count.
+    let receives = |group: &PlacementGroup| {
+        group.members.iter().any(|node| !group.in_sync.contains_key(node) && view.answers(*node))
+    };
+    let is_moving = groups.any(|(pg, group)| {
+        view.answers(group.master)
+            && (receives(group) || group.members.len() > pools.of_group(pg).max)
+    });
+    if is_moving
+        || !storage_nodes::are_weighed(view, storing)
+        || view.government.shares_set().any(is_recent)
+    {
         return None;
     }
-    let disks = storing.iter().filter_map(|of| Some((available(view, of.node)?, of.node)));
+    let disks = storing.iter().filter_map(|of| Some((available(view, of.id)?, of.id)));
     let fullest_first: BTreeSet<(u64, NodeId)> = disks.collect();
     fullest_first.into_iter().find_map(|(available, node)| {
         let share = view.government.share(node);
@@ -107,24 +114,20 @@ fn change_share(view: &View<'_>, storing: &[Candidate]) -> Option<Decision> {
 }
 
 /// Returns the largest share with which the node passes a group on to one with room.
-fn smaller_share(view: &View<'_>, storing: &[Candidate], node: NodeId) -> Option<u8> {
+fn smaller_share(view: &View<'_>, storing: &[StorageNode], node: NodeId) -> Option<u8> {
     let share = view.government.share(node);
+    let at = storing.iter().position(|of| of.id == node)?;
     let passes_on = |percent: &u8| {
-        let groups = view.government.pgs().iter();
-        groups.filter(|(_, group)| group.members.contains(&node)).any(|(pg, group)| {
-            let can_have =
-                |of: &&Candidate| group.members.contains(&of.node) || has_room(view, of.node);
-            let mut nodes: Vec<Candidate> = storing.iter().filter(can_have).cloned().collect();
-            for own in nodes.iter_mut().filter(|of| of.node == node) {
-                own.weight *= f64::from(*percent) / f64::from(share);
-            }
-            let fits = |new: &NodeId| {
-                *new != node && (group.members.contains(new) || can_take(view, *new))
-            };
-            members(pg, &nodes, view.government.pools().of_group(pg).max).iter().all(fits)
-        })
+        let mut nodes = storing.to_vec();
+        nodes[at].weight *= f64::from(*percent) / f64::from(share);
+        let mut pools = view.government.pools().ids(view.government.pgs());
+        pools.any(|pool| storage_nodes::layout(view, &nodes, pool).relieves(at))
     };
-    // The smallest share first: in a cluster that is full everywhere, this runs in every round.
+    // If the present share is small enough, its moves wait for an absent node.
+    if !storing.iter().any(|of| can_take(view, of.id)) || passes_on(&share) {
+        return None;
+    }
+    // The smallest share first: for a node that cannot be relieved, this runs in every round.
     let steps = (1..share / STEP).rev().map(|steps| steps * STEP);
     passes_on(&STEP).then_some(steps)?.find(passes_on)
 }

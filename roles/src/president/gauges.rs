@@ -72,6 +72,10 @@ impl Gauges {
             .iter()
             .zip([whole, degraded, waiting])
             .for_each(|(gauge, count)| gauge.set(count));
+    }
+
+    /// Costs as much as a plan of all moves.
+    pub fn update_catch_up(&self, view: &View<'_>) {
         let reports = view.last_reports.keys().filter_map(|node| view.report(*node));
         let parts = reports.flat_map(|report| &report.storage.catching_up);
         self.catch_up_left_bytes

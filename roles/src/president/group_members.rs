@@ -1,7 +1,7 @@
 //! Moves placement groups to other nodes: away from nodes that are gone for good or drained, and to
 //! new ones.
 //!
-//! Weighted rendezvous hashing ([`ministry_types::placement`]) says which nodes should have a group.
+//! A layout, computed from the present members, says which nodes should have a group.
 //! Where another one should, it becomes an additional member. Its master brings it up to date, like a
 //! member that was away. When it is in sync, a superfluous member leaves. So a move does not
 //! reduce the number of replicas.
@@ -12,6 +12,9 @@
 //! sync leaves only when enough others are. Groups with the fewest replicas come first. A node
 //! receives at most [`RECEIVED_AT_ONCE`] groups at a time, or [`HEALED_AT_ONCE`].
 //!
+//! The member that leaves is sorted last, so no plan has to be stored. Only repairs begin while the weight of a node is
+//! unknown.
+//!
 //! # Failure modes
 //!
 //! If there are too few other nodes, a group shrinks to the minimum of its pool, and then stays where it is.
@@ -19,11 +22,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ministry_types::government::NodeCondition;
-use ministry_types::placement::{Candidate, GroupChange, PlacementGroup, members};
-use ministry_types::{Incarnation, NodeId, PgId};
+use ministry_types::placement::{GroupChange, PlacementGroup};
+use ministry_types::pools::PoolId;
+use ministry_types::{Incarnation, NodeId, PgId, mutant};
 
+use super::layout::{Layout, Move, StorageNode};
 use super::view::{Decision, View};
+use super::{group_splits, storage_nodes};
 use crate::government::Order;
 
 /// A silent node that has no complete data leaves a group with an additional member after this time,
@@ -33,27 +38,29 @@ const USELESS_AFTER: Duration = Duration::from_secs(30);
 const RECEIVED_AT_ONCE: usize = 2;
 /// The same for groups that lack a replica. Clients are slower meanwhile, but data is at risk for less time.
 const HEALED_AT_ONCE: usize = 8;
+/// Reasons that one order names. A large cluster has too many.
+const REASONS_MAX: usize = 12;
 
 /// Returns the changes of members that are due.
 pub fn plan(view: &View<'_>) -> Option<Decision> {
-    let groups = &view.government.pgs().groups;
+    let nodes = storage_nodes::all(view);
+    let pools = view.government.pools().ids(view.government.pgs());
+    let mut pools: Vec<Pool<'_>> = pools.map(|id| Pool::new(view, &nodes, id)).collect();
     let mut mover = Mover::new(view);
-    for group in groups {
-        for node in group.members.iter().filter(|node| !group.in_sync.contains_key(node)) {
-            *mover.received.entry(*node).or_default() += 1;
-        }
+    let mut groups: Vec<_> = pools.iter().flat_map(Pool::wanted).collect();
+    groups.sort_by_key(|(pg, group, _)| (group.in_sync.len(), *pg));
+    for (pg, group, wanted) in groups {
+        mover.approach(pg, group, &wanted);
     }
-    let mut order: Vec<(usize, &PlacementGroup)> = groups.iter().enumerate().collect();
-    order.sort_by_key(|(pg, group)| (group.in_sync.len(), *pg));
-    let changes: Vec<GroupChange> = order
-        .into_iter()
-        .filter_map(|(pg, group)| {
-            let (members, in_sync) = mover.next(PgId(pg as u32), group)?;
-            let (pg, from, master) = (PgId(pg as u32), group.epoch, group.master);
-            Some(GroupChange { pg, from, members, master, in_sync })
-        })
-        .collect();
-    let reason = mover.reasons.into_iter().collect::<Vec<_>>().join("; ");
+    // Smaller groups first, or some data would move twice.
+    if storage_nodes::are_weighed(view, &nodes) && group_splits::due(view).is_empty() {
+        pools.iter_mut().for_each(|pool| mover.balance(pool));
+    }
+    let changes: Vec<GroupChange> = mover.changes.into_values().collect();
+    let more = mover.reasons.len().saturating_sub(REASONS_MAX);
+    let more = (more > 0).then(|| format!("and {more} more"));
+    let reason =
+        mover.reasons.into_iter().take(REASONS_MAX).chain(more).collect::<Vec<_>>().join("; ");
     let losses = Default::default();
     (!changes.is_empty())
         .then_some(Decision { order: Order::ChangeGroups { changes, losses }, reason })
@@ -61,54 +68,99 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
 
 /// Returns how many groups each node will receive after those that it is receiving now.
 pub fn queued(view: &View<'_>) -> BTreeMap<NodeId, u32> {
-    let (mover, mut queued) = (Mover::new(view), BTreeMap::new());
-    for (pg, group) in view.government.pgs().iter() {
-        for node in mover.wanted(pg, group).into_iter().filter(|node| !group.members.contains(node))
-        {
-            *queued.entry(node).or_default() += 1;
+    let (nodes, mut queued) = (storage_nodes::all(view), BTreeMap::new());
+    for id in view.government.pools().ids(view.government.pgs()) {
+        let mut pool = Pool::new(view, &nodes, id);
+        if storage_nodes::are_weighed(view, &nodes) {
+            improve(&mut pool.layout);
+        }
+        for (_, group, wanted) in pool.wanted() {
+            for node in wanted.into_iter().filter(|node| !group.members.contains(node)) {
+                *queued.entry(node).or_default() += 1;
+            }
         }
     }
     queued
 }
 
-/// Returns the nodes that should store data.
-pub(super) fn candidates(view: &View<'_>) -> Vec<Candidate> {
-    let nodes = view.government.nodes().filter(|(node, _, condition)| {
-        *condition != NodeCondition::Revoked
-            && !view.government.is_draining(*node)
-            && view.useless_for(*node) < view.recovery.move_data_after.get()
-    });
-    nodes
-        .map(|(node, profile, _)| Candidate {
-            node,
-            failure_domain: profile.failure_domain.clone(),
-            weight: profile.storage_weight * (f64::from(view.government.share(node)) / 100.0),
-        })
-        .collect()
+fn improve(layout: &mut Layout<'_>) -> Vec<Move> {
+    if mutant!("groups-stay-where-they-are") {
+        return Vec::new();
+    }
+    [layout.spread(), layout.balance()].concat()
 }
 
-/// Returns whether a tenth of the node's disk is free, as far as known.
-pub(super) fn has_room(view: &View<'_>, node: NodeId) -> bool {
-    let last = view.last_reports.get(&node).and_then(|last| last.report.as_ref());
-    last.is_none_or(|report| report.disk.available_bytes >= report.disk.total_bytes / 10)
+/// The groups of a pool as they are, and as they should be.
+struct Pool<'a> {
+    groups: Vec<(PgId, &'a PlacementGroup)>,
+    layout: Layout<'a>,
+}
+
+impl<'a> Pool<'a> {
+    fn new(view: &View<'a>, nodes: &'a [StorageNode], id: PoolId) -> Pool<'a> {
+        let groups = view.government.pools().groups(view.government.pgs(), id).collect();
+        Pool { groups, layout: storage_nodes::layout(view, nodes, id) }
+    }
+
+    fn wanted(&self) -> impl Iterator<Item = (PgId, &'a PlacementGroup, Vec<NodeId>)> {
+        self.groups
+            .iter()
+            .enumerate()
+            .map(|(at, (pg, group))| (*pg, *group, self.layout.members(at)))
+    }
 }
 
 struct Mover<'a> {
     view: &'a View<'a>,
-    candidates: Vec<Candidate>,
     /// Number of groups that each node is receiving.
     received: BTreeMap<NodeId, usize>,
+    changes: BTreeMap<PgId, GroupChange>,
     reasons: BTreeSet<String>,
 }
 
 impl<'a> Mover<'a> {
     fn new(view: &'a View<'a>) -> Mover<'a> {
-        Mover {
-            view,
-            candidates: candidates(view),
-            received: BTreeMap::new(),
-            reasons: BTreeSet::new(),
+        let mut received = BTreeMap::new();
+        for group in &view.government.pgs().groups {
+            for node in group.members.iter().filter(|node| !group.in_sync.contains_key(node)) {
+                *received.entry(*node).or_default() += 1;
+            }
         }
+        Mover { view, received, changes: BTreeMap::new(), reasons: BTreeSet::new() }
+    }
+
+    /// Plans all moves, so that each goes straight to its final node, and begins those that can.
+    fn balance(&mut self, Pool { groups, layout }: &mut Pool<'_>) {
+        for step in improve(&mut layout.clone()) {
+            let (pg, group) = groups[step.group];
+            if layout.can_begin(step) && self.approach(pg, group, &layout.members_after(step)) {
+                layout.apply(step);
+            }
+        }
+        // Moves change masters too, so these are spread at the end.
+        let is_moving = |(pg, group): &(PgId, &PlacementGroup)| {
+            self.changes.contains_key(pg)
+                || group.members.len() > self.view.government.pools().of_group(*pg).max
+        };
+        if !groups.iter().any(is_moving) {
+            let may_change = Vec::from_iter(groups.iter().enumerate().map(|(at, (_, group))| {
+                group.is_whole()
+                    && self.view.master_knows(group)
+                    && group.members == layout.members(at)
+            }));
+            layout.balance_masters(|at| may_change[at]);
+            for (at, (pg, group)) in groups.iter().enumerate().filter(|(at, _)| may_change[*at]) {
+                self.approach(*pg, group, &layout.members(at));
+            }
+        }
+    }
+
+    /// Orders the next step toward the wanted members. Returns whether there is one now.
+    fn approach(&mut self, pg: PgId, group: &PlacementGroup, wanted: &[NodeId]) -> bool {
+        let Some((members, in_sync)) = self.next(pg, group, wanted) else { return false };
+        let (from, master) = (group.epoch, group.master);
+        self.changes.insert(pg, GroupChange { pg, from, members, master, in_sync });
+        true
     }
 
     /// Returns the next members of a group, if they change now.
@@ -116,14 +168,9 @@ impl<'a> Mover<'a> {
         &mut self,
         pg: PgId,
         group: &PlacementGroup,
+        wanted: &[NodeId],
     ) -> Option<(Vec<NodeId>, BTreeMap<NodeId, Incarnation>)> {
-        let last = self.view.last_reports.get(&group.master).filter(|last| last.answers())?;
-        let knows_members = last.report.as_ref()?.storage.epoch >= group.epoch;
-        if !knows_members {
-            return None;
-        }
-        let wanted = self.wanted(pg, group);
-        if wanted == group.members {
+        if wanted == group.members || !self.view.master_knows(group) {
             return None;
         }
         let (mut members, mut in_sync) = (group.members.clone(), group.in_sync.clone());
@@ -170,7 +217,7 @@ impl<'a> Mover<'a> {
             }
             *received += 1;
             members.push(*new);
-            self.reasons.insert(self.why(*new, &members, &wanted));
+            self.reasons.insert(self.why(*new, &members, wanted));
         }
         // The first member is the preferred master.
         let place = |node: &NodeId| wanted.iter().position(|other| other == node);
@@ -180,18 +227,6 @@ impl<'a> Mover<'a> {
             self.reasons.insert("other members are preferred as masters".to_owned());
         }
         (members != group.members).then_some((members, in_sync))
-    }
-
-    /// Returns the nodes that should have the group. A full disk receives none.
-    fn wanted(&self, pg: PgId, group: &PlacementGroup) -> Vec<NodeId> {
-        let can_have = |candidate: &&Candidate| {
-            group.members.contains(&candidate.node) || has_room(self.view, candidate.node)
-        };
-        members(
-            pg,
-            self.candidates.iter().filter(can_have),
-            self.view.government.pools().of_group(pg).max,
-        )
     }
 
     /// Returns why a node becomes a member.

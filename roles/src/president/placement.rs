@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use ministry_types::limits::{MINISTRY_MEMBERS, PLACEMENT_GROUPS, POOLS_MAX, REPLICAS};
 use ministry_types::load::Permille;
-use ministry_types::placement::{Candidate, members};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{Incarnation, InodeId, MinistryId, NodeId, PgId};
 
-use super::group_members::{candidates, has_room};
+use super::layout::{Intake, Layout, StorageNode};
+use super::storage_nodes::{self, has_room};
 use super::view::{Decision, LastReport, View};
 use crate::government::{NewPool, Order};
 
@@ -49,9 +49,9 @@ pub fn plan(view: &View<'_>) -> Vec<Decision> {
 fn lay_out_groups(view: &View<'_>) -> Option<Decision> {
     let candidates = storage_nodes(view, Replication::default()).ok()?;
     let groups = groups(view, &candidates, PoolId::ROOT, REPLICAS);
-    let domains: BTreeSet<_> = candidates.iter().map(|c| &c.failure_domain).collect();
+    let domains: BTreeSet<_> = candidates.iter().map(|c| c.domain).collect();
     let reason = format!(
-        "weighted rendezvous hashing over {} storage nodes in {} failure domains, {REPLICAS} \
+        "spread by weight over {} storage nodes in {} failure domains, {REPLICAS} \
          replicas",
         candidates.len(),
         domains.len()
@@ -69,10 +69,15 @@ pub fn new_pool(view: &View<'_>, replication: Replication) -> Result<NewPool, St
 }
 
 /// Returns the nodes that answer and store data. Fails if they cannot have this replication.
-pub fn storage_nodes(view: &View<'_>, replication: Replication) -> Result<Vec<Candidate>, String> {
+pub fn storage_nodes(
+    view: &View<'_>,
+    replication: Replication,
+) -> Result<Vec<StorageNode>, String> {
     replication.check()?;
-    let mut nodes = candidates(view);
-    nodes.retain(|one| one.weight > 0.0 && view.answers(one.node));
+    let mut nodes = storage_nodes::all(view);
+    nodes.retain(|one| view.answers(one.id));
+    // A new group needs members, even on full disks.
+    nodes.iter_mut().for_each(|one| one.intake = one.intake.min(Intake::Later));
     let (found, needed) = (nodes.len(), replication.nodes_min());
     if found < needed {
         return Err(format!(
@@ -84,14 +89,19 @@ pub fn storage_nodes(view: &View<'_>, replication: Replication) -> Result<Vec<Ca
 
 fn groups(
     view: &View<'_>,
-    candidates: &[Candidate],
+    candidates: &[StorageNode],
     pool: PoolId,
     replicas: usize,
 ) -> Vec<Vec<(NodeId, Incarnation)>> {
     let process = |node| Some((node, view.report(node)?.incarnation));
-    let group =
-        |pg| members(PgId(pg), candidates, replicas).into_iter().filter_map(process).collect();
-    (pool.first_group().0..).take(PLACEMENT_GROUPS as usize).map(group).collect()
+    let mut layout = Layout::new(candidates, replicas);
+    for shard in (pool.first_shard().0..).take(PLACEMENT_GROUPS as usize) {
+        layout.add(PgId(shard), 1.0, &[], true);
+    }
+    layout.fill();
+    layout.balance_masters(|_| true);
+    let group = |at| layout.members(at).into_iter().filter_map(process).collect();
+    (0..PLACEMENT_GROUPS as usize).map(group).collect()
 }
 
 /// Chooses members for a new ministry. Prefers distinct failure domains, then the order of `ranked_nodes`. `None` if

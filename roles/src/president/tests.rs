@@ -3,7 +3,9 @@
 mod clients;
 mod disks;
 mod groups;
+mod layout;
 mod learners;
+mod maps;
 mod members;
 mod migrations;
 mod states;
@@ -28,7 +30,7 @@ use tokio::time::Instant;
 
 use super::failure_detector::FailureDetector;
 use super::vacancies::Vacancies;
-use super::{Decision, LastReport, LastReports, Vacancy, View, placement, plan};
+use super::{Decision, LastReport, LastReports, Vacancy, View, placement, plan, plan_data};
 use crate::government::{Government, Order, OrderReply, Proposal};
 
 fn node(i: u8) -> NodeId {
@@ -131,7 +133,7 @@ impl World {
     }
 
     fn plan(&self) -> Vec<Decision> {
-        plan(&self.view())
+        [plan(&self.view()), plan_data(&self.view())].concat()
     }
 
     /// Applies orders until no decision is due, as the control loop does.

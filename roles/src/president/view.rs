@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER, UNREACHED_FOR};
 use ministry_types::load::Permille;
+use ministry_types::placement::PlacementGroup;
 use ministry_types::settings::RecoverySettings;
 use ministry_types::{MinistryId, NodeId, Timestamp};
 use ministry_wire::node::{GroupReport, NodeReport};
@@ -121,6 +122,11 @@ impl View<'_> {
     /// Returns the last report of a node, if the node answers.
     pub fn report(&self, node: NodeId) -> Option<&NodeReport> {
         self.last_reports.get(&node).filter(|last| last.answers())?.report.as_deref()
+    }
+
+    /// Returns whether the master of a group answers, and knows its last change.
+    pub fn master_knows(&self, group: &PlacementGroup) -> bool {
+        self.report(group.master).is_some_and(|report| report.storage.epoch >= group.epoch)
     }
 
     /// Returns the number of clients that report that they do not reach a node.

@@ -1,7 +1,9 @@
 //! The command line of `ministryctl`.
 
 pub mod balance;
+pub mod check;
 pub mod migration;
+pub mod revive;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -129,8 +131,12 @@ pub enum Command {
     /// Connect Prometheus with the cluster.
     #[command(subcommand)]
     Monitoring(MonitoringCommand),
+    /// Verify names, link counts and backlinks, and that storage has the files.
+    Check(check::CheckArgs),
     /// Verify stored file data, and repair damaged blocks.
     Scrub(ScrubArgs),
+    /// Go on from the surviving nodes, if a ministry or the cluster log has lost its majority for good.
+    Revive(revive::ReviveArgs),
     /// Copy all files out of the data folders of nodes that do not run.
     Rescue(RescueArgs),
     /// Write man pages and shell completion into a folder.
@@ -254,7 +260,7 @@ pub struct CreateArgs {
     /// Failure domain of the node, for example rack1/host3 [default: the host name].
     #[arg(long, value_name = "LABEL", value_parser = label)]
     pub failure_domain: Option<String>,
-    /// Share of the file data that the node stores, relative to other nodes; 0 stores none.
+    /// Share of the file data that the node stores, relative to other nodes; 0 stores none [default: by the size of its disk].
     #[arg(long, value_name = "N", value_parser = weight)]
     pub weight: Option<f64>,
     /// Number of nodes that must join before the first ministry is created.

@@ -122,7 +122,7 @@ pub struct SettingFlags {
     /// Failure domain, for example rack1/host3: nodes with the same label can fail together.
     #[arg(long, value_name = "LABEL", value_parser = label)]
     pub failure_domain: Option<String>,
-    /// Share of the file data that the node stores, relative to other nodes; 0 stores none.
+    /// Share of the file data that the node stores, relative to other nodes; 0 stores none [default: by the size of its disk].
     #[arg(long, value_name = "N", value_parser = weight)]
     pub weight: Option<f64>,
     /// Whether the node can be president, minister or clerk.
@@ -149,7 +149,7 @@ impl SettingFlags {
         }
         set(&mut settings.listen, &self.listen);
         set(&mut settings.failure_domain, &self.failure_domain);
-        set(&mut settings.storage_weight, &self.weight);
+        settings.storage_weight = self.weight.or(settings.storage_weight);
         set(&mut settings.offers_metadata, &self.metadata);
         set(&mut settings.log_format, &self.log_format);
         settings.advertise = self.advertise.clone().or(settings.advertise.take());
@@ -234,7 +234,7 @@ mod tests {
         let Command::Run(run) = Cli::try_parse_from(line).unwrap().command else { panic!() };
         let mut settings = NodeSettings { failure_domain: "r".into(), ..Default::default() };
         run.settings.apply(&mut settings);
-        assert_eq!(settings.storage_weight, 2.0);
+        assert_eq!(settings.storage_weight, Some(2.0));
         assert_eq!(settings.listen.to_string(), "[::1]:9");
         assert_eq!(settings.failure_domain, "r", "what no flag names stays");
     }

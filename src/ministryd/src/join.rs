@@ -37,7 +37,7 @@ pub async fn profile(
         metrics_address,
         failure_domain: settings::failure_domain(settings),
         offers_metadata: settings.offers_metadata,
-        storage_weight: settings.storage_weight,
+        storage_weight: settings.storage_weight.unwrap_or(1.0),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         feature_level: FeatureLevel::of_process().map_err(Failure::usage)?.0,
         stores,

@@ -82,8 +82,14 @@ mod tests {
 
     /// Returns the documented file with the settings that have no default uncommented.
     fn uncommented() -> String {
-        let names =
-            ["# advertise =", "# metrics =", "# prometheus =", "# cpu_budget =", "# log_file ="];
+        let names = [
+            "# advertise =",
+            "# metrics =",
+            "# prometheus =",
+            "# cpu_budget =",
+            "# storage_weight =",
+            "# log_file =",
+        ];
         let line = |line: &'static str| match names.iter().any(|name| line.starts_with(name)) {
             true => line.trim_start_matches("# "),
             false => line,
@@ -103,7 +109,7 @@ mod tests {
         assert_eq!(names.len(), 15, "a new setting belongs into the documented file: {names:?}");
         all.check().unwrap();
         let absent = toml::Table::try_from(NodeSettings::default()).unwrap().len();
-        assert_eq!(absent, 10, "settings with a default stand without '#'");
+        assert_eq!(absent, 9, "settings with a default stand without '#'");
     }
 
     #[test]

@@ -155,7 +155,7 @@ fn of_president(status: &Status, found: &mut Findings) {
     } else {
         (
             "Start ministryd on the electors that are down. Until then nothing is taken over or repaired. If they run \
-             at new addresses: 'ministryctl node introduce HOST:PORT...'.",
+             at new addresses: 'ministryctl node introduce HOST:PORT...'. If they are lost for good: 'ministryctl revive --dry-run'.",
             "systemctl start ministryd".to_owned(),
         )
     };
@@ -204,7 +204,7 @@ fn of_nodes(status: &Status, found: &mut Findings) {
             found.add(
                 Urgency::Notice,
                 format!("node {name} has {} % of its share, because its disk was nearly full", entry.share),
-                "The share grows again when 40 % of the disk are free. For a small disk, set a lower storage_weight.",
+                "The share grows again when 40 % of the disk are free. If other data fills the disk, set a lower storage_weight.",
                 Some(format!("ministryctl why --node {name}")),
             );
         }
@@ -315,12 +315,21 @@ fn of_ministries(status: &Status, found: &mut Findings) {
     for ministry in ministries(status) {
         let name = format!("ministry {} ({})", ministry.ministry, ministry.path);
         let reason = ministry.reason.unwrap_or_default();
+        let members = map.ministries.get(&MinistryId(ministry.ministry)).map(|of| of.members.len());
+        if let Some(members) = members.filter(|members| *members < MINISTRY_MEMBERS) {
+            found.add(
+                Urgency::Act,
+                format!("{name} has {members} of {MINISTRY_MEMBERS} members"),
+                "It survives no failure. Members are added by themselves if there are enough nodes. Otherwise let new ones join.",
+                Some("ministryctl invite --node".to_owned()),
+            );
+        }
         match (ministry.condition.as_str(), ministry.serving) {
             ("down", _) => found.add(
                 Urgency::Act,
                 format!("{name} is down: {reason}"),
                 "Start its members that are down. Two of three are necessary. Until then, programs wait for every \
-                 name below it.",
+                 name below it. If they are lost for good: 'ministryctl revive --dry-run'.",
                 Some("ministryctl ministries".to_owned()),
             ),
             _ if balancing::is_empty_target(status, MinistryId(ministry.ministry)) => {}
@@ -434,8 +443,8 @@ fn of_stranded_groups(map: &ClusterMap, found: &mut Findings) {
         found.add(
             Urgency::Act,
             format!("{lost} placement groups have lost all their members"),
-            "Stop the nodes and rescue the files. Restore the missing ones from a backup.",
-            Some("ministryctl pgs".to_owned()),
+            "Let them begin empty, and restore their files from a backup.",
+ Some("ministryctl revive --dry-run".to_owned()),
         );
     }
 }
@@ -474,6 +483,19 @@ fn of_placement(status: &Status, found: &mut Findings) {
         of_stranded_groups(map, found);
     }
     let domain = |node: &NodeId| map.nodes.get(node).map(|entry| &entry.profile.failure_domain);
+    let usable = map.nodes.iter().filter(|(_, entry)| {
+        entry.profile.offers_metadata && !entry.draining && entry.condition == NodeCondition::Alive
+    });
+    if BTreeSet::from_iter(usable.map(|(node, _)| domain(node))).len() >= 3 {
+        for (id, ministry) in &map.ministries {
+            let mut seen = BTreeSet::new();
+            if let Some(node) = ministry.members.iter().find(|node| !seen.insert(domain(node))) {
+                found.add(Urgency::Notice, format!("ministry {id} has most of its members in one failure domain"),
+        "Drain one of them until another node has its place in the ministry, then use 'node drain --undo'.",
+        Some(format!("ministryctl node drain {}", node.short())));
+            }
+        }
+    }
     let is_exposed = |group: &&PlacementGroup| {
         let domains: BTreeSet<_> = group.members.iter().map(domain).collect();
         domains.len() == 1 && group.members.len() > 1
@@ -552,6 +574,16 @@ mod tests {
         let found = findings(&state);
         assert_eq!(urgency(&found, "no president"), Some(Urgency::Act));
         assert!(found.iter().all(|finding| finding.urgency != Urgency::Heals), "{found:?}");
+    }
+
+    #[test]
+    fn a_ministry_in_one_failure_domain_is_a_notice_if_there_are_three() {
+        let mut state = sample(6);
+        assert_eq!(urgency(&findings(&state), "most of its members"), None);
+        for node in &state.map.ministries.values().next().unwrap().members[..2] {
+            state.map.nodes.get_mut(node).unwrap().profile.failure_domain = "host1".into();
+        }
+        assert_eq!(urgency(&findings(&state), "most of its members"), Some(Urgency::Notice));
     }
 
     #[test]

@@ -78,6 +78,7 @@ fn received(number: u8) -> ReceivedReport {
         total_bytes: 1 << 40,
         free_bytes: 1 << 39,
         available_bytes: 1 << 38,
+        sets_weight: true,
     };
     let report = NodeReport {
         folder_level: Default::default(),
@@ -152,6 +153,7 @@ pub fn sample(nodes: u8) -> Status {
         map,
         president: Some(id(1)),
         queued_groups: Default::default(),
+        weights: Default::default(),
         migrations: Vec::new(),
         learners: Default::default(),
         ended_migrations: Vec::new(),

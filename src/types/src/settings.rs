@@ -215,10 +215,14 @@ pub struct NodeSettings {
     pub offers_metadata: bool,
     /// Cores that count as full load for the balancer; default: the node's cores or quota.
     pub cpu_budget: Option<f64>,
-    /// Relative share of the data; 0: the node stores none.
-    pub storage_weight: f64,
+    /// Relative share of the data; 0: the node stores none. Default: by the size of its disk.
+    pub storage_weight: Option<f64>,
     /// Number of files and directories of one ministry that clients may cache while this node is its minister.
+    /// Each counts once for each client.
     pub leased_inodes_max: usize,
+    /// Memory for cached blocks of the state; 0: a share of the memory.
+    #[serde(deserialize_with = "units::mebibytes")]
+    pub state_cache_mib: u32,
     /// Whether a busy minister on this node sends clients to its clerks.
     pub clerk_reads: bool,
     /// Pause between two updates of the folder `files`; 0: there is no such folder.
@@ -243,8 +247,9 @@ impl Default for NodeSettings {
             failure_domain: String::new(),
             offers_metadata: true,
             cpu_budget: None,
-            storage_weight: 1.0,
+            storage_weight: None,
             leased_inodes_max: crate::limits::LEASED_INODES_MAX,
+            state_cache_mib: 0,
             clerk_reads: true,
             link_files_every: Seconds(600),
             log: "info".to_owned(),
@@ -271,8 +276,8 @@ impl NodeSettings {
     /// Checks the values.
     pub fn check(&self) -> Result<(), SettingsError> {
         self.address()?;
-        if !(0.0..=1e6).contains(&self.storage_weight) {
-            return Err(SettingsError::Weight { weight: self.storage_weight });
+        if let Some(weight) = self.storage_weight.filter(|weight| !(0.0..=1e6).contains(weight)) {
+            return Err(SettingsError::Weight { weight });
         }
         if let Some(cores) = self.cpu_budget.filter(|cores| !(0.01..=1e4).contains(cores)) {
             return Err(SettingsError::CpuBudget { cores });
@@ -329,9 +334,9 @@ mod tests {
     #[test]
     fn a_share_or_a_label_without_sense_is_refused() {
         for weight in [-1.0, f64::NAN, f64::INFINITY] {
-            assert!(with(|s| s.storage_weight = weight).is_err(), "{weight}");
+            assert!(with(|s| s.storage_weight = Some(weight)).is_err(), "{weight}");
         }
-        assert_eq!(with(|s| s.storage_weight = 0.0), Ok(()));
+        assert_eq!(with(|s| s.storage_weight = Some(0.0)), Ok(()));
         for label in ["rack 1", "rack\n1"] {
             assert!(with(|s| s.failure_domain = label.to_owned()).is_err(), "{label}");
         }

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ministry_types::balance::{BalanceOrder, BalanceStatus, HistoryCursor, HistoryPage};
+use ministry_types::check::{ObjectProbe, Probe, Probed, ScanPage, ScanRequest, StoredObject};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, Event, NodeEntry};
 use ministry_types::migration::{Migration, MigrationOptions, Survey};
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::levels::LevelReport;
 use crate::minister::FsUsage;
 use crate::node::NodeReport;
+use crate::revival::RevivalPlan;
 
 /// The error of an administrator's request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -76,6 +78,8 @@ pub struct Status {
     pub reports: Vec<ReceivedReport>,
     /// Number of placement groups that each node has yet to receive and has not begun; empty unless the president answers.
     pub queued_groups: std::collections::BTreeMap<NodeId, u32>,
+    /// The storage weight of each node. Only the president knows them.
+    pub weights: std::collections::BTreeMap<NodeId, f64>,
     /// Disk space of the file system, if known.
     pub usage: Option<FsUsage>,
     /// The running migrations.
@@ -325,4 +329,16 @@ pub trait Admin {
     async fn levels() -> LevelReport;
     /// Ends the rollback, and begins to raise the cluster to the level that all nodes support. Returns that level.
     async fn finalize_upgrade() -> Result<FeatureLevel, AdminError>;
+    /// To a minister: verifies a page of its inodes. `None`: this node does not serve the ministry.
+    async fn verify_inodes(ministry: MinistryId, request: ScanRequest) -> Option<ScanPage>;
+    /// To a minister: answers probes by all that is logged.
+    async fn probe_inodes(ministry: MinistryId, probes: Vec<Probe>) -> Option<Vec<Probed>>;
+    /// To a storage node: returns what it has of these objects.
+    async fn probe_objects(probes: Vec<ObjectProbe>) -> Vec<(ObjectId, StoredObject)>;
+    /// Returns what a revival without these nodes would do. Empty: all that do not answer. Needs no president.
+    async fn plan_revival(lost: BTreeSet<NodeId>) -> Result<RevivalPlan, AdminError>;
+    /// Carries out that plan, unless it has changed. Returns when the order is logged.
+    async fn revive(plan: RevivalPlan) -> Result<(), AdminError>;
+    /// To a minister: makes a file usable whose newest truncate marks a revival has lost. Returns whether that is done.
+    async fn renew_marks(inode: InodeId) -> bool;
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_types::format::FeatureLevel;
-use ministry_types::government::ClusterMap;
 use ministry_types::leases::{LeasedRecords, OwnRecords};
 use ministry_types::locks::{LockKind, LockMode, LockProgress, LockRange};
 use ministry_types::operations::{
@@ -18,11 +17,12 @@ use ministry_types::operations::{
 };
 use ministry_types::regions::Regions;
 use ministry_types::{
-    Attributes, Caller, ChangeStamp, ClientId, Epoch, FsError, HostNames, InodeId, LogIndex,
-    MapVersion, MinistryId, NodeId, SessionId, Timestamp,
+    Attributes, Caller, ChangeStamp, ClientId, Epoch, FsError, InodeId, LogIndex, MapVersion,
+    MinistryId, NodeId, SessionId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
+pub use crate::map_update::MapUpdate;
 use crate::migration::MigrationNotice;
 
 /// Identifies a change. A retry with the same id gets the first reply.
@@ -132,7 +132,8 @@ pub struct JournalReply {
 }
 
 /// Leases that come with a reply. A client may cache these records until the minister takes the lease
-/// on their inode back ([`Ministry::recalls`]), or until its session's lease expires.
+/// on their inode back ([`Ministry::recalls`]), or until its session's lease expires. It uses them only under
+/// its read lease ([`Ministry::renew_read_lease`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leases {
     /// Number of the cache for which they are.
@@ -397,6 +398,8 @@ pub struct KeepAliveRequest {
     pub session: SessionId,
     /// Removed files that are not open at this client.
     pub closed: Vec<InodeId>,
+    /// The answer to the last [`KeepAliveReply::queued`]. It asks for the next page.
+    pub checked: Option<CheckedOrphans>,
     /// Files whose data the client no longer changes.
     pub returned: Vec<InodeId>,
     /// Number of the client's newest [`WriteRightsRequest`] when it gave these rights up.
@@ -474,6 +477,26 @@ pub enum Ownership {
     Alone,
 }
 
+/// A part of a ministry's queue of orphans.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrphanPage {
+    /// The place of the first inode. Places are the same in all reigns.
+    pub first: u64,
+    /// The inodes, in the order of their places.
+    pub inodes: Vec<InodeId>,
+    /// The page is full, so the client should answer soon.
+    pub has_more: bool,
+}
+
+/// A client's answer to an [`OrphanPage`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedOrphans {
+    /// The places of the page.
+    pub places: Range<u64>,
+    /// Those whose inodes the client still uses. It will not open the others.
+    pub open: Vec<u64>,
+}
+
 /// The reply to a keep-alive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeepAliveReply {
@@ -482,6 +505,8 @@ pub struct KeepAliveReply {
     /// Removed files that this client has not reported as closed. The list is bounded; more follow
     /// in the next reply.
     pub orphans: Vec<InodeId>,
+    /// The next removed files that all clients have to check.
+    pub queued: OrphanPage,
     /// Lifetime of the session, from the time when the request was sent.
     pub lives_for: Duration,
     /// The minister's reign.
@@ -642,15 +667,6 @@ pub struct FsUsage {
 #[error("this node is not the president")]
 pub struct NotPresident;
 
-/// A cluster map for a client.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MapUpdate {
-    /// The map.
-    pub map: ClusterMap,
-    /// The host names of its nodes.
-    pub host_names: HostNames,
-}
-
 /// Requests of clients.
 #[tarpc::service]
 pub trait Ministry {
@@ -710,4 +726,11 @@ pub trait Ministry {
     async fn await_lock(request: AwaitLockRequest) -> Result<Vec<LockProgress>, Refusal>;
     /// To one of [`QueryReply::clerks`]: answers a query as the minister would.
     async fn query_clerk(request: QueryRequest) -> Result<QueryReply, ClerkRefusal>;
+    /// Returns for how long the client may use the leases of `reign`, from the sending of this request. That is zero
+    /// while it has not confirmed a recall whose change has gone on.
+    async fn renew_read_lease(
+        ministry: MinistryId,
+        session: SessionId,
+        reign: ReignId,
+    ) -> Result<Duration, Refusal>;
 }

@@ -155,7 +155,7 @@ fn maps_ranges_and_records_stay_right_from_level_1_on() {
         (create(two), "s", 4),
         (Order::CompleteHandover { ministry: two }, "s", 6),
         (create(three), "s", 8),
-        (Order::SetLevel { level: FeatureLevel(2) }, "lrmhcunbos", 5),
+        (Order::SetLevel { level: FeatureLevel(2) }, "lrmhcvunbos", 5),
         (Order::CompleteHandover { ministry: three }, "os", 1),
         (Order::GrantRange { ministry: three }, "ros", 1),
         (Order::BeginMigration(split), "rmos", 1),

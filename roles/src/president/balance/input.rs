@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::reports::LoadReports;
 use crate::government::{Government, Ministry};
-use crate::president::group_members::has_room;
+use crate::president::storage_nodes::has_room;
 use crate::president::view::{View, is_served};
 
 /// Lag of a member from which its ministry is not balanced.

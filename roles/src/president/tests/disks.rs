@@ -4,12 +4,12 @@ use super::*;
 use crate::president::disks::SHARES_APART;
 
 impl World {
-    fn report_of(&mut self, i: u8) -> &mut NodeReport {
+    pub(super) fn report_of(&mut self, i: u8) -> &mut NodeReport {
         let last = self.last_reports.get_mut(&node(i)).expect("a node of this world");
         last.report_mut().expect("it has answered")
     }
 
-    fn groups_of(&self, i: u8) -> u64 {
+    pub(super) fn groups_of(&self, i: u8) -> u64 {
         let groups = self.government.pgs().groups.iter();
         groups.filter(|group| group.members.contains(&node(i))).count() as u64
     }
@@ -53,6 +53,15 @@ fn a_nearly_full_node_passes_on_what_is_needed_and_gets_it_back_when_it_has_room
     assert_eq!(world.index, orders, "the groups do not move back and forth");
     world.store([LARGE; 5]);
     assert_eq!((world.groups_of(0), world.government.share(node(0))), (before, 100));
+}
+
+#[test]
+fn a_nearly_full_node_is_relieved_while_another_is_away() {
+    let mut world = with_large_disks();
+    let before = world.groups_of(0);
+    world.silence(1, Duration::from_secs(5));
+    world.store([100 * before + 50, LARGE, LARGE, LARGE, LARGE]);
+    assert!((before * 3 / 4..before).contains(&world.groups_of(0)));
 }
 
 #[test]

@@ -315,9 +315,9 @@ fn after_random_migrations_and_a_merge_of_all_one_interval_is_left() {
             }
         }
         if rng.random_ratio(1, 3) {
-            let received = world.government.map_since(cached.version).unwrap();
-            cached.ownership = cached.ownership.with_changes(&received.ownership);
-            cached.version = received.version;
+            let changes = world.government.ownership().changes_since(cached.version);
+            cached.ownership = cached.ownership.with_changes(&changes);
+            cached.version = world.government.map().version;
             assert_eq!(&cached.ownership, world.government.ownership());
             most = most.max(cached.ownership.intervals().len());
         }

@@ -29,6 +29,7 @@ use ministry_types::{
     Caller, ClientId, ClusterId, Epoch, FsError, InodeId, LogIndex, MapVersion, MinistryId, NodeId,
     SessionId, Timestamp,
 };
+use ministry_wire::map_update::MapHistory;
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
     JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, MapUpdate, Ministry,
@@ -77,6 +78,8 @@ pub enum Call {
     WriteRights,
     Recalls,
     CloseSession,
+    /// A long poll for the map at this node.
+    Poll(NodeId),
 }
 
 /// The clock of the clients' machines: tokio's clock, which stops while a machine sleeps, plus the
@@ -597,6 +600,7 @@ impl Node {
             level: FeatureLevel::BASELINE,
             epoch: replica.epoch,
             orphans,
+            queued: Default::default(),
             lives_for: 5 * KEEP_ALIVE_INTERVAL,
             reign: ReignId { epoch: replica.epoch, incarnation: 0 },
             logged_until: 0,
@@ -703,17 +707,20 @@ impl Node {
 }
 
 /// Returns a map as it is sent to a client that has this version.
-fn since(known: MapVersion, map: &ClusterMap) -> ClusterMap {
-    ClusterMap { ownership: map.ownership.changes_since(known), ..map.clone() }
+fn since(known: MapVersion, map: &ClusterMap) -> Option<MapUpdate> {
+    MapHistory::new(map.clone(), Default::default()).since(known)
 }
 
 impl Ministry for Node {
     async fn map(self, _: Context, known: MapVersion, wait: Duration) -> Option<MapUpdate> {
+        if !wait.is_zero() {
+            *self.cluster.inner.answered.lock().entry(Call::Poll(self.id)).or_default() += 1;
+        }
         let mut map = self.cluster.inner.map.subscribe();
         let newer = map.wait_for(|map| map.version > known);
         let newer = since(known, &*tokio::time::timeout(wait, newer).await.ok()?.ok()?);
         self.cluster.inner.delays_maps.subscribe().wait_for(|delays| !delays).await.ok()?;
-        Some(MapUpdate { map: newer, host_names: Default::default() })
+        newer
     }
 
     async fn confirm_map(
@@ -726,8 +733,7 @@ impl Ministry for Node {
             return Err(NotPresident);
         }
         let map = self.cluster.inner.map.borrow().clone();
-        Ok((map.version > known)
-            .then(|| MapUpdate { map: since(known, &map), host_names: Default::default() }))
+        Ok(since(known, &map))
     }
 
     async fn report_unreached(self, _: Context, _: BTreeSet<NodeId>) {}
@@ -948,6 +954,17 @@ impl Ministry for Node {
             lock_leases: Vec::new(),
             has_notice,
         })
+    }
+
+    async fn renew_read_lease(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        _: SessionId,
+        _: ReignId,
+    ) -> Result<Duration, Refusal> {
+        self.replica(ministry)?;
+        Ok(ministry_types::limits::READ_LEASE)
     }
 
     async fn leases(

@@ -69,7 +69,7 @@ fn settings(args: &CreateArgs) -> NodeSettings {
         advertise: args.advertise.clone(),
         metrics: args.metrics.clone(),
         failure_domain: args.failure_domain.clone().unwrap_or(default.failure_domain.clone()),
-        storage_weight: args.weight.unwrap_or(default.storage_weight),
+        storage_weight: args.weight,
         ..default
     }
 }
