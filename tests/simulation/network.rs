@@ -11,7 +11,7 @@
 //! # Invariants
 //!
 //! Nothing here depends on the number of bytes sent, only on the time of sending. (Random tracing
-//! ids of tarpc differ in length.)
+//! ids of tarpc differ in length.) [`Network::limit_rate`] is the exception, and ignores small messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -138,6 +138,8 @@ struct Host {
     acceptor: Option<Waker>,
     /// Bytes to look for in its messages, and whether they have reached the process that they were sent to.
     wanted: Option<(&'static [u8], bool)>,
+    /// The bytes that it can receive in a millisecond, and the microsecond until which its link is in use.
+    rate: Option<(u64, u64)>,
 }
 
 struct Hub {
@@ -149,6 +151,8 @@ struct Hub {
     cut: BTreeSet<(HostId, HostId)>,
     /// Additional delay of each message between two nodes.
     distance: u64,
+    /// The same between a client and a node.
+    client_distance: u64,
     weather: Weather,
     seen: Seen,
     /// Woken after the lock is released, because waking can drop objects that need the lock.
@@ -172,6 +176,7 @@ impl Network {
             next: 0,
             cut: BTreeSet::new(),
             distance: 0,
+            client_distance: 0,
             weather: Weather::FAIR,
             seen: Seen::default(),
             awake: Vec::new(),
@@ -257,6 +262,16 @@ impl Network {
         self.with(|hub| hub.distance = milliseconds / 2);
     }
 
+    /// Adds this many milliseconds to each round trip between a client and a node.
+    pub fn set_client_round_trip(&self, milliseconds: u64) {
+        self.with(|hub| hub.client_distance = milliseconds / 2);
+    }
+
+    /// Limits the bulk data that a host receives.
+    pub fn limit_rate(&self, host: HostId, bytes_per_millisecond: u64) {
+        self.with(|hub| hub.hosts[host].rate = Some((bytes_per_millisecond, 0)));
+    }
+
     /// Returns the statistics.
     pub fn seen(&self) -> Seen {
         self.with(|hub| hub.seen)
@@ -286,6 +301,8 @@ impl Hub {
                 let mut due = now + if alone { 1 } else { self.delay() };
                 if !alone && self.hosts[between.0].is_node && self.hosts[between.1].is_node {
                     due += self.distance;
+                } else if !alone {
+                    due += self.client_distance;
                 }
                 if !alone && self.weather.stalls > 0.0 && self.rng.random_bool(self.weather.stalls)
                 {
@@ -300,6 +317,15 @@ impl Hub {
         tracing::trace!(connection = id, ?between, drawn = drawn != now + 1, due, "sent");
         let Some(ends) = self.connections.get_mut(&id) else { return };
         ends[to].fate = (now + 1, due);
+        let due = match (&mut self.hosts[between.1].rate, &parcel) {
+            (Some((rate, used_until)), Parcel::Bytes(bytes)) if bytes.len() >= 8 << 10 => {
+                *used_until = (*used_until).max(now * 1_000) + bytes.len() as u64 * 1_000 / *rate;
+                // With the mean of the usual delay.
+                let distance = self.distance + 2;
+                due.max(*used_until / 1_000 + distance)
+            }
+            _ => due,
+        };
         ends[to].coming.push_back(UnderWay { sent: now, due, parcel });
         if breaks {
             self.break_off(id);

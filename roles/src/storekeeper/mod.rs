@@ -66,9 +66,10 @@ pub use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::{BoxedStream, PeerIdentity};
+use ministry_types::check::{ObjectProbe, StoredObject};
 use ministry_types::government::ClusterMap;
 use ministry_types::settings::RecoverySettings;
-use ministry_types::{ClientId, Incarnation, NodeId};
+use ministry_types::{ClientId, Incarnation, NodeId, ObjectId};
 use ministry_wire::admin::{ScrubPart, ScrubReport};
 use ministry_wire::node::StorageReport;
 use tokio::sync::watch;
@@ -142,6 +143,12 @@ impl Storekeeper {
         metrics::gauge!("ministry_storekeeper_waiting").increment(0);
         let keeping = Arc::clone(&replication);
         tasks.spawn(async move { keeping.local.maintain(|| uncertain(&keeping)).await });
+        let scanning = Arc::clone(&replication);
+        tasks.spawn(async move {
+            if let Err(error) = scanning.local.scan(disk::local::ALL_INODES).await {
+                tracing::warn!(%error, "the objects could not be listed; retrying when needed");
+            }
+        });
         tasks.spawn(master_tasks::run(Arc::clone(&recovery)));
         tasks.spawn(contacts::watch(Arc::clone(&replication)));
         tasks.spawn(leftovers::run(Arc::clone(&replication)));
@@ -190,6 +197,11 @@ impl Storekeeper {
     /// Returns the state of the last scrub of a part.
     pub fn scrubbed_part(&self) -> ScrubReport {
         self.recovery.scrub.part.report()
+    }
+
+    /// Returns what this node has of objects, where it is in sync.
+    pub async fn probe(&self, probes: Vec<ObjectProbe>) -> Vec<(ObjectId, StoredObject)> {
+        serve::probes::answer(&self.replication, probes).await
     }
 
     /// Returns the node's report for the president.

@@ -157,7 +157,9 @@ impl Local {
 
     /// Returns what the store has of an object.
     pub async fn probe(&self, object: ObjectId) -> Result<StoredObject, DataError> {
-        let probe = move |store: &ChunkStore| match store.describe(object) {
+        let describe =
+            move |store: &ChunkStore| store.verify_length(object).and(store.describe(object));
+        let probe = move |store: &ChunkStore| match describe(store) {
             Ok(Some(found)) => Ok(StoredObject::Present(found.truncate_sequence)),
             Ok(None) => Ok(StoredObject::Absent),
             Err(ChunkError::Purged) => Ok(StoredObject::Purged),

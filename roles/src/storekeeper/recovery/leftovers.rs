@@ -17,9 +17,9 @@ use std::time::Duration;
 use ministry_types::{ObjectId, PgId};
 use tokio::time::Instant;
 
+use crate::storekeeper::disk::local::{ALL_INODES, PAGE_OBJECTS};
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::range_locks::Claim;
-use crate::storekeeper::replication::view::ClusterView;
 
 /// Time for which objects are kept if the disk has room. A node that returns can become a member again
 /// meanwhile, and then its objects are compared instead of copied.
@@ -31,11 +31,21 @@ const INTERVAL: Duration = Duration::from_secs(10);
 pub async fn run(replication: Arc<Replication>) {
     // An earlier process may have left some.
     let mut left_since = Some(Instant::now());
-    let mut mine = BTreeSet::new();
+    let mut ranges = Vec::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let before = std::mem::replace(&mut mine, groups_of(&replication.view));
-        if !before.is_subset(&mine) {
+        let map = replication.view.map();
+        let groups =
+            map.pgs.iter().filter(|(_, group)| group.members.contains(&replication.view.me));
+        let mine: BTreeSet<PgId> = groups.map(|(pg, _)| pg).collect();
+        let before =
+            std::mem::replace(&mut ranges, mine.iter().map(|pg| map.pools.range(*pg)).collect());
+        // A group may have split, and one half may have moved, since the last look.
+        if before
+            .into_iter()
+            .flat_map(|range| map.pools.groups_within(range))
+            .any(|pg| !mine.contains(&pg))
+        {
             left_since = Some(Instant::now());
         }
         let Some(since) = left_since else { continue };
@@ -60,29 +70,23 @@ pub async fn run(replication: Arc<Replication>) {
     }
 }
 
-fn groups_of(view: &ClusterView) -> BTreeSet<PgId> {
-    let map = view.map();
-    let groups = map.pgs.groups.iter().enumerate();
-    let mine = groups.filter(|(_, group)| group.members.contains(&view.me));
-    mine.map(|(number, _)| PgId(number as u32)).collect()
-}
-
 /// Returns the number of removed objects.
 async fn search(
     replication: &Replication,
     mine: &BTreeSet<PgId>,
 ) -> Result<usize, ministry_wire::data::DataError> {
-    let others = (0..replication.view.map().pgs.groups.len() as u32).map(PgId);
-    let others: BTreeSet<PgId> = others.filter(|pg| !mine.contains(pg)).collect();
-    let (mut folder, mut removed) = (Some(0), 0);
-    while let Some(from) = folder {
-        let Some((found, objects)) = replication.local.list(from, others.clone()).await? else {
-            break;
-        };
-        for object in objects {
-            removed += usize::from(remove(replication, object).await?);
+    let (map, mut removed) = (replication.view.map(), 0);
+    for (pg, _) in map.pgs.iter().filter(|(pg, _)| !mine.contains(pg)) {
+        let (group, mut inodes) = (map.pools.range(pg), ALL_INODES);
+        loop {
+            let page = replication.local.objects(group, inodes.clone(), PAGE_OBJECTS).await?;
+            let Some(last) = page.last() else { break };
+            inodes.start = last.0 + 1;
+            for inode in page {
+                removed +=
+                    usize::from(remove(replication, ObjectId { inode, shard: group.shard }).await?);
+            }
         }
-        folder = found.checked_add(1);
     }
     Ok(removed)
 }
@@ -91,9 +95,11 @@ async fn remove(
     replication: &Replication,
     object: ObjectId,
 ) -> Result<bool, ministry_wire::data::DataError> {
-    let mut place = replication.ranges.enter((object.pg, object.inode), Claim::of_everything())?;
+    let mut place = replication.ranges.enter(object, Claim::of_everything())?;
     place.granted().await;
-    if groups_of(&replication.view).contains(&object.pg) {
+    let map = replication.view.map();
+    let group = map.pgs.get(map.pools.group_of(object));
+    if group.is_none_or(|group| group.members.contains(&replication.view.me)) {
         return Ok(false);
     }
     replication.local.discard(object).await?;

@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! While a region is compared, no other request for the object is under way at the master. So each
+//! While a region is compared, only other regions of the object are in work at the master. So each
 //! byte at the member comes last either from a copy or from a later change.
 //!
 //! Truncations: a request has all truncations with it that some member may lack, and each member
@@ -35,21 +35,29 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesOrdered;
 use ministry_storage::{Digest, HOLE_DIGEST};
-use ministry_types::limits::{BLOCK_BYTES, FILE_BYTES_MAX};
-use ministry_types::{Epoch, NodeId, ObjectId, TruncateMark, mutant};
+use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark, mutant};
 use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 
+use super::pacing::{Cost, Priority};
+use super::walk::Walk;
 use super::{Recovery, repair};
 use crate::storekeeper::disk::local::{ALL_BYTES, Blocks, DAMAGED_DIGEST, Digested, Local};
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
+use crate::storekeeper::replication::loans::round_trip;
 use crate::storekeeper::replication::progress::Progress;
 use crate::storekeeper::replication::range_locks::Claim;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// Bytes that are compared at a time.
-const REGION_BYTES: u64 = 1 << 20;
+/// Regions of one object that may be in flight.
+const REGIONS_AT_ONCE: usize = 16;
+/// Runs of blocks in one region that are copied at the same time.
+const RUNS_AT_ONCE: usize = 8;
 /// Pause before another attempt to enter a full queue.
 const QUEUE_PAUSE: Duration = Duration::from_millis(5);
 
@@ -124,9 +132,11 @@ pub(super) struct Levelling<'a> {
 }
 
 /// Result for a region.
-#[derive(Default)]
+#[derive(Default, Clone, Copy)]
 struct Region {
     copied: u64,
+    /// Number of replies that were waited for one after the other.
+    round_trips: u32,
     /// Where the next data may begin at any of the nodes.
     next: Option<u64>,
     /// The members have no data between the region and this offset.
@@ -156,76 +166,102 @@ impl Levelling<'_> {
         ranges: &[Range<u64>],
         members: impl Fn() -> Vec<NodeId>,
     ) -> Result<u64, Failure> {
-        let (mut ranges, mut last) = (ranges, Region::default());
+        self.run_noting(ranges, members, |_| {}).await
+    }
+
+    /// As [`Levelling::run`]. Calls `reached` with the end of each region, in order, up to the first failure.
+    pub(super) async fn run_noting(
+        &self,
+        mut ranges: &[Range<u64>],
+        members: impl Fn() -> Vec<NodeId>,
+        mut reached: impl FnMut(u64),
+    ) -> Result<u64, Failure> {
+        let mut last = Region::default();
         // The members record what is compared after an interruption. A region without bytes stands
         // for a truncation there, so it is compared only if there was one.
         let was_truncated = ranges.iter().any(Range::is_empty);
         if was_truncated || !matches!(self.purpose, Purpose::Interrupted(_)) {
             // Aligns the truncations, also if there is nothing to compare.
-            let Some(first) = self.region(0..0, &members(), &last).await? else { return Ok(0) };
+            let Some(first) = self.paced(0..0, &members, last).await? else { return Ok(0) };
             if first.was_aligned && matches!(self.purpose, Purpose::CatchUp) {
                 ranges = std::slice::from_ref(&ALL_BYTES);
             }
             last = first;
         }
-        let mut copied = 0;
-        for bytes in ranges {
-            let mut at = bytes.start / BLOCK * BLOCK;
-            while at < bytes.end {
-                let end = (at / REGION_BYTES + 1).saturating_mul(REGION_BYTES);
-                let end = end.min(bytes.end.checked_next_multiple_of(BLOCK).unwrap_or(u64::MAX));
-                let region = at..end.min(FILE_BYTES_MAX);
-                let length = region.end - region.start;
-                if members().is_empty() && matches!(self.purpose, Purpose::CatchUp) {
-                    // It has failed.
-                    return Ok(copied);
-                }
-                let work = async { self.region(region, &members(), &last).await };
-                let data_bytes = length.min(last.end.saturating_sub(at));
-                let Some(region) = self.paced(data_bytes, work).await? else { return Ok(copied) };
-                copied += region.copied;
-                if let Some(progress) = self.progress {
-                    progress.count(length, region.copied);
-                }
-                if matches!(self.purpose, Purpose::CatchUp) && !self.is_urgent() {
-                    self.recovery.pacing.after(region.copied).await;
-                }
-                last = region;
-                match last.next {
-                    Some(next) => at = next.max(end),
-                    None => break,
-                }
+        let mut walk =
+            Walk::new(ranges, if self.purpose.gives_way() { REGIONS_AT_ONCE } else { 1 });
+        let (mut flying, mut copied) = (FuturesOrdered::new(), 0);
+        loop {
+            while let Some(step) = walk.begin(last.end) {
+                let work = self.paced(step.bytes.clone(), &members, last);
+                flying.push_back(async move { (step, work.await) });
             }
+            let Some((step, result)) = flying.next().await else { return Ok(copied) };
+            let Ok(Some(region)) = result else {
+                // A copy that was sent must keep its lock until the reply.
+                while flying.next().await.is_some() {}
+                return result.map(|_| copied);
+            };
+            copied += region.copied;
+            if let Some(progress) = self.progress {
+                progress.count(step.bytes.end - step.bytes.start, region.copied);
+            }
+            reached(step.bytes.end);
+            walk.end(&step, region.next);
+            last = region;
         }
-        Ok(copied)
     }
 
     fn local(&self) -> &Local {
         &self.recovery.replication.local
     }
 
-    /// Returns whether clients wait for this work.
-    fn is_urgent(&self) -> bool {
-        let (view, pg) = (&self.recovery.replication.view, self.object.pg);
-        match self.purpose {
-            Purpose::Interrupted(_) => true,
-            Purpose::CatchUp => {
-                view.enough_copies(pg, view.in_sync_slaves(pg, self.since).len()).is_err()
+    fn pg(&self) -> PgId {
+        self.recovery.replication.view.group_of(self.object)
+    }
+
+    /// Makes one region equal in its turn. Returns `None` if the file was removed, or the returning member has failed.
+    async fn paced(
+        &self,
+        bytes: Range<u64>,
+        members: &impl Fn() -> Vec<NodeId>,
+        last: Region,
+    ) -> Result<Option<Region>, Failure> {
+        let (replication, pg) = (&self.recovery.replication, self.pg());
+        let view = &replication.view;
+        let data_bytes = bytes.end.min(last.end).saturating_sub(bytes.start);
+        let work = async {
+            let members = members();
+            if members.is_empty() && matches!(self.purpose, Purpose::CatchUp) {
+                return (Ok(None), Cost::default());
             }
-            Purpose::Scrub => false,
+            // Boxed, because thousands of steps can wait for their turn.
+            let result = Box::pin(self.region(bytes, &members, &last)).await;
+            let cost = match &result {
+                Ok(Some(Region { round_trips, copied, .. })) if self.purpose.gives_way() => Cost {
+                    round_trips: *round_trips * round_trip(replication, &members),
+                    copied: *copied,
+                },
+                _ => Cost::default(),
+            };
+            (result, cost)
+        };
+        if !self.purpose.gives_way() {
+            return work.await.0;
         }
+        let priority = || match self.purpose {
+            _ if !view.is_master_since(pg, self.since) => Priority::Cancelled,
+            Purpose::Scrub => Priority::Scrub,
+            _ if members().is_empty() => Priority::Cancelled,
+            _ if view.enough_copies(pg, view.in_sync_slaves(pg, self.since).len()).is_err() => {
+                Priority::Urgent
+            }
+            _ => Priority::Copy,
+        };
+        self.recovery.pacing.step(pg, data_bytes, priority, work).await
     }
 
-    /// Does the work on a region with so much data. Clients go first, unless they wait for it.
-    async fn paced<T>(&self, data_bytes: u64, work: impl Future<Output = T>) -> T {
-        if self.is_urgent() {
-            work.await
-        } else {
-            self.recovery.pacing.give_way(data_bytes, work).await
-        }
-    }
-
-    /// Makes one region equal. An empty region only aligns the truncations. `last` is the result for the region before.
+    /// Makes one region equal. An empty region only aligns the truncations. `last` is the result for an earlier region.
     /// Returns `None` if the file was removed.
     async fn region(
         &self,
@@ -234,9 +270,13 @@ impl Levelling<'_> {
         last: &Region,
     ) -> Result<Option<Region>, Failure> {
         let Replication { view, groups, changes, ranges, .. } = &*self.recovery.replication;
-        let ObjectId { inode, pg } = self.object;
+        let (inode, pg) = (self.object.inode, self.pg());
+        let claim = match self.purpose.gives_way() && !bytes.is_empty() {
+            true => Claim::of_region(bytes.clone()),
+            false => Claim::of_everything(),
+        };
         let mut place = loop {
-            match ranges.enter((pg, inode), Claim::of_everything()) {
+            match ranges.enter(self.object, claim.clone()) {
                 Ok(place) => break place,
                 Err(_) => tokio::time::sleep(QUEUE_PAUSE).await,
             }
@@ -280,16 +320,16 @@ impl Levelling<'_> {
     /// Removes the object at all members, also at those that are not being compared.
     async fn remove_everywhere(&self) -> Result<(), Failure> {
         let Replication { view, local, groups, changes, .. } = &*self.recovery.replication;
-        let Levelling { since, object, .. } = *self;
+        let (since, object, pg) = (self.since, self.object, self.pg());
         let removal = Unfinished { inode: object.inode, start: 0, end: 0, truncates: Vec::new() };
-        let change = changes.order(object.pg, vec![removal], view.standing(object.pg));
+        let change = changes.order(pg, vec![removal], view.standing(pg));
         local.purge(object).await?;
         let mut have = Vec::new();
-        for node in groups.slaves_for_levelling(object.pg, since) {
+        for node in groups.slaves_for_levelling(pg, since) {
             let answer = self.send(node, DataAction::Purge, Bytes::new(), change.number()).await?;
             have.extend(answer.map(|_| node));
         }
-        change.complete(groups.is_missed(object.pg, &have), view.standing(object.pg));
+        change.complete(groups.is_missed(pg, &have), view.standing(pg));
         Ok(())
     }
 
@@ -301,19 +341,26 @@ impl Levelling<'_> {
         members: &[NodeId],
         last: &Region,
     ) -> Result<Option<Region>, Failure> {
-        let is_missing = !bytes.is_empty() && bytes.end <= last.empty_until.min(last.end);
+        let end = bytes.end.min(last.end.next_multiple_of(BLOCK));
+        let is_missing = bytes.start < end && bytes.end <= last.empty_until;
         if !is_missing || !matches!(self.purpose, Purpose::CatchUp) {
             return Ok(None);
         }
-        let _room = self.recovery.copying.acquire().await.ok();
-        let Some(blocks) = self.local().read_dense(self.object, bytes.clone()).await else {
+        let _room = self.recovery.copying.acquire_many((end - bytes.start) as u32).await.ok();
+        let Some(blocks) = self.local().read_dense(self.object, bytes.start..end).await else {
             return Ok(None);
         };
         let mut copied = 0;
         for node in members {
             copied += self.send_blocks(*node, blocks.clone(), 0).await?;
         }
-        Ok(Some(Region { copied, next: Some(bytes.end), ..*last }))
+        let next = if end < last.end { end } else { last.empty_until };
+        Ok(Some(Region {
+            copied,
+            round_trips: 1,
+            next: (next < u64::MAX).then_some(next),
+            ..*last
+        }))
     }
 
     async fn copy(
@@ -355,10 +402,12 @@ impl Levelling<'_> {
         let mut region =
             Region { next: mine.next, empty_until: u64::MAX, end: mine.end, ..Region::default() };
         let blocks = ((bytes.end - bytes.start) / BLOCK) as u32;
-        for node in members {
-            let action = DataAction::Compare { offset: bytes.start, blocks, align };
-            let answer = self.send(*node, action, Bytes::new(), number).await?;
-            let Some((outcome, payload)) = answer else { continue };
+        let action = DataAction::Compare { offset: bytes.start, blocks, align };
+        let asked =
+            members.iter().map(|node| self.send(*node, action.clone(), Bytes::new(), number));
+        region.round_trips = 1;
+        for (node, answer) in members.iter().zip(join_all(asked).await) {
+            let Some((outcome, payload)) = answer? else { continue };
             let DataOutcome::Compared { next: theirs, was_aligned } = outcome else {
                 return Err(Failure::Failed(format!("unexpected reply {outcome:?}")));
             };
@@ -378,18 +427,25 @@ impl Levelling<'_> {
                     self.send(*node, action, Bytes::new(), number).await?;
                 }
             }
-            for run in different(&mine.digests, theirs) {
+            let restore = |run: &Range<usize>| {
                 let theirs = theirs.get(run.clone()).unwrap_or_default();
                 let is_hole = mine.digests.get(run.start) == Some(&HOLE_DIGEST);
                 let start = bytes.start + run.start as u64 * BLOCK;
                 let part = start..start + run.len() as u64 * BLOCK;
-                match self.restore(*node, part, is_hole, theirs, number).await {
-                    Ok(more) => region.copied += more,
-                    Err(Failure::NoSpace) if !self.purpose.gives_way() => {
-                        self.clear_holes(start, theirs).await?;
-                        return Ok(Copied::Again(0));
+                async move { (start, theirs, self.restore(*node, part, is_hole, theirs, number).await) }
+            };
+            let at_once = if self.purpose.gives_way() { RUNS_AT_ONCE } else { 1 };
+            for runs in different(&mine.digests, theirs).chunks(at_once) {
+                region.round_trips += 1;
+                for (start, theirs, restored) in join_all(runs.iter().map(restore)).await {
+                    match restored {
+                        Ok(more) => region.copied += more,
+                        Err(Failure::NoSpace) if !self.purpose.gives_way() => {
+                            self.clear_holes(start, theirs).await?;
+                            return Ok(Copied::Again(0));
+                        }
+                        Err(failure) => return Err(failure),
                     }
-                    Err(failure) => return Err(failure),
                 }
             }
         }
@@ -429,9 +485,9 @@ impl Levelling<'_> {
         let length = (bytes.end - bytes.start) as u32;
         let mut copied = 0;
         if !is_hole || theirs.contains(&DAMAGED_DIGEST) {
-            // Leaves memory at the member for the writes of clients.
+            // Also limits the copies that go on without their turn.
             let _turn = match self.purpose.gives_way() {
-                true => self.recovery.copying.acquire().await.ok(),
+                true => self.recovery.copying.acquire_many(length).await.ok(),
                 false => None,
             };
             // To make a hole does not repair a damaged block, but to write it does.
@@ -492,8 +548,10 @@ impl Levelling<'_> {
             Purpose::Interrupted(truncates) => truncates.clone(),
             Purpose::CatchUp | Purpose::Scrub => Vec::new(),
         };
-        let request =
-            DataRequest { truncates, ..DataRequest::new(self.object, self.since, action) };
+        let request = DataRequest {
+            truncates,
+            ..DataRequest::new(self.pg(), self.object, self.since, action)
+        };
         let delivery = Delivery { replication, node, since: self.since, number };
         deliver(&delivery, request, &payload, |_| {})
             .await

@@ -47,7 +47,6 @@ fn begin_due(recovery: &Arc<Recovery>, map: &ClusterMap) {
         let Some(progress) = replication.groups.progress(node) else { continue };
         recovery.tasks.spawn(async move {
             catch_up::bring_back(&returning, node, pgs, &progress).await;
-            returning.replication.groups.end_return(node);
         });
     }
 }

@@ -3,7 +3,8 @@
 //! ```text
 //!  master_tasks ─┬─ takeover: this node has become master ─┬─ levelling: copies what differs
 //!                └─ catch_up: a member is not in sync ─────┤   ├─ pacing: lets clients go first
-//!  scrub: verifies all replicas from time to time ─────────┘   └─ repair: replaces a damaged block
+//!  scrub: verifies all replicas from time to time ─────────┘   ├─ repair: replaces a damaged block
+//!                                                            └─ walk: chooses the regions
 //!  leftovers: removes the objects of groups that this node has left
 //! ```
 
@@ -15,6 +16,7 @@ mod pacing;
 pub mod repair;
 pub mod scrub;
 pub mod takeover;
+mod walk;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,16 +28,13 @@ use super::tasks::Tasks;
 use pacing::Pacing;
 use scrub::Scrub;
 
-/// Regions that a node copies to members at the same time, if clients go first.
-const REGIONS_COPIED_AT_ONCE: usize = 4;
-
 /// The state of the copies and scrubs of this node.
 pub(super) struct Recovery {
     tasks: Tasks,
     pub replication: Arc<Replication>,
     pub scrub: Scrub,
     pub pacing: Pacing,
-    /// Limits the regions that are copied to other members at the same time.
+    /// Limits the bytes that are copied to other members at the same time.
     copying: Semaphore,
     copied_bytes: AtomicU64,
 }
@@ -51,7 +50,7 @@ impl Recovery {
             replication,
             scrub: Scrub::default(),
             pacing: Pacing::new(copy_mib_per_second),
-            copying: Semaphore::new(REGIONS_COPIED_AT_ONCE),
+            copying: Semaphore::new(pacing::FLIGHT_BYTES_MAX as usize),
             copied_bytes: AtomicU64::new(0),
         })
     }

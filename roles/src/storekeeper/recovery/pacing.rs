@@ -1,7 +1,12 @@
 //! Paces the copies and scrubs of a node, for [`super::levelling`].
 //!
-//! A setting limits the rate of copies. While the node has clients, all its copies and scrubs also take turns: they work on
-//! [`BYTES_AT_ONCE`] at a time, for half of the time. So the request of a client finds little in front of it.
+//! A step of that work spends some time in round trips, which costs nobody anything. The rest is its *service time*, at the
+//! disks and in the queues of both nodes and of the link. Only the work in service is limited, so the request of a client
+//! finds little in front of it at any distance. By Little's law, the steps in flight are those in service, times their
+//! whole time, divided by their service time. So there are fewer if the member is busy, also with other masters.
+//!
+//! While the node has clients, a step also rests for its service time, less its round trips: on a local network, that
+//! leaves half of the time to the clients. A setting limits the rate of copies.
 //!
 //! # Invariants
 //!
@@ -10,18 +15,48 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use ministry_types::{PgId, mutant};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Bytes that are copied or compared at the same time while the node has clients.
-const BYTES_AT_ONCE: u64 = 1 << 20;
-/// Smaller work counts as this many bytes.
-const TURN_BYTES_MIN: u64 = 64 << 10;
-/// Work that takes longer goes on without its turn.
-const TURN_MAX: Duration = Duration::from_millis(50);
+/// Bytes in service while clients go first, and otherwise.
+const BUSY_BYTES: u64 = 1 << 20;
+const IDLE_BYTES: u64 = 4 << 20;
+/// Small steps in service, of copies and of scrubs.
+const COPY_STEPS: u64 = 16;
+const SCRUB_STEPS: u64 = 4;
+/// Limits of the work in flight. The steps leave half of the requests of a node's connections to clients.
+pub(super) const FLIGHT_BYTES_MAX: u64 = 16 << 20;
+pub(super) const FLIGHT_STEPS_MAX: usize = 64;
+/// Steps up to each of these sizes have their own average times.
+const SIZES: [u64; 4] = [0, 64 << 10, 256 << 10, u64::MAX];
+/// If n steps may be in flight, each takes an n-th of these permits.
+const PERMITS: u32 = 1 << 20;
+/// Work goes on without its turn after four times the average time, plus this.
+const TURN_MARGIN: Duration = Duration::from_millis(50);
 /// Time after a request in which the node counts as having clients.
 const BUSY_FOR: Duration = Duration::from_millis(100);
+/// Number of lines in which the groups wait.
+const LINES: usize = 61;
+
+/// The kind of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// A copy that clients wait for.
+    Urgent,
+    Copy,
+    Scrub,
+    /// It is no longer needed, and ends at once.
+    Cancelled,
+}
+
+/// What a step has done.
+#[derive(Debug, Default)]
+pub(super) struct Cost {
+    pub(super) round_trips: Duration,
+    pub(super) copied: u64,
+}
 
 /// Spreads the copies of all tasks over time.
 #[derive(Debug)]
@@ -32,8 +67,42 @@ pub struct Pacing {
     paid_until: Mutex<Instant>,
     /// Until when the node counts as having clients.
     busy_until: Mutex<Instant>,
-    /// One permit for each of [`BYTES_AT_ONCE`].
-    turns: Semaphore,
+    times: Mutex<[Times; SIZES.len()]>,
+    /// Only the first of each line waits for a turn, so that a small group does not wait for all steps of a large one.
+    lines: [Semaphore; LINES],
+    turns: Turns,
+    urgent_turns: Turns,
+}
+
+#[derive(Debug)]
+struct Turns {
+    /// Held by the next step, so that it takes its permits by the newest times.
+    next: Semaphore,
+    permits: Semaphore,
+}
+
+impl Turns {
+    fn new() -> Turns {
+        Turns { next: Semaphore::new(1), permits: Semaphore::new(PERMITS as usize) }
+    }
+}
+
+/// Moving averages for one size of steps.
+#[derive(Debug, Default, Clone, Copy)]
+struct Times {
+    whole: Duration,
+    service: Duration,
+}
+
+impl Times {
+    /// Returns how many steps of this size may be in flight.
+    fn window(self, bytes: u64, priority: Priority, is_busy: bool) -> u32 {
+        let steps = if priority == Priority::Scrub { SCRUB_STEPS } else { COPY_STEPS };
+        let in_service = steps.min(if is_busy { BUSY_BYTES } else { IDLE_BYTES } / bytes.max(1));
+        let ratio = self.whole.div_duration_f64(self.service.max(Duration::from_nanos(1))).max(1.0);
+        let most = (FLIGHT_BYTES_MAX / bytes.max(1)).min(FLIGHT_STEPS_MAX as u64);
+        ((in_service as f64 * ratio).round() as u64).min(most).max(1) as u32
+    }
 }
 
 impl Pacing {
@@ -42,7 +111,10 @@ impl Pacing {
             mib_per_second,
             paid_until: Mutex::new(Instant::now()),
             busy_until: Mutex::new(Instant::now()),
-            turns: Semaphore::new(BYTES_AT_ONCE as usize),
+            times: Mutex::default(),
+            lines: std::array::from_fn(|_| Semaphore::new(1)),
+            turns: Turns::new(),
+            urgent_turns: Turns::new(),
         }
     }
 
@@ -51,26 +123,68 @@ impl Pacing {
         *self.busy_until.lock() = Instant::now() + BUSY_FOR;
     }
 
-    /// Does work on so many bytes, in its turn if the node has clients. The caller must hold no lock on the file.
-    pub(super) async fn give_way<T>(&self, bytes: u64, work: impl Future<Output = T>) -> T {
-        if *self.busy_until.lock() <= Instant::now() {
-            return work.await;
-        }
-        let turn = self.turns.acquire_many(bytes.clamp(TURN_BYTES_MIN, BYTES_AT_ONCE) as u32).await;
+    /// Does a step on so many bytes in its turn. The caller must hold no lock on the file.
+    pub(super) async fn step<T>(
+        &self,
+        pg: PgId,
+        bytes: u64,
+        priority: impl Fn() -> Priority,
+        work: impl Future<Output = (T, Cost)>,
+    ) -> T {
+        let line = match priority() {
+            Priority::Urgent => None,
+            _ => self.lines[pg.0 as usize % LINES].acquire().await.ok(),
+        };
+        // Clients may have begun to wait for it meanwhile.
+        let priority = priority();
+        let turns = match priority {
+            Priority::Urgent => &self.urgent_turns,
+            Priority::Copy | Priority::Scrub => &self.turns,
+            Priority::Cancelled => {
+                drop(line);
+                return work.await.0;
+            }
+        };
+        let next = turns.next.acquire().await.ok();
+        let size = SIZES.partition_point(|most| *most < bytes);
+        let is_busy = priority != Priority::Urgent && Instant::now() < *self.busy_until.lock();
+        let usual = self.times.lock()[size];
+        let mut turn =
+            turns.permits.acquire_many(PERMITS / usual.window(bytes, priority, is_busy)).await.ok();
+        drop((line, next));
+        let limit = 4 * self.times.lock()[size].whole + TURN_MARGIN;
         let (begun, mut work) = (Instant::now(), pin!(work));
-        let result = match timeout(TURN_MAX, &mut work).await {
-            Ok(result) => result,
+        let (result, mut cost) = match timeout(limit, &mut work).await {
+            Ok(done) => done,
             Err(_) => {
-                drop(turn);
+                turn = None;
                 work.await
             }
         };
-        sleep(begun.elapsed()).await;
+        if mutant!("round-trips-count-as-disk-time") {
+            cost.round_trips = Duration::ZERO;
+        }
+        let whole = begun.elapsed().min(limit + cost.round_trips);
+        let service = whole.saturating_sub(cost.round_trips);
+        {
+            let times = &mut self.times.lock()[size];
+            *times = Times {
+                whole: (3 * times.whole + whole) / 4,
+                service: (3 * times.service + service) / 4,
+            };
+        }
+        if is_busy && service > cost.round_trips {
+            sleep(service - cost.round_trips).await;
+        }
+        if priority == Priority::Copy {
+            self.pay(cost.copied).await;
+        }
+        drop(turn);
         result
     }
 
-    /// Waits after a copy. The caller must hold no lock on the file.
-    pub(super) async fn after(&self, bytes: u64) {
+    /// Waits until copied bytes are within the limit of the rate.
+    async fn pay(&self, bytes: u64) {
         if self.mib_per_second == 0 || bytes == 0 {
             return;
         }
@@ -92,9 +206,14 @@ mod tests {
 
     const WORK: Duration = Duration::from_millis(5);
 
+    async fn step(pacing: &Pacing, pg: u32, bytes: u64, time: Duration) {
+        let work = async { (sleep(time).await, Cost::default()) };
+        pacing.step(PgId(pg), bytes, || Priority::Copy, work).await;
+    }
+
     async fn time_of_four(pacing: &Pacing, bytes: u64) -> Duration {
         let begun = Instant::now();
-        join_all((0..4).map(|_| pacing.give_way(bytes, async { sleep(WORK).await }))).await;
+        join_all((0..4).map(|_| step(pacing, 0, bytes, WORK))).await;
         begun.elapsed()
     }
 
@@ -103,17 +222,48 @@ mod tests {
         let pacing = Pacing::new(0);
         pacing.note_client();
         assert_eq!(time_of_four(&pacing, 4096).await, 2 * WORK);
-        assert_eq!(time_of_four(&pacing, BYTES_AT_ONCE).await, 8 * WORK);
+        assert_eq!(time_of_four(&pacing, BUSY_BYTES).await, 8 * WORK);
         sleep(BUSY_FOR).await;
-        assert_eq!(time_of_four(&pacing, BYTES_AT_ONCE).await, WORK);
+        assert_eq!(time_of_four(&pacing, BUSY_BYTES).await, WORK);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_copy_that_hangs_does_not_hold_the_others() {
         let pacing = Pacing::new(0);
         pacing.note_client();
-        let hanging = pacing.give_way(BYTES_AT_ONCE, async { sleep(100 * TURN_MAX).await });
+        let hanging = step(&pacing, 0, BUSY_BYTES, 100 * TURN_MARGIN);
         let ((), others) = tokio::join!(biased; hanging, time_of_four(&pacing, 4096));
-        assert_eq!(others, TURN_MAX + 2 * WORK);
+        assert_eq!(others, TURN_MARGIN + 2 * WORK);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_group_does_not_wait_for_a_large_one() {
+        let pacing = Pacing::new(0);
+        let large = join_all((0..30).map(|_| step(&pacing, 1, IDLE_BYTES, WORK)));
+        let (_, small) = tokio::join!(biased; large, time_of_four(&pacing, 0));
+        assert!(small < 10 * WORK, "{small:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_distant_disk_is_kept_busy_with_a_short_queue() {
+        for round_trips in [10, 50].map(Duration::from_millis) {
+            let (pacing, disk, waited) =
+                (Pacing::new(0), Semaphore::new(1), Mutex::new(Duration::ZERO));
+            let work = async || {
+                pacing.note_client();
+                sleep(round_trips).await;
+                let arrived = Instant::now();
+                let _disk = disk.acquire().await;
+                *waited.lock() += arrived.elapsed();
+                (sleep(WORK).await, Cost { round_trips, copied: 0 })
+            };
+            let begun = Instant::now();
+            join_all((0..300).map(|_| pacing.step(PgId(0), BUSY_BYTES, || Priority::Copy, work())))
+                .await;
+            let (used, waited) =
+                ((300 * WORK).div_duration_f64(begun.elapsed()), *waited.lock() / 300);
+            println!("{round_trips:?}: {used:.2} of the disk's rate, {waited:?} in its queue");
+            assert!(used >= 0.5 && waited < WORK);
+        }
     }
 }

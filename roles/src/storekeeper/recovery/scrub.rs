@@ -17,8 +17,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{FutureExt, StreamExt, stream};
 use ministry_storage::chunk_store::ScrubState;
-use ministry_types::{NodeId, ObjectId, PgId};
+use ministry_types::{NodeId, ObjectId};
 use ministry_wire::admin::{ScrubPart, ScrubReport};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -26,6 +27,7 @@ use tokio::time::timeout;
 
 use super::Recovery;
 use super::levelling::{Failure, Levelling, Purpose};
+use super::pacing::FLIGHT_STEPS_MAX;
 use crate::clock::Clock;
 use crate::storekeeper::disk::local::ALL_BYTES;
 use crate::storekeeper::replication::Replication;
@@ -35,6 +37,8 @@ use crate::storekeeper::replication::progress::Progress;
 const PAUSE: Duration = Duration::from_secs(600);
 /// Maximum number of objects that are repaired for slaves at the same time. Further reports are dropped.
 const REPAIRS_MAX: usize = 4;
+/// Folders are taken together until they are so many, or have so many objects. In a large cluster, each has only a few.
+const PAGE_MIN: usize = 256;
 /// Interval at which the metric of the age is updated.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -160,7 +164,7 @@ pub fn repair(recovery: &Arc<Recovery>, object: ObjectId, bytes: Range<u64>) {
     }
     let here = Arc::clone(recovery);
     recovery.tasks.spawn(async move {
-        verify(&here, object, bytes, &Progress::new(0), &Tally::default()).await;
+        verify(&here, object, bytes, &Progress::begin(), &Tally::default()).await;
         here.scrub.repairing.lock().remove(&object);
     });
 }
@@ -181,18 +185,18 @@ async fn verify_part(recovery: Arc<Recovery>, part: ScrubPart) {
             tally.end(verify_groups_of(&recovery, node, 0, |_| ready(()), tally).await)
         }
         ScrubPart::Objects(objects) => {
-            let progress = Progress::new(0);
+            let progress = Progress::begin();
             progress.expect(objects.len() as u64);
-            for object in objects {
-                verify(&recovery, object, ALL_BYTES, &progress, tally).await;
-                progress.advance();
-            }
+            let verified = |object| {
+                verify(&recovery, object, ALL_BYTES, &progress, tally).map(|()| progress.advance())
+            };
+            stream::iter(objects).for_each_concurrent(FLIGHT_STEPS_MAX, verified).await;
             tally.end(Ok(()));
         }
     }
 }
 
-/// Verifies those groups of this master that have this member, from the folder `first` on. Calls `reached` before each folder.
+/// Verifies those groups of this master that have this member, from the folder `first` on. Calls `reached` before each page.
 async fn verify_groups_of<F: Future<Output = ()>>(
     recovery: &Recovery,
     member: NodeId,
@@ -201,25 +205,29 @@ async fn verify_groups_of<F: Future<Output = ()>>(
     tally: &Tally,
 ) -> Result<(), String> {
     let replication = &recovery.replication;
-    let progress = Progress::new(0);
+    let progress = Progress::begin();
     progress.expect(replication.local.folders().await.map_err(|error| error.to_string())?);
     let mut folder = Some(first);
     while let Some(from) = folder {
         reached(from).await;
-        // The roles may change between two folders.
+        // The roles may change between two pages.
         let map = replication.view.map();
-        let groups = map.pgs.groups.iter().enumerate();
-        let mine = groups.filter(|(_, group)| {
-            replication.view.is_master(group) && group.members.contains(&member)
-        });
-        let mine: BTreeSet<PgId> = mine.map(|(number, _)| PgId(number as u32)).collect();
-        let listed = replication.local.list(from, mine).await.map_err(|error| error.to_string())?;
-        let Some((found, objects)) = listed else { break };
-        for object in objects {
-            verify(recovery, object, ALL_BYTES, &progress, tally).await;
+        let is_wanted = |object: &ObjectId| {
+            let group = map.pgs.get(map.pools.group_of(*object));
+            group.is_some_and(|group| {
+                replication.view.is_master(group) && group.members.contains(&member)
+            })
+        };
+        let (mut page, mut folders) = (Vec::new(), 0);
+        while let Some(from) = folder.filter(|_| page.len().max(folders) < PAGE_MIN) {
+            let listed = replication.local.list(from).await.map_err(|error| error.to_string())?;
+            folder = listed.as_ref().and_then(|(found, _)| found.checked_add(1));
+            page.extend(listed.into_iter().flat_map(|(_, objects)| objects).filter(is_wanted));
+            folders += 1;
         }
-        progress.advance();
-        folder = found.checked_add(1);
+        let verified = |object| verify(recovery, object, ALL_BYTES, &progress, tally);
+        stream::iter(page).for_each_concurrent(FLIGHT_STEPS_MAX, verified).await;
+        (0..folders).for_each(|_| progress.advance());
     }
     Ok(())
 }
@@ -234,16 +242,17 @@ async fn verify(
 ) {
     let replication = &recovery.replication;
     let map = replication.view.map();
-    let Some(group) = map.pgs.get(object.pg) else { return };
+    let pg = map.pools.group_of(object);
+    let Some(group) = map.pgs.get(pg) else { return };
     let since = group.master_since;
-    if !replication.groups.serves(object.pg, since) {
+    if !replication.groups.serves(pg, since) {
         return;
     }
-    let members = || replication.view.in_sync_slaves(object.pg, since);
+    let members = || replication.view.in_sync_slaves(pg, since);
     let purpose = Purpose::Scrub;
     let levelling = Levelling { recovery, since, object, purpose, progress: Some(progress) };
     let verified = levelling.run(std::slice::from_ref(&bytes), members).await;
-    let (mut report, done) = (tally.0.lock(), progress.report(replication.view.me));
+    let (mut report, done) = (tally.0.lock(), progress.report(replication.view.me, 0));
     (report.bytes, report.permille) = (done.compared_bytes, done.permille);
     match verified {
         Ok(copied) => {
@@ -253,7 +262,7 @@ async fn verify(
         Err(Failure::Replaced) => {}
         Err(failure) => {
             report.failed += 1;
-            tracing::error!(inode = %object.inode, pg = %object.pg, reason = %failure,
+            tracing::error!(inode = %object.inode, %pg, reason = %failure,
                 "a file cannot be verified");
         }
     }

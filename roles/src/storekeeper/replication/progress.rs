@@ -10,8 +10,7 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub struct Progress {
     begun: Instant,
-    /// Placement groups.
-    groups: usize,
+
     /// Number of parts, and of those that are done. Parts are objects or folders of objects.
     parts: AtomicU64,
     done: AtomicU64,
@@ -20,10 +19,9 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub fn new(groups: usize) -> Progress {
+    pub fn begin() -> Progress {
         Progress {
             begun: Instant::now(),
-            groups,
             parts: AtomicU64::new(0),
             done: AtomicU64::new(0),
             compared_bytes: AtomicU64::new(0),
@@ -47,12 +45,12 @@ impl Progress {
         self.copied_bytes.fetch_add(copied_bytes, Ordering::Relaxed);
     }
 
-    pub fn report(&self, node: NodeId) -> CatchUpReport {
+    pub fn report(&self, node: NodeId, groups: usize) -> CatchUpReport {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let (done, parts) = (load(&self.done), load(&self.parts).max(1));
         CatchUpReport {
             node,
-            groups: self.groups as u32,
+            groups: groups as u32,
             compared_bytes: load(&self.compared_bytes),
             copied_bytes: load(&self.copied_bytes),
             // Folders can be added meanwhile.

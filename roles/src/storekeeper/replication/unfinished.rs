@@ -67,10 +67,8 @@ struct Inner {
 
 /// Returns the present group of a change that was recorded for `pg`.
 fn heir(pools: &Pools, pg: PgId, change: &Unfinished) -> PgId {
-    if mutant!("split-forgets-unfinished-changes") {
-        return pg;
-    }
-    pools.group_of(pools.object(pg, change.inode))
+    let heir = pools.group_of(pools.object(pg, change.inode));
+    if heir != pg && mutant!("split-forgets-unfinished-changes") { PgId(u32::MAX) } else { heir }
 }
 
 impl Inner {

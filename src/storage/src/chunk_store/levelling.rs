@@ -110,6 +110,15 @@ impl ChunkStore {
         })
     }
 
+    /// Fails with [`ChunkError::Damaged`] if the data file was lost or cut short, and its checksums are left.
+    pub fn verify_length(&self, object: ObjectId) -> Result<(), ChunkError> {
+        self.watched(|| {
+            let object = self.objects.get(object);
+            let state = self.settled(&object, Sender::Levels)?;
+            state.files.as_ref().map_or(Ok(()), |files| files.verify_length())
+        })
+    }
+
     /// Returns the first block, from `block` on, that may have data. All blocks before it are
     /// holes, and need no comparison if they are holes at the other node too.
     pub fn next_used(&self, object: ObjectId, block: u64) -> Result<Option<u64>, ChunkError> {
