@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ministry_transport::{CallError, Peers, Service, Target};
-use ministry_types::government::ClusterMap;
+use ministry_types::check::{BATCH, Probe, Probed};
+use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
 use ministry_types::migration::Survey;
 use ministry_types::{Attributes, InodeId, MinistryId, NodeId};
@@ -19,7 +20,7 @@ use ministry_wire::migration::{
     BATCH_WAIT, BatchRequest, BatchStatus, SURVEY_TIME_MAX, SurveyRequest,
 };
 use ministry_wire::node::{
-    Appointment, DirectoryPage, Handover, MemberChange, NodeClient, NodeRefusal, NodeReport, Ping,
+    Appointment, Handover, MemberChange, NodeClient, NodeRefusal, NodeReport, Ping,
 };
 use tarpc::client::RpcError;
 use tarpc::context::Context;
@@ -128,15 +129,42 @@ impl NodeCalls {
         asked.await.map_err(unanswered)?
     }
 
-    /// Lists a directory. A remote inode has no attributes if its ministry does not answer.
-    pub async fn list(&self, directory: InodeId, after: u64) -> Option<DirectoryPage> {
-        let mut page = self.entries(directory, after).await?;
-        let remote = page.entries.iter().filter(|entry| entry.attributes.is_none());
-        let found = self.attributes_of(remote.map(|entry| entry.inode).collect()).await;
-        for entry in page.entries.iter_mut().filter(|entry| entry.attributes.is_none()) {
-            entry.attributes = found.get(&entry.inode).cloned();
+    /// Returns an answer for each probe. The read is not linearizable.
+    pub async fn probe(&self, probes: Vec<Probe>) -> Vec<Probed> {
+        let mut owned = BTreeMap::<MinistryId, Vec<usize>>::new();
+        for (at, probe) in probes.iter().enumerate() {
+            if let Some(owner) = self.map.borrow().ownership.owner(probe.subject()) {
+                owned.entry(owner).or_default().push(at);
+            }
         }
-        Some(page)
+        let mut answers = vec![Probed::Unknown; probes.len()];
+        for (owner, places) in owned {
+            for places in places.chunks(BATCH) {
+                let batch = places.iter().map(|at| probes[*at]).collect();
+                let Some(found) = self.probe_at(owner, batch).await else { break };
+                places.iter().zip(found).for_each(|(at, answer)| answers[*at] = answer);
+            }
+        }
+        answers
+    }
+
+    /// Reads this node's replica, or else that of a clerk.
+    async fn probe_at(&self, owner: MinistryId, probes: Vec<Probe>) -> Option<Vec<Probed>> {
+        let map = Arc::clone(&self.map.borrow());
+        let ministry = map.ministries.get(&owner)?;
+        if ministry.members.contains(&self.me) {
+            return self.replicas.get(owner)?.probe(probes).await;
+        }
+        let is_alive =
+            |node| map.nodes.get(node).is_some_and(|of| of.condition == NodeCondition::Alive);
+        // Nodes prefer different clerks.
+        let to = ministry.members.iter().min_by_key(|node| {
+            (!is_alive(*node), ministry.minister == Some(**node), node.0[0] ^ self.me.0[0])
+        })?;
+        let asked = self.call(*to, ATTEMPT_TIMEOUT, |client, context| async move {
+            client.probe(context, owner, probes).await
+        });
+        asked.await.ok()?
     }
 
     /// Returns the attributes of those inodes whose ministries answer and have them. The read is not linearizable.
@@ -165,21 +193,6 @@ impl NodeCalls {
         asked.await.ok()
     }
 
-    /// Lists a directory from this node's replica, or else at its minister.
-    async fn entries(&self, directory: InodeId, after: u64) -> Option<DirectoryPage> {
-        if let Some(page) = self.replicas.list(directory, after).await {
-            return Some(page);
-        }
-        let map = Arc::clone(&self.map.borrow());
-        let minister = map.ministries.get(&map.ownership.owner(directory)?)?.minister;
-        let asked = self.call(
-            minister.filter(|to| *to != self.me)?,
-            ATTEMPT_TIMEOUT,
-            |client, context| async move { client.list(context, directory, after).await },
-        );
-        asked.await.ok()?
-    }
-
     /// Returns those of the nodes that answer this one, itself included.
     pub async fn reached(&self, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let asked = nodes.into_iter().map(|to| async move {
@@ -200,7 +213,8 @@ impl NodeCalls {
         asked.await.unwrap_or_default()
     }
 
-    async fn call<R, F: Future<Output = Result<R, RpcError>>>(
+    /// Calls another node.
+    pub async fn call<R, F: Future<Output = Result<R, RpcError>>>(
         &self,
         to: NodeId,
         limit: Duration,

@@ -14,10 +14,8 @@ use ministry_raft::{GroupKind, Groups, RaftError, StateError};
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::kv::Kv;
 use ministry_types::routing::Routing;
-use ministry_types::{InodeId, LogIndex, MinistryId, NodeId, Term, mutant};
-use ministry_wire::node::{
-    Appointment, DirectoryPage, GroupReport, Handover, MemberChange, NodeRefusal,
-};
+use ministry_types::{LogIndex, MinistryId, NodeId, Term, mutant};
+use ministry_wire::node::{Appointment, GroupReport, Handover, MemberChange, NodeRefusal};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
@@ -97,12 +95,6 @@ impl Replicas {
     /// Returns all replicas.
     pub fn all(&self) -> Vec<Arc<Replica>> {
         self.replicas.lock().values().map(|open| Arc::clone(&open.replica)).collect()
-    }
-
-    /// Lists a directory, if this node has a replica of it.
-    pub async fn list(&self, directory: InodeId, after: u64) -> Option<DirectoryPage> {
-        let owner = self.context.map.borrow().ownership.owner(directory)?;
-        self.get(owner)?.list(directory, after).await
     }
 
     /// Returns the state of each replica, for the president.
@@ -376,6 +368,7 @@ impl Replicas {
 fn clear_gauges(id: MinistryId) {
     let gauges = [
         metrics::gauge!("ministry_minister_clerk_lag", "ministry" => id.to_string()),
+        metrics::gauge!("ministry_minister_orphans_queued", "ministry" => id.to_string()),
         metrics::gauge!("ministry_minister_sessions", "ministry" => id.to_string()),
         metrics::gauge!("ministry_minister_transaction_lock_age_seconds", "ministry" => id.to_string()),
         metrics::gauge!("ministry_minister_frozen_batch_age_seconds", "ministry" => id.to_string()),

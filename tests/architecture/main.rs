@@ -61,6 +61,7 @@ fn dependencies_point_in_one_direction() {
         ("storage", &["types", "telemetry"]),
         ("telemetry", &["types"]),
         ("report", &["types", "wire"]),
+        ("check", &["types", "wire", "transport"]),
         ("raft", &["types", "wire", "transport", "namespace", "storage", "telemetry"]),
         (
             "roles",
@@ -70,7 +71,17 @@ fn dependencies_point_in_one_direction() {
         ("fuse", &["types", "wire", "client", "telemetry"]),
         (
             "ministryd",
-            &["types", "wire", "transport", "storage", "raft", "roles", "telemetry", "report"],
+            &[
+                "types",
+                "wire",
+                "transport",
+                "storage",
+                "raft",
+                "roles",
+                "telemetry",
+                "report",
+                "check",
+            ],
         ),
         (
             "ministryctl",
@@ -84,6 +95,7 @@ fn dependencies_point_in_one_direction() {
                 "storage",
                 "report",
                 "balance",
+                "check",
             ],
         ),
     ]);

@@ -121,6 +121,25 @@ fn the_folder_files_follows_the_names_and_keeps_no_removed_data() {
         links("part/old").iter().filter(|link| link.is_dir()).count() >= 3
     });
 
+    // Directories without data on a node cost it nothing.
+    (0..100).for_each(|name| fs::create_dir(top.join(format!("empty-{name}"))).unwrap());
+    let calls = || -> f64 {
+        let count =
+            |call| format!("ministry_transport_request_seconds_count{{request=\"Node.{call}\"}}");
+        // Older programs list directories.
+        (0..4)
+            .flat_map(|node| ["probe", "list"].map(|call| cluster.metric(node, &count(call))))
+            .sum()
+    };
+    let (before, began) = (calls(), std::time::Instant::now());
+    for (from, to) in [("4", "again"), ("again", "4"), ("4", "last")] {
+        fs::rename(top.join(from), top.join(to)).unwrap();
+        appears(to, 4);
+    }
+    // In each pass, the node outside of a ministry asks it for the files and three levels of names.
+    let (made, passes) = (calls() - before, began.elapsed().as_secs_f64() + 2.0);
+    assert!(made > 0.0 && made <= 2.0 * 4.0 * passes, "{made} calls in {passes} passes at most");
+
     // As a link that the next pass has not reached yet.
     let late = cluster.scratch().join("late");
     assert!(links("part/new/3").iter().any(|link| fs::hard_link(link, &late).is_ok()));

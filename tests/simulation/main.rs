@@ -561,7 +561,7 @@ fn read_leases_are_renewed_ahead_and_end_before_a_change() {
 
 #[test]
 fn no_lease_outlasts_a_migration() {
-    play(Scenario::MigratingLeases);
+    play_seeds(Scenario::MigratingLeases, 3);
 }
 
 #[test]

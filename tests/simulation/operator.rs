@@ -17,6 +17,7 @@ use ministry_types::{InodeId, LogIndex, MinistryId, NodeId};
 use ministry_wire::admin::{
     AdminClient, AdminError, MigrationGoal, MigrationRequest, Status, WantedClerks,
 };
+use ministry_wire::revival::REVIVAL_TIME_MAX;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -102,6 +103,11 @@ impl Operator {
     pub fn new(link: Link, security: Arc<Security>) -> Operator {
         let dialer = Dialer::new(Arc::new(link), security, Revocations::default());
         Operator { peers: Peers::new(Arc::new(dialer)) }
+    }
+
+    /// Returns its connections.
+    pub fn peers(&self) -> Peers {
+        self.peers.clone()
     }
 
     async fn ask<T, F>(
@@ -267,6 +273,25 @@ impl Operator {
             }
             sleep(AGAIN).await;
         }
+    }
+
+    /// Revives what has no majority without these nodes.
+    pub async fn revive(&self, lost: Vec<NodeId>) -> Result<(), AdminError> {
+        for node in (0..node_count()).cycle() {
+            let lost = lost.iter().copied().collect();
+            let request = |admin: AdminClient, context| async move {
+                match admin.plan_revival(context, lost).await? {
+                    Ok(plan) => admin.revive(context, plan).await,
+                    Err(error) => Ok(Err(error)),
+                }
+            };
+            let target = Target::any(address(node));
+            match self.peers.call(target, Service::Admin, REVIVAL_TIME_MAX, request).await {
+                Err(_) | Ok(Err(AdminError::NotPresident { .. })) => sleep(AGAIN).await,
+                Ok(result) => return result,
+            }
+        }
+        unreachable!("there are nodes")
     }
 
     /// Orders the finalization of an upgrade. Returns its level, unless it is refused.

@@ -27,7 +27,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ministry_types::limits::CHUNK_BYTES;
-use ministry_types::{FsError, InodeId, ObjectId, PgId};
+use ministry_types::{FsError, GroupRange, InodeId, ObjectId};
 
 use crate::trace;
 
@@ -95,8 +95,8 @@ pub struct File {
     pub inode: InodeId,
     /// Offset of its first page.
     start: u64,
-    /// The placement groups of its first two chunks. They are equal if the pages lie in the first.
-    groups: [PgId; 2],
+    /// The objects of its first two chunks. They are equal if the pages lie in the first.
+    objects: [ObjectId; 2],
     /// Whether its writer has begun to remove it.
     pub is_removed: bool,
     /// The first page of the last acknowledged change.
@@ -120,7 +120,7 @@ impl File {
 
     /// Returns the object that stores a byte.
     pub fn object(&self, offset: u64) -> ObjectId {
-        ObjectId { inode: self.inode, pg: self.groups[(offset / CHUNK_BYTES) as usize] }
+        self.objects[(offset / CHUNK_BYTES) as usize]
     }
 
     /// Returns whether a read can see a part of a change: each page lies in two blocks.
@@ -197,7 +197,7 @@ pub struct Files {
     /// Numbers of checked events.
     pub counts: PageCounts,
     /// When each placement group last lost all nodes that were in sync.
-    losses: BTreeMap<PgId, u64>,
+    losses: BTreeMap<GroupRange, u64>,
     /// Up to when each client that writes later was stopped, for so long that others no longer waited for its data.
     stops: BTreeMap<usize, u64>,
     /// Whether any bit has flipped.
@@ -240,7 +240,7 @@ impl Files {
     pub fn add(
         &mut self,
         (parent, name): (InodeId, String),
-        (inode, groups): (InodeId, [PgId; 2]),
+        (inode, objects): (InodeId, [ObjectId; 2]),
         (start, pages): (u64, usize),
         writer: Option<usize>,
     ) -> usize {
@@ -260,7 +260,7 @@ impl Files {
             name,
             inode,
             start,
-            groups,
+            objects,
             is_removed: false,
             pages,
             newest_page: 0,
@@ -273,24 +273,33 @@ impl Files {
         self.all.len() - 1
     }
 
-    /// Returns the placement groups of the files that are being written.
-    pub fn being_written(&self) -> impl Iterator<Item = PgId> {
-        self.all.iter().filter(|file| file.under_way > 0).flat_map(|file| file.groups)
+    /// Returns the objects of the files that are being written.
+    pub fn being_written(&self) -> impl Iterator<Item = ObjectId> {
+        self.all.iter().filter(|file| file.under_way > 0).flat_map(|file| file.objects)
     }
 
-    /// Returns the placement groups of all files.
-    pub fn groups(&self) -> impl Iterator<Item = PgId> {
-        self.all.iter().flat_map(|file| file.groups)
+    /// Returns the objects of all files.
+    pub fn objects(&self) -> impl Iterator<Item = ObjectId> {
+        self.all.iter().flat_map(|file| file.objects)
     }
 
     /// Records that a group has lost all nodes that were in sync, and with them unsynced data.
-    pub fn lost(&mut self, pg: PgId) {
-        self.losses.insert(pg, trace::tick());
+    pub fn lost(&mut self, group: GroupRange) {
+        self.losses.insert(group, trace::tick());
     }
 
     /// Returns whether that has happened since this time.
-    pub fn was_lost_since(&self, pg: PgId, since: u64) -> bool {
-        self.losses.get(&pg).is_some_and(|lost| *lost >= since)
+    pub fn was_lost_since(&self, object: ObjectId, since: u64) -> bool {
+        self.last_loss_of(object).is_some_and(|lost| lost >= since)
+    }
+
+    /// Returns whether that has happened to any group.
+    pub fn has_lost_a_group(&self) -> bool {
+        !self.losses.is_empty()
+    }
+
+    fn last_loss_of(&self, object: ObjectId) -> Option<u64> {
+        self.losses.iter().filter(|(group, _)| group.contains(object)).map(|(_, at)| *at).max()
     }
 
     /// Returns whether that has happened to any group.
@@ -305,12 +314,15 @@ impl Files {
 
     /// Returns when that last happened to a group of a file.
     pub fn last_loss(&self, file: usize) -> Option<u64> {
-        self.all[file].groups.iter().filter_map(|pg| self.losses.get(pg)).max().copied()
+        self.all[file].objects.iter().filter_map(|object| self.last_loss_of(*object)).max()
     }
 
     /// Records that a group goes on with a member that was last in sync at this time.
-    pub fn resumed(&mut self, pg: PgId, in_sync_until: u64) {
-        let files = self.all.iter_mut().filter(|file| file.groups.contains(&pg));
+    pub fn resumed(&mut self, group: GroupRange, in_sync_until: u64) {
+        let files = self
+            .all
+            .iter_mut()
+            .filter(|file| file.objects.iter().any(|object| group.contains(*object)));
         for page in files.flat_map(|file| &mut file.pages) {
             if page.synced_at.is_none_or(|at| at >= in_sync_until) {
                 page.synced = 0;

@@ -17,11 +17,13 @@ use ministry_types::{ClientId, Epoch, Incarnation, InodeId, MinistryId, NodeId, 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use crate::checker;
 use crate::clients;
 use crate::counters::Counters;
 use crate::faults::Faults;
 use crate::files::compare_replicas;
 use crate::fsck;
+use crate::group_splits;
 use crate::handovers;
 use crate::history::{History, Shared};
 use crate::migrations;
@@ -91,6 +93,8 @@ pub struct Run {
     /// The nodes whose states were damaged on purpose.
     pub damaged: BTreeSet<NodeId>,
     faults: Option<Faults>,
+    /// While placement groups split at random: the seed.
+    splitting: Option<u64>,
     /// The clients with a late write, and whether each has started during the faults.
     stragglers: Vec<(Straggler, bool)>,
     rng: SmallRng,
@@ -130,6 +134,7 @@ pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Sc
         shared,
         damaged: BTreeSet::new(),
         faults: None,
+        splitting: None,
         stragglers: Vec::new(),
         rng,
         served: BTreeMap::new(),
@@ -232,6 +237,9 @@ impl Run {
         self.start_operator("operator", |shared, link, who, rng| {
             operator::work(nodes, shared, link, who, rng)
         });
+        if !seed.is_multiple_of(2) {
+            self.start_operator("checker", checker::work);
+        }
         // Few seeds, because a second pool doubles the placement groups.
         if seed.is_multiple_of(4) {
             self.start_operator("founder", handovers::work);
@@ -250,6 +258,7 @@ impl Run {
             hosts,
             self.shared.clone(),
         ));
+        self.splitting = (seed % 3 != 2).then_some(seed);
         let before = self.rng.random_range(0..TROUBLE);
         if !self.steps(before) {
             return false;
@@ -273,6 +282,7 @@ impl Run {
 
     /// Ends all faults. The cluster must recover by itself and serve.
     fn heal(&mut self) -> bool {
+        self.splitting = None;
         if let Some(faults) = &mut self.faults {
             faults.heal(&mut self.world);
         }
@@ -397,6 +407,9 @@ impl Run {
         if let Some(faults) = &mut self.faults {
             faults.step(&mut self.world);
         }
+        if let Some(seed) = self.splitting {
+            group_splits::step(&self.world, &self.shared, seed);
+        }
         self.stragglers.iter().for_each(|(straggler, _)| straggler.step(&mut self.world));
         self.world.step();
         self.look_at_groups();
@@ -471,8 +484,11 @@ impl Run {
         else {
             return;
         };
-        for (number, (old, new)) in self.map.pgs.groups.iter().zip(&map.pgs.groups).enumerate() {
-            let pg = PgId(number as u32);
+        for (pg, new) in map.pgs.iter() {
+            // The group itself, or the one from which it has split.
+            let range = map.pools.range(pg);
+            let origin = self.map.pools.ranges().group_at(range.shard, range.first);
+            let Some(old) = self.map.pgs.get(origin) else { continue };
             let stays =
                 |(node, process): &(&NodeId, &Incarnation)| new.in_sync.get(node) == Some(process);
             for (node, _) in old.in_sync.iter().filter(|member| !stays(member)) {
@@ -481,11 +497,12 @@ impl Run {
             if old.in_sync.iter().any(|member| stays(&member)) {
                 continue;
             }
-            if !old.in_sync.contains_key(&new.master) {
+            // A revival can lose the orders that `old` has, and all members.
+            if !old.in_sync.contains_key(&new.master) && map.revivals.is_empty() {
                 self.check_resumption(pg, old, new.master);
             }
             trace::note(format_args!("{pg} has lost all nodes that were in sync"));
-            self.shared.with(|history| history.files.lost(pg));
+            self.shared.with(|history| history.files.lost(range));
             let runs =
                 old.in_sync.iter().find(|(node, process)| self.world.is_running(**node, **process));
             if let Some((node, _)) = runs {
@@ -526,11 +543,13 @@ impl Run {
         if old.in_sync.keys().any(|node| Some(*node) != wiped) || left(&master) != last {
             trace::breach(format_args!("another node has more of {pg} than {}", master.short()));
         }
-        self.shared.with(|history| history.files.resumed(pg, last.copied().unwrap_or(0)));
+        self.shared.with(|history| {
+            history.files.resumed(self.map.pools.range(pg), last.copied().unwrap_or(0))
+        });
     }
 
     /// Returns whether all members of all placement groups are in sync, and no group is being moved.
-    fn is_at_rest(&self) -> bool {
+    pub fn is_at_rest(&self) -> bool {
         self.world.tick() >= self.map_since + AT_REST
             && self.map.pgs.groups.iter().all(PlacementGroup::is_whole)
     }
@@ -548,7 +567,8 @@ impl Run {
             let (id, objects) = (self.world.id(number), self.world.objects(number));
             let is_member =
                 |pg| self.map.pgs.get(pg).is_some_and(|group| group.members.contains(&id));
-            let mut objects = objects.into_iter().filter(|object| is_member(object.pg));
+            let mut objects =
+                objects.into_iter().filter(|object| is_member(self.map.pools.group_of(*object)));
             let orphan = objects.find(|object| has_name(object.inode) != Some(true));
             orphan
                 .inspect(|orphan| trace::note(format_args!("node {number} has {orphan}")))
@@ -630,6 +650,7 @@ impl Run {
             ("directories handed over", pools.count() as u64),
             ("leases checked at a freeze", oracle::counts().frozen),
             ("answers from clerks", self.counters.sum("ministry_clerk_queries_total", "answered")),
+            ("orphans released", self.counters.sum("ministry_minister_orphans_released_total", "")),
             ("trees removed", self.shared.with(|history| history.removed_trees)),
         ]
     }
@@ -655,6 +676,7 @@ impl Run {
             ("leases checked at a change", oracle::counts().changes),
             ("leases compared", oracle::counts().pairs),
             ("runs with seven nodes", u64::from(node_count() == 7)),
+            ("placement groups split", self.map.pools.ranges().splits() as u64),
             ("ministries", self.map.ministries.len() as u64),
             ("states compared", self.world.replicas.compared()),
             ("changes done", counts.done),
@@ -676,6 +698,7 @@ impl Run {
             ("answers from caches", self.counters.sum("ministry_client_cache_total", "hit")),
             ("answers from ministers", self.counters.sum("ministry_client_cache_total", "miss")),
             ("leases taken back", self.counters.sum("ministry_minister_recalls_total", "")),
+            ("recalls timed out", self.counters.sum("ministry_minister_recall_timeouts_total", "")),
             ("leases on regions", self.counters.sum("ministry_minister_region_grants_total", "")),
             ("existing objects given", self.counters.sum("ministry_minister_own_grants_total", "")),
             ("changes in journals", self.counters.sum("ministry_client_journal_steps_total", "")),

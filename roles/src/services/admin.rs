@@ -9,6 +9,7 @@ use std::time::Duration;
 use ministry_transport::token::JoinToken;
 use ministry_transport::{Authority, Role};
 use ministry_types::balance::{BalanceOrder, HistoryCursor, HistoryPage};
+use ministry_types::check::{ObjectProbe, Probe, Probed, ScanPage, ScanRequest, StoredObject};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::Event;
 use ministry_types::limits::{HISTORY_MAX, JOIN_TOKENS_MAX};
@@ -17,7 +18,7 @@ use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::routing::EndedMigration;
 use ministry_types::{
-    Address, ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, Timestamp,
+    Address, ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId, Timestamp,
 };
 use ministry_wire::admin::{
     Admin, AdminError, ClientActivity, Invitation, MigrationGoal, MigrationPreview,
@@ -25,6 +26,7 @@ use ministry_wire::admin::{
     WantedClerks,
 };
 use ministry_wire::levels::LevelReport;
+use ministry_wire::revival::RevivalPlan;
 use tarpc::context::Context;
 
 use crate::activity::Activities;
@@ -33,6 +35,7 @@ use crate::government::{Order, OrderReply};
 use crate::node_calls::NodeCalls;
 use crate::president::{View, learners, placement, retirement, upgrade};
 use crate::replicas::Replicas;
+use crate::revival::Reviver;
 use crate::services::client_versions::ClientVersions;
 use crate::status::StatusSource;
 use crate::storekeeper::Storekeeper;
@@ -50,6 +53,7 @@ pub(super) struct AdminService {
     pub calls: Arc<NodeCalls>,
     pub replicas: Arc<Replicas>,
     pub status: Arc<StatusSource>,
+    pub reviver: Arc<Reviver>,
     pub storekeeper: Arc<Storekeeper>,
     pub activities: Arc<Activities>,
     pub versions: Arc<ClientVersions>,
@@ -247,6 +251,32 @@ impl Admin for AdminService {
         self.storekeeper.scrubbed_part()
     }
 
+    async fn verify_inodes(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        request: ScanRequest,
+    ) -> Option<ScanPage> {
+        self.replicas.get(ministry)?.minister()?.verify(request).await.ok()
+    }
+
+    async fn probe_inodes(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        probes: Vec<Probe>,
+    ) -> Option<Vec<Probed>> {
+        self.replicas.get(ministry)?.minister()?.probe(probes).await.ok()
+    }
+
+    async fn probe_objects(
+        self,
+        _: Context,
+        probes: Vec<ObjectProbe>,
+    ) -> Vec<(ObjectId, StoredObject)> {
+        self.storekeeper.probe(probes).await
+    }
+
     async fn clients(self, _: Context) -> Vec<ClientActivity> {
         self.activities.sample().await
     }
@@ -351,5 +381,25 @@ impl Admin for AdminService {
             self.order(Order::PrepareLevel { level }, "an operator asked for it").await?;
         }
         Ok(level)
+    }
+
+    async fn plan_revival(
+        self,
+        _: Context,
+        lost: BTreeSet<NodeId>,
+    ) -> Result<RevivalPlan, AdminError> {
+        Box::pin(self.reviver.plan(&lost)).await
+    }
+
+    async fn revive(self, _: Context, plan: RevivalPlan) -> Result<(), AdminError> {
+        Box::pin(self.reviver.revive(&plan)).await
+    }
+
+    async fn renew_marks(self, _: Context, inode: InodeId) -> bool {
+        let owner = self.log.government().ownership().owner(inode);
+        let Some(minister) = owner.and_then(|id| self.replicas.get(id)?.minister()) else {
+            return false;
+        };
+        Box::pin(minister.renew_marks(inode)).await.is_ok()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ministry_types::check::{Probe, Probed};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::migration::Survey;
@@ -13,8 +14,9 @@ use ministry_wire::join::NodeAddress;
 use ministry_wire::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
 use ministry_wire::minister::Refusal;
 use ministry_wire::node::{
-    Appointment, DirectoryPage, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
+    Appointment, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
 };
+use ministry_wire::revival::{Holdings, NodeLogs};
 use ministry_wire::transactions::{TransactionReply, TransactionRequest};
 use tarpc::context::Context;
 use tokio::time::Instant;
@@ -27,6 +29,7 @@ use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
 use crate::replicas::Replicas;
 use crate::reporter::Reporter;
+use crate::revival::Reviver;
 use crate::storekeeper::Storekeeper;
 
 #[derive(Clone)]
@@ -36,6 +39,7 @@ pub(super) struct NodeService {
     pub reporter: Arc<Reporter>,
     pub calls: Arc<NodeCalls>,
     pub failure_detector: Arc<FailureDetector>,
+    pub reviver: Arc<Reviver>,
     pub storekeeper: Arc<Storekeeper>,
     pub discovery: Arc<Discovery>,
     pub from: NodeId,
@@ -80,8 +84,13 @@ impl Node for NodeService {
         self.calls.reached(nodes).await
     }
 
-    async fn list(self, _: Context, directory: InodeId, after: u64) -> Option<DirectoryPage> {
-        self.replicas.list(directory, after).await
+    async fn probe(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        probes: Vec<Probe>,
+    ) -> Option<Vec<Probed>> {
+        self.replicas.get(ministry)?.probe(probes).await
     }
 
     async fn attributes(
@@ -190,5 +199,18 @@ impl Node for NodeService {
 
     async fn introduce(self, _: Context, address: Address) -> (NodeAddress, Vec<Address>) {
         self.discovery.answer(self.from, address)
+    }
+
+    async fn logs(self, _: Context) -> Result<NodeLogs, NodeRefusal> {
+        Box::pin(self.reviver.logs()).await
+    }
+
+    async fn holdings(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        commits: bool,
+    ) -> Result<Holdings, NodeRefusal> {
+        Box::pin(self.reviver.holdings(ministry, commits)).await
     }
 }

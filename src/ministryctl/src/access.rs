@@ -99,6 +99,11 @@ impl Access {
         self.deadline = Instant::now() + global.timeout.unwrap_or(time);
     }
 
+    /// Returns the connections, for calls with their own timeouts.
+    pub fn peers(&self) -> Peers {
+        self.peers.clone()
+    }
+
     /// Returns the deadline of the command.
     pub fn deadline(&self) -> Instant {
         self.deadline

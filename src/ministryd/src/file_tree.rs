@@ -1,7 +1,8 @@
 //! Keeps the folder `files`: hard links to the node's file data, under the names of the files.
 //!
 //! An operator can copy files from there when no program of Ministry is at hand. [`crate::run`] runs this beside the
-//! node. Each pass walks the whole name space and takes about a twentieth of the time.
+//! node. A pass walks the node's own objects, and asks clerks for their paths. At its end, it removes the links that it has
+//! not confirmed.
 //!
 //! # Invariants
 //!
@@ -10,70 +11,84 @@
 //!
 //! # Failure modes
 //!
-//! A directory that cannot be listed or updated stays as it is until the next pass. The links are not synced.
+//! An object whose path is unknown keeps its links, because a rescue needs them just then. Nothing is synced.
 
-use std::collections::HashSet;
+mod links;
+mod pass_log;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use ministry_check::paths::{NoPath, Paths};
 use ministry_roles::node::Node;
-use ministry_storage::chunk_store::data_path;
-use ministry_storage::disk::usage_of;
-use ministry_types::operations::Entry;
-use ministry_types::placement::PgMap;
+use ministry_storage::chunk_store::{data_path, object_of_file};
+use ministry_types::check::{BATCH, Probe, Probed};
+use ministry_types::government::ClusterMap;
 use ministry_types::settings::NodeSettings;
-use ministry_types::{Attributes, FileKind, InodeId, Layout, NodeId, ObjectId};
+use ministry_types::{NodeId, ObjectId};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::folder::DataFolder;
+use links::{Sweep, Wanted, if_present, remove};
+use pass_log::PassLog;
 
 /// A step is followed by a pause of this many times its duration.
 const PAUSE_FACTOR: u32 = 19;
 /// The longest such pause, for example after a request that was not answered.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// With less available space, no links are added, because the logs need the rest.
-const ROOM_MIN: u64 = 1 << 30;
+/// Probes a second of all nodes together.
+const PROBE_RATE: u32 = 20_000;
 
 /// Updates the folder until dropped, which is always safe.
 pub async fn run(node: &Node, folder: &DataFolder, settings: &NodeSettings) -> Infallible {
-    let (top, every) = (folder.store("files"), settings.link_files_every.get());
-    if every.is_zero() || settings.storage_weight == 0.0 {
-        if let Err(error) = blocking(move || remove(&top)).await {
+    let (top, log) = (folder.store("files"), folder.store("files-pass"));
+    let every = settings.link_files_every.get();
+    if every.is_zero() {
+        if let Err(error) = blocking(move || remove(&log).and(remove(&top))).await {
             tracing::warn!(%error, "the folder 'files' could not be removed");
         }
         return std::future::pending().await;
     }
-    let linker = Linker { me: folder.node, chunks: folder.store("chunks") };
+    let tree = FileTree { me: folder.node, chunks: folder.store("chunks"), top, log: PassLog(log) };
     loop {
         sleep(every).await;
-        let (mut directories, mut failure) = (vec![(InodeId::ROOT, top.clone())], None);
-        // States of different ages can show a moved directory twice, or below itself.
-        let mut visited = HashSet::new();
-        while let Some((inode, path)) = directories.pop() {
-            if !visited.insert(inode) {
-                continue;
-            }
-            match linker.update(node, inode, &path).await {
-                Ok(below) => directories.extend(below),
-                Err(error) => failure = Some((path, error)),
-            }
+        if let Err(error) = tree.pass(node).await {
+            tracing::warn!(%error, "the folder 'files' is not complete");
         }
-        if let Some((path, error)) = failure {
-            tracing::warn!(?path, %error, "the folder 'files' is not complete");
-        }
+    }
+}
+
+/// What a pass asks of the cluster.
+trait Metadata {
+    fn cluster_map(&self) -> Arc<ClusterMap>;
+    async fn ask(&self, probes: Vec<Probe>) -> Vec<Probed>;
+}
+
+impl Metadata for Node {
+    fn cluster_map(&self) -> Arc<ClusterMap> {
+        Arc::clone(&self.map().borrow())
+    }
+
+    async fn ask(&self, probes: Vec<Probe>) -> Vec<Probed> {
+        let share = probes.len() * self.cluster_map().nodes.len();
+        sleep(Duration::from_secs(share as u64) / PROBE_RATE).await;
+        paced(self.probe(probes)).await
     }
 }
 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    spawn_blocking(work).await?
+    paced(async { spawn_blocking(work).await? }).await
 }
 
 /// Does a step of a pass, and then pauses.
@@ -85,138 +100,105 @@ async fn paced<T>(step: impl Future<Output = T>) -> T {
 }
 
 #[derive(Clone)]
-struct Linker {
+struct FileTree {
     me: NodeId,
     /// The folder of the chunk store.
     chunks: PathBuf,
+    top: PathBuf,
+    log: PassLog,
 }
 
-impl Linker {
-    /// Updates the links of one directory. Returns its subdirectories.
-    async fn update(
-        &self,
-        node: &Node,
-        directory: InodeId,
-        path: &Path,
-    ) -> io::Result<Vec<(InodeId, PathBuf)>> {
-        let (mut below, mut names, mut next) = (Vec::new(), HashSet::new(), Some(0));
-        while let Some(after) = next {
-            let Some(page) = paced(node.list(directory, after)).await else { return Ok(below) };
-            next = page.entries.last().filter(|_| !page.end).map(|entry| entry.cookie);
-            let directories = page.entries.iter().filter(|entry| entry.kind == FileKind::Directory);
-            below.extend(directories.map(|entry| (entry.inode, path.join(name_of(entry)))));
-            let (linker, map, path) = (self.clone(), node.map().borrow().clone(), path.to_owned());
-            names.extend(
-                paced(blocking(move || linker.link_all(&map.pgs, &page.entries, &path))).await?,
-            );
-        }
-        let path = path.to_owned();
-        paced(blocking(move || remove_others(&path, &names))).await?;
-        Ok(below)
-    }
-
-    /// Links the files among these entries. Returns the names that must stay in the folder.
-    fn link_all(&self, pgs: &PgMap, entries: &[Entry], folder: &Path) -> io::Result<Vec<OsString>> {
-        if usage_of(&self.chunks)?.available < ROOM_MIN {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        let mut names = Vec::new();
-        for entry in entries {
-            let path = folder.join(name_of(entry));
-            let stays = match &entry.attributes {
-                _ if entry.kind == FileKind::Directory => path.is_dir(),
-                Some(file) => self.link_file(pgs, file, &path)?,
-                // The ministry of a remote inode has not answered.
-                None => entry.kind == FileKind::Regular,
-            };
-            names.extend(stays.then(|| name_of(entry).to_owned()));
-        }
-        Ok(names)
-    }
-
-    /// Links the objects of a file. Returns whether this node has any.
-    fn link_file(&self, pgs: &PgMap, file: &Attributes, path: &Path) -> io::Result<bool> {
-        let Layout::Chunked { chunk_bytes, .. } = file.layout else { return Ok(false) };
-        let groups = pgs.groups_of(file.inode, 0..file.size.div_ceil(chunk_bytes));
-        let is_whole = groups.len() == 1;
-        if !is_whole && path.is_file() {
-            remove(path)?;
-        }
-        let mut parts = HashSet::new();
-        // Objects of a group that this node has left are outdated.
-        let is_mine = |pg: &_| pgs.get(*pg).is_some_and(|group| group.members.contains(&self.me));
-        for pg in groups.into_iter().filter(is_mine) {
-            let object = self.chunks.join(data_path(ObjectId { inode: file.inode, pg }));
-            if is_whole {
-                return link(&object, path);
+impl FileTree {
+    /// Makes a pass, or completes an interrupted one.
+    async fn pass(&self, metadata: &impl Metadata) -> io::Result<()> {
+        let (mut next, mut failure) = (self.on_disk(|tree| tree.log.position()).await?, None);
+        while let Some((objects, end)) = self.on_disk(move |tree| tree.objects_from(next)).await? {
+            for batch in objects.chunks(BATCH) {
+                let wanted = self.locate(metadata, batch).await?;
+                let linked =
+                    self.on_disk(move |tree| links::update(&tree.chunks, &wanted, &tree.log));
+                failure = linked.await?.or(failure);
             }
-            let part = OsString::from(format!("ministry-part-{pg}"));
-            parts.extend(link(&object, &path.join(&part))?.then_some(part));
+            self.on_disk(move |tree| tree.log.advance(end)).await?;
+            next = end;
         }
-        if !parts.is_empty() {
-            remove_others(path, &parts)?;
+        let mut sweep = self.on_disk(|tree| Sweep::new(&tree.top, tree.log.end()?)).await?;
+        while let Some(rest) = blocking(move || sweep.step()).await? {
+            sweep = rest;
         }
-        Ok(!parts.is_empty())
+        failure.map_or(Ok(()), Err)
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&FileTree) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let tree = self.clone();
+        blocking(move || work(&tree)).await
+    }
+
+    /// Returns the objects of some folders of the store, and the number of the next. Neighbours there share directories.
+    fn objects_from(&self, first: u32) -> io::Result<Option<(Vec<ObjectId>, u32)>> {
+        let number = |name: &str| u8::from_str_radix(name, 16).ok().map(u32::from);
+        let (top, mut objects, mut next) = (self.chunks.join("objects"), Vec::new(), first);
+        for high in parsed_names(&top, number)?.range(first >> 8..) {
+            let upper = top.join(format!("{high:02x}"));
+            for low in parsed_names(&upper, number)?.range(first.saturating_sub(high << 8)..) {
+                objects.extend(parsed_names(&upper.join(format!("{low:02x}")), object_of_file)?);
+                next = (high << 8) + low + 1;
+                if objects.len() >= BATCH / 2 {
+                    return Ok(Some((objects, next)));
+                }
+            }
+        }
+        Ok((!objects.is_empty()).then_some((objects, next)))
+    }
+
+    async fn locate(
+        &self,
+        metadata: &impl Metadata,
+        objects: &[ObjectId],
+    ) -> io::Result<Vec<Wanted>> {
+        let map = metadata.cluster_map();
+        let mut mine = Vec::new();
+        for object in objects {
+            let group = map.pgs.get(map.pools.group_of(*object));
+            let group =
+                group.ok_or_else(|| io::Error::other("the cluster map is not known yet"))?;
+            // Objects of a group that this node has left are outdated.
+            mine.extend(group.members.contains(&self.me).then_some(*object));
+        }
+        let files = metadata.ask(mine.iter().map(|of| Probe::Inode(of.inode)).collect()).await;
+        let names = files.iter().filter_map(Probed::facts).flat_map(|of| &of.backlinks);
+        let paths =
+            Paths::read(names.copied().collect(), async |probes| metadata.ask(probes).await).await;
+        Ok(mine.iter().zip(&files).map(|(of, file)| self.wanted(&map, &paths, *of, file)).collect())
+    }
+
+    fn wanted(&self, map: &ClusterMap, paths: &Paths, object: ObjectId, file: &Probed) -> Wanted {
+        let is_unknown = matches!(file, Probed::Unknown | Probed::Unreadable);
+        let mut wanted =
+            Wanted { object: self.chunks.join(data_path(object)), links: Vec::new(), is_unknown };
+        let Some(file) = file.facts() else { return wanted };
+        let parts = map.objects_of(object.inode, 0..file.chunks.unwrap_or(0));
+        for link in file.backlinks.iter().filter(|_| parts.contains(&object)) {
+            match paths.get(*link).map(|path| self.top.join(OsString::from_vec(path))) {
+                Ok(path) if parts.len() == 1 => wanted.links.push(path),
+                Ok(path) => wanted.links.push(path.join(format!("ministry-part-{}", object.shard))),
+                Err(why) => wanted.is_unknown |= why == NoPath::Unknown,
+            }
+        }
+        wanted
     }
 }
 
-fn name_of(entry: &Entry) -> &OsStr {
-    OsStr::from_bytes(entry.name.as_ref())
-}
-
-/// Returns `None` instead of the error for a missing file.
-fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-/// Makes `path` a link to an object. Returns whether the object exists.
-fn link(object: &Path, path: &Path) -> io::Result<bool> {
-    let Some(wanted) = if_present(object.metadata())? else { return Ok(false) };
-    if path.symlink_metadata().is_ok_and(|found| found.ino() == wanted.ino()) {
-        return Ok(true);
-    }
-    remove(path)?;
-    path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    Ok(if_present(fs::hard_link(object, path))?.is_some())
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    match if_present(path.symlink_metadata())? {
-        Some(found) if found.is_dir() => fs::remove_dir_all(path),
-        Some(_) => fs::remove_file(path),
-        None => Ok(()),
-    }
-}
-
-fn remove_others(folder: &Path, names: &HashSet<OsString>) -> io::Result<()> {
+fn parsed_names<T: Ord>(
+    folder: &Path,
+    parse: impl Fn(&str) -> Option<T>,
+) -> io::Result<BTreeSet<T>> {
+    let mut found = BTreeSet::new();
     for entry in if_present(fs::read_dir(folder))?.into_iter().flatten() {
-        let entry = entry?;
-        if !names.contains(&entry.file_name()) {
-            remove(&entry.path())?;
-        }
+        found.extend(entry?.file_name().to_str().and_then(&parse));
     }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_whose_ministry_does_not_answer_keeps_its_link() {
-        let folder = tempfile::tempdir().unwrap();
-        let linker = Linker { me: NodeId::default(), chunks: folder.path().to_owned() };
-        let entries =
-            [("file", FileKind::Regular), ("fifo", FileKind::Fifo)].map(|(name, kind)| Entry {
-                cookie: 1,
-                name: name.into(),
-                inode: InodeId(7),
-                kind,
-                attributes: None,
-            });
-        assert_eq!(linker.link_all(&PgMap::default(), &entries, folder.path()).unwrap(), ["file"]);
-    }
+    Ok(found)
 }

@@ -5,7 +5,7 @@
 //! ministryd.toml   settings                                        addresses   other nodes
 //! founding.toml    first node, until its first start: authority    lock        held by the process
 //! log/ state/ chunks/ snapshots/   the stores; stores-made: the stores must exist from now on
-//! files/           hard links to the file data, by name
+//! files/           hard links to the file data, by name            files-pass  progress of their update
 //! failed           the last process ended with a storage failure   successor/  the next identity
 //! converting       the stores of release 880a9c3 are being converted
 //! damaged/         identity and stores from before the node joined again

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use ministry_types::check::{Probe, Probed};
 use ministry_types::limits::LISTING_ENTRIES_MAX;
-use ministry_types::operations::{AccessTimes, Answer, Query};
+use ministry_types::operations::{Answer, Query};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::{Attributes, Caller, InodeId};
-use ministry_wire::node::DirectoryPage;
 
 use super::Replica;
 use crate::ministry::member::NamespaceMachine;
@@ -53,14 +53,10 @@ impl Replica {
         found.await.unwrap_or_default()
     }
 
-    /// Lists a directory as far as this member has applied the log. The read is not linearizable.
-    pub async fn list(&self, inode: InodeId, after: u64) -> Option<DirectoryPage> {
-        let (entries_max, access) = (LISTING_ENTRIES_MAX as u32, AccessTimes::Never);
-        let query = Query::List { inode, after, entries_max, attributes: true, access };
+    /// Answers probes as far as this member has applied the log.
+    pub async fn probe(&self, probes: Vec<Probe>) -> Option<Vec<Probed>> {
         let machine = Arc::clone(&self.member.machine);
-        match self.member.context.threads.call(move || answer(&machine, &query)).await?? {
-            Answer::Listing { entries, end, .. } => Some(DirectoryPage { entries, end }),
-            _ => None,
-        }
+        let read = move || machine.namespace().probe(&*machine.view(), &probes);
+        self.member.context.threads.call(read).await?.ok()
     }
 }

@@ -14,6 +14,7 @@ pub mod connection;
 mod copy;
 mod job;
 pub mod memory;
+pub mod probes;
 mod replica_reads;
 pub mod senders;
 mod validation;

@@ -1,6 +1,7 @@
 //! The subcommands, one file each, and their dispatch.
 
 mod balance;
+mod check;
 mod clerks;
 mod events;
 mod generate;
@@ -21,6 +22,7 @@ mod profile;
 mod remove;
 mod renew;
 mod rescue;
+mod revive;
 mod revoke;
 mod scrub;
 mod sync;
@@ -94,9 +96,11 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Node(NodeCommand::Replace(args)) => node::replace(&global, &args).await,
         Command::Upgrade(UpgradeCommand::Status) => upgrade::status(&global).await,
         Command::Upgrade(UpgradeCommand::Finalize) => upgrade::finalize(&global).await,
+        Command::Revive(args) => revive::run(&global, &args).await,
         Command::Rescue(args) => rescue::run(&args),
         Command::Generate { folder } => generate::generate(&folder),
         Command::Sync { path } => sync::run(&global, path).await,
+        Command::Check(args) => check::run(&global, &args).await,
         Command::Scrub(args) => scrub::run(&global, &args).await,
         Command::Mount(_) | Command::Umount(_) => {
             unreachable!("main runs these without a runtime")

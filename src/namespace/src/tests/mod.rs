@@ -2,6 +2,7 @@
 
 mod acls;
 mod against_model;
+mod check;
 mod claims;
 mod contents;
 mod level;

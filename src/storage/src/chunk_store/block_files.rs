@@ -393,6 +393,14 @@ impl BlockFiles {
         Ok(self.data_bytes > size || self.sums_end()? > size.div_ceil(BLOCK))
     }
 
+    /// Verifies the first block with a checksum behind the end of the data file. Only zeros may be there.
+    pub(super) fn verify_length(&self) -> Result<(), ChunkError> {
+        let Some(next) = self.next_room(self.data_bytes.div_ceil(BLOCK))? else { return Ok(()) };
+        // One block of checksums.
+        let found = self.find(next..next + BLOCK / SUM_BYTES, false)?;
+        found.map_or(Ok(()), |block| self.read(block, block + 1).map(drop))
+    }
+
     /// Returns the end of the range that may have data or checksums.
     pub(super) fn end(&self) -> Result<u64, ChunkError> {
         Ok(self.data_bytes.max(self.sums_end()?.saturating_mul(BLOCK)))

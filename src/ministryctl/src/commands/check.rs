@@ -1,0 +1,171 @@
+//! `check`: verifies the name space, and says what to do about damage.
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::Duration;
+
+use ministry_check::paths::Paths;
+use ministry_check::{Cluster, Gap, Report};
+use ministry_report::schema::{CheckOut, DamageKindOut, DamageOut};
+use ministry_report::status::ministries;
+use ministry_telemetry::progress::Progress;
+use ministry_types::InodeId;
+use ministry_types::check::{BATCH, Damage, DamageKind, Probe};
+use ministry_types::text::{PathText, from_bytes, printable};
+
+use super::{place, print, target};
+use crate::access::Access;
+use crate::cli::Global;
+use crate::cli::check::CheckArgs;
+use crate::failure::{Failure, Kind};
+
+/// Time after which a part that does not answer is left out.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// `check`.
+pub async fn run(global: &Global, args: &CheckArgs) -> Result<(), Failure> {
+    let path =
+        args.path.as_ref().map_or(Ok("/".into()), |path| target::path(path, args.fs_path))?;
+    let out = check(global, &path, args.limit).await?;
+    print(global, &out, page)?;
+    verdict(&out)
+}
+
+/// Verifies the whole name space.
+pub async fn whole(global: &Global, limit: usize) -> Result<CheckOut, Failure> {
+    check(global, Path::new("/"), limit).await
+}
+
+/// Verifies a path in the file system, and lists at most `limit` defects.
+pub async fn check(global: &Global, path: &Path, limit: usize) -> Result<CheckOut, Failure> {
+    let (mut access, progress) = (Access::open(global)?, Progress::begin("checking"));
+    let top = match path.parent() {
+        None => InodeId::ROOT,
+        Some(_) => place::resolve(&access, path.as_os_str().as_bytes()).await?.0.inode,
+    };
+    let status = access.status().await?;
+    let total = ministries(&status).iter().filter_map(|ministry| ministry.inodes).sum();
+    let mut cluster = Cluster::new(access.peers(), status.map, global.timeout.unwrap_or(PATIENCE));
+    let show = |report: &Report| {
+        // The size of a subtree is not known.
+        let done = if top == InodeId::ROOT { report.inodes } else { 0 };
+        let defects = report.damage.len() as u64 + report.unlisted.values().sum::<u64>();
+        progress.set(done, total, format!("checked {} inodes; defects: {defects}", report.inodes));
+    };
+    let Report { inodes, names, objects, damage, unlisted: mut counts, gaps } =
+        ministry_check::check(&mut cluster, top, limit, show).await;
+    damage.iter().for_each(|defect| *counts.entry(defect.kind).or_default() += 1);
+    let kinds = counts.into_iter().map(|(kind, count)| explain(kind, count)).collect();
+    let mut listed = Vec::new();
+    for batch in Vec::from_iter(damage).chunks(BATCH) {
+        listed.extend(with_paths(&mut cluster, batch).await);
+    }
+    let unchecked = gaps.into_iter().map(gap).collect();
+    Ok(CheckOut { path: path.text(), inodes, names, objects, kinds, damage: listed, unchecked })
+}
+
+async fn with_paths(cluster: &mut Cluster, damage: &[Damage]) -> Vec<DamageOut> {
+    let inodes = cluster.probe(damage.iter().map(|of| Probe::Inode(of.inode)).collect()).await;
+    let names = Vec::from_iter(damage.iter().zip(&inodes).map(|(defect, inode)| {
+        let backlinks = inode.facts().into_iter().flat_map(|of| &of.backlinks);
+        Vec::from_iter(defect.link.iter().chain(backlinks).copied())
+    }));
+    let all = names.iter().flatten().copied().collect();
+    let paths = Paths::read(all, async |probes| cluster.probe(probes).await).await;
+    let listed = damage.iter().zip(names).map(|(defect, names)| {
+        let path = names.into_iter().find_map(|link| paths.get(link).ok());
+        let path = path.or((defect.inode == InodeId::ROOT).then(Vec::new));
+        DamageOut {
+            kind: explain(defect.kind, 1).kind,
+            inode: defect.inode.0,
+            path: path.map(|path| format!("/{}", from_bytes(&path))),
+            detail: defect.detail.clone(),
+        }
+    });
+    listed.collect()
+}
+
+fn explain(kind: DamageKind, count: u64) -> DamageKindOut {
+    const REBUILD: &str =
+        "copy the directory with 'cp -a', and remove the old one with 'ministryctl rm'";
+    const LOST: &str = "restore what you miss from a backup; the inode stays, and only uses space";
+    const RESTORE: &str = "remove the file, and restore it from a backup";
+    const COMPARE: &str = "run 'ministryctl scrub --wait', which replaces a wrong member's state, and check \
+                           again; if it stays, use a copy, and do not change or remove the original";
+    let (kind, meaning, advice) = match kind {
+        DamageKind::DanglingName => ("dangling_name", "a name leads to no inode", REBUILD),
+        DamageKind::MissingBacklink => {
+            ("missing_backlink", "an inode does not know this name", REBUILD)
+        }
+        DamageKind::StaleBacklink => (
+            "stale_backlink",
+            "a file has lost one of its names",
+            "link it again if you miss the name; empty it before you remove it, or its space stays used",
+        ),
+        DamageKind::Unreachable => ("unreachable", "an inode has lost its name", LOST),
+        DamageKind::Loop => ("loop", "directories contain each other", LOST),
+        DamageKind::WrongCount => ("wrong_count", "a count of links or entries is wrong", COMPARE),
+        DamageKind::BadRecord => ("bad_record", "a record is invalid", COMPARE),
+        DamageKind::DataMissing => ("data_missing", "no in-sync replica has written data", RESTORE),
+        DamageKind::DataPurged => ("data_purged", "storage has removed the file", RESTORE),
+        DamageKind::DataTruncated => (
+            "data_truncated",
+            "storage has a truncation that the metadata lacks",
+            "run 'ministryctl revive --resume', and compare the file with a backup",
+        ),
+        DamageKind::ReplicaMissing => (
+            "replica_missing",
+            "a node has lost its replica",
+            "stop that node before any scrub, and see 'ministryctl node replace --help'",
+        ),
+    };
+    DamageKindOut { kind, count, meaning, advice }
+}
+
+fn gap(gap: Gap) -> String {
+    match gap {
+        Gap::Silent(id) => format!("ministry {id} does not answer"),
+        Gap::Unserved(id) => format!("ministry {id} does not serve some of its inodes"),
+        Gap::Unowned => "some names lead to inode numbers that no ministry owns".to_owned(),
+        Gap::Busy => "some names stayed locked by transactions, or kept changing".to_owned(),
+        Gap::Group(pg) => format!("a member of placement group {pg} does not answer"),
+    }
+}
+
+/// Formats the result for people.
+pub fn page(out: &CheckOut) -> String {
+    let mut lines = Vec::new();
+    for DamageKindOut { kind, count, meaning, advice } in &out.kinds {
+        lines.push(format!("{kind} ({count}): {meaning}"));
+        let mut unlisted = *count;
+        for DamageOut { inode, path, detail, .. } in out.damage.iter().filter(|of| of.kind == *kind)
+        {
+            let path = path.as_deref().unwrap_or("(no path)");
+            lines.push(format!("  {path}, inode {}: {detail}", InodeId(*inode)));
+            unlisted -= 1;
+        }
+        lines.extend((unlisted > 0).then(|| format!("  {unlisted} not listed: raise --limit")));
+        lines.extend([format!("  to do: {advice}"), String::new()]);
+    }
+    lines.extend(out.unchecked.iter().map(|why| format!("not checked: {why}")));
+    let CheckOut { path, inodes, names, objects, .. } = out;
+    let result = if verdict(out).is_ok() { ": no damage" } else { "" };
+    lines.push(format!(
+        "checked {inodes} inodes, {names} names and {objects} objects in {path}{result}"
+    ));
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}
+
+/// Fails if there is damage, or if the check is not complete.
+pub fn verdict(out: &CheckOut) -> Result<(), Failure> {
+    if !out.kinds.is_empty() {
+        return Err(Failure::text(Kind::Failed, "the check has found damage"));
+    }
+    if !out.unchecked.is_empty() {
+        return Err(Failure::text(
+            Kind::Unknown,
+            "the check is not complete: see 'ministryctl doctor'",
+        ));
+    }
+    Ok(())
+}
