@@ -91,3 +91,31 @@ impl CleanupPacing {
         call(self.groups.lock().entry(pg).or_default())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::FutureExt;
+    use futures::future::join_all;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_group_is_paused_and_its_retries_delay_no_other() {
+        let (pacing, epoch) = (CleanupPacing::default(), Epoch(1));
+        let failed = || (0..REQUESTS_AT_ONCE as u32).map(|number| (PgId(number), epoch));
+        for pause in [PAUSE_MIN, 2 * PAUSE_MIN] {
+            for group in failed() {
+                pacing.send(group, ready(Err(CleanupFailure::Unavailable))).await.unwrap_err();
+            }
+            tokio::time::advance(pause * 3 / 4).await;
+            assert!(pacing.is_paused(PgId(0), epoch) && !pacing.is_paused(PgId(0), epoch.next()));
+            tokio::time::advance(pause / 4).await;
+            assert!(!pacing.is_paused(PgId(0), epoch));
+        }
+        let mut retries = join_all(failed().map(|group| pacing.send(group, pending())));
+        assert_eq!((&mut retries).now_or_never(), None);
+        assert_eq!(pacing.send((PgId(99), epoch), ready(Ok(()))).now_or_never(), Some(Ok(())));
+    }
+}
