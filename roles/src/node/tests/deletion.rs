@@ -52,7 +52,15 @@ async fn after_removal(log: &MemoryLog, kv: Arc<dyn Kv>) -> Node {
     let node = start_with(log, kv).await;
     for (ministry, root) in [(ROOT, InodeId::ROOT), (SECOND, InodeId(77))] {
         let (members, path) = (vec![ME], "/".to_owned());
-        carry_out(&node, Order::CreateMinistry { ministry, members, root, path }).await;
+        let order = Order::CreateMinistry { ministry, members, root, path };
+        node.log.order(order, String::new()).await.unwrap();
+        // Not longer, because the president gives up a directory that does not exist.
+        let served = async {
+            while node.replicas.get(ministry).is_none_or(|replica| replica.serves().is_none()) {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(SETTLED, served).await.unwrap();
     }
     assert_eq!(remains(&node).await, ["state", "log", "replica"]);
     carry_out(&node, Order::AbandonHandover { ministry: SECOND }).await;
