@@ -6,14 +6,14 @@ use std::sync::Arc;
 use ministry_storage::chunk_store::ScrubState;
 use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, RealDisk};
 use ministry_tests::{Program, sandbox};
-use ministry_types::{Incarnation, InodeId, ObjectId, PgId, Timestamp, TruncateMark};
+use ministry_types::{Incarnation, InodeId, ObjectId, ShardId, Timestamp, TruncateMark};
 
 use crate::release::Release;
 
-const KEPT: ObjectId = ObjectId { inode: InodeId(0x0123_4567_89ab), pg: PgId(17) };
-const PURGED: ObjectId = ObjectId { inode: InodeId(70_001), pg: PgId(3) };
-const SPOILED: ObjectId = ObjectId { inode: InodeId(900_002), pg: PgId(64) };
-const UNSYNCED: ObjectId = ObjectId { inode: InodeId(5_000_003), pg: PgId(5) };
+const KEPT: ObjectId = ObjectId { inode: InodeId(0x0123_4567_89ab), shard: ShardId(17) };
+const PURGED: ObjectId = ObjectId { inode: InodeId(70_001), shard: ShardId(3) };
+const SPOILED: ObjectId = ObjectId { inode: InodeId(900_002), shard: ShardId(64) };
+const UNSYNCED: ObjectId = ObjectId { inode: InodeId(5_000_003), shard: ShardId(5) };
 const MARKS: &[TruncateMark] = &[TruncateMark { sequence: 1 << 60, size: 15_000 }];
 const SCRUB: ScrubState =
     ScrubState { verified: Timestamp(1 << 59), running: Some((Timestamp(1 << 60), 300)) };

@@ -52,6 +52,14 @@ fn is_skipped_field(member: &str) -> bool {
     member.strip_prefix("#[serde(skip)]").is_some_and(|rest| rest.starts_with(char::is_lowercase))
 }
 
+/// Drops the last field of a tuple struct, if it is skipped.
+fn without_skipped_end(fields: &str) -> String {
+    match fields.split_once(", #[serde(skip)]") {
+        Some((stored, last)) if !last.contains(',') => format!("{stored});"),
+        _ => fields.to_owned(),
+    }
+}
+
 /// A field in an `Arc` is encoded as it is without one.
 fn without_arc(member: &str) -> String {
     match member.strip_suffix('>').and_then(|rest| rest.split_once(":Arc<")) {
@@ -94,7 +102,7 @@ fn parse(code: &str) -> BTreeMap<String, Declaration> {
         let name = words(rest).next().unwrap();
         let body = match rest.ends_with('{') {
             true => lines.by_ref().take_while(|line| *line != "}").collect::<Vec<_>>().join("\n"),
-            false => rest[name.len()..].to_owned(),
+            false => without_skipped_end(&rest[name.len()..]),
         };
         let is_alias = keyword == "type";
         let is_encoded =

@@ -34,14 +34,14 @@ const LISTINGS: [(&str, &str); 2] = [("attributes.txt", ATTRIBUTES), ("contents.
 
 /// Gives this thread and its children a loopback interface and a host name of their own. The
 /// folders contain fixed addresses, and RocksDB writes the host name into its tables.
-fn isolate() {
+pub fn isolate() {
     // SAFETY: no memory is involved; threads may have different namespaces.
     let unshared = unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWUTS) };
     assert_eq!(unshared, 0, "new namespaces: {}", std::io::Error::last_os_error());
     Program::script("ip link set lo up; hostname fixture").ok();
 }
 
-fn run(folder: &Path, script: &str) -> String {
+pub fn run(folder: &Path, script: &str) -> String {
     Program::script(script).dir(folder).ok()
 }
 

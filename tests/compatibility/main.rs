@@ -3,6 +3,7 @@
 //! | module | what stays |
 //! |---|---|
 //! | `folders` | data folders of stopped and of killed nodes open with equal contents |
+//! | `growth` | their contents, while the cluster grows and its placement groups split |
 //! | `declarations` | stored types only gain variants at their end; JSON only gains fields |
 //! | `encodings` | the bytes of each variant of the public stored types |
 //! | `logs` | replies, records and snapshots that long command logs produce |
@@ -23,6 +24,7 @@ mod chunk_store;
 mod declarations;
 mod encodings;
 mod folders;
+mod growth;
 mod interfaces;
 mod legacy;
 mod logs;

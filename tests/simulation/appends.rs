@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_client::{Client, FileHandle, NewObject, OpenFlags};
-use ministry_types::{FsError, InodeId, PgId};
+use ministry_types::{FsError, InodeId, ObjectId};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
@@ -46,7 +46,7 @@ pub struct Logs {
 #[derive(Debug)]
 struct Log {
     inode: InodeId,
-    pg: PgId,
+    object: ObjectId,
     created: u64,
     records: Vec<Record>,
 }
@@ -94,7 +94,7 @@ fn check(history: &mut History, index: usize, began: u64, bytes: &[u8]) -> Resul
     let History { logs, files, was_stopped, wiped, .. } = history;
     let log = &mut logs.all[index];
     let is_intact =
-        !files.was_lost_since(log.pg, log.created) && files.full_until < Some(log.created);
+        !files.was_lost_since(log.object, log.created) && files.full_until < Some(log.created);
     let (found, stray) = log.parse(bytes);
     let has_stopped_writer = log.records.iter().any(|record| was_stopped[record.client]);
     if let Some(word) = stray.filter(|_| is_intact && !has_stopped_writer) {
@@ -147,8 +147,9 @@ pub async fn rotate(shared: &Shared, client: &Client) {
     let made = made.await;
     trace::note(format_args!("{name} is created: {made:?}"));
     let Ok(inode) = made else { return };
-    let pg = client.map().borrow().pgs.group_of(inode, 0).expect("the cluster has storage");
-    shared.with(|history| history.logs.all.push(Log { inode, pg, created, records: Vec::new() }));
+    let object = client.map().borrow().object_of(inode, 0).expect("the cluster has storage");
+    shared
+        .with(|history| history.logs.all.push(Log { inode, object, created, records: Vec::new() }));
 }
 
 /// A log file that a client has open.
@@ -202,12 +203,13 @@ impl Appender<'_> {
     fn failed(&mut self, error: FsError) {
         self.unsynced.clear();
         let is_expected = self.shared.with(|history| {
-            let Log { pg, created, .. } = history.logs.all[self.index];
+            let Log { object, created, .. } = history.logs.all[self.index];
             match error {
                 FsError::TimedOut => true,
                 FsError::NoSpace => history.files.full_until.is_some(),
                 FsError::Damaged => {
-                    history.was_stopped[self.number] || history.files.was_lost_since(pg, created)
+                    history.was_stopped[self.number]
+                        || history.files.was_lost_since(object, created)
                 }
                 _ => false,
             }

@@ -17,7 +17,7 @@ use futures::future::join_all;
 use ministry_client::{Client, FileHandle, NewObject, OpenFlags};
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::operations::SetAttributes;
-use ministry_types::{Attributes, FsError, InodeId, Layout, ObjectId, SpaceChange};
+use ministry_types::{Attributes, FsError, InodeId, Layout, SpaceChange};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
@@ -79,11 +79,11 @@ async fn create(
         1 => CHUNK_BYTES - (pages / 2 * PAGE_BYTES) as u64,
         _ => 0,
     };
-    let groups = [0, (start + (pages * PAGE_BYTES) as u64) / CHUNK_BYTES].map(|chunk| {
-        client.map().borrow().pgs.group_of(inode, chunk).expect("the cluster has storage")
+    let objects = [0, (start + (pages * PAGE_BYTES) as u64) / CHUNK_BYTES].map(|chunk| {
+        client.map().borrow().object_of(inode, chunk).expect("the cluster has storage")
     });
     let file = shared.with(|history| {
-        history.files.add((parent, name.to_owned()), (inode, groups), (start, pages), writer)
+        history.files.add((parent, name.to_owned()), (inode, objects), (start, pages), writer)
     });
     let open = Open { shared, client, file, handle: &handle };
     if !open.write(0..pages).await {
@@ -492,9 +492,9 @@ pub fn compare_replicas(world: &World, files: &[Attributes]) {
         // The rest is a hole.
         let start = size.saturating_sub(((PAGES.end + 1) * PAGE_BYTES) as u64);
         for bytes in [start..CHUNK_BYTES.min(*size), start.max(CHUNK_BYTES)..*size] {
-            let pg = map.pgs.group_of(*inode, bytes.start / CHUNK_BYTES);
-            let Some(pg) = pg.filter(|_| !bytes.is_empty()) else { continue };
-            let object = ObjectId { inode: *inode, pg };
+            let object = map.object_of(*inode, bytes.start / CHUNK_BYTES);
+            let Some(object) = object.filter(|_| !bytes.is_empty()) else { continue };
+            let pg = map.pools.group_of(object);
             let nodes = map.pgs.get(pg).into_iter().flat_map(|group| &group.members);
             let mut replicas = nodes.map(|id| {
                 let node = world.number(*id).expect("the members are nodes");

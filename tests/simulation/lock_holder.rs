@@ -73,7 +73,7 @@ async fn file_beside(client: &Client, members: &[NodeId]) -> FileHandle {
         let (_, file) = made.expect("a cluster at peace makes a file");
         client.write(&file, 0, bytes(1)).await.expect("a cluster at peace writes");
         let map = client.map().borrow().clone();
-        let group = map.pgs.group_of(file.inode(), 0).and_then(|group| map.pgs.get(group));
+        let group = map.group_of(file.inode(), 0).and_then(|group| map.pgs.get(group));
         if group.is_some_and(|group| !members.contains(&group.master)) {
             return file;
         }

@@ -165,8 +165,8 @@ fn compare(
     found: &[u8],
 ) {
     let expected = tree.content(file, tree.sizes[file]);
-    let pg = client.map().borrow().pgs.group_of(inode, 0).expect("the cluster has storage");
-    let was_lost = shared.with(|history| history.files.was_lost_since(pg, tree.began));
+    let object = client.map().borrow().object_of(inode, 0).expect("the cluster has storage");
+    let was_lost = shared.with(|history| history.files.was_lost_since(object, tree.began));
     let is_allowed = |(found, expected): (&u8, &u8)| found == expected || (was_lost && *found == 0);
     let wrong = found.iter().zip(&expected).position(|pair| !is_allowed(pair));
     if found.len() != expected.len() || wrong.is_some() {

@@ -43,14 +43,14 @@ impl Ports {
         self.base
     }
 
-    /// Returns the listen address of a node; nodes are numbered from 0.
+    /// Returns the listen address of a node; nodes are numbered from 0. The second 16 follow the spare ports.
     pub fn node(&self, node: usize) -> String {
-        self.address(node)
+        self.address(node / 16 * 96 + node % 16)
     }
 
     /// Returns the metrics address of a node.
     pub fn metrics(&self, node: usize) -> String {
-        self.address(16 + node)
+        self.address(node / 16 * 96 + node % 16 + 16)
     }
 
     /// Returns an address that the cluster does not use.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use ministry_storage::chunk_store::legacy::convert;
 use ministry_storage::{ChunkStore, ChunkStoreOptions, Disk, MemoryDisk, RealDisk};
 use ministry_tests::{Program, sizes};
+use ministry_types::government::ClusterMap;
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use ministry_types::placement::{PgMap, PlacementGroup};
-use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, TruncateMark};
+use ministry_types::{Epoch, Incarnation, InodeId, NodeId, TruncateMark};
 
 use crate::release::Release;
 
@@ -62,12 +63,12 @@ fn assert_converted(disk: &MemoryDisk, files: &Files) {
     let options = ChunkStoreOptions::new(Incarnation(1));
     let store = ChunkStore::open(Arc::new(disk.clone()), options).unwrap();
     let group = PlacementGroup::new(Epoch(1), vec![(NodeId([1; 32]), Incarnation(1))]).unwrap();
-    let pgs = PgMap { groups: vec![group; 64] };
+    let map = ClusterMap { pgs: PgMap { groups: vec![group; 64] }, ..ClusterMap::default() };
     for (path, blocks) in files.iter().filter(|(path, _)| path.starts_with("objects")) {
         assert!(!disk.exists(path).unwrap(), "{path} is left");
         let Some(stem) = path.strip_suffix(".data") else { continue };
         let inode = InodeId(u64::from_str_radix(&stem[stem.len() - 16..], 16).unwrap());
-        let object = |at| ObjectId { inode, pg: pgs.group_of(inode, at / CHUNK_BYTES).unwrap() };
+        let object = |at| map.object_of(inode, at / CHUNK_BYTES).unwrap();
         // An object that has lost its truncate sequence is emptied by this mark.
         let sequence = number(&files[&format!("{stem}.sum")][&0][12..]);
         let marks = [TruncateMark { sequence, size: 0 }];

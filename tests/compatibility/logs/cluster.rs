@@ -54,6 +54,16 @@ fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
                 change.master = *change.in_sync.keys().next().unwrap_or(&group.master);
             }
         }
+        Order::SplitGroups { groups } => {
+            for (pg, epoch) in groups {
+                *epoch = state.pgs().get(*pg).map_or(*epoch, |group| group.epoch);
+            }
+        }
+        Order::Revive(order) => {
+            // Otherwise too few nodes are left for migrations.
+            order.lost.retain(|lost| *lost == node(3));
+            order.owners.clear();
+        }
         Order::PrepareLevel { level } => level.0 += 1,
         Order::Balanced { order, .. } => {
             **order = source.such_that(|order| matches!(order, Order::Appoint { .. }));

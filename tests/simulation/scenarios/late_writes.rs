@@ -62,7 +62,7 @@ pub fn play(run: &mut Run) -> bool {
 /// Cuts the minister from the master of a file, unless that one has an office.
 fn cut_from_master(run: &Run, minister: usize, inode: InodeId) {
     let pgs = &run.map().pgs;
-    let group = pgs.group_of(inode, 0).and_then(|pg| pgs.get(pg)).expect("data is placed");
+    let group = run.map().group_of(inode, 0).and_then(|pg| pgs.get(pg)).expect("data is placed");
     let master = run.world.number(group.master).expect("a node");
     if master != minister && run.world.status(master).is_some_and(|status| !status.president) {
         trace::note(CUT);

@@ -59,7 +59,7 @@ pub fn create_apart(run: &mut Run, content: Bytes) -> Option<ApartFile> {
     }
     let (map, ministry) = (run.map(), &run.map().ministries[&MinistryId::ROOT]);
     let with_master =
-        |inode: &InodeId| Some((*inode, map.pgs.get(map.pgs.group_of(*inode, 0)?)?.master));
+        |inode: &InodeId| Some((*inode, map.pgs.get(map.group_of(*inode, 0)?)?.master));
     let found = inodes
         .lock()
         .iter()

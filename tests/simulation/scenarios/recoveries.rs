@@ -130,8 +130,9 @@ pub fn clients_cut_off(run: &mut Run) -> bool {
     let Some(clients) = run.begin_work() else { return false };
     let minister = |run: &Run| root(run).minister.expect("it is served");
     let master = |run: &Run| {
-        let pgs = run.shared.with(|history| Vec::from_iter(history.files.being_written()));
-        let mut masters = pgs.into_iter().filter_map(|pg| Some(run.map().pgs.get(pg)?.master));
+        let objects = run.shared.with(|history| Vec::from_iter(history.files.being_written()));
+        let pgs = objects.into_iter().map(|object| run.map().pools.group_of(object));
+        let mut masters = pgs.filter_map(|pg| Some(run.map().pgs.get(pg)?.master));
         masters.find(|node| run.map().ministries.values().all(|of| of.minister != Some(*node)))
     };
     run.steps(2_000)
