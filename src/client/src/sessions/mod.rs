@@ -14,6 +14,8 @@ mod by_inode;
 mod journal_sender;
 mod keeper;
 mod notices;
+mod orphan_check;
+mod read_renewals;
 mod recalls;
 mod reclaim;
 pub(crate) mod session;
@@ -281,7 +283,13 @@ self.pending.losses.writes_lost(FsError::Damaged);
         let mut table = self.table.lock();
         let session = table.entry(ministry).or_insert_with(|| {
             let id = self.ministries.draw_session_id();
-            Arc::new(Session::new(ministry, id, self.caching, Arc::clone(&self.data_cache)))
+            Arc::new(Session::new(
+                ministry,
+                id,
+                self.caching,
+                Arc::clone(&self.data_cache),
+                self.leases.clock(),
+            ))
         });
         Arc::clone(session)
     }
@@ -290,7 +298,7 @@ self.pending.losses.writes_lost(FsError::Damaged);
         self: &Arc<Sessions>,
         session: &Arc<Session>,
         backoff: &mut Backoff,
-    ) -> Result<[AbortOnDropHandle<()>; 3], Refused> {
+    ) -> Result<[AbortOnDropHandle<()>; 4], Refused> {
         let (ministry, id) = (session.ministry, session.id);
         if !self.find(ministry).is_some_and(|present| Arc::ptr_eq(&present, session)) {
             // It has ended while this caller waited for another one that was opening it.
@@ -339,7 +347,12 @@ self.pending.losses.writes_lost(FsError::Damaged);
                         data: Arc::clone(&self.data),
                     };
                     let (recalls, journal) = (tokio::spawn(recalls), tokio::spawn(journal.run()));
-                    let tasks = [tokio::spawn(keeper.run()), recalls, journal];
+                    let renewals = tokio::spawn(read_renewals::renew_read_lease(
+                        Arc::downgrade(session),
+                        Arc::clone(&session.read_lease),
+                        Arc::clone(&self.ministries),
+                    ));
+                    let tasks = [tokio::spawn(keeper.run()), recalls, journal, renewals];
                     return Ok(tasks.map(AbortOnDropHandle::new));
                 }
                 Attempt::NotDone(refused @ Refused::WrongMinistry(_)) => return Err(refused),
