@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_types::{GroupId, LogIndex, LogPosition, NodeId, Term, limits, mutant};
 use ministry_wire::raft::Vote;
-use openraft::async_runtime::{Instant as _, WatchReceiver};
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{
     ClientWriteError, InitializeError, LinearizableReadError, RaftError as Error,
 };
@@ -28,7 +28,7 @@ use crate::monitor::LastPosition;
 use crate::network::Silent;
 use crate::proposer::{Answer, OldestProposal, Proposal, Waiting};
 use crate::purge_pause::PurgePause;
-use crate::status::{GroupStatus, status};
+use crate::status::{GroupStatus, since_quorum, status};
 use crate::suspension::Suspensions;
 use crate::type_config::{Peer, Raft, TypeConfig};
 
@@ -217,11 +217,11 @@ impl Group {
         let metrics = metrics.borrow_watched();
         let handed_over = self.shared.handed_over.load(Ordering::SeqCst);
         let applied = metrics.last_applied.as_ref()?;
-        let acknowledged = metrics.last_quorum_acked?.into_inner();
+        let silence = since_quorum(&metrics)?;
         let leads = metrics.state.is_leader()
             && metrics.current_term > handed_over
             && applied.committed_leader_id().term == metrics.current_term;
-        (leads && acknowledged.elapsed() < lease).then_some(LogIndex(applied.index))
+        (leads && silence < lease).then_some(LogIndex(applied.index))
     }
 
     /// Returns how long a leader may serve reads after a majority has acknowledged it.

@@ -63,6 +63,18 @@ impl GroupLog {
         Ok(self.get_log_state().await?.last_purged_log_id.map(|purged| purged.index))
     }
 
+    /// Returns the commands in the last entries.
+    pub async fn last_commands(&mut self, entries: u64) -> io::Result<Vec<bytes::Bytes>> {
+        let end = self.last().map_or(0, |last| last.index.0 + 1);
+        let kept = self.purged().await?.map_or(0, |purged| purged + 1).min(end);
+        let found = self.try_get_log_entries(end.saturating_sub(entries).max(kept)..end).await?;
+        let commands = found.into_iter().flat_map(|entry| match entry.payload {
+            EntryPayload::Normal(commands) => commands.0,
+            _ => Vec::new(),
+        });
+        Ok(commands.collect())
+    }
+
     /// Returns whether this member has ever voted.
     pub fn has_voted(&self) -> bool {
         either!(self, log => log.has_voted())

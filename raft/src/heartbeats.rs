@@ -21,13 +21,13 @@ use std::time::Duration;
 
 use ministry_types::mutant;
 use openraft::LinearizerOption;
-use openraft::async_runtime::{Instant as _, WatchReceiver};
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::config::{GroupKind, Timings};
-use crate::status::is_changing;
+use crate::status::{is_changing, since_quorum};
 use crate::type_config::Raft;
 
 /// The heartbeats of one group on this node.
@@ -65,7 +65,7 @@ impl Heartbeats {
     }
 
     fn since_answer(&self) -> Option<Duration> {
-        Some(self.raft.metrics().borrow_watched().last_quorum_acked?.into_inner().elapsed())
+        since_quorum(&self.raft.metrics().borrow_watched())
     }
 
     /// Records that a request has relied on the lease. The leader renews it for the next one.

@@ -110,7 +110,7 @@ fn is_bounded(commands: &[Bytes]) -> bool {
         && commands.iter().map(Bytes::len).sum::<usize>() <= limits::COMMAND_BYTES_MAX
 }
 
-fn append_request(
+pub(crate) fn append_request(
     from: NodeId,
     vote: Vote,
     previous: Option<ministry_types::LogPosition>,

@@ -1,9 +1,11 @@
 //! Status of a group as seen by this node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use ministry_types::{LogIndex, LogPosition, NodeId, Term};
 use openraft::RaftMetrics;
+use openraft::async_runtime::Instant as _;
 
 use crate::type_config::{Peer, TypeConfig};
 
@@ -60,6 +62,15 @@ fn index(id: &Option<crate::type_config::LogId>) -> LogIndex {
 pub(crate) fn is_changing(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.membership_config.membership().get_joint_config().len() > 1
         || metrics.membership_config.log_id() != metrics.committed_membership_config.log_id()
+}
+
+/// Returns the time since a majority has acknowledged this leader. openraft does not renew that for an only voter.
+pub(crate) fn since_quorum(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
+    let is_alone = metrics.membership_config.membership().voter_ids().eq([metrics.id]);
+    if is_alone && metrics.state.is_leader() {
+        return Some(Duration::ZERO);
+    }
+    Some(metrics.last_quorum_acked?.into_inner().elapsed())
 }
 
 /// Builds the status from openraft's metrics. `last_log` comes from the log, which is never stale.

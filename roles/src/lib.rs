@@ -34,6 +34,7 @@ pub mod president;
 mod registration;
 mod replicas;
 mod reporter;
+mod revival;
 mod services;
 mod snapshot;
 mod status;

@@ -94,6 +94,11 @@ impl Ownership {
         self.owners.iter().find(|(_, owner)| owner.serves.contains(inode)).map(|(id, _)| *id)
     }
 
+    /// Forgets who has which inodes.
+    pub fn forget_owners(&mut self) {
+        self.owners.clear();
+    }
+
     /// Forgets the ministries that are removed.
     pub fn follow(&mut self, routing: &Routing) {
         self.removed.extend(self.owners.keys().filter(|id| routing.is_removed(**id)));

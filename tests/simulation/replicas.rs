@@ -34,6 +34,8 @@ struct Shown {
     /// By group: the index of the newest entry that any member has applied.
     newest: BTreeMap<u64, u64>,
     phases: Phases,
+    /// Until a revival is complete, two ministries can have the same inodes.
+    is_reviving: bool,
     ownership: Ownership,
     /// The hosts that have left a group, and so may delete its state.
     left: BTreeSet<(String, u64)>,
@@ -68,6 +70,20 @@ impl Replicas {
         work(&mut self.shown.lock().ownership)
     }
 
+    /// Forgets the applied entries, because the survivors may lack them.
+    pub fn begin_revival(&self) {
+        let mut shown = self.shown.lock();
+        shown.states.clear();
+        shown.newest.clear();
+        shown.ownership.forget_owners();
+        shown.is_reviving = true;
+    }
+
+    /// Checks the owners again.
+    pub fn end_revival(&self) {
+        self.shown.lock().is_reviving = false;
+    }
+
     /// Records that a host has left a group.
     pub fn record_departure(&self, host: &str, group: u64) {
         self.shown.lock().left.insert((host.to_owned(), group));
@@ -76,7 +92,7 @@ impl Replicas {
     /// Must come before [`Replicas::show`], after which the position is no longer new.
     fn show_phases(&self, group: u64, position: LogPosition, state: &dyn KvRead) {
         let mut shown = self.shown.lock();
-        if group != 0 && shown.newest.get(&group) < Some(&position.index.0) {
+        if group != 0 && !shown.is_reviving && shown.newest.get(&group) < Some(&position.index.0) {
             shown.phases.advance(MinistryId(group), state).expect("a map in memory can be read");
             shown.ownership.advance(MinistryId(group), state).expect("a map in memory can be read");
         }

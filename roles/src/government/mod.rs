@@ -18,6 +18,8 @@ mod order;
 mod state;
 mod state_machine;
 
-pub use order::{Enrolment, NewMigration, NewPool, Order, OrderReply, Proposal, Replacement};
+pub use order::{
+    Enrolment, NewMigration, NewPool, Order, OrderReply, Proposal, Replacement, RevivalOrder,
+};
 pub use state::{Government, Handover, JoinToken, Ministry, TokenState};
 pub use state_machine::GovernmentMachine;

@@ -55,7 +55,9 @@ fn resume(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Decisi
     if ministry.replacement.is_some() || 2 * reports().count() <= members.len() {
         return None;
     }
-    let voters = &reports().max_by_key(|report| report.last_log)?.voters;
+    let revived_in = view.government.revived_in(id).unwrap_or_default();
+    let valid = reports().filter(|report| report.last_log.term >= revived_in);
+    let voters = &valid.max_by_key(|report| report.last_log)?.voters;
     let joining = new_voter(view, ministry, voters)?;
     // During the change, the voters are the old and the new ones together. Then any member can leave.
     let leaving = members.iter().copied().max_by_key(|node| {

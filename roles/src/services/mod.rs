@@ -27,6 +27,7 @@ use tarpc::server::Serve;
 
 use crate::activity::Activities;
 use crate::node_calls::NodeCalls;
+use crate::revival::Reviver;
 use crate::status::StatusSource;
 use crate::storekeeper::Storekeeper;
 
@@ -37,6 +38,7 @@ pub(crate) struct ServiceRouter {
     status: Arc<StatusSource>,
     storekeeper: Arc<Storekeeper>,
     ministries: Arc<ministry::Ministries>,
+    reviver: Arc<Reviver>,
     activities: Arc<Activities>,
     versions: Arc<client_versions::ClientVersions>,
 }
@@ -59,6 +61,7 @@ impl ServiceRouter {
             waiting: admission::Admission::default(),
         });
         ServiceRouter {
+            reviver: Arc::new(Reviver::new(status.log.clone(), groups.clone(), Arc::clone(&calls))),
             groups,
             calls,
             status,
@@ -85,6 +88,7 @@ impl ServiceRouter {
             }
             Service::Node => {
                 let service = node::NodeService {
+                    reviver: Arc::clone(&self.reviver),
                     log,
                     discovery: Arc::clone(&self.status.discovery),
                     replicas: Arc::clone(&self.calls.replicas),
@@ -112,6 +116,7 @@ impl ServiceRouter {
             }
             Service::Admin => {
                 let service = admin::AdminService {
+                    reviver: Arc::clone(&self.reviver),
                     log,
                     replicas: Arc::clone(&self.calls.replicas),
                     calls: Arc::clone(&self.calls),

@@ -22,11 +22,22 @@ pub struct FrozenBatch {
     pub numbers: InodeSet,
     /// Number of imported parts; 0 at the source.
     pub(crate) parts: u32,
+    /// Whether further parts are to be imported.
+    pub(crate) awaits_parts: bool,
     /// Empty, or the key up to which its records are deleted.
     pub(crate) deleted_until: Vec<u8>,
 }
 
 impl FrozenBatch {
+    pub(crate) fn new(number: BatchNumber, numbers: InodeSet) -> FrozenBatch {
+        FrozenBatch { number, numbers, parts: 0, awaits_parts: false, deleted_until: Vec::new() }
+    }
+
+    /// Returns whether all its records are here.
+    pub fn is_complete(&self) -> bool {
+        !self.awaits_parts && !self.is_being_deleted()
+    }
+
     /// Returns whether some of its records are already deleted.
     pub fn is_being_deleted(&self) -> bool {
         !self.deleted_until.is_empty()

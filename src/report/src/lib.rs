@@ -7,6 +7,7 @@ pub mod findings;
 pub mod load;
 pub mod migrations;
 pub mod profile;
+pub mod revival;
 pub mod sample;
 pub mod schema;
 pub mod status;

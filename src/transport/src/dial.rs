@@ -28,6 +28,7 @@ use ministry_wire::hello::{
     Welcome,
 };
 use ministry_wire::versions::WireVersions;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::SOFTWARE;
@@ -186,6 +187,8 @@ pub struct Dialer {
     refusals: Refusals,
     resolver: Resolver,
     book: AddressBook,
+    /// The answer of a node that has this identity as revoked.
+    own_revocation: watch::Sender<Option<String>>,
 }
 
 impl std::fmt::Debug for Dialer {
@@ -204,6 +207,7 @@ impl Dialer {
         Dialer {
             resolver: Resolver::new(Arc::clone(&connector)),
             book: AddressBook::default(),
+            own_revocation: watch::Sender::default(),
             connector,
             security,
             revocations,
@@ -235,6 +239,13 @@ impl Dialer {
     pub async fn accepts(&self, node: NodeId, address: SocketAddr) -> bool {
         let candidates = self.book.candidates(node, address, &self.resolver).await;
         first_of(candidates, |address| open(&*self.connector, address)).await.is_ok()
+    }
+
+    /// Waits until a node refuses this identity as revoked, and returns its answer. Cancel safe.
+    pub async fn until_revoked(&self) -> String {
+        let mut answers = self.own_revocation.subscribe();
+        let answer = answers.wait_for(Option::is_some).await.expect("the sender is in self");
+        answer.clone().unwrap_or_default()
     }
 
     pub(crate) fn is_revoked(&self, node: NodeId) -> bool {
@@ -281,6 +292,11 @@ impl Dialer {
             Ok(result) => result,
             Err(_) => Err(ConnectError::TimedOut { address }),
         };
+        if let Err(ConnectError::Refused { refusal, .. }) = &result
+            && refusal.kind == RefusalKind::Revoked
+        {
+            self.own_revocation.send_replace(Some(refusal.text.clone()));
+        }
         if let Err(error) = &result {
             match error {
                 ConnectError::Unreachable { .. } | ConnectError::TimedOut { .. } => {

@@ -44,12 +44,11 @@ ordinal!(
 );
 ordinal!(
     /// Version of the cluster map that clients cache: the index in the cluster log of the last
-    /// order that changed it.
+    /// order that changed it. Each [`Era`] begins above all versions of the one before.
     MapVersion
 );
 ordinal!(
-    /// Era of a cluster. It grows when the cluster is restored from outside, which invalidates
-    /// older tokens and caches.
+    /// Era of a cluster. It grows when the cluster log is revived, which invalidates older maps.
     Era
 );
 

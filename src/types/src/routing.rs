@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::FeatureLevel;
 use crate::government::ClusterMap;
 use crate::migration::{BatchNumber, Migration, Remainder};
+use crate::revival::Revival;
 use crate::{InodeId, MinistryId, NodeId, Timestamp};
 
 /// The decisions of the cluster log that ministries act on, all of one version.
@@ -28,6 +29,8 @@ pub struct Routing {
     pub level: FeatureLevel,
     /// The level that data folders must demand. It is higher while an upgrade is being finalized.
     pub folder_level: FeatureLevel,
+    /// The last revival that has concerned each ministry.
+    pub revivals: BTreeMap<MinistryId, Revival>,
 }
 
 /// Why a migration has ended.

@@ -76,6 +76,8 @@ pub struct ImportRequest {
     pub records: Vec<(Bytes, Bytes)>,
     /// The feature level of the source.
     pub level: FeatureLevel,
+    /// No further part follows.
+    pub is_last: bool,
 }
 
 /// Entries of several directories, without their names.

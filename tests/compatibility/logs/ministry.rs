@@ -1,6 +1,8 @@
 //! Random logs of a ministry. Values come from small pools, so that commands meet each other.
 
-use ministry_namespace::{Command, CommandReply, MigrationStep, Namespace, Overlay, announcement};
+use ministry_namespace::{
+    Command, CommandReply, MigrationStep, Namespace, Overlay, RevivalStep, announcement,
+};
 use ministry_types::format::{FEATURE_LEVEL, FeatureLevel};
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::MemoryKv;
@@ -243,6 +245,10 @@ impl Generator {
             Command::WithoutRoom { change, .. } => **change = self.change(Operation::may_add),
             Command::Traced { command, .. } => **command = self.change(|_| true),
             Command::Journal { steps, .. } | Command::JournalAt { steps, .. } => steps.clear(),
+            // The other steps are valid only before a reign serves.
+            Command::Revival { step, .. } => {
+                *step = RevivalStep::Fence(self.source.any(), self.source.any())
+            }
             // Batches need real records, see `migrate`.
             Command::Migration { step, .. } => {
                 *step = MigrationStep::ReleaseNumbers(self.source.any())
@@ -269,7 +275,9 @@ impl Generator {
         self.apply(&Command::Migration { epoch, step: here });
         let (epoch, level) = (Epoch(0), FeatureLevel::SUPPORTED);
         self.other.apply(&Command::SetLevel { epoch, level }.encode());
-        for step in [MigrationStep::Import { batch, numbers, part: 0, records }, there] {
+        for step in
+            [MigrationStep::Import { batch, is_last: true, numbers, part: 0, records }, there]
+        {
             self.other.apply(&Command::Migration { epoch, step }.encode());
         }
     }

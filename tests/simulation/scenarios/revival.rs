@@ -46,6 +46,8 @@ pub fn play(run: &mut Run, loss: Loss) -> Option<()> {
     nodes.sort_by_key(|node| *node == run.world.id(minister(run, SOURCE)));
     let target = begin_migration(run, MigrationGoal::Split { roots: vec![other], nodes })?.target;
     (until_migrated(run) && recover(run)).then_some(())?;
+    // The split has taken the root's block of numbers along. This gives it a new one.
+    call(run, |client| async move { put(&client, InodeId::ROOT, "kept").await })?;
     let mut lost = vec![minister(run, SOURCE), minister(run, target)];
     lost.extend(president(run).filter(|_| loss == Loss::All));
     cut_off(run, &lost, loss);
@@ -96,6 +98,7 @@ fn revive(run: &mut Run, lost: &[usize]) -> Option<()> {
     lost.iter().for_each(|node| run.world.crash_node(*node, true));
     run.world.replicas.begin_revival();
     let ids = lost.iter().map(|node| run.world.id(*node)).collect();
+    lost.iter().for_each(|node| run.world.wipe_node(*node));
     operate(run, |operator| async move {
         if let Err(error) = operator.revive(ids).await {
             trace::breach(format_args!("the revival has failed: {error}"));

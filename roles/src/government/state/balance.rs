@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ministry_types::Timestamp;
 use ministry_types::balance::{BalanceOrder, BalanceState, Step};
-use ministry_types::{LogIndex, Timestamp};
 
 use super::{Government, refused};
 use crate::government::order::{Order, OrderReply};
@@ -31,7 +31,7 @@ impl Government {
             _ => refused("this is no order of the balancing policy"),
         };
         if !matches!(reply, OrderReply::Refused(_)) {
-            self.balance.begin(LogIndex(self.map_version.0), step.clone());
+            self.balance.begin(self.order_index(), step.clone());
         }
         reply
     }

@@ -341,6 +341,7 @@ impl Government {
 
     /// Removes a ministry with all that is recorded about it.
     pub(super) fn forget_ministry(&mut self, id: MinistryId) {
+        self.revivals.remove(&id);
         self.ministries.remove(&id);
         self.diverged.remove(&id);
         self.learners.remove(&id);

@@ -186,7 +186,10 @@ impl Government {
             if ministry.replacement.is_some() {
                 return refused("another member of the ministry is being replaced");
             }
-            if !ministry.members.contains(&leaving) || ministry.members.contains(&joining) {
+            let grows = leaving == joining && self.revivals.contains_key(&id);
+            if !(grows || ministry.members.contains(&leaving))
+                || ministry.members.contains(&joining)
+            {
                 return refused("only a member can be replaced, and only by another node");
             }
             if !self.nodes.contains_key(&joining) {
@@ -260,7 +263,12 @@ impl Government {
         }
     }
 
-    fn appoint(&mut self, id: MinistryId, minister: NodeId, succeeds: Epoch) -> OrderReply {
+    pub(super) fn appoint(
+        &mut self,
+        id: MinistryId,
+        minister: NodeId,
+        succeeds: Epoch,
+    ) -> OrderReply {
         let Some(ministry) = self.ministries.get_mut(&id) else {
             return refused("there is no such ministry");
         };
@@ -304,7 +312,7 @@ impl Government {
         self.map_version.0
     }
 
-    fn grant_range(&mut self, ministry: MinistryId, pool: PoolId) {
+    pub(super) fn grant_range(&mut self, ministry: MinistryId, pool: PoolId) {
         let std::ops::Range { start: first, end } = if self.can_migrate() {
             self.ranges_granted += 1;
             pool.inode_range_after(self.next_range, self.ranges_granted - 1)

@@ -28,6 +28,11 @@ impl Government {
         LogIndex(self.map_version.0 - self.era.0 * ERA_VERSIONS)
     }
 
+    /// Returns the term in which a ministry's log was last revived. The voters of an older log are void.
+    pub fn revived_in(&self, id: MinistryId) -> Option<Term> {
+        Some(self.revivals.get(&id)?.fork?.term)
+    }
+
     /// Returns the directories that are being handed over to new pools.
     pub fn handovers(&self) -> InodeSet {
         InodeSet::of(self.ministries.values().filter_map(|one| Some(one.handover.as_ref()?.inode)))

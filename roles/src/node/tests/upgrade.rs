@@ -42,7 +42,15 @@ async fn a_ministry_takes_the_level_of_another_before_its_records() {
     let (_node, replica) = founded_at(OLD).await;
     let (batch, numbers, records) = (BatchNumber(99), InodeSet::of([InodeId(1 << 48)]), Vec::new());
     replica
-        .import(ImportRequest { target: ROOT, batch, numbers, part: 0, records, level: NEW })
+        .import(ImportRequest {
+            target: ROOT,
+            batch,
+            numbers,
+            part: 0,
+            records,
+            is_last: true,
+            level: NEW,
+        })
         .await
         .unwrap();
     assert_eq!(replica.minister().unwrap().level(), Ok(NEW));

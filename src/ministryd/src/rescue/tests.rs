@@ -213,7 +213,7 @@ fn the_newest_complete_copy_is_rescued_after_each_step_of_a_batch() {
     let exported = Namespace::new(1, source.id).export_part(&source.kv, &numbers, &[]).unwrap();
     for (part, record) in (0..).zip(exported.records) {
         let (numbers, records) = (numbers.clone(), vec![record]);
-        target.migrate(MigrationStep::Import { batch, numbers, part, records });
+        target.migrate(MigrationStep::Import { batch, is_last: true, numbers, part, records });
         expect("old");
     }
     target.migrate(MigrationStep::Keep(batch));

@@ -27,6 +27,8 @@ pub enum MigrationStep {
         part: u32,
         /// Keys without the keyspace, and values.
         records: Vec<(Bytes, Bytes)>,
+        /// No further part follows.
+        is_last: bool,
     },
     /// Serves the frozen batch, because the cluster log has left it here or assigned it here.
     Keep(BatchNumber),

@@ -106,8 +106,7 @@ impl Work<'_> {
             Some(_) => {}
             None => self.begin_owned_records()?,
         }
-        let (numbers, deleted_until) = (numbers.clone(), Vec::new());
-        self.write_batch(number, Some(FrozenBatch { number, numbers, parts: 0, deleted_until }));
+        self.write_batch(number, Some(FrozenBatch::new(number, numbers.clone())));
         Ok(true)
     }
 
@@ -119,7 +118,7 @@ impl Work<'_> {
         &mut self,
         number: BatchNumber,
         numbers: &InodeSet,
-        part: u32,
+        (part, is_last): (u32, bool),
         records: &[(Bytes, Bytes)],
     ) -> Ruled<bool> {
         if part == 0
@@ -140,7 +139,10 @@ impl Work<'_> {
             }
         }
         self.count_objects(inodes)?;
-        self.write_batch(number, Some(FrozenBatch { parts: part + 1, ..batch }));
+        self.write_batch(
+            number,
+            Some(FrozenBatch { parts: part + 1, awaits_parts: !is_last, ..batch }),
+        );
         Ok(true)
     }
 

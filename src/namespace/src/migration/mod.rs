@@ -25,8 +25,8 @@ impl Work<'_> {
             }
             MigrationStep::RetireRanges => self.retire_ranges()?,
             MigrationStep::Freeze(batch, numbers) => self.freeze(*batch, numbers)?,
-            MigrationStep::Import { batch, numbers, part, records } => {
-                self.import_part(*batch, numbers, *part, records)?
+            MigrationStep::Import { batch, numbers, part, records, is_last } => {
+                self.import_part(*batch, numbers, (*part, *is_last), records)?
             }
             MigrationStep::Keep(batch) => self.keep_batch(*batch)?,
             MigrationStep::Discard(batch) => self.discard_batch(*batch)?,

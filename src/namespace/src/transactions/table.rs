@@ -88,6 +88,11 @@ impl TransactionTable {
         })
     }
 
+    /// Skips the numbers of locks that a revival has lost. Their coordinators may still send results for them.
+    pub(crate) fn skip_lock_numbers(&mut self) {
+        self.last.0 = self.last.0.saturating_add(1 << 40);
+    }
+
     /// Releases locks, and returns them.
     pub(super) fn unlock(
         &mut self,

@@ -112,7 +112,13 @@ impl Cluster {
         let records = part.records;
         self.step(
             target,
-            MigrationStep::Import { batch, numbers: numbers.clone(), part: 0, records },
+            MigrationStep::Import {
+                batch,
+                is_last: true,
+                numbers: numbers.clone(),
+                part: 0,
+                records,
+            },
         );
         self.step(target, MigrationStep::Keep(batch));
         self.step(source, MigrationStep::Discard(batch));
