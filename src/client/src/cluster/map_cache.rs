@@ -12,8 +12,8 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -26,8 +26,9 @@ use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Address, HostNames, MapVersion, mutant};
 use ministry_wire::minister::{MapUpdate, MinistryClient};
 use parking_lot::Mutex;
-use rand::Rng;
 use rand::rngs::SmallRng;
+use rand::seq::SliceRandom;
+use rand::{Rng, SeedableRng};
 use tokio::sync::{Notify, watch};
 
 use crate::cluster::retry::Backoff;
@@ -45,6 +46,8 @@ pub(crate) struct MapCache {
     peers: Peers,
     revocations: Revocations,
     polled: Mutex<Polled>,
+    /// Seed of the order in which the pollers try the nodes.
+    order: OnceLock<u64>,
     /// Where to ask besides the nodes of the map.
     seeds: Mutex<Vec<Address>>,
     reassignments: AtomicU64,
@@ -71,6 +74,7 @@ impl MapCache {
             peers,
             revocations,
             polled: Mutex::default(),
+            order: OnceLock::new(),
             seeds: Mutex::new(seeds),
             reassignments: AtomicU64::new(0),
             host_names: Mutex::new(host_names),
@@ -265,10 +269,14 @@ impl Poller {
     }
 
     fn next_target(&self) -> Target {
-        let all = self.maps.targets();
-        let random = self.rng.lock().random_range(0..all.len().max(1));
-        let random = if mutant!("clients-poll-the-same-nodes") { 0 } else { random };
-        self.maps.polled.lock().advance(self.number, &all, random)
+        let (mut all, mut polled) = (self.maps.targets(), self.maps.polled.lock());
+        // Each client has its own order. With a common one, a rolling restart would drive all to one node.
+        let seed = *self.maps.order.get_or_init(|| self.rng.lock().random());
+        if !mutant!("clients-poll-the-same-nodes") {
+            let nodes = all.partition_point(|target| target.node.is_some());
+            all[..nodes].shuffle(&mut SmallRng::seed_from_u64(seed));
+        }
+        polled.advance(self.number, &all)
     }
 }
 
@@ -287,10 +295,10 @@ impl Polled {
     }
 
     /// Moves a poller to the next node that no other one polls. If both waited for a node that hangs, the
-    /// client would not hear of its successor. A poller without a node begins at `start`.
-    fn advance(&mut self, poller: usize, all: &[Target], start: usize) -> Target {
+    /// client would not hear of its successor.
+    fn advance(&mut self, poller: usize, all: &[Target]) -> Target {
         let present = all.iter().position(|target| self.0[poller] == Some(*target));
-        let mut lap = all.iter().cycle().skip(present.map_or(start, |at| at + 1)).take(all.len());
+        let mut lap = all.iter().cycle().skip(present.map_or(0, |at| at + 1)).take(all.len());
         let free = lap.find(|target| !self.is_of_another(poller, **target));
         *self.0[poller].insert(*free.or(all.first()).expect("a client has at least one address"))
     }
@@ -314,9 +322,9 @@ mod tests {
         let all: Vec<Target> =
             (0..5).map(|port| Target::any(([10, 0, 0, 1], port).into())).collect();
         let mut polled = Polled::default();
-        assert_eq!(polled.advance(0, &all[..1], 0), polled.advance(1, &all[..1], 0));
+        assert_eq!(polled.advance(0, &all[..1]), polled.advance(1, &all[..1]));
         assert!(!polled.may_stay(1, &all), "the cluster has grown");
-        let visited: Vec<u16> = (0..6).map(|_| polled.advance(1, &all, 3).address.port()).collect();
+        let visited: Vec<u16> = (0..6).map(|_| polled.advance(1, &all).address.port()).collect();
         assert_eq!(visited, [1, 2, 3, 4, 1, 2]);
         assert!(polled.may_stay(0, &all) && !polled.may_stay(0, &all[1..]));
     }
