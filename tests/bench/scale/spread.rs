@@ -10,20 +10,29 @@ use serde_json::{Value, json};
 
 use super::Scale;
 
+const WRITERS: usize = 8;
 const FILE_BYTES: usize = 300_000;
 /// Several plans of the president.
 const QUIET: Duration = Duration::from_secs(3);
 
 pub fn run(scale: &Scale) -> Result<Vec<Value>> {
     let (nodes, files) = if scale.quick { (10, 300) } else { (30, 3000) };
-    let cluster = Cluster::with(Plan { nodes, ..Plan::default() });
+    // In memory, because each sync on a shared disk would wait for the data of all nodes.
+    let cluster = Cluster::with(Plan { nodes, disk_bytes: Some(2 << 30), ..Plan::default() });
     let settling = settle(&cluster)?;
     let content = vec![7; FILE_BYTES];
-    for number in 0..files {
-        let mut file = File::create(cluster.mount(0).join(number.to_string()))?;
-        file.write_all(&content)?;
-        file.sync_all()?;
-    }
+    let mount = cluster.mount(0);
+    let write = |first: usize| {
+        (first..files).step_by(WRITERS).try_for_each(|number| {
+            let mut file = File::create(mount.join(number.to_string()))?;
+            file.write_all(&content)?;
+            file.sync_all()
+        })
+    };
+    std::thread::scope(|scope| {
+        let writers = Vec::from_iter((0..WRITERS).map(|first| scope.spawn(move || write(first))));
+        writers.into_iter().try_for_each(|writer| writer.join().expect("a writer does not panic"))
+    })?;
     settle(&cluster)?;
     // What is on the disks, so that leftovers of moves count too.
     let objects = cluster.objects();
