@@ -140,6 +140,11 @@ impl Minister {
                 // The reports that came in time are applied first.
                 self.opened().await?;
             }
+            // A repeated report must not wait for silent clients. Nobody has seen a file that does.
+            writing.retain(|file| !self.awaits_report(*file));
+            due.retain(|(_, of)| {
+                of.stamp.is_some() || !self.awaits_report(of.operation.routing_inode())
+            });
             if !writing.is_empty() {
                 // Others may cache the data of these files already.
                 let record = || self.state.writers.restore(session, requested, &writing, &regions);
