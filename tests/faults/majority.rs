@@ -16,7 +16,7 @@ use crate::{GOING_ON, REST, Seed, make_ministries};
 const DEADLINE: Duration = Duration::from_secs(60);
 const SLACK: Duration = Duration::from_secs(8);
 
-/// Longer than a client may answer from its cache: its lease on the session ends 5 s after the last
+/// Longer than a client may answer by itself: its lease on the session ends 5 s after the last
 /// renewal. A minister without its clerks may answer reads for a shorter time.
 const LEASE_OVER: Duration = Duration::from_secs(6);
 

@@ -66,6 +66,10 @@ impl HeldLeases {
             return HeldLease::default();
         };
         let (writes, writes_later) = session.write_rights.usable(inode);
+        if sessions.lease_left(&session, inode).is_zero() {
+            let is_own = session.journal.changes(inode);
+            return HeldLease { writes, writes_later, is_own, ..HeldLease::default() };
+        }
         HeldLease {
             has_records: session.cache.answers_about(inode) && !session.journal.has(inode),
             reads: sessions.data_cache.allowed(session.ministry, inode),

@@ -1,6 +1,7 @@
 //! What a program needs to keep an [`OuterCache`] coherent. No call here sends a message.
 
 use std::sync::Weak;
+use std::time::Duration;
 
 use ministry_types::{Attributes, InodeId};
 
@@ -29,6 +30,13 @@ impl Client {
     /// Returns the newest attributes that this client has seen of an open file.
     pub fn known(&self, inode: InodeId) -> Option<Attributes> {
         self.core.sessions.files.open.find(inode)?.known()
+    }
+
+    /// Returns for how long no other client can change a leased object before [`OuterCache::recall`] has ended, even if
+    /// this client stops or its minister fails. Cache hits renew this time. It is zero after a pause.
+    pub fn lease_left(&self, inode: InodeId) -> Duration {
+        let sessions = &self.core.sessions;
+        sessions.open_session_of(inode).map_or(Duration::ZERO, |of| sessions.lease_left(&of, inode))
     }
 
     /// Returns whether the next change of an open file by another client causes [`OuterCache::recall`].

@@ -3,6 +3,7 @@
 pub(crate) mod data_cache;
 pub(crate) mod outer_cache;
 pub(crate) mod read_ahead;
+pub(crate) mod read_lease;
 pub(crate) mod read_pacing;
 pub(crate) mod record_cache;
 

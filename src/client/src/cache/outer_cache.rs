@@ -7,8 +7,8 @@ use ministry_types::InodeId;
 
 /// A cache of file data that a program keeps on top of the client.
 pub trait OuterCache: Debug + Send + Sync {
-    /// Another client is about to change these objects. It waits for the returned future, and so do later
-    /// recalls. So the future must end by the clock: calls of this client may wait for that change.
+    /// Another client is about to change these objects. It waits up to a second for the returned future. Later
+    /// recalls wait too, so the future must end by the clock: calls of this client may wait for that change.
     fn recall(&self, inodes: &[InodeId]) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
     /// Changes of an object are no longer announced. `None`: this may concern any object. The client holds

@@ -11,7 +11,7 @@
 //! An answer from the cache shows every change that has returned anywhere, as an answer of the
 //! minister does. The minister takes a lease back before it applies a change of another client. This
 //! client's own changes suspend the records that they affect ([`RecordCache::begin`]). Before an answer
-//! is used, the caller checks that the lease on the session is still valid.
+//! is used, the caller checks the lease on the session, and its read lease.
 //!
 //! Messages can overtake each other. Records are only added if their inode has not changed here since
 //! the question was sent: no recall has arrived, and no change of this client was under way.
@@ -338,6 +338,11 @@ impl RecordCache {
     /// Returns whether the client caches anything.
     pub fn is_on(&self) -> bool {
         self.is_on
+    }
+
+    /// Returns the reign whose leases count.
+    pub fn reign(&self) -> Option<ReignId> {
+        self.inner.lock().reign
     }
 
     /// Accepts leases of a reign from now on. It knows that this client has none of earlier reigns.

@@ -63,6 +63,10 @@ impl SessionLeases {
         self.clock.now()
     }
 
+    pub fn clock(&self) -> Arc<dyn LeaseClock> {
+        Arc::clone(&self.clock)
+    }
+
     /// Records a new session. `sent` is when its request was sent.
     pub fn opened(&self, session: SessionId, sent: Duration, lives_for: Duration) {
         self.ends.lock().entry(session).or_default();
@@ -94,6 +98,11 @@ impl SessionLeases {
     pub fn lasts(&self, session: SessionId) -> bool {
         let now = self.now();
         self.ends.lock().get(&session).is_some_and(|end| now < *end)
+    }
+
+    /// Returns for how long the lease is still valid.
+    pub fn left(&self, session: SessionId) -> Duration {
+        self.ends.lock().get(&session).map_or(Duration::ZERO, |end| end.saturating_sub(self.now()))
     }
 
     /// Returns whether all leases are valid.

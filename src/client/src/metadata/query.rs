@@ -102,10 +102,11 @@ impl Metadata {
         caller: &Caller,
         query: &Query,
     ) -> Option<Result<Answer, FsError>> {
-        if !session.cache.is_on() || !self.sessions.is_reliable(session) {
+        if !session.cache.is_on() {
             return None;
         }
-        let number = session.cache.number();
+        let (number, lease) = (session.cache.number(), &session.read_lease);
+        let period = lease.period();
         let is_remote = |inode| self.sessions.ministries.is_remote(session.ministry, inode);
         let mut answer = session.cache.answer(caller, query, is_remote);
         if answer.is_none()
@@ -119,7 +120,13 @@ impl Metadata {
                 session.cache.narrow(query);
             }
         }
-        // Checked again: the answer was valid at this moment, which lies within the call.
+        if answer.is_some() && !lease.has_lasted(period) {
+            // Boxed, because the future of each call contains this one.
+            let period = Box::pin(lease.await_use()).await;
+            answer =
+                session.cache.answer(caller, query, is_remote).filter(|_| lease.has_lasted(period));
+        }
+        // Checked afterwards: the answer was valid at this moment, which lies within the call.
         let is_valid = || self.sessions.is_reliable(session) && session.cache.number() == number;
         answer = answer.filter(|_| is_valid());
         let result = if answer.is_some() { "hit" } else { "miss" };

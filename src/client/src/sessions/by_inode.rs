@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ministry_types::{FsError, InodeId, MinistryId};
 
@@ -66,6 +67,13 @@ impl Sessions {
     /// As [`Sessions::session_of`], but opens none.
     pub fn open_session_of(&self, inode: InodeId) -> Option<Arc<Session>> {
         self.find(self.ministries.owner(inode)?)
+    }
+
+    /// Returns for how long what a session has cached of an inode stays valid, unless this client confirms a recall.
+    pub fn lease_left(&self, session: &Session, inode: InodeId) -> Duration {
+        let is_own = session.journal.owns(inode);
+        let left = self.leases.left(session.id);
+        if is_own { left } else { left.min(session.read_lease.left()) }
     }
 
     /// Returns the present term of this client at the minister of a file, if the client can rely on its session.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use ministry_types::operations::Operation;
@@ -16,15 +16,20 @@ use super::notices::Notices;
 use super::slots::Slots;
 use crate::cache::Caching;
 use crate::cache::data_cache::DataCache;
+use crate::cache::read_lease::ReadLease;
 use crate::cache::record_cache::RecordCache;
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
+use crate::cluster::session_lease::LeaseClock;
 use crate::files::term::Term;
 use crate::pending::journal::{Journal, Wanted};
 use crate::pending::write_rights::{RightsRequest, WriteRights};
 
 /// How long a confirmation waits, so that others can join it.
 pub(super) const CONFIRMATION_DELAY: Duration = Duration::from_millis(50);
+
+/// Number of steps in which the idle time of a session is counted, so that calls need not read a clock.
+pub(super) const IDLE_STEPS: u32 = 30;
 
 /// A session with one ministry.
 #[derive(Debug)]
@@ -33,19 +38,20 @@ pub(crate) struct Session {
     pub id: SessionId,
     pub slots: Arc<Slots>,
     pub cache: RecordCache,
+    pub read_lease: Arc<ReadLease>,
     /// Changes in this client's own directories.
     pub journal: Arc<Journal>,
     /// Files whose data this client may change at storage.
     pub write_rights: WriteRights,
-    /// The keeper, the task that receives recalls, and the one that sends the journal.
-    pub(super) opened: OnceCell<[AbortOnDropHandle<()>; 3]>,
+    /// The keeper, and the tasks for recalls, the journal and the read lease.
+    pub(super) opened: OnceCell<[AbortOnDropHandle<()>; 4]>,
     /// Held during a reclaim, so that there is one at a time.
     pub(super) reclaiming: tokio::sync::Mutex<()>,
     /// The reign that counts this session as late, and so gives it nothing for itself.
     pub(super) late_in: Mutex<Option<ReignId>>,
     pub(super) notices: Arc<Notices>,
-    /// A call has asked for this session.
-    was_used: AtomicBool,
+    /// Steps until it counts as unused. Each call begins them anew.
+    steps_left: AtomicU32,
 }
 
 impl Session {
@@ -55,11 +61,13 @@ impl Session {
         id: SessionId,
         caching: Caching,
         data_cache: Arc<DataCache>,
+        clock: Arc<dyn LeaseClock>,
     ) -> Session {
         Session {
             ministry,
             id,
             slots: Slots::new(),
+            read_lease: Arc::new(ReadLease::new(clock)),
             cache: RecordCache::new(ministry, caching != Caching::None, data_cache),
             journal: Arc::new(Journal::new(ministry, id, caching == Caching::Full)),
             write_rights: WriteRights::default(),
@@ -67,16 +75,23 @@ impl Session {
             reclaiming: tokio::sync::Mutex::default(),
             late_in: Mutex::default(),
             notices: Arc::default(),
-            was_used: AtomicBool::new(false),
+            steps_left: AtomicU32::new(0),
         }
     }
 
     pub(super) fn note_use(&self) {
-        self.was_used.store(true, Ordering::Release);
+        self.steps_left.store(IDLE_STEPS, Ordering::Release);
+    }
+
+    /// Counts one of the [`IDLE_STEPS`].
+    pub(super) fn count_idle_step(&self) {
+        let step = |left: u32| left.checked_sub(1);
+        let _none_left =
+            self.steps_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, step).is_err();
     }
 
     pub(super) fn was_used(&self) -> bool {
-        self.was_used.load(Ordering::Acquire)
+        self.steps_left.load(Ordering::Acquire) > 0
     }
 
     /// Returns the newest term of this session.

@@ -1,4 +1,5 @@
-//! The task that opens and closes sessions as inodes change their ministry, and carries out the notices of migrations.
+//! The task that opens and closes sessions as inodes change their ministry, closes idle ones, and
+//! carries out the notices of migrations.
 //!
 //! A removed file is kept only for the sessions of its owner. So the client has a session with the owner of each open
 //! file, and with each ministry to which such a file can move.
@@ -17,14 +18,16 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ministry_types::limits::{KEEP_ALIVE_INTERVAL, OPERATION_TIMEOUT, SESSION_TIMEOUT};
+use ministry_types::limits::{
+    KEEP_ALIVE_INTERVAL, OPERATION_TIMEOUT, SESSION_IDLE_TIMEOUT, SESSION_TIMEOUT,
+};
 use ministry_types::{InodeId, MinistryId, SessionId, mutant};
 use ministry_wire::migration::MigrationNotice;
 use ministry_wire::minister::ReclaimRequest;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Sessions;
-use super::session::Session;
+use super::session::{IDLE_STEPS, Session};
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
 
@@ -43,7 +46,7 @@ enum Job {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CloseReason {
-    /// The session was opened for a migration, which has brought it nothing that this client uses.
+    /// The session is idle, or was opened for a migration that has brought it nothing that this client uses.
     Unused,
     /// Its ministry owns nothing. A merge waits for its end.
     OwnsNothing,
@@ -66,6 +69,8 @@ impl Supervisor {
         let sessions = &self.sessions;
         let mut maps = sessions.ministries.maps.watch();
         let mut running = BTreeMap::<Job, BoxFuture<'_, ()>>::new();
+        let step = SESSION_IDLE_TIMEOUT / IDLE_STEPS;
+        let mut next_step = Instant::now() + step;
         loop {
             self.forget_removed();
             for session in sessions.all() {
@@ -86,6 +91,10 @@ impl Supervisor {
                 () = sessions.changed.notified() => {}
                 Ok(()) = maps.changed() => {}
                 () = one_ends => {}
+                () = sleep_until(next_step) => {
+                    next_step = Instant::now() + step;
+                    sessions.all().iter().for_each(|session| session.count_idle_step());
+                }
             }
         }
     }
@@ -113,7 +122,7 @@ impl Supervisor {
                 }
             } else if !map.ownership.has_owner(session.ministry) {
                 jobs.insert(Job::Close(session.id, CloseReason::OwnsNothing));
-            } else if !session.was_used() {
+            } else if !session.was_used() && session.journal.is_empty() {
                 jobs.insert(Job::Close(session.id, CloseReason::Unused));
             }
         }

@@ -158,6 +158,23 @@ async fn an_unused_session_is_closed_and_an_open_directory_gets_one_at_its_new_o
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_session_is_closed_unless_something_is_open() {
+    let idle = ministry_types::limits::SESSION_IDLE_TIMEOUT;
+    let (cluster, client) = start(Caching::Read).await;
+    mkdir(&client, ROOT, "first").await;
+    sleep(idle - KEEP_ALIVE_INTERVAL).await;
+    assert_eq!(cluster.sessions(), 1);
+    sleep(idle / 10).await;
+    assert_eq!((cluster.sessions(), cluster.answered(Call::CloseSession)), (0, 1));
+    let open = client.hold(mkdir(&client, ROOT, "second").await);
+    sleep(idle + idle / 10).await;
+    assert_eq!((cluster.sessions(), cluster.answered(Call::CloseSession)), (1, 1));
+    drop(open);
+    sleep(idle / 10).await;
+    assert_eq!(cluster.sessions(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn numbers_are_released_with_their_files_and_not_used_again() {
     let (cluster, client) = start(Caching::Full).await;
     let [own, _] = directories(&cluster, &client).await;

@@ -128,8 +128,7 @@ impl KernelFile {
 
     /// Returns whether a change may have gone unnoticed.
     pub fn is_in_doubt(&self) -> bool {
-        self.context.client.coverage(self.inode) != Coverage::Leased
-            || self.state.lock().poll.is_some()
+        self.present_coverage() != Coverage::Leased || self.state.lock().poll.is_some()
     }
 
     /// Records a size in a reply.
@@ -248,8 +247,17 @@ impl KernelFile {
     }
 
     fn look(&self) -> Option<(Attributes, Coverage)> {
+        Some((self.context.client.known(self.inode)?, self.present_coverage()))
+    }
+
+    /// Without the read lease, a change is still announced, but may be complete before that.
+    fn present_coverage(&self) -> Coverage {
         let client = &self.context.client;
-        Some((client.known(self.inode)?, client.coverage(self.inode)))
+        if client.lease_left(self.inode).is_zero() {
+            Coverage::Unleased
+        } else {
+            client.coverage(self.inode)
+        }
     }
 
     async fn settle(&self, number: u64) {

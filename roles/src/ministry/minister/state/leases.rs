@@ -18,25 +18,25 @@
 //! If the outcome of a change is unknown, it can still be applied later. So it counts as under way until
 //! a later log entry is applied ([`LeaseTable::take_doubtful`]).
 //!
-//! A lease has no time of its own: it ends with the lease on the session, which the client measures.
-//! A client that does not confirm a recall gets no renewal, so a change waits for it at most
-//! [`SESSION_TIMEOUT`]. A client whose lease on the session has lapsed drops its cache before it is
-//! renewed. All leases of earlier reigns have ended when a reign opens
-//! ([`super::reclaim`]).
+//! A client uses these leases only under its read lease ([`LeaseTable::read_lease`]). That ends before a
+//! change goes on without its confirmation, and is not renewed until it has confirmed. A new reign makes no
+//! change while read leases of earlier reigns can run ([`super::reclaim`]).
 //!
 //! A client can have a directory for itself ([`LeaseTable::give`], [`crate::ministry::minister::own_requests`]). It makes changes in it without
 //! the minister, and sends them later. Before another client sees the directory or changes it, the first
-//! one sends its changes and gives the directory up. If it does not, it is waited out like the holder of a
-//! lease, and its session ends in the log. So no later minister accepts its changes.
+//! one sends its changes and gives the directory up. If it does not, the lease on its session is waited
+//! out, and its session ends in the log. So no later minister accepts its changes.
 //!
 //! # Failure modes
 //!
-//! With too many leased inodes (`leased_inodes_max`), the minister takes the oldest leases back. Until the clients have
-//! confirmed that, answers come without leases. After a recall, a client gets the lease on that inode again with
+//! Near its limit (`leased_inodes_max`), the table takes the oldest leases of the largest holder back. If it fills
+//! before they are confirmed, answers come without leases.
+//! After a recall, a client gets the lease on that inode again with
 //! its second question without a change in between. So an inode that several clients read and write in turn
 //! costs one recall and not one for each turn.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ministry_namespace::Affected;
@@ -49,6 +49,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use holders::{Holders, Lease};
 pub use own::OwnKind;
 use own::{Own, Taken};
 use readers::Reader;
@@ -56,6 +57,7 @@ pub use recalls::Recall;
 use recalls::Recalls;
 pub use report::Found;
 
+mod holders;
 mod own;
 mod readers;
 mod recalls;
@@ -66,10 +68,8 @@ const ASKED_MAX: usize = 8;
 /// Number of inodes for which that is remembered.
 const CONTESTED_MAX: usize = 1 << 16;
 
-/// Shortest pause between two searches for leases that have ended or are old.
-const SWEEP_PAUSE: Duration = Duration::from_secs(10);
-/// Maximum number of inodes that one such search evicts. Other recalls wait behind theirs.
-const EVICTIONS_MAX: usize = 1 << 15;
+/// Number of leases that an eviction takes beyond the need, so that their recalls share a message.
+const EVICTION_BATCH: usize = 256;
 
 /// The leases of one reign.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ struct Inner {
     changing: HashMap<InodeId, u32>,
     /// Names that are being changed.
     names: BTreeSet<(InodeId, Name)>,
-    holders: HashMap<InodeId, Vec<Held>>,
+    holders: Holders,
     holders_max: usize,
     /// Directories and files that only one client uses, and files of which several have regions.
     own: BTreeMap<(InodeId, SessionId), Own>,
@@ -112,7 +112,6 @@ struct Inner {
     doubtful: Vec<Extent>,
     /// Number of grants.
     granted: u64,
-    swept: Option<Instant>,
 }
 
 /// The names and inodes of a change that is under way.
@@ -122,28 +121,8 @@ pub struct Extent {
     inodes: Vec<InodeId>,
 }
 
-/// A lease.
-#[derive(Debug, Clone, Copy)]
-struct Held {
-    session: SessionId,
-    /// Number of the client's cache.
-    cache: u32,
-    /// Number of the grant.
-    granted: u64,
-    /// Number of the recall that takes it back; 0: there is none.
-    recall: u64,
-    since: Instant,
-}
-
-impl Held {
-    /// Takes a lease back that has not ended.
-    fn recall(&mut self, inode: InodeId, sessions: &mut HashMap<SessionId, Recalls>) -> Recall {
-        if self.recall == 0 {
-            self.recall =
-                sessions.get_mut(&self.session).expect("its lease has not ended").add(inode);
-        }
-        Recall { session: self.session, number: self.recall, own: None }
-    }
+fn keys_of(inode: InodeId) -> RangeInclusive<(InodeId, SessionId)> {
+    (inode, SessionId([0; 16]))..=(inode, SessionId([u8::MAX; 16]))
 }
 
 /// Who makes a change.
@@ -173,8 +152,8 @@ impl Author<'_> {
 
     /// Returns whether the author keeps a lease on an inode that it changes. It also need not confirm that the lease
     /// ends, because it does not use the lease meanwhile: it may confirm that only after this change.
-    fn keeps(self, held: &Held, inode: InodeId) -> bool {
-        self.session() == Some(held.session)
+    fn keeps(self, holder: SessionId, held: &Lease, inode: InodeId) -> bool {
+        self.session() == Some(holder)
             && match self {
                 Author::Any | Author::Fence => false,
                 Author::Client { cache, is_current, .. } => {
@@ -186,11 +165,24 @@ impl Author<'_> {
 }
 
 impl Inner {
-    /// Returns whether the client has given up the lease.
-    fn has_ended(sessions: &HashMap<SessionId, Recalls>, held: &Held) -> bool {
-        sessions.get(&held.session).is_none_or(|recalls| {
-            recalls.cache != held.cache || (held.recall > 0 && held.recall <= recalls.done)
-        })
+    /// Ends the leases of a client's earlier caches. Returns whether this cache is its newest one.
+    fn begin_cache(&mut self, session: SessionId, cache: u32) -> bool {
+        let recalls = self.sessions.entry(session).or_default();
+        if cache > recalls.cache {
+            recalls.cache = cache;
+            self.holders.remove_session(session);
+        }
+        cache == recalls.cache
+    }
+
+    /// Takes one lease back, unless its recall is pending.
+    fn recall_lease(&mut self, inode: InodeId, session: SessionId) -> Option<Recall> {
+        let mut lease = self.holders.get(inode, session)?;
+        if lease.recall == 0 {
+            lease.recall = self.sessions.get_mut(&session)?.add(inode);
+            self.holders.set(inode, session, lease);
+        }
+        Some(Recall { session, number: lease.recall, own: None })
     }
 
     /// Takes the leases on an inode back, for a change by the client `by`. Returns the recalls to wait
@@ -199,19 +191,17 @@ impl Inner {
         &mut self,
         inode: InodeId,
         by: Option<SessionId>,
-        keeps: impl Fn(&Held) -> bool,
+        keeps: impl Fn(SessionId, &Lease) -> bool,
     ) -> Vec<Recall> {
         if let Some(asked) = self.contested.get_mut(&inode) {
             asked.retain(|session| Some(*session) == by);
         }
-        let Some(holders) = self.holders.get_mut(&inode) else { return Vec::new() };
-        holders.retain(|held| !Inner::has_ended(&self.sessions, held));
-        let leaving = holders.iter_mut().filter(|held| !keeps(held));
-        let waits: Vec<Recall> =
-            leaving.map(|held| held.recall(inode, &mut self.sessions)).collect();
-        if holders.is_empty() {
-            self.holders.remove(&inode);
-        }
+        let leaving: Vec<_> =
+            self.holders.of(inode).filter(|(holder, held)| !keeps(*holder, held)).collect();
+        let waits: Vec<Recall> = leaving
+            .into_iter()
+            .filter_map(|(holder, _)| self.recall_lease(inode, holder))
+            .collect();
         if !waits.is_empty() {
             if self.contested.len() >= CONTESTED_MAX {
                 self.contested.clear();
@@ -260,59 +250,26 @@ impl Inner {
         false
     }
 
-    /// Returns whether another inode can be leased.
-    fn has_room(&mut self, inode: InodeId) -> bool {
-        if self.holders.len() < self.holders_max || self.holders.contains_key(&inode) {
-            return true;
-        }
-        let now = Instant::now();
-        if self.swept.is_none_or(|swept| now.duration_since(swept) >= SWEEP_PAUSE) {
-            self.swept = Some(now);
-            let sessions = &self.sessions;
-            self.holders.retain(|_, holders| {
-                holders.retain(|held| !Inner::has_ended(sessions, held));
-                !holders.is_empty()
-            });
-            self.evict();
-        }
-        self.holders.len() < self.holders_max
-    }
-
-    /// Recalls the oldest leases, so that an eighth of the table becomes free. The minister does not see which leases
-    /// are used. A client that still needs one gets it again with its next question.
+    /// Keeps an eighth of the table for the grants that come before clients confirm. The minister does not see which
+    /// leases are used. A client that still needs one gets it again with its next question.
     fn evict(&mut self) {
-        let staying = self.holders_max - self.holders_max.div_ceil(8);
-        let count = self.holders.len().saturating_sub(staying).min(EVICTIONS_MAX);
-        // A recall would also end what the client has for itself.
-        let shared = self.holders.iter().filter(|(inode, _)| self.owners(**inode).next().is_none());
-        let mut oldest: Vec<(Option<u64>, InodeId)> = shared
-            .map(|(inode, holders)| (holders.iter().map(|held| held.granted).max(), *inode))
-            .collect();
-        if count < oldest.len() {
-            oldest.select_nth_unstable(count);
-            oldest.truncate(count);
+        let high = self.holders_max - self.holders_max / 8;
+        if self.holders.staying() <= high {
+            return;
         }
-        oldest.sort_unstable();
-        metrics::counter!("ministry_minister_evictions_total").increment(oldest.len() as u64);
-        for (_, inode) in oldest {
-            for held in self.holders.get_mut(&inode).into_iter().flatten() {
-                held.recall(inode, &mut self.sessions);
+        let (low, before) = (high - EVICTION_BATCH.min(high / 32), self.holders.staying());
+        while self.holders.staying() > low
+            && let Some((session, oldest)) = self.holders.pin_oldest(self.holders.staying() - low)
+        {
+            for inode in oldest {
+                // A recall would also end what the client has for itself.
+                if !self.own.contains_key(&(inode, session)) {
+                    self.recall_lease(inode, session);
+                }
             }
         }
-    }
-
-    /// Removes the leases on an inode that have ended.
-    fn prune(&mut self, inode: InodeId) {
-        self.end_leases(inode, |_| false);
-    }
-
-    /// Removes the leases on an inode that end now, and those that have ended.
-    fn end_leases(&mut self, inode: InodeId, ends: impl Fn(&Held) -> bool) {
-        let Some(holders) = self.holders.get_mut(&inode) else { return };
-        holders.retain(|held| !ends(held) && !Inner::has_ended(&self.sessions, held));
-        if holders.is_empty() {
-            self.holders.remove(&inode);
-        }
+        metrics::counter!("ministry_minister_evictions_total")
+            .increment((before - self.holders.staying()) as u64);
     }
 }
 
@@ -355,7 +312,7 @@ impl Drop for Change<'_> {
 }
 
 impl LeaseTable {
-    /// Creates a table that leases at most so many inodes.
+    /// Creates a table with at most so many leases of caches.
     pub fn new(holders_max: usize) -> LeaseTable {
         let inner = Mutex::new(Inner { holders_max, ..Inner::default() });
         LeaseTable { inner, names_freed: Notify::new(), doubt: Notify::new() }
@@ -421,10 +378,7 @@ impl LeaseTable {
         let inner = &mut *inner;
         inner.granted += 1;
         let granted = inner.granted;
-        let recalls = inner.sessions.entry(asker.session).or_default();
-        // All leases of the client's earlier caches end here.
-        recalls.cache = recalls.cache.max(asker.cache);
-        if recalls.cache != asker.cache {
+        if !inner.begin_cache(asker.session, asker.cache) {
             return (granted, BTreeSet::new());
         }
         let is_present = |inner: &Inner, inode: &InodeId| {
@@ -434,28 +388,25 @@ impl LeaseTable {
                     || mutant!("lease-is-granted-for-an-old-answer"))
         };
         let mut leased = BTreeSet::new();
+        let lease = Lease { granted, recall: 0, since: Instant::now() };
         for inode in inodes {
             let is_others = inner.owners(inode).any(|own| own.session != asker.session);
-            if is_others || !is_present(inner, &inode) || !inner.has_room(inode) {
+            let held = inner.holders.get(inode, asker.session);
+            let has_room = held.is_some() || inner.holders.count() < inner.holders_max;
+            if is_others || !is_present(inner, &inode) || !has_room {
                 continue;
             }
             if !inner.may_hold(inode, asker.session) {
                 continue;
             }
-            let Asker { session, cache } = asker;
-            let lease = Held { session, cache, granted, recall: 0, since: Instant::now() };
-            let holders = inner.holders.entry(inode).or_insert_with(|| Vec::with_capacity(1));
-            match holders.iter_mut().find(|held| held.session == session) {
-                // The client has not confirmed yet that it dropped the last one.
-                Some(held) if !Inner::has_ended(&inner.sessions, held) && held.recall > 0 => {
-                    continue;
-                }
-                Some(held) => *held = lease,
-                None => holders.push(lease),
+            // Otherwise the client has not confirmed yet that it dropped the last one.
+            if held.is_none_or(|held| held.recall == 0) {
+                inner.holders.set(inode, asker.session, lease);
+                leased.insert(inode);
             }
-            leased.insert(inode);
         }
-        metrics::gauge!("ministry_minister_leased_inodes").set(inner.holders.len() as f64);
+        inner.evict();
+        inner.holders.measure();
         (granted, leased)
     }
 
@@ -465,7 +416,7 @@ impl LeaseTable {
         let mut inner = self.inner.lock();
         inner.changes.note(inode);
         // Nobody waits for the confirmations.
-        drop(inner.recall(inode, Some(session), |held| held.session == session));
+        drop(inner.recall(inode, Some(session), |holder, _| holder == session));
     }
 
     /// Waits for a change with an unknown outcome.
@@ -496,11 +447,21 @@ impl LeaseTable {
     pub fn release(&self, session: SessionId, leases: &[(InodeId, u64)]) {
         for (inode, granted) in leases {
             // Locked for each one, because there can be many.
-            let is_released = |held: &Held| {
-                held.session == session
-                    && (held.granted <= *granted || mutant!("release-ends-a-later-lease"))
+            let is_released =
+                |held: &Lease| held.granted <= *granted || mutant!("release-ends-a-later-lease");
+            self.inner.lock().holders.remove_if(*inode, session, is_released);
+        }
+    }
+
+    /// Ends all leases on inodes that no longer exist, without a recall.
+    pub fn forget_inodes(&self, inodes: &[InodeId]) {
+        for &inode in inodes {
+            let sessions: Vec<SessionId> = {
+                let inner = self.inner.lock();
+                let holders = inner.holders.of(inode).map(|(holder, _)| holder);
+                holders.chain(inner.owners(inode).map(|own| own.session)).collect()
             };
-            self.inner.lock().end_leases(*inode, is_released);
+            sessions.into_iter().for_each(|session| self.forget_objects(session, &[inode]));
         }
     }
 
@@ -509,7 +470,7 @@ impl LeaseTable {
         let mut inner = self.inner.lock();
         for inode in inodes {
             inner.own.remove(&(*inode, session));
-            inner.end_leases(*inode, |held| held.session == session);
+            inner.holders.remove_if(*inode, session, |_| true);
         }
     }
 }
@@ -536,8 +497,8 @@ impl Change<'_> {
     }
 
     /// Takes the leases on the affected inodes back from all clients, except those that the author does
-    /// not use meanwhile. Waits until they have confirmed that, or `lapses` says that they cannot use them
-    /// any more.
+    /// not use meanwhile. Waits until they have confirmed that, or cannot use them any more. `lapses` returns
+    /// the end of the lease on a session.
     pub async fn take_back(
         &mut self,
         objects: Vec<InodeId>,
@@ -561,7 +522,8 @@ impl Change<'_> {
                     own.extend(inner.recall_own(*inode, stays));
                 }
                 *inner.changing.entry(*inode).or_default() += 1;
-                let mut recalls = inner.recall(*inode, by.session(), |held| by.keeps(held, *inode));
+                let mut recalls = inner
+                    .recall(*inode, by.session(), |holder, held| by.keeps(holder, held, *inode));
                 if !spares_regions {
                     recalls.extend(
                         inner.recall_readers(*inode, |_| !mutant!("truncation-keeps-read-regions")),

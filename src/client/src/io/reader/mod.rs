@@ -163,7 +163,10 @@ impl Reader {
             let mut is_early = false;
             let mut contents = Box::pin(self.metadata.content(caller, inode, access));
             // An answer from the cache needs no message. Then the data may be cached too.
-            let cached = if may_be_cached { poll!(&mut contents) } else { Poll::Pending };
+            let mut cached = if may_be_cached { poll!(&mut contents) } else { Poll::Pending };
+            if may_be_cached && cached.is_pending() && Box::pin(self.await_renewal(inode)).await {
+                cached = poll!(&mut contents);
+            }
             let (content, mut bytes) = match (cached, guess.take()) {
                 (Poll::Ready(content), _) => (content?, None),
                 (Poll::Pending, Some(guess)) => {
@@ -215,6 +218,16 @@ impl Reader {
         }
     }
 
+    /// Waits for the read lease if a file is leased, so that the first read after a pause uses the cache too.
+    async fn await_renewal(&self, inode: InodeId) -> bool {
+        match self.sessions.open_session_of(inode) {
+            Some(session) if session.cache.answers_about(inode) => {
+                session.read_lease.await_use().await.is_some()
+            }
+            _ => false,
+        }
+    }
+
     /// Reads data under a lease on the file, from the cache if it is there. Returns `None` if there is no lease or
     /// it has ended, or if storage does not answer: then the usual way decides.
     async fn read_leased(
@@ -242,7 +255,13 @@ impl Reader {
         loop {
             let mut arrived = Box::pin(ahead.progress());
             arrived.as_mut().enable();
+            let (lease, is_own) = (&session.read_lease, session.journal.owns(inode));
+            let period = if is_own { None } else { lease.period() };
             if let Some(bytes) = self.data_cache.read(inode, sequence, range.clone()) {
+                if !is_own && !lease.has_lasted(period) {
+                    Box::pin(lease.await_use()).await?;
+                    continue;
+                }
                 count("hit");
                 // Checked afterwards: the bytes were valid at this moment, which lies within the call.
                 return is_valid().then_some(bytes);

@@ -41,7 +41,11 @@ impl Reader {
             .open_session_of(inode)
             .filter(|session| session.cache.is_on() && !is_strict)?;
         let number = session.cache.number();
-        if let Some(attributes) = self.data_cache.region(session.ministry, inode, bytes) {
+        // The read lease comes first: all changes from before this call have then recalled their regions.
+        if self.data_cache.allows(inode)
+            && session.read_lease.await_use().await.is_some()
+            && let Some(attributes) = self.data_cache.region(session.ministry, inode, bytes)
+        {
             file.read_pacing.lock().served();
             metrics::counter!("ministry_client_region_reads_total").increment(1);
             // Checked afterwards: the lease was valid at a moment within the call.

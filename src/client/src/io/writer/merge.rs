@@ -139,7 +139,12 @@ impl Merger {
         // The change removes the bytes from the cache. They stay valid if nobody else could write in between.
         let before = sessions.alone_since(file.inode, &WHOLE_FILE);
         let sequence = found.layout.truncate_sequence();
-        let cached = sessions.data_cache.read(file.inode, sequence, bytes);
+        let is_leased = sessions.open_session_of(file.inode).is_some_and(|session| {
+            !sessions.lease_left(&session, file.inode).is_zero()
+                && sessions.data_cache.allows_in(session.ministry, file.inode)
+        });
+        let cached =
+            is_leased.then(|| sessions.data_cache.read(file.inode, sequence, bytes)).flatten();
         let Some(change) = self.begin(patch, found).await? else { return Ok(Some(0)) };
         let merging = file.merging.read().await;
         let alone = sessions.alone_since(file.inode, &WHOLE_FILE);

@@ -10,6 +10,7 @@
 //!
 //! The regions of a lease only grow. So they include what the client believes to have, in any order of the replies.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::time::Instant;
 
-use super::{Asker, Change, Held, Inner, LeaseTable, OwnKind, Recall};
+use super::{Asker, Change, Inner, LeaseTable, OwnKind, Recall, Recalls};
 use crate::ministry::minister::state::writers::{Rights, Writers};
 
 /// Number of files with such leases. A further file replaces another one.
@@ -36,6 +37,28 @@ pub(super) struct Reader {
     asked: Instant,
 }
 
+/// The lease of a [`Reader`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Held {
+    pub session: SessionId,
+    /// Number of the client's cache.
+    cache: u32,
+    /// Number of the recall that takes it back; 0: there is none.
+    pub recall: u64,
+    pub since: Instant,
+}
+
+impl Held {
+    /// Takes a lease back that has not ended.
+    fn recall(&mut self, inode: InodeId, sessions: &mut HashMap<SessionId, Recalls>) -> Recall {
+        if self.recall == 0 {
+            self.recall =
+                sessions.get_mut(&self.session).expect("its lease has not ended").add(inode);
+        }
+        Recall { session: self.session, number: self.recall, own: None }
+    }
+}
+
 /// Returns the largest range around these bytes that none of the writers may change.
 fn gap(rights: &Rights, bytes: &Range<u64>) -> Option<Range<u64>> {
     rights.values().try_fold(0..u64::MAX, |free, regions| {
@@ -45,6 +68,13 @@ fn gap(rights: &Rights, bytes: &Range<u64>) -> Option<Range<u64>> {
 }
 
 impl Inner {
+    /// Returns whether the client has given up the lease.
+    pub(super) fn has_ended(sessions: &HashMap<SessionId, Recalls>, held: &Held) -> bool {
+        sessions.get(&held.session).is_none_or(|recalls| {
+            recalls.cache != held.cache || (held.recall > 0 && held.recall <= recalls.done)
+        })
+    }
+
     /// Takes back the read leases on regions of a file that `conflicts` selects. Returns the recalls to wait for.
     pub(super) fn recall_readers(
         &mut self,
@@ -107,7 +137,7 @@ impl LeaseTable {
         if readers.len() < REGION_WRITERS_MAX
             && readers.iter().all(|reader| reader.held.session != session)
         {
-            let held = Held { session, cache, granted: 0, recall: 0, since: now };
+            let held = Held { session, cache, recall: 0, since: now };
             readers.push(Reader { held, regions: Regions::default(), asked: now });
         }
         let reader = readers.iter_mut().find(|reader| reader.held.session == session)?;
@@ -179,7 +209,7 @@ mod tests {
     }
 
     fn soon() -> Instant {
-        Instant::now() + Duration::from_secs(1)
+        Instant::now() + Duration::from_millis(100)
     }
 
     fn lapses(_: SessionId) -> Option<Instant> {

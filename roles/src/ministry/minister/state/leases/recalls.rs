@@ -1,10 +1,16 @@
 //! Recalls of leases, and their confirmation by the clients.
+//!
+//! # Invariants
+//!
+//! No read lease runs beyond [`Recalls::timeout`]. So changes go on from then, and the session gets no read lease
+//! until it has confirmed their recalls.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_transport::trace::{self, Stage};
+use ministry_types::limits::{READ_LEASE, RECALL_TIMEOUT};
 use ministry_types::locks::LockLease;
 use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::Refusal;
@@ -17,6 +23,9 @@ use super::{LeaseTable, busy};
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// Maximum number of inodes in one reply.
 const RECALLS_PER_REPLY: usize = 4096;
+
+// A read lease from before a recall ends before that times out.
+const _: () = assert!(READ_LEASE.as_millis() <= RECALL_TIMEOUT.as_millis());
 
 /// A recall that somebody waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +45,8 @@ pub(super) struct Recalls {
     last: u64,
     /// The client no longer uses leases that were recalled up to this number.
     pub done: u64,
+    /// The newest recall whose change has gone on without a confirmation.
+    timed_out: u64,
     /// Recalled files whose data the client is still writing.
     unwritten: BTreeSet<InodeId>,
     pending: VecDeque<(u64, InodeId, Instant)>,
@@ -58,6 +69,11 @@ impl Recalls {
         self.last
     }
 
+    /// Returns when the oldest pending recall times out. Later ones do so with it, so a stopped client delays others once.
+    fn timeout(&self) -> Option<Instant> {
+        self.pending.front().map(|(_, _, since)| *since + RECALL_TIMEOUT)
+    }
+
     /// Returns whether nothing is left to wait for.
     pub fn has_confirmed(&self, recall: &Recall) -> bool {
         let is_unwritten = recall.own.is_some_and(|inode| self.unwritten.contains(&inode));
@@ -67,6 +83,18 @@ impl Recalls {
 }
 
 impl LeaseTable {
+    /// Returns for how long a client may use its cache from now on.
+    pub fn read_lease(&self, session: SessionId) -> Duration {
+        let inner = self.inner.lock();
+        let recalls = inner.sessions.get(&session);
+        match recalls.filter(|_| !mutant!("renewal-without-its-recalls")) {
+            Some(recalls) if recalls.done < recalls.timed_out => Duration::ZERO,
+            recalls => recalls.and_then(Recalls::timeout).map_or(READ_LEASE, |timeout| {
+                READ_LEASE.min(timeout.saturating_duration_since(Instant::now()))
+            }),
+        }
+    }
+
     /// Records that a client sends its changes.
     pub fn has_journaled(&self, session: SessionId) {
         if let Some(recalls) = self.inner.lock().sessions.get_mut(&session) {
@@ -100,16 +128,16 @@ impl LeaseTable {
 
     /// Ends all leases of a session that has ended. Its own directories stay until [`LeaseTable::forget_own`].
     pub fn forget_session(&self, session: SessionId) {
-        if let Some(recalls) = self.inner.lock().sessions.remove(&session) {
+        let mut inner = self.inner.lock();
+        inner.holders.remove_session(session);
+        if let Some(recalls) = inner.sessions.remove(&session) {
             recalls.progress.notify_waiters();
         }
     }
 
     /// Records that a client no longer uses the leases of its earlier caches.
     pub fn begin_cache(&self, session: SessionId, cache: u32) {
-        let mut inner = self.inner.lock();
-        let recalls = inner.sessions.entry(session).or_default();
-        recalls.cache = recalls.cache.max(cache);
+        self.inner.lock().begin_cache(session, cache);
     }
 
     /// Records that a client no longer uses the leases up to a recall. `unwritten`: those files among them
@@ -138,11 +166,13 @@ impl LeaseTable {
             confirmed.push(inode);
         }
         recalls.progress.notify_waiters();
-        confirmed.iter().for_each(|inode| inner.prune(*inode));
+        for inode in &confirmed {
+            inner.holders.remove_if(*inode, session, |held| (1..=done).contains(&held.recall));
+        }
         inner.end_confirmed(session, &confirmed);
     }
 
-    /// Waits until a session has confirmed a recall, or its leases have ended.
+    /// Waits until a session has confirmed a recall, or cannot use that lease any more.
     pub(super) async fn confirmed(
         &self,
         recall: &Recall,
@@ -152,9 +182,15 @@ impl LeaseTable {
         let _waiting = trace::waiting(Stage::Recall);
         loop {
             // Created under the lock, so that it receives each later notification.
-            let progress = match self.inner.lock().sessions.get(&recall.session) {
+            let (progress, timeout) = match self.inner.lock().sessions.get_mut(&recall.session) {
                 Some(recalls) if !recalls.has_confirmed(recall) => {
-                    Arc::clone(&recalls.progress).notified_owned()
+                    let timeout = recalls.timeout().filter(|_| recall.own.is_none());
+                    if timeout.is_some_and(|timeout| timeout <= Instant::now()) {
+                        recalls.timed_out = recalls.timed_out.max(recall.number);
+                        metrics::counter!("ministry_minister_recall_timeouts_total").increment(1);
+                        return Ok(());
+                    }
+                    (Arc::clone(&recalls.progress).notified_owned(), timeout)
                 }
                 _ => return Ok(()),
             };
@@ -166,7 +202,8 @@ impl LeaseTable {
                 // The recalls stay. The client repeats its request.
                 return Err(busy());
             }
-            let _progress_or_lapse = timeout_at(lapse.min(deadline), progress).await.is_ok();
+            let until = timeout.unwrap_or(lapse).min(lapse).min(deadline);
+            let _progress_or_lapse = timeout_at(until, progress).await.is_ok();
         }
     }
 

@@ -17,10 +17,9 @@ impl LeaseTable {
     /// Returns the leases on an object, and the age and duration of its last recall.
     pub fn report(&self, inode: InodeId) -> (Vec<Found>, Option<(Duration, Duration)>) {
         let inner = self.inner.lock();
-        let held = inner.holders.get(&inode).into_iter().flatten();
-        let held = held.filter(|held| !Inner::has_ended(&inner.sessions, held));
-        let held =
-            held.map(|held| (held.session, LeaseKind::Cache, held.since, held.recall > 0, None));
+        let held = inner.holders.of(inode);
+        let held = held
+            .map(|(holder, held)| (holder, LeaseKind::Cache, held.since, held.recall > 0, None));
         let own = inner.owners(inode).map(|own| {
             let kind = match own.kind {
                 OwnKind::Directory => LeaseKind::OwnDirectory,

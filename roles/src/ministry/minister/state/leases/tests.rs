@@ -1,6 +1,6 @@
 use futures::FutureExt;
 
-use ministry_types::limits::{LEASED_INODES_MAX, SESSION_TIMEOUT};
+use ministry_types::limits::{LEASED_INODES_MAX, READ_LEASE, RECALL_TIMEOUT, SESSION_TIMEOUT};
 
 use super::*;
 
@@ -70,19 +70,27 @@ async fn a_release_ends_no_lease_that_was_granted_later() {
 async fn a_client_that_does_not_answer_is_waited_out() {
     let table = LeaseTable::default();
     assert!(ask(&table, READER, table.now()));
-    let lapse = Instant::now() + Duration::from_secs(3);
-    let lapses = |_| Some(lapse);
-    let mut first = table.begin(Vec::new(), in_a_second()).await.unwrap();
-    let refused = first.take_back(vec![FILE], Author::Any, lapses, in_a_second()).await;
+    let (began, other) = (Instant::now(), InodeId(8));
+    table.grant(Asker { session: READER, cache: 1 }, table.now(), BTreeSet::from([other]), None);
+    let take_back = async |inode, deadline| {
+        let mut change = table.begin(Vec::new(), deadline).await.unwrap();
+        change
+            .take_back(vec![inode], Author::Any, |_| Some(began + SESSION_TIMEOUT), deadline)
+            .await
+    };
+    let refused = take_back(FILE, began + RECALL_TIMEOUT - READ_LEASE / 2).await;
     assert!(matches!(refused, Err(Refusal::Busy { .. })), "the client repeats its request");
-    drop(first);
+    assert_eq!(table.read_lease(READER), READ_LEASE / 2);
+    for inode in [FILE, other] {
+        take_back(inode, began + SESSION_TIMEOUT).await.unwrap();
+        assert_eq!(began.elapsed(), RECALL_TIMEOUT);
+    }
     assert!(table.is_overdue(READER), "it is not renewed");
-    let mut second = table.begin(Vec::new(), in_a_second()).await.unwrap();
-    let later = Instant::now() + Duration::from_secs(9);
-    second.take_back(vec![FILE], Author::Any, lapses, later).await.unwrap();
-    assert_eq!(Instant::now(), lapse);
-    drop(second);
-    table.confirm(READER, 1, Vec::new());
+    for done in [1, 2] {
+        assert_eq!(table.read_lease(READER), Duration::ZERO);
+        table.confirm(READER, done, Vec::new());
+    }
+    assert_eq!(table.read_lease(READER), READ_LEASE);
     assert!(!table.is_overdue(READER));
 }
 
@@ -290,18 +298,20 @@ async fn a_full_table_grants_no_further_inode_until_one_is_released() {
     assert!(leased.contains(&other) && !ask(&table, READER, table.now()));
     table.release(READER, &[(other, granted)]);
     assert!(ask(&table, READER, table.now()));
-    assert!(ask(&table, WRITER, table.now()), "the inode is in the table already");
+    assert!(!ask(&table, WRITER, table.now()), "each holder takes memory");
+    table.forget_session(READER);
+    assert!(ask(&table, WRITER, table.now()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_table_takes_the_oldest_leases_back() {
     let table = LeaseTable::new(16);
     let asker = Asker { session: WRITER, cache: 1 };
-    // The first one is granted again at the end, and the second one is an own directory.
-    for inode in (100..116).chain([100]) {
+    // The first one is granted again, and the second one is an own directory.
+    assert!(table.give(WRITER, InodeId(101), table.now()));
+    for inode in (100..114).chain([100, 114, 115]) {
         table.grant(asker, table.now(), BTreeSet::from([InodeId(inode)]), None);
     }
-    assert!(table.give(WRITER, InodeId(101), table.now()));
     assert!(!ask(&table, READER, table.now()));
     let (last, recalled) = table.pending(WRITER);
     assert_eq!(recalled, [InodeId(102), InodeId(103)]);
@@ -351,4 +361,24 @@ async fn a_change_is_woken_only_by_the_client_that_it_waits_for() {
         end(&table);
         assert!(waiting.now_or_never().is_some());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_clients_that_list_the_same_files_stay_within_the_limit_and_all_get_leases() {
+    let table = LeaseTable::new(1000);
+    assert!(ask(&table, READER, table.now()));
+    let sessions = || (10..30).map(|number| SessionId([number; 16]));
+    for session in sessions() {
+        for first in (100..600).step_by(50) {
+            let (asker, page) = (Asker { session, cache: 1 }, (first..first + 50).map(InodeId));
+            assert_eq!(table.grant(asker, table.now(), page.collect(), None).1.len(), 50);
+            sessions().for_each(|of| table.confirm(of, table.pending(of).0, Vec::new()));
+        }
+    }
+    let leases: usize = (100..600).map(|inode| table.report(InodeId(inode)).0.len()).sum();
+    assert!((800..=1000).contains(&leases), "{leases}");
+    assert_eq!(table.pending(READER).1, [], "the oldest lease is of the smallest holder");
+    sessions().for_each(|session| table.begin_cache(session, 2));
+    let holders = &table.inner.lock().holders;
+    assert_eq!((holders.count(), holders.staying()), (1, 1));
 }
