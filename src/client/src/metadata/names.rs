@@ -95,7 +95,7 @@ impl Names {
         parent: InodeId,
         name: &[u8],
     ) -> Result<Attributes, FsError> {
-        let mut backoff = Backoff::new();
+        let (mut backoff, mut gone) = (Backoff::new(), None);
         loop {
             let query = Query::Lookup { parent, name: name.to_vec() };
             let unwritten = self.behind.unwritten();
@@ -111,8 +111,14 @@ impl Names {
             };
             self.behind.settle(inode).await;
             match self.metadata.attributes(caller, inode).await {
+                // The name has outlived its inode, as after a revival.
+                Err(FsError::NotFound | FsError::Stale) if gone == Some(inode) => {
+                    return Err(FsError::Damaged);
+                }
                 // Removed between the two queries. The name may refer to another object now.
-                Ok(Attributes { links: 0, .. }) | Err(FsError::NotFound | FsError::Stale) => {
+                removed @ (Ok(Attributes { links: 0, .. })
+                | Err(FsError::NotFound | FsError::Stale)) => {
+                    gone = removed.is_err().then_some(inode);
                     self.metadata.wait(&mut backoff).await
                 }
                 result => return result,
