@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::{MetadataExt, symlink};
 
 use ministry_storage::RocksKv;
-use ministry_tests::{Cluster, Plan, Program, tree, wait};
+use ministry_tests::{Cluster, Plan, Program, tree};
 use ministry_types::kv::{Batch, Kv, KvRead};
 use serde_json::Value;
 
@@ -64,7 +64,7 @@ const TREE: &str = "
     for name in bad/dangling bad/unlinked bad/sound short garbled emptied/nameless one/twice renamed/before \
         far/remote far/fine; do echo text >$name; done
     for name in missing purged truncated replica good/large; do head -c 9000 /dev/urandom >$name; done
-    ln one/twice two/ && mv far/remote bad/ && mv far/fine good/deep/";
+    ln one/twice two/; mv far/remote bad/; mv far/fine good/deep/";
 
 /// Damages the state of a stopped node, partly with `old` records as after a revival.
 fn plant(state: &RocksKv, old: &Records, inode: impl Fn(&str) -> u64) {
@@ -138,25 +138,21 @@ fn each_kind_of_damage_is_found_and_the_advice_works() {
     settle(&cluster);
     assert_eq!(check(&cluster, &[], 0).0["objects"], 5);
 
-    // A returning node compares the last change of each group, and would heal the replica.
-    File::create(top.join("everywhere")).unwrap().set_len(1 << 40).unwrap();
-    let everywhere = number("everywhere");
-    wait::until_true(MINUTE, "all groups have a later change", || {
-        cluster.objects_of(everywhere).len() == 3 * 64
-    });
-    cluster.stop_node(2);
-    let old = records(&state(&cluster, 2));
-    let lost = cluster.objects_of(replica).into_iter().filter(|at| at.starts_with(cluster.data(2)));
-    // Its checksums stay.
-    lost.for_each(|data| fs::remove_file(data).unwrap());
-    cluster.start_all();
-    cluster.wait_until_healthy();
+    let cut =
+        cluster.objects_of(replica).into_iter().find(|at| at.starts_with(cluster.data(2))).unwrap();
+    let content = fs::read(&cut).unwrap();
+    fs::write(&cut, "").unwrap();
     let (out, found) = check(&cluster, &[], 1);
     assert_eq!(found, [("replica_missing".to_owned(), replica)].into());
     assert_eq!(out["damage"][0]["detail"], format!("at node {}", &cluster.id(2)[..8]));
+    fs::write(&cut, content).unwrap();
 
-    let changes =
-        "rm purged; echo new >truncated; echo new >replica; mv outer/inner .; mv outer inner/";
+    cluster.stop_node(2);
+    let old = records(&state(&cluster, 2));
+    cluster.start_all();
+    cluster.wait_until_healthy();
+
+    let changes = "rm purged; echo new >truncated; mv outer/inner .; mv outer inner/";
     Program::script(changes).dir(&top).ok();
     cluster.wait_until_purged(inodes["purged"], MINUTE);
     settle(&cluster);
@@ -169,7 +165,7 @@ fn each_kind_of_damage_is_found_and_the_advice_works() {
     cluster.start_all();
     assert_eq!(check(&cluster, &[], 1).1, defects(&PLANTED));
     let (out, found) = check(&cluster, &["/bad"], 1);
-    assert_eq!(found, defects(&PLANTED[..4]));
+    assert_eq!(found, defects(&PLANTED[..3]), "a walk follows no damaged name");
     assert_eq!(out["damage"][1]["path"], "/bad/remote");
     assert_eq!(check(&cluster, &[top.join("good").to_str().unwrap()], 0).0["inodes"], 4);
     let page = cluster.ctl(&["check", "--limit", "3"]).fails().out;

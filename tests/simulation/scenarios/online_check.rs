@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_client::Client;
 use ministry_types::operations::{RenameMode, SetAttributes};
-use ministry_types::{FsError, InodeId};
+use ministry_types::{FsError, InodeId, MinistryId};
 use ministry_wire::admin::MigrationGoal;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -15,11 +15,14 @@ use tokio::time::sleep;
 use super::programs::{
     RECOVERS, begin_migration, call, mkdir, operate, recover, start, until_migrated,
 };
+use super::transactions::{delay, until_phase};
 use crate::clients::me;
+use crate::phases::Phase;
 use crate::run::Run;
 use crate::{checker, migrations, trace};
 
 const ROUNDS: u64 = 8;
+const CHECKERS: usize = 3;
 const MIGRATIONS: usize = 4;
 /// The root, and four directories with a file each.
 const INODES: u64 = 9;
@@ -34,7 +37,12 @@ pub fn play(run: &mut Run, seed: u64) -> bool {
         start(run, "mover", move |client| move_back_and_forth(client, here, there));
     }
     start(run, "writer", truncate);
-    if !check_meanwhile(run, None) || !recover(run) {
+    // Checks see one half of a rename for a while.
+    let hold = |run: &mut Run| {
+        until_phase(run, (MinistryId::ROOT, Phase::Committed))
+            && delay(run, MinistryId::ROOT, MinistryId(2))
+    };
+    if !check_meanwhile(run, None, hold) || !recover(run) {
         return false;
     }
     let shared = run.shared.clone();
@@ -51,25 +59,28 @@ pub fn play(run: &mut Run, seed: u64) -> bool {
         }
         shared.works(false);
     });
-    check_meanwhile(run, Some(INODES)) && until_migrated(run) && recover(run)
+    check_meanwhile(run, Some(INODES), |_| true) && until_migrated(run) && recover(run)
 }
 
 /// Checks until the other programs have ended.
-fn check_meanwhile(run: &mut Run, inodes: Option<u64>) -> bool {
+fn check_meanwhile(run: &mut Run, inodes: Option<u64>, fault: fn(&mut Run) -> bool) -> bool {
     let shared = run.shared.clone();
     shared.works(true);
     operate(run, move |operator| async move {
-        while shared.working() > 1 {
-            let report = checker::check(&operator, &shared).await;
-            let is_complete =
-                report.gaps.is_empty() && inodes.is_none_or(|all| all == report.inodes);
-            if !report.damage.is_empty() || !is_complete {
-                trace::breach(format_args!("a sound tree gives {report:?}"));
+        let checks = (0..CHECKERS).map(|_| async {
+            while shared.working() > 1 {
+                let report = checker::check(&operator, &shared).await;
+                let is_complete =
+                    report.gaps.is_empty() && inodes.is_none_or(|all| all == report.inodes);
+                if !report.damage.is_empty() || !is_complete {
+                    trace::breach(format_args!("a sound tree gives {report:?}"));
+                }
             }
-        }
+        });
+        futures::future::join_all(checks).await;
         shared.works(false);
     });
-    run.until("the programs end", RECOVERS, |run| run.shared.working() == 0)
+    fault(run) && run.until("the programs end", RECOVERS, |run| run.shared.working() == 0)
 }
 
 async fn create(client: Client) -> Result<Vec<InodeId>, FsError> {

@@ -40,14 +40,14 @@ fn come_up(run: &mut Run) -> Option<[Party; 2]> {
 }
 
 /// Runs until a ministry next applies a phase. No message about that has been delivered then.
-fn until_phase(run: &mut Run, phase: (MinistryId, Phase)) -> bool {
+pub fn until_phase(run: &mut Run, phase: (MinistryId, Phase)) -> bool {
     let count = |run: &Run| run.world.replicas.phases(|phases| phases.count(phase));
     let before = count(run);
     run.until(&format!("{phase:?}"), RECOVERS, |run| count(run) > before)
 }
 
 /// Holds the messages from one minister to another for a moment.
-fn delay(run: &mut Run, from: MinistryId, to: MinistryId) -> bool {
+pub fn delay(run: &mut Run, from: MinistryId, to: MinistryId) -> bool {
     let (from, to) = (minister(run, from), minister(run, to));
     assert_ne!(from, to, "the first ministers are on different nodes");
     run.world.network.cut(from, to);

@@ -395,7 +395,8 @@ impl BlockFiles {
 
     /// Verifies the first block with a checksum behind the end of the data file. Only zeros may be there.
     pub(super) fn verify_length(&self) -> Result<(), ChunkError> {
-        let Some(next) = self.next_room(self.data_bytes.div_ceil(BLOCK))? else { return Ok(()) };
+        let length = self.data.size().map_err(self.data_failed("stat"))?;
+        let Some(next) = self.next_room(length.div_ceil(BLOCK))? else { return Ok(()) };
         // One block of checksums.
         let found = self.find(next..next + BLOCK / SUM_BYTES, false)?;
         found.map_or(Ok(()), |block| self.read(block, block + 1).map(drop))
