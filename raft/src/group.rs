@@ -253,6 +253,13 @@ impl Group {
         self.shared.silent.duration(member)
     }
 
+    /// Returns the voters: the old and the new set while they change.
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        let stored = Arc::clone(&self.shared.raft.metrics().borrow_watched().membership_config);
+        let sets = stored.membership().get_joint_config().iter();
+        sets.map(|set| set.iter().map(|peer| peer.0).collect()).collect()
+    }
+
     /// Returns for how long a member has been receiving or installing its present snapshot.
     pub fn snapshot_duration(&self, member: NodeId) -> Option<Duration> {
         self.shared.purge_pause.duration(member)

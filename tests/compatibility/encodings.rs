@@ -43,8 +43,8 @@ fn check<T: Serialize + DeserializeOwned + Debug>(file: &Path) {
         let decoded = postcard::from_bytes::<T>(&HEXLOWER.decode(bytes.as_bytes()).unwrap());
         let found = line(&decoded.expect(value));
         // The first word is the bytes. The value may have more words: fields that serde skips.
-        let mut words = found.split([' ', ',']);
-        let is_kept = expected.split([' ', ',']).all(|word| words.any(|other| other == word));
+        let mut words = found.split([' ', ',', ')']);
+        let is_kept = expected.split([' ', ',', ')']).all(|word| words.any(|other| other == word));
         assert!(is_kept, "release: {expected}\nnow:     {found}");
     }
 }

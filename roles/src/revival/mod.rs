@@ -210,7 +210,7 @@ impl Reviver {
             let commands = self.groups.last_commands(group.id(), DATED_ENTRIES).await;
             let last_change = commands.iter().rev().find_map(|command| time(group.id(), command));
             let status = group.status();
-            let (last, term, voters) = (status.last_log, status.term, status.voters);
+            let (last, term, voters) = (status.last_log, status.term, group.voter_sets());
             logs.insert(group.id(), LogCopy { last, term, voters, last_change });
         }
         Ok(NodeLogs { incarnation: self.calls.reporter.incarnation, logs })

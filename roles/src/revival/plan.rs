@@ -25,7 +25,8 @@ impl Census {
         let is_sound = |node| group.ministry().is_none_or(|id| !government.is_diverged(id, node));
         let begun = self.copies(group).filter(|(_, copy)| !copy.voters.is_empty());
         begun.max_by_key(|(node, copy)| {
-            (copy.last, is_sound(*node), copy.last.leader == *node, copy.voters.contains(node))
+            let votes = copy.voters.iter().any(|set| set.contains(node));
+            (copy.last, is_sound(*node), copy.last.leader == *node, votes)
         })
     }
 
@@ -87,11 +88,13 @@ impl Census {
     ) -> bool {
         let voters = match (self.newest(government, group), group.ministry()) {
             (Some((_, copy)), _) => copy.voters.clone(),
-            (None, Some(id)) => government.ministries()[&id].members.iter().copied().collect(),
-            (None, None) => government.electors().clone(),
+            (None, Some(id)) => {
+                vec![government.ministries()[&id].members.iter().copied().collect()]
+            }
+            (None, None) => vec![government.electors().clone()],
         };
         let is_left = |node: &&NodeId| !is_lost(**node) && has_log(government, group, **node);
-        2 * voters.iter().filter(is_left).count() > voters.len()
+        voters.iter().all(|set| 2 * set.iter().filter(is_left).count() > set.len())
     }
 
     fn survivor(&self, government: &Government, group: GroupId) -> Result<Survivor, String> {
@@ -170,6 +173,22 @@ mod tests {
     use ministry_types::migration::BatchNumber;
 
     use super::*;
+
+    #[test]
+    fn while_voters_change_each_set_needs_its_majority() {
+        let nodes = |names: &str| BTreeSet::from_iter(names.bytes().map(|name| NodeId([name; 32])));
+        for (new, lost, elects) in [("abd", "cd", true), ("abcde", "bc", false)] {
+            let copy = LogCopy { voters: vec![nodes("abc"), nodes(new)], ..LogCopy::default() };
+            let logs =
+                NodeLogs { incarnation: Incarnation(1), logs: [(GroupId::CLUSTER, copy)].into() };
+            let census = Census([(NodeId([b'a'; 32]), logs)].into());
+            let is_lost = |node| nodes(lost).contains(&node);
+            assert_eq!(
+                census.has_majority(&Government::default(), GroupId::CLUSTER, is_lost),
+                elects
+            );
+        }
+    }
 
     #[test]
     fn a_batch_belongs_to_the_ministry_with_its_newest_records() {

@@ -27,6 +27,7 @@ mod acl_attributes;
 mod apply;
 mod attributes;
 mod check;
+mod claim_records;
 mod claims;
 mod create;
 mod data;

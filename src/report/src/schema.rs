@@ -697,7 +697,10 @@ mod tests {
             president slave_in_pgs";
         assert_eq!(schema(roles), below("roles", role));
         let pgs = PgsOut { placement_groups: report::pgs(&sample.map) };
-        assert_eq!(schema(pgs), below("placement_groups", "epoch in_sync master pg slaves"));
+        assert_eq!(
+            schema(pgs),
+            below("placement_groups", "epoch in_sync master pg pool shard shard_fraction slaves")
+        );
     }
 
     #[test]

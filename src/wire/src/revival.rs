@@ -18,8 +18,8 @@ pub struct LogCopy {
     pub last: LogPosition,
     /// The node's term.
     pub term: Term,
-    /// Its voters: of both memberships while they change.
-    pub voters: BTreeSet<NodeId>,
+    /// Its voters: two sets while they change. An election needs a majority of each.
+    pub voters: Vec<BTreeSet<NodeId>>,
     /// The newest time in its last entries.
     pub last_change: Option<Timestamp>,
 }

@@ -17,11 +17,14 @@ const WARM_UP: Duration = Duration::from_millis(300);
 
 pub fn run(scale: &Scale) -> Result<Vec<Value>> {
     let mut cluster = Cluster::with(Plan { nodes: 5, mounts: 1, ..Plan::default() });
-    let mut rows = Vec::new();
+    // Without an own directory, changes wait for the read leases of the old minister.
+    let (shared, mut rows) = (cluster.add_mount_with("cache=read"), Vec::new());
     // With a mount, the work lasts until its session has ended.
-    for (case, with_mount, seconds) in
-        [("minister killed", false, 2), ("minister and an idle mount killed", true, 6)]
-    {
+    for (case, with_mount, working, seconds) in [
+        ("minister killed", false, 0, 2),
+        ("minister and an idle mount killed", true, 0, 6),
+        ("the same, without write-behind", true, shared, 6),
+    ] {
         let mut pauses = Vec::new();
         for round in 0..if scale.quick { 1 } else { 5 } {
             cluster.wait_until_healthy();
@@ -29,7 +32,7 @@ pub fn run(scale: &Scale) -> Result<Vec<Value>> {
             if let Some(idle) = idle {
                 fs::write(cluster.mount(idle).join("idle"), "it has a session")?;
             }
-            let directory = cluster.mount(0).join(format!("{case} {round}"));
+            let directory = cluster.mount(working).join(format!("{case} {round}"));
             fs::create_dir(&directory)?;
             let minister = cluster.minister(1);
             let end = Instant::now() + WARM_UP + Duration::from_secs(seconds);
