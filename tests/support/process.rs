@@ -94,9 +94,21 @@ impl Process {
         // SAFETY: no memory is involved, and the number belongs to our child.
         unsafe { libc::kill(self.child.id() as libc::pid_t, signal) };
         match signal {
-            libc::SIGSTOP => self.paused = true,
+            libc::SIGSTOP => {
+                self.paused = true;
+                self.await_stop();
+            }
             libc::SIGCONT => self.paused = false,
             _ => {}
+        }
+    }
+
+    /// All threads go on until the one that got the signal is scheduled. One that waits for a disk may not stop at all.
+    fn await_stop(&self) {
+        let (began, stat) = (Instant::now(), format!("/proc/{}/stat", self.child.id()));
+        let runs = || std::fs::read_to_string(&stat).is_ok_and(|line| !line.contains(") T "));
+        while runs() && began.elapsed() < Duration::from_secs(1) {
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
 

@@ -76,8 +76,10 @@ pub fn storage_nodes(
     replication.check()?;
     let mut nodes = storage_nodes::all(view);
     nodes.retain(|one| view.answers(one.id));
-    // A new group needs members, even on full disks.
-    nodes.iter_mut().for_each(|one| one.intake = one.intake.min(Intake::Later));
+    for node in &mut nodes {
+        // A new group needs members, even on full disks. Nor may one disk with a little more room get all groups.
+        node.intake = if node.intake <= Intake::Repairs { Intake::Any } else { Intake::Later };
+    }
     let (found, needed) = (nodes.len(), replication.nodes_min());
     if found < needed {
         return Err(format!(

@@ -187,3 +187,14 @@ fn moves_end_whatever_changes_while_they_are_under_way() {
         assert!((3..10).all(|i| !world.government.is_draining(node(i)) || world.groups_of(i) == 0));
     }
 }
+
+#[test]
+fn a_new_cluster_is_even_although_its_disks_differ_a_little_in_free_space() {
+    let mut world = World::new(5);
+    for (i, percent) in (0..).zip([21, 19, 19, 19, 19]) {
+        world.add_disk(i, i, 1);
+        world.report_of(i).disk.available_bytes = TERABYTE / 100 * percent;
+    }
+    world.give(placement::plan(&world.view()).remove(0).order);
+    assert!(world.evenness(|group| group.members.clone()) > 0.95);
+}
