@@ -34,7 +34,7 @@ use super::storage_nodes::has_room;
 use super::view::{Decision, View, first_cause, not_chosen, why_unreached};
 use crate::government::{Ministry, Order, Replacement};
 
-/// A cautious rate of snapshots, which allows for inline files.
+/// About the rate at which a new member is filled.
 const COPIED_OBJECTS_PER_SECOND: u64 = 50_000;
 
 /// Returns the orders that are due.
