@@ -50,8 +50,8 @@ Options:
   --healing       instead: speed of healing, and what a client sees of it
   --scale         instead: the gain of ministries and clerks under CPU quotas, and the cost of
                   migrations; its measures are writes, reads, validation, automatic, split,
-                  remove, rename, orphans, spread
-  --files N       with --scale: files in the tree of split and remove [default: 1000000]
+                  remove, rename, orphans, spread, failover, files, crowd
+  --files N       with --scale: files in the tree of split, remove and files [default: 1000000]
   --plot FILE     with --scale: draw the course of automatic as SVG
   -h, --help      this text
 

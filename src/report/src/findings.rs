@@ -444,7 +444,7 @@ fn of_stranded_groups(map: &ClusterMap, found: &mut Findings) {
             Urgency::Act,
             format!("{lost} placement groups have lost all their members"),
             "Let them begin empty, and restore their files from a backup.",
- Some("ministryctl revive --dry-run".to_owned()),
+            Some("ministryctl revive --dry-run".to_owned()),
         );
     }
 }

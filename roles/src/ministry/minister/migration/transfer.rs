@@ -32,8 +32,15 @@ impl Minister {
             let exported = exported.map_err(|error| self.member.unreadable(&error))?;
             let (numbers, records) = (numbers.clone(), exported.records);
             let is_last = exported.next.is_none();
-            let request =
-                ImportRequest { target, batch, numbers, part, records, is_last, level: self.level()? };
+            let request = ImportRequest {
+                target,
+                batch,
+                numbers,
+                part,
+                records,
+                is_last,
+                level: self.level()?,
+            };
             self.call_minister(target, |node, context| async move {
                 node.import(context, request).await
             })

@@ -164,7 +164,13 @@ impl Cluster {
         while let Some(from) = next {
             let exported = rules.export_part(kv, &of.numbers, &from).unwrap();
             let (batch, numbers, part) = (of.number, of.numbers.clone(), steps.len() as u32);
-            steps.push(MigrationStep::Import { batch, numbers, part, records: exported.records, is_last: exported.next.is_none() });
+            steps.push(MigrationStep::Import {
+                batch,
+                numbers,
+                part,
+                records: exported.records,
+                is_last: exported.next.is_none(),
+            });
             next = exported.next;
         }
         steps
