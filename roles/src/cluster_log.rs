@@ -24,6 +24,7 @@ use crate::government::{Government, GovernmentMachine, Order, OrderReply, Propos
 
 /// Several heartbeats of the cluster log.
 const PRESIDENT_SILENT_AFTER: Duration = Duration::from_millis(500);
+const PRESIDENT_GONE_AFTER: Duration = Duration::from_secs(3);
 
 /// An order was not committed, or its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -94,11 +95,22 @@ impl ClusterLog {
         self.group.status().leader
     }
 
-    /// Returns whether this node is the president or has heard from one lately. Raft remembers a leader until the next
-    /// one is elected, also across restarts.
+    /// Returns whether this node has heard from the president lately, or as the president from a majority. Raft keeps a
+    /// leader until the next one is elected, also across restarts.
     pub fn hears_president(&self) -> bool {
-        self.is_president()
-            || self.president().is_some() && self.group.leader_silence() < PRESIDENT_SILENT_AFTER
+        self.president_silence().is_some_and(|silence| silence < PRESIDENT_SILENT_AFTER)
+    }
+
+    /// As [`ClusterLog::president`], but `None` if it has been out of touch for longer than an election takes.
+    pub fn live_president(&self) -> Option<NodeId> {
+        self.president().filter(|_| self.president_silence() < Some(PRESIDENT_GONE_AFTER))
+    }
+
+    fn president_silence(&self) -> Option<Duration> {
+        match self.is_president() {
+            true => self.group.quorum_silence(),
+            false => self.president().map(|_| self.group.leader_silence()),
+        }
     }
 
     /// Returns the president's address, if known here.

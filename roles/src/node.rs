@@ -280,7 +280,7 @@ impl Node {
         NodeStatus {
             node: self.log.me,
             president: raft.is_leader,
-            known_president: raft.leader,
+            known_president: self.log.live_president(),
             registered: self.registration.is_registered(),
             ministries: replicas.iter().map(|replica| (replica.id(), replica.serves())).collect(),
         }

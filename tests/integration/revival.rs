@@ -47,6 +47,21 @@ fn until_three_are_left(cluster: &Cluster) {
 }
 
 #[test]
+fn a_president_that_is_left_alone_does_not_call_the_cluster_healthy() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
+    until_three_are_left(&cluster);
+    let president = cluster.president();
+    (0..3).filter(|node| *node != president).for_each(|node| cluster.kill_node(node));
+    wait::until_true(REVIVES / 4, "the doctor names the command", || {
+        cluster.ctl(&["doctor"]).run().out.contains("revive --dry-run")
+    });
+    assert!(cluster.ctl(&["status"]).run().out.contains("1 of 3 answer"));
+    wait::until_true(REVIVES / 4, "its health says so too", || {
+        cluster.page(president, "/health").contains("no majority")
+    });
+}
+
+#[test]
 fn one_outdated_node_of_three_revives_the_cluster() {
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let (top, content) = (cluster.mount(0).to_owned(), tree::bytes(1, BYTES));

@@ -369,13 +369,19 @@ impl Cluster {
         node
     }
 
-    /// Returns a counter of a node, or 0 if it does not exist yet.
-    pub fn metric(&self, node: usize, name: &str) -> f64 {
+    /// Returns a node's whole HTTP response for a path.
+    pub fn page(&self, node: usize, path: &str) -> String {
         let mut stream = TcpStream::connect(self.ports.metrics(node)).expect("the page of metrics");
-        let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-        stream.write_all(request).expect("a request");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).expect("a request");
         let mut text = String::new();
         stream.read_to_string(&mut text).expect("an answer");
+        text
+    }
+
+    /// Returns a counter of a node, or 0 if it does not exist yet.
+    pub fn metric(&self, node: usize, name: &str) -> f64 {
+        let text = self.page(node, "/metrics");
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
         value.unwrap_or(0.0)
     }

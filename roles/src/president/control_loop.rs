@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use ministry_types::NodeId;
 use ministry_types::format::FeatureLevel;
-use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, QUORUM_LOST_AFTER};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -158,6 +158,11 @@ impl President {
     /// Proposes all orders at once, so that they share the latency of one commit. Returns `false`
     /// if not all of them could be logged.
     async fn give(&self, decisions: Vec<Decision>) -> bool {
+        // Each order would fail and fill the log file, ten times a second.
+        if !decisions.is_empty() && self.node.log.group.quorum_silence() >= Some(QUORUM_LOST_AFTER)
+        {
+            return false;
+        }
         let given = decisions.into_iter().map(|Decision { order, reason }| {
             let word = order.word();
             tracing::info!(order = word, %reason, "order");
