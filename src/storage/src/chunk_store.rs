@@ -419,18 +419,23 @@ impl ChunkStore {
         })
     }
 
+    fn remove_files(&self, id: ObjectId, state: &mut ObjectState) -> Result<(), ChunkError> {
+        *state = ObjectState { loaded: true, files: None, purged: state.purged };
+        for ending in ["data", "sum"] {
+            let path = format!("{}.{ending}", object_path(id));
+            self.disk.remove(&path).map_err(ChunkError::from_io("remove", &path))?;
+        }
+        self.index.remove(id);
+        Ok(())
+    }
+
     /// Removes the files of an object that belongs to other nodes now. Unlike after a purge, it can be
     /// written again.
     pub fn discard(&self, id: ObjectId) -> Result<(), ChunkError> {
         self.watched(|| {
             let object = self.objects.get(id);
             let mut state = object.state.write();
-            *state = ObjectState { loaded: true, files: None, purged: state.purged };
-            for ending in ["data", "sum"] {
-                let path = format!("{}.{ending}", object_path(id));
-                self.disk.remove(&path).map_err(ChunkError::from_io("remove", &path))?;
-            }
-            self.index.remove(id);
+            self.remove_files(id, &mut state)?;
             drop(state);
             self.intents.forget(id);
             // There is nothing left to sync.

@@ -41,13 +41,8 @@ impl ChunkStore {
     fn remove_purged(&self, id: ObjectId) -> Result<(), ChunkError> {
         let object = self.objects.get(id);
         let mut state = object.state.write();
-        *state = ObjectState { loaded: true, files: None, purged: true };
-        for ending in ["data", "sum"] {
-            let path = format!("{}.{ending}", object_path(id));
-            self.disk.remove(&path).map_err(ChunkError::from_io("remove", &path))?;
-        }
-        self.index.remove(id);
-        Ok(())
+        state.purged = true;
+        self.remove_files(id, &mut state)
     }
 
     /// Frees the blocks of all objects of a removed inode, to make space for its tombstone. The
