@@ -7,50 +7,48 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use ministry_tests::{Program, tree};
 
-use crate::figures::Figure;
-use crate::measures::{Sizes, figures, once};
-use crate::places::Places;
+use crate::inputs::TOOLCHAIN;
+use crate::timing::once;
+use crate::work::Work;
 
 /// Number of source files of the crate.
 const MODULES: usize = 20;
-const DEADLINE: Duration = Duration::from_secs(1_200);
+/// Runs of `git status`.
+const RUNS: usize = 5;
 
-/// Measures the second `git status` in a tree without changes, and the first build of a small crate.
-pub fn git_and_cargo(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let mut sides = Vec::new();
-    for top in places.all() {
-        let folder = top.join("work");
-        tree::make(&folder, sizes.tree, 5);
-        let git = |words: &str| {
-            let git = Program::new("git").args(["-c", "gc.auto=0", "-c", "safe.directory=*"]);
-            let git = git.args(["-c", "user.name=Tester", "-c", "user.email=tester@example.org"]);
-            git.args(words.split(' ')).dir(&folder).within(DEADLINE).ok()
-        };
-        for words in ["init", "add .", "commit -qm first"] {
-            git(words);
-        }
-        // git reads files again that are as new as its index, in whole seconds.
-        std::thread::sleep(Duration::from_secs(1));
-        git("status");
-        let status = once(sizes.tree, || {
-            ensure!(git("status --short").is_empty(), "git sees changes");
-            Ok(())
-        })?;
-        let source = folder.join("crate");
-        write_crate(&source)?;
-        let cargo = Program::new("cargo").args(["build", "--offline"]).dir(&source);
-        let cargo = cargo.env("CARGO_TARGET_DIR", source.join("target")).within(DEADLINE);
-        let built = once(MODULES, || {
-            cargo.ok();
-            Ok(())
-        })?;
-        sides.push([status, built]);
-        fs::remove_dir_all(&folder)?;
-    }
-    Ok(figures(
-        [("git status, again", sizes.tree, "file"), ("cargo build", MODULES, "file")],
-        sides,
-    ))
+/// Measures a repeated `git status` in a tree without changes, and the first build of a small crate.
+pub fn git_and_cargo(work: &mut Work<'_>) -> Result<()> {
+    let (files, tools) = (work.sizes.tree / 3, work.inputs.join(TOOLCHAIN).join("bin"));
+    // Root's environment names folders that this user cannot read.
+    let program = |name| {
+        let path = format!("PATH={}:/usr/bin:/bin", tools.display());
+        Program::new("env").args(["-i", &path, &format!("HOME={}", work.inputs.display()), name])
+    };
+    tree::make(&work.here, files, 5);
+    let git = |words: &str| {
+        let git = program("git").args(["-c", "gc.auto=0"]);
+        let git = git.args(["-c", "user.name=Tester", "-c", "user.email=tester@example.org"]);
+        git.args(words.split(' ')).dir(&work.here).ok()
+    };
+    // git reads files again that are as new as its index, in whole seconds.
+    std::thread::sleep(Duration::from_secs(1));
+    git("init");
+    let added = once(files, || Ok(["add .", "commit -qm first"].map(git)))?;
+    work.line("git add and commit", "file", added);
+    git("status");
+    let status = once(RUNS * files, || {
+        ensure!((0..RUNS).all(|_| git("status --short").is_empty()), "git sees changes");
+        Ok(())
+    })?;
+    work.line("git status, again", "file", status);
+    let build = |source: &Path| {
+        write_crate(source)?;
+        once(MODULES, || Ok(program("cargo").args(["build", "--offline"]).dir(source).ok()))
+    };
+    // Loads the compiler from the disk.
+    build(&work.inputs.join("crate"))?;
+    work.line("cargo build", "file", build(&work.here.join("crate"))?);
+    Ok(())
 }
 
 fn write_crate(folder: &Path) -> Result<()> {

@@ -1,280 +1,191 @@
 //! File content: small files, sequential and random access to large files, two writers.
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
-use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use ministry_tests::tree;
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
 
-use crate::figures::{Figure, Side};
-use crate::measures::{MIB, Sizes, at_once, each, figures, once};
-use crate::places::Places;
-
-const PAGE: usize = 4096;
+use crate::figures::Side;
+use crate::sizes::{MIB, PAGE};
+use crate::timing::{Limit, once, period, shuffled};
+use crate::work::Work;
 
 /// Writes new files of 4 KiB without a sync; then another mount reads them twice.
-pub fn small(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
+pub fn small(work: &mut Work<'_>) -> Result<()> {
     let content = tree::bytes(7, PAGE);
-    let mut sides = Vec::new();
-    for [top, other] in places.twice() {
-        let (folder, other) = (top.join("small"), other.join("small"));
-        std::fs::create_dir(&folder)?;
-        let paths = |folder: &Path| -> Vec<PathBuf> {
-            (0..sizes.small).map(|number| folder.join(number.to_string())).collect()
-        };
-        let write = each(&paths(&folder), |path| {
-            let mut file = File::create_new(path)?;
-            file.write_all(&content)
-        })?;
-        let mut found = Vec::with_capacity(PAGE);
-        let mut read = |path: &PathBuf| {
-            found.clear();
-            File::open(path)?.read_to_end(&mut found)?;
-            // Wrong data would make the measurement meaningless.
-            assert!(found == content, "{path:?} is not what was written");
-            Ok(())
-        };
-        sides.push([write, each(&paths(&other), &mut read)?, each(&paths(&other), read)?]);
-        std::fs::remove_dir_all(&folder)?;
-    }
-    let titles = ["write 4 KiB, close", "read 4 KiB", "read 4 KiB, again"];
-    Ok(figures(titles.map(|name| (name, sizes.small, "file")), sides))
+    let written = work.limit.each(work.sizes.small, |at| {
+        Ok(File::create_new(work.here.join(at.to_string()))?.write_all(&content)?)
+    })?;
+    let count = work.line("write 4 KiB, close", "file", written);
+    let read = |at: usize| {
+        let found = fs::read(work.there.join(at.to_string()))?;
+        ensure!(found == content, "file {at} is not what was written");
+        Ok(())
+    };
+    let count = work.line("read 4 KiB", "file", work.limit.each(count, read)?);
+    work.line(
+        "read 4 KiB, again",
+        "file",
+        work.limit.each(work.sizes.small, |at| read(at % count))?,
+    );
+    Ok(())
 }
 
 /// Writes a file in order in small calls; then another mount reads it in small calls.
-pub fn small_calls(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let bytes = sizes.overwritten_mib * MIB;
-    let mut sides = Vec::new();
-    for [top, other] in places.twice() {
-        let mut file = File::create_new(top.join("small-calls"))?;
-        let write = once(bytes / PAGE, move || {
-            Ok((0..bytes / PAGE).try_for_each(|_| file.write_all(&[b's'; PAGE]))?)
-        })?;
-        let read = |size: usize| {
-            let (mut file, mut buffer) = (File::open(other.join("small-calls"))?, vec![0; size]);
-            each(&vec![(); bytes / size], |()| file.read_exact(&mut buffer))
-        };
-        sides.push([write, read(PAGE)?, read(10 << 10)?]);
-        std::fs::remove_file(top.join("small-calls"))?;
+pub fn small_calls(work: &mut Work<'_>) -> Result<()> {
+    let bytes = work.sizes.shared_mib * MIB;
+    let mut file = File::create_new(work.here.join("file"))?;
+    let written = once(bytes / PAGE, move || {
+        Ok((0..bytes / PAGE).try_for_each(|_| file.write_all(&[b's'; PAGE]))?)
+    })?;
+    work.line("sequential writes of 4 KiB, close", "call", written);
+    let reads =
+        [("sequential reads of 4 KiB", PAGE), ("sequential reads of 10 KiB, again", 10 << 10)];
+    for (name, size) in reads {
+        let (mut file, mut buffer) = (File::open(work.there.join("file"))?, vec![0; size]);
+        let read = Limit::NONE.each(bytes / size, |_| Ok(file.read_exact(&mut buffer)?))?;
+        work.line(name, "call", read);
     }
-    let titles = [
-        ("sequential writes of 4 KiB, close", PAGE),
-        ("sequential reads of 4 KiB", PAGE),
-        ("sequential reads of 10 KiB, again", 10 << 10),
-    ];
-    Ok(figures(titles.map(|(name, size)| (name, bytes / size, "call")), sides))
+    Ok(fs::remove_file(work.here.join("file"))?)
 }
 
-/// Two mounts use one file in turns.
-pub fn in_turns(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let turns: Vec<usize> = (0..sizes.overwrites).collect();
-    let mut sides = Vec::new();
-    for tops in places.twice() {
-        let [one, other] = tops.map(|top| top.join("turns"));
-        std::fs::write(&one, 0usize.to_be_bytes())?;
-        let mut reads = Vec::with_capacity(turns.len());
-        let seen = each(&turns, |turn| {
-            File::options().write(true).open(&one)?.write_all(&turn.to_be_bytes())?;
-            let closed = Instant::now();
-            assert_eq!(std::fs::read(&other)?, turn.to_be_bytes());
-            reads.push(closed..Instant::now());
-            Ok(())
-        })?;
-        let append = |path| File::options().append(true).open(path);
-        let mut files = [append(&one)?, append(&other)?];
-        let appends = each(&turns, |turn| files[turn % 2].write_all(&[b'a'; 100]))?;
-        sides.push([seen, Side::of_calls(reads), appends]);
-        drop(files);
-        std::fs::remove_file(one)?;
-    }
-    let titles = [
-        "overwrite, read by another mount",
-        "read of a closed overwrite",
-        "appends of two mounts in turns",
-    ];
-    Ok(figures(titles.map(|name| (name, turns.len(), "turn")), sides))
-}
-
-/// Measures one large file.
-pub fn large(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let content = tree::bytes(6, 16 * MIB);
-    let mib = sizes.sequential_mib;
-    let parts: Vec<&[u8]> =
-        (0..mib).map(|part| &content[part % 16 * MIB..(part % 16 + 1) * MIB]).collect();
-    let mut sides = Vec::new();
-    for number in 0..places.all().len() {
-        let path = |places: &Places| places.all()[number].join("large");
-        let written = write_through(&path(places), &parts)?;
-        places.forget()?;
-        let cold = read_through(&path(places), &parts)?;
-        let again = read_through(&path(places), &parts)?;
-        places.forget()?;
-        let (scattered, pages) = (path(places), pages(mib, sizes.random));
-        let reads = read_pages(&scattered, &pages)?;
-        let writes = write_pages(&scattered, &pages)?;
-        std::fs::remove_file(&scattered)?;
-        sides.push([written, cold, again, reads, writes]);
-    }
-    let titles = [
-        ("sequential write, fsync", mib, "MiB"),
-        ("sequential read, cold", mib, "MiB"),
-        ("sequential read, again", mib, "MiB"),
-        ("random read of 4 KiB, cold", sizes.random, "call"),
-        ("random write of 4 KiB, fsync", sizes.random, "call"),
-    ];
-    Ok(figures(titles, sides))
-}
-
-fn write_through(path: &Path, parts: &[&[u8]]) -> Result<Side> {
-    let mut file = File::create_new(path)?;
-    let mut calls = Vec::with_capacity(parts.len());
-    let began = Instant::now();
-    for part in parts {
-        let call = Instant::now();
-        file.write_all(part)?;
-        calls.push(call.elapsed());
-    }
+/// Measures one large file. The second mount reads it.
+pub fn large(work: &mut Work<'_>) -> Result<()> {
+    let (content, mib) = (tree::bytes(6, 16 * MIB), work.sizes.sequential_mib);
+    let part = |number: usize, size: usize| &content[number * size % content.len()..][..size];
+    // The comparison is not part of the measured time.
+    let read = |file: &File, buffer: &mut [u8], number: usize| {
+        let size = buffer.len();
+        let call = period(|| Ok(file.read_exact_at(buffer, (number * size) as u64)?))?;
+        ensure!(buffer == part(number, size), "wrong data at {}", number * size);
+        Ok(call)
+    };
+    let mut file = File::create_new(work.here.join("file"))?;
+    let written = Limit::NONE.each(mib, |at| Ok(file.write_all(part(at, MIB))?))?;
     file.sync_all()?;
-    Ok(Side::new(parts.len() as f64, began.elapsed(), &calls))
-}
+    work.line("sequential write, fsync", "MiB", written.until_now());
+    drop(file);
 
-/// Reads a whole file with 1 MiB per call.
-fn read_through(path: &Path, parts: &[&[u8]]) -> Result<Side> {
-    let mut file = File::open(path)?;
+    work.forget()?;
     let mut buffer = vec![0; MIB];
-    let mut calls = Vec::with_capacity(parts.len());
-    for (number, part) in parts.iter().enumerate() {
-        let began = Instant::now();
-        file.read_exact(&mut buffer).with_context(|| format!("MiB {number}"))?;
-        calls.push(began..Instant::now());
-        // The comparison is not part of the measured time.
-        ensure!(buffer == **part, "MiB {number} of {path:?} is not what was written");
+    for name in ["sequential read, cold", "sequential read, again"] {
+        let file = File::open(work.there.join("file"))?;
+        work.line(name, "MiB", Limit::NONE.parts(mib, |at| read(&file, &mut buffer, at))?);
     }
-    Ok(Side::of_calls(calls))
-}
+    let (file, pages) = (File::open(work.there.join("file"))?, shuffled(mib * MIB / PAGE));
+    let again = |at: usize| read(&file, &mut buffer[..PAGE], pages[at]);
+    work.line("random read of 4 KiB, again", "call", work.limit.parts(work.sizes.calls, again)?);
+    drop(file);
 
-/// Returns random page positions without duplicates, the same for every file system.
-fn pages(mib: usize, count: usize) -> Vec<u64> {
-    let mut all: Vec<u64> = (0..(mib * MIB / PAGE) as u64).collect();
-    let (chosen, _) = all.partial_shuffle(&mut SmallRng::seed_from_u64(3), count);
-    chosen.iter().map(|page| page * PAGE as u64).collect()
-}
-
-fn read_pages(path: &Path, pages: &[u64]) -> Result<Side> {
-    let file = File::open(path)?;
-    let mut buffer = vec![0; PAGE];
-    each(pages, |page| file.read_exact_at(&mut buffer, *page))
-}
-
-/// The total time includes the final sync, the times of the calls do not.
-fn write_pages(path: &Path, pages: &[u64]) -> Result<Side> {
-    let file = File::options().write(true).open(path)?;
-    let began = Instant::now();
-    let calls = each(pages, |page| file.write_all_at(&[b'w'; PAGE], *page))?;
+    work.forget()?;
+    let path = work.there.join("file");
+    let (mut file, count) = (File::open(&path)?, work.sizes.random);
+    let reads = work.limit.parts(count, |at| read(&file, &mut buffer[..PAGE], pages[at]))?;
+    work.line("random read of 4 KiB, cold", "call", reads);
+    file = File::options().write(true).open(&path)?;
+    let write = |at: usize| Ok(file.write_all_at(&[b'w'; PAGE], (pages[at] * PAGE) as u64)?);
+    let written = work.limit.each(count, write)?;
     file.sync_all()?;
-    let all = Side::new(pages.len() as f64, began.elapsed(), &[]);
-    Ok(Side { p50_ms: calls.p50_ms, p99_ms: calls.p99_ms, ..all })
+    work.line("random write of 4 KiB, fsync", "call", written.until_now());
+    drop(file);
+    Ok(fs::remove_file(path)?)
 }
 
-/// Two programs on separate mounts write a file each, then halves of a common file, then its MiB in turns.
-pub fn two_writers(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let titles = [
-        "two mounts, two files, fsync",
-        "two mounts, one file, fsync",
-        "two mounts, interleaved, fsync",
-    ];
-    write_twice(places, sizes.shared_mib, MIB, titles)
+/// Where two mounts write.
+#[derive(Clone, Copy)]
+enum Layout {
+    TwoFiles,
+    Halves,
+    /// The MiB of one file in turns.
+    Interleaved,
 }
 
-/// The same in calls of 4 KiB.
-pub fn two_small_writers(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let titles = [
-        "two mounts, 4 KiB, two files",
-        "two mounts, 4 KiB, one file",
-        "two mounts, 4 KiB, interleaved",
-    ];
-    write_twice(places, sizes.shared_mib / 4, PAGE, titles)
+impl Layout {
+    fn names(self) -> [&'static str; 2] {
+        match self {
+            Layout::TwoFiles => ["one", "two"],
+            Layout::Halves => ["halves"; 2],
+            Layout::Interleaved => ["turns"; 2],
+        }
+    }
+}
+
+/// Two programs on separate mounts write halves of a file.
+pub fn halves(work: &mut Work<'_>) -> Result<()> {
+    let side = write_twice(work, work.sizes.shared_mib, MIB, Layout::Halves)?;
+    work.line("two mounts, one file, fsync", "MiB", side);
+    Ok(())
+}
+
+/// The same with the other layouts.
+pub fn two_writers(work: &mut Work<'_>) -> Result<()> {
+    let write = |layout| write_twice(work, work.sizes.shared_mib, MIB, layout);
+    work.line("two mounts, two files, fsync", "MiB", write(Layout::TwoFiles)?);
+    work.line("two mounts, interleaved, fsync", "MiB", write(Layout::Interleaved)?);
+    Ok(())
+}
+
+/// All layouts in calls of 4 KiB.
+pub fn two_small_writers(work: &mut Work<'_>) -> Result<()> {
+    let write = |layout| write_twice(work, work.sizes.shared_mib / 2, PAGE, layout);
+    work.line("two mounts, 4 KiB, two files", "MiB", write(Layout::TwoFiles)?);
+    work.line("two mounts, 4 KiB, one file", "MiB", write(Layout::Halves)?);
+    work.line("two mounts, 4 KiB, interleaved", "MiB", write(Layout::Interleaved)?);
+    Ok(())
 }
 
 /// Two programs on separate mounts read and overwrite pages: of a file each, then of their halves of one file.
-pub fn two_updaters(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let half = sizes.overwritten_mib / 4 * MIB;
-    let mut sides = Vec::new();
-    for tops in places.twice() {
-        let both = |names: [&str; 2]| -> Result<Side> {
-            let open = |mount: usize| {
-                let path = tops[mount].join(names[mount]);
-                std::fs::write(&path, vec![1; 2 * half])?;
-                File::options().read(true).write(true).open(path)
-            };
-            let files = [open(0)?, open(1)?];
-            let pages = |mount| {
-                (0..half).step_by(PAGE).map(|at| (mount, (mount * half + at) as u64)).collect()
-            };
-            let side = at_once(&[0, 1].map(pages), |&(mount, at): &(usize, u64)| {
-                let mut page = [0; PAGE];
-                files[mount].read_exact_at(&mut page, at)?;
-                assert!(page == [1; PAGE], "the page at {at} is not what was written");
-                files[mount].write_all_at(&[2; PAGE], at)
-            });
-            drop(files);
-            BTreeSet::from(names)
-                .iter()
-                .try_for_each(|name| std::fs::remove_file(tops[0].join(name)))?;
-            side
+pub fn two_updaters(work: &mut Work<'_>) -> Result<()> {
+    let half = work.sizes.overwritten_mib * MIB;
+    let update = |layout: Layout| {
+        let open = |mount: usize| {
+            let path = work.mount(mount).join(layout.names()[mount]);
+            fs::write(&path, vec![1; 2 * half])?;
+            File::options().read(true).write(true).open(path)
         };
-        sides.push([both(["one", "two"])?, both(["halves"; 2])?]);
-    }
-    let titles = ["two mounts update, two files", "two mounts update, one file"];
-    Ok(figures(titles.map(|name| (name, 2 * half / PAGE, "page")), sides))
+        let files = [open(0)?, open(1)?];
+        work.limit.at_once(&mut [half / PAGE; 2], |mount, number| {
+            let (mut page, at) = ([0; PAGE], (mount * half + number * PAGE) as u64);
+            files[mount].read_exact_at(&mut page, at)?;
+            ensure!(page == [1; PAGE], "the page at {at} is not what was written");
+            Ok(files[mount].write_all_at(&[2; PAGE], at)?)
+        })
+    };
+    work.line("two mounts update, two files", "page", update(Layout::TwoFiles)?);
+    work.line("two mounts update, one file", "page", update(Layout::Halves)?);
+    Ok(())
 }
 
-fn write_twice(
-    places: &Places,
-    mib: usize,
-    call: usize,
-    titles: [&'static str; 3],
-) -> Result<Vec<Figure>> {
-    let content = tree::bytes(8, MIB);
-    let write = |path: &Path, (first, step): (usize, usize)| -> Result<()> {
-        let file = File::options().write(true).create(true).truncate(false).open(path)?;
-        for part in (first..).step_by(step).take(mib) {
+fn write_twice(work: &Work<'_>, mib: usize, call: usize, layout: Layout) -> Result<Side> {
+    let (content, names) = (tree::bytes(8, MIB), layout.names());
+    let open = |mount: usize| {
+        let path = work.mount(mount).join(names[mount]);
+        File::options().write(true).create(true).truncate(false).open(path)
+    };
+    let files = [open(0)?, open(1)?];
+    let write = move |mount: usize, _| {
+        let file = &files[mount];
+        for number in 0..mib {
+            let part = match layout {
+                Layout::TwoFiles => number,
+                Layout::Halves => mount * mib + number,
+                Layout::Interleaved => 2 * number + mount,
+            };
             for (at, data) in (part * MIB..).step_by(call).zip(content.chunks(call)) {
                 file.write_all_at(data, at as u64)?;
             }
         }
         Ok(file.sync_all()?)
     };
-    let mut sides = Vec::new();
-    for [here, there] in places.twice() {
-        let both = |names: [&str; 2], parts: [(usize, usize); 2]| -> Result<Side> {
-            let side = once(2 * mib, || {
-                std::thread::scope(|scope| {
-                    let other = scope.spawn(|| write(&there.join(names[1]), parts[1]));
-                    write(&here.join(names[0]), parts[0])?;
-                    other.join().expect("a writer does not panic")
-                })
-            })?;
-            let mut bytes = 0;
-            for name in BTreeSet::from(names) {
-                bytes += std::fs::metadata(here.join(name))?.len();
-                std::fs::remove_file(here.join(name))?;
-            }
-            ensure!(bytes == (2 * mib * MIB) as u64, "{names:?} have {bytes} bytes");
-            Ok(side)
-        };
-        sides.push([
-            both(["one", "two"], [(0, 1); 2])?,
-            both(["halves"; 2], [(0, 1), (mib, 1)])?,
-            both(["turns"; 2], [(0, 2), (1, 2)])?,
-        ]);
+    let side = once(2 * mib, || Limit::NONE.at_once(&mut [1; 2], write))?;
+    let mut bytes = 0;
+    for name in BTreeSet::from(names) {
+        bytes += fs::metadata(work.there.join(name))?.len();
+        fs::remove_file(work.there.join(name))?;
     }
-    Ok(figures(titles.map(|name| (name, 2 * mib, "MiB")), sides))
+    ensure!(bytes == (2 * mib * MIB) as u64, "{names:?} have {bytes} bytes");
+    Ok(side)
 }

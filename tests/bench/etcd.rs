@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use ministry_tests::ports::Ports;
 use ministry_tests::process::{Process, Spawner};
 use ministry_tests::{Program, wait};
@@ -92,14 +92,4 @@ fn leader(endpoints: &str) -> Option<String> {
         status["leader"].as_u64() != Some(0) && status["leader"] == status["header"]["member_id"]
     })?;
     found["Endpoint"].as_str().map(str::to_owned)
-}
-
-/// Checks that the required programs are installed.
-pub fn check() -> Result<()> {
-    for program in ["etcd", "etcdctl", "bindfs", "tar"] {
-        let found = std::env::var_os("PATH")
-            .is_some_and(|path| std::env::split_paths(&path).any(|at| at.join(program).exists()));
-        found.then_some(()).with_context(|| format!("{program} is not installed"))?;
-    }
-    Ok(())
 }

@@ -1,17 +1,19 @@
-//! Results of measurements and their output.
+//! Results of measurements.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
-use crate::targets::Target;
+use crate::system::System;
 
 /// Result of a measurement on one system.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Side {
+    /// Number of units.
+    pub count: usize,
     /// Total duration.
     pub seconds: f64,
     /// Units per second.
@@ -20,6 +22,12 @@ pub struct Side {
     pub p50_ms: Option<f64>,
     /// 99th percentile of the latency in milliseconds.
     pub p99_ms: Option<f64>,
+    /// The rates of all turns in ascending order, if this is their median.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rates: Vec<f64>,
+    /// What was wrong with the result of the work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub flaw: Option<String>,
     /// The measured periods, in order. A profile counts only their samples.
     #[serde(skip)]
     pub periods: Vec<Range<Instant>>,
@@ -38,7 +46,8 @@ impl Side {
             Some(call.as_secs_f64() * 1e3)
         };
         let seconds = all.as_secs_f64();
-        Side { seconds, rate: units / seconds, p50_ms: at(0.50), p99_ms: at(0.99), periods }
+        let (count, rate, p50_ms, p99_ms) = (units as usize, units / seconds, at(0.50), at(0.99));
+        Side { count, seconds, rate, p50_ms, p99_ms, periods, ..Side::default() }
     }
 
     /// Creates a result from calls of one unit each. The time between them does not count.
@@ -46,95 +55,108 @@ impl Side {
         let calls: Vec<Duration> = periods.iter().map(|call| call.end - call.start).collect();
         Side { periods, ..Side::new(calls.len() as f64, calls.iter().sum(), &calls) }
     }
+
+    /// Lets the total time end now, to include a final sync or close.
+    pub fn until_now(self) -> Side {
+        let all = Side::new(self.count as f64, self.periods[0].start.elapsed(), &[]);
+        Side { seconds: all.seconds, rate: all.rate, periods: all.periods, ..self }
+    }
+
+    /// Marks the result if any units were wrong.
+    pub fn with_flaws(self, wrong: usize, what: &str) -> Side {
+        Side { flaw: (wrong > 0).then(|| format!("{wrong} of {} {what}", self.count)), ..self }
+    }
 }
 
-/// Rate of Ministry divided by that of the other systems: 1 is equal, 0.1 a tenth of the speed.
-#[derive(Debug, Clone, Serialize)]
-pub struct Ratios {
-    /// Relative to the local folder.
-    pub local: Option<f64>,
-    /// Relative to bindfs.
-    pub bindfs: Option<f64>,
-    /// Relative to bindfs with its caches.
-    pub bindfs_cached: Option<f64>,
-    /// Relative to etcd.
-    pub etcd: Option<f64>,
+/// Returns the turn with the median rate, or the slower of two middle ones. It gets the flaw of any turn.
+pub fn median(mut turns: Vec<Side>) -> Side {
+    turns.sort_by(|one, other| one.rate.total_cmp(&other.rate));
+    let rates = turns.iter().map(|turn| turn.rate).collect();
+    let flaw = turns.iter().find_map(|turn| turn.flaw.clone());
+    Side { rates, flaw, ..turns.swap_remove((turns.len() - 1) / 2) }
 }
 
-/// A measurement on all systems that support it.
-#[derive(Debug, Clone, Serialize)]
-pub struct Figure {
-    /// Name of the measurement.
+/// A named result of one turn on one system.
+pub struct Line {
     pub name: &'static str,
-    /// Number of units on each system.
-    pub count: u64,
-    /// The unit: files, calls, MiB.
     pub unit: &'static str,
-    /// The local folder.
-    pub local: Option<Side>,
-    /// A folder on the same disk through bindfs.
-    pub bindfs: Option<Side>,
-    /// The same with the caches of bindfs.
-    pub bindfs_cached: Option<Side>,
-    /// Puts into etcd by as many callers, if a unit is one name change.
-    pub etcd: Option<Side>,
-    /// Ministry: the mount, or the client library if the name says so.
-    pub ministry: Side,
-    /// Ministry relative to the other systems.
-    pub ratios: Ratios,
+    pub side: Side,
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Line { name, unit, side } = self;
+        let [rate, p50, p99] = [Some(side.rate), side.p50_ms, side.p99_ms].map(optional);
+        write!(f, "{name:<36} {rate:>8} {:<8} p50 {p50:>5}  p99 {p99:>5}", format!("{unit}/s"))?;
+        side.flaw.iter().try_for_each(|flaw| write!(f, "  {flaw}"))
+    }
+}
+
+/// A line on Ministry and on all other systems that have it.
+pub struct Figure {
+    pub measure: &'static str,
+    pub name: &'static str,
+    pub unit: &'static str,
+    pub sides: BTreeMap<System, Side>,
 }
 
 impl Figure {
-    /// Creates a figure for the local folder, bindfs without and with its caches, and the mount.
-    pub fn of(name: &'static str, count: usize, unit: &'static str, sides: [Side; 4]) -> Figure {
-        let [local, bindfs, cached, ministry] = sides;
-        Figure::new(name, count, unit, [Some(local), Some(bindfs), Some(cached), None], ministry)
+    pub fn ministry(&self) -> &Side {
+        &self.sides[&System::Ministry]
     }
 
-    /// Creates a figure for the client library and etcd.
-    pub fn beside_etcd(name: &'static str, count: usize, etcd: Side, ministry: Side) -> Figure {
-        Figure::new(name, count, "file", [None, None, None, Some(etcd)], ministry)
+    /// Returns Ministry's rate divided by that of another system.
+    pub fn ratio(&self, other: System) -> Option<f64> {
+        Some(self.ministry().rate / self.sides.get(&other)?.rate)
     }
 
-    /// Adds the result of etcd.
-    pub fn with_etcd(self, etcd: Side) -> Figure {
-        let others = [self.local, self.bindfs, self.bindfs_cached, Some(etcd)];
-        Figure::new(self.name, self.count as usize, self.unit, others, self.ministry)
-    }
-
-    fn new(
-        name: &'static str,
-        count: usize,
-        unit: &'static str,
-        others: [Option<Side>; 4],
-        ministry: Side,
-    ) -> Figure {
-        let [local, bindfs, bindfs_cached, etcd] = others;
-        let by = |side: &Option<Side>| side.as_ref().map(|side| ministry.rate / side.rate);
-        let ratios = Ratios {
-            local: by(&local),
-            bindfs: by(&bindfs),
-            bindfs_cached: by(&bindfs_cached),
-            etcd: by(&etcd),
-        };
-        let count = count as u64;
-        Figure { name, count, unit, local, bindfs, bindfs_cached, etcd, ministry, ratios }
+    pub fn ratio_to_best_peer(&self) -> Option<f64> {
+        System::PEERS.into_iter().filter_map(|peer| self.ratio(peer)).min_by(f64::total_cmp)
     }
 }
 
-/// The results of a run.
-#[derive(Debug, Serialize)]
-pub struct Report {
-    /// Version of the schema.
-    pub schema: u32,
-    /// Whether the sizes were small, so that the figures are not meaningful.
-    pub quick: bool,
-    /// The machine.
-    pub context: Context,
-    /// All figures.
-    pub figures: Vec<Figure>,
-    /// Targets for the measured figures.
-    pub targets: Vec<Target>,
+/// An error, a hang or a wrong result.
+pub struct Failure {
+    pub measure: &'static str,
+    pub system: System,
+    pub reason: String,
+}
+
+/// Collects the lines of all turns.
+#[derive(Default)]
+pub struct Results {
+    lines: Vec<(&'static str, System, Line)>,
+    pub failures: Vec<Failure>,
+}
+
+impl Results {
+    pub fn add(&mut self, measure: &'static str, system: System, line: Line) {
+        if let Some(flaw) = &line.side.flaw {
+            self.fail(measure, system, format!("{}: {flaw}", line.name));
+        }
+        self.lines.push((measure, system, line));
+    }
+
+    pub fn fail(&mut self, measure: &'static str, system: System, reason: String) {
+        self.failures.push(Failure { measure, system, reason });
+    }
+
+    /// Returns the medians for each line that Ministry has.
+    pub fn figures(&self) -> Vec<Figure> {
+        let mut figures: Vec<Figure> = Vec::new();
+        for &(measure, system, Line { name, unit, .. }) in &self.lines {
+            if system != System::Ministry || figures.iter().any(|figure| figure.name == name) {
+                continue;
+            }
+            let mut turns: BTreeMap<System, Vec<Side>> = BTreeMap::new();
+            for (_, system, line) in self.lines.iter().filter(|(.., line)| line.name == name) {
+                turns.entry(*system).or_default().push(line.side.clone());
+            }
+            let sides = turns.into_iter().map(|(system, turns)| (system, median(turns))).collect();
+            figures.push(Figure { measure, name, unit, sides });
+        }
+        figures
+    }
 }
 
 /// Formats a number with three or four digits.
@@ -147,67 +169,27 @@ pub fn number(value: f64) -> String {
     }
 }
 
-fn optional(value: Option<f64>) -> String {
+pub fn optional(value: Option<f64>) -> String {
     value.map_or_else(|| "-".to_owned(), number)
 }
 
-const WIDTHS: [usize; 14] = [36, 7, 7, 7, 7, 7, 7, 6, 6, 6, 6, 6, 6, 6];
-const HEAD: [&str; 14] = [
-    "", "unit", "local", "bindfs", "cached", "etcd", "minist.", "p50", "p99", "bi.p50", "/local",
-    "/bind.", "/cach.", "/etcd",
-];
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn row(f: &mut fmt::Formatter<'_>, cells: [String; 14]) -> fmt::Result {
-    for (place, (cell, width)) in cells.iter().zip(WIDTHS).enumerate() {
-        match place {
-            0 => write!(f, "{cell:<width$}")?,
-            1 => write!(f, " {cell:<width$}")?,
-            _ => write!(f, " {cell:>width$}")?,
+    #[test]
+    fn medians_are_compared_with_the_best_peer_and_hide_no_flaw() {
+        let (mut results, ours, [fast, slow, _]) =
+            (Results::default(), System::Ministry, System::PEERS);
+        let turns =
+            [(ours, 90.0, 1), (ours, 10.0, 0), (ours, 20.0, 0), (fast, 40.0, 0), (slow, 5.0, 0)];
+        for (system, units, wrong) in turns.into_iter().chain([(System::Local, 99.0, 0)]) {
+            let side = Side::new(units, Duration::from_secs(1), &[]).with_flaws(wrong, "are lost");
+            results.add("measure", system, Line { name: "line", unit: "call", side });
         }
-    }
-    writeln!(f)
-}
-
-impl fmt::Display for Figure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rate = |side: &Option<Side>| optional(side.as_ref().map(|side| side.rate));
-        let cells = [
-            self.name.to_owned(),
-            format!("{}/s", self.unit),
-            rate(&self.local),
-            rate(&self.bindfs),
-            rate(&self.bindfs_cached),
-            rate(&self.etcd),
-            number(self.ministry.rate),
-            optional(self.ministry.p50_ms),
-            optional(self.ministry.p99_ms),
-            optional(self.bindfs.as_ref().and_then(|side| side.p50_ms)),
-            optional(self.ratios.local),
-            optional(self.ratios.bindfs),
-            optional(self.ratios.bindfs_cached),
-            optional(self.ratios.etcd),
-        ];
-        row(f, cells)
+        let [figure] = &results.figures()[..] else { panic!("there is one line") };
+        assert_eq!(figure.ratio_to_best_peer(), Some(0.5));
+        assert_eq!(figure.ministry().flaw.as_deref(), Some("1 of 90 are lost"));
+        assert_eq!(results.failures.len(), 1);
     }
 }
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}{}\n", self.context, if self.quick { QUICK } else { "" })?;
-        row(f, HEAD.map(str::to_owned))?;
-        for figure in &self.figures {
-            write!(f, "{figure}")?;
-        }
-        writeln!(
-            f,
-            "\nrates (cached: bindfs with its caches); p50 and p99 in milliseconds a call, of Ministry (bi.p50: of bindfs);\n\
-             then Ministry's rate by each of the others'\n"
-        )?;
-        for target in &self.targets {
-            writeln!(f, "{target}")?;
-        }
-        Ok(())
-    }
-}
-
-const QUICK: &str = "; quick sizes, the figures mean little";

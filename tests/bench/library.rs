@@ -67,46 +67,6 @@ impl Library {
         })
     }
 
-    /// Creates a folder in the root with `count` empty files, by parallel callers.
-    pub fn fill(&self, name: &str, count: usize, callers: usize) -> Result<()> {
-        self.runtime.block_on(async {
-            let folder = self.folder(InodeId::ROOT, name).await?;
-            let each = count / callers;
-            let tasks = (0..callers).map(|caller| {
-                let client = self.client.clone();
-                tokio::spawn(create_all(client, folder, caller * each..(caller + 1) * each))
-            });
-            for task in tasks.collect::<Vec<_>>() {
-                task.await??;
-            }
-            Ok(())
-        })
-    }
-
-    /// Removes the files and the folder of [`Library::fill`].
-    pub fn empty(&self, name: &str, count: usize, callers: usize) -> Result<()> {
-        self.runtime.block_on(async {
-            let root = Caller::root();
-            let folder = self.client.lookup(&root, InodeId::ROOT, name.as_bytes()).await;
-            let folder = folder.map_err(|error| anyhow::anyhow!("{name}: {error}"))?.inode;
-            let each = count / callers;
-            let tasks = (0..callers).map(|caller| {
-                let client = self.client.clone();
-                tokio::spawn(async move {
-                    for number in caller * each..(caller + 1) * each {
-                        let name = format!("file-{number}");
-                        client.unlink(&Caller::root(), folder, name.as_bytes()).await?;
-                    }
-                    Ok::<(), ministry_types::FsError>(())
-                })
-            });
-            for task in tasks.collect::<Vec<_>>() {
-                task.await??;
-            }
-            Ok(self.client.rmdir(&root, InodeId::ROOT, name.as_bytes()).await?)
-        })
-    }
-
     async fn folder(&self, parent: InodeId, name: &str) -> Result<InodeId> {
         let new = NewObject::directory(0o755);
         let made = self.client.create(&Caller::root(), parent, name.as_bytes(), new).await;

@@ -1,112 +1,97 @@
 //! Name changes, and small files with a sync each.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
 
 use anyhow::Result;
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
+use rustix::fs::{AtFlags, CWD, linkat};
 
-use crate::figures::Figure;
-use crate::measures::{Sizes, at_once, each, figures};
-use crate::places::Places;
+use crate::sizes::PAGE;
+use crate::timing::shuffled;
+use crate::work::Work;
 
 const CALLERS: usize = 8;
 
-fn create(path: &PathBuf) -> std::io::Result<()> {
-    File::create_new(path).map(drop)
+pub fn create(path: PathBuf) -> Result<()> {
+    Ok(File::create_new(path).map(drop)?)
+}
+
+pub fn stat(path: PathBuf) -> Result<()> {
+    Ok(fs::metadata(path).map(drop)?)
 }
 
 /// Measures single changes and lookups by one caller in one folder.
-pub fn one_by_one(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let mut sides = Vec::new();
-    for top in places.all() {
-        let folder = top.join("names");
-        std::fs::create_dir(&folder)?;
-        let names = |word: &str| -> Vec<PathBuf> {
-            (0..sizes.names).map(|number| folder.join(format!("{word}-{number}"))).collect()
-        };
-        let paths = names("file");
-        let mut shuffled: Vec<(PathBuf, PathBuf)> =
-            paths.iter().cloned().zip(names("moved")).collect();
-        shuffled.shuffle(&mut SmallRng::seed_from_u64(1));
-        let create = each(&paths, create)?;
-        let stat = each(&shuffled, |(path, _)| std::fs::metadata(path).map(drop))?;
-        let rename = each(&shuffled, |(path, moved)| std::fs::rename(path, moved))?;
-        let unlink = each(&shuffled, |(_, moved)| std::fs::remove_file(moved))?;
-        std::fs::remove_dir(&folder)?;
-        sides.push([create, stat, rename, unlink]);
-    }
-    let titles = ["create, empty", "stat", "rename", "unlink"];
-    let mut figures = figures(titles.map(|name| (name, sizes.names, "file")), sides);
-    let puts = places.etcd(1, sizes.names)?;
-    let create = figures.remove(0).with_etcd(puts);
-    figures.insert(0, create);
-    Ok(figures)
+pub fn one_by_one(work: &mut Work<'_>) -> Result<()> {
+    let path = |word, number: usize| work.here.join(format!("{word}-{number}"));
+    let created = work.limit.each(work.sizes.names, |at| create(path("file", at)))?;
+    let order = shuffled(work.line("create, empty", "file", created));
+    let path = |word, at: usize| path(word, order[at]);
+    work.line("stat", "file", work.limit.each(order.len(), |at| stat(path("file", at)))?);
+    let rename = |at| Ok(fs::rename(path("file", at), path("moved", at))?);
+    let renamed = work.line("rename", "file", work.limit.each(order.len(), rename)?);
+    let unlink = |at| Ok(fs::remove_file(path(if at < renamed { "moved" } else { "file" }, at))?);
+    work.line("unlink", "file", work.limit.each(order.len(), unlink)?);
+    Ok(())
 }
 
-/// Returns lists of paths for eight callers, each in its own folder.
-fn lists(top: &Path, count: usize) -> Result<Vec<Vec<PathBuf>>> {
-    let mut lists = Vec::new();
-    for caller in 0..CALLERS {
-        let folder = top.join(caller.to_string());
-        std::fs::create_dir_all(&folder)?;
-        lists.push((0..count / CALLERS).map(|file| folder.join(file.to_string())).collect());
-    }
-    Ok(lists)
+/// Creates a folder for each caller. Returns the paths of their files.
+fn folders(work: &Work<'_>) -> Result<impl Fn(usize, usize) -> PathBuf> {
+    (0..CALLERS).try_for_each(|caller| fs::create_dir(work.here.join(caller.to_string())))?;
+    Ok(|caller, number| work.here.join(format!("{caller}/{number}")))
 }
 
-/// Measures creates and stats by eight callers.
-pub fn by_eight(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let mut sides = Vec::new();
-    for top in places.all() {
-        let top = top.join("by-eight");
-        let lists = lists(&top, sizes.names_by_eight)?;
-        let create = at_once(&lists, create)?;
-        let stat = at_once(&lists, |path| std::fs::metadata(path).map(drop))?;
-        let unlink = at_once(&lists, |path| std::fs::remove_file(path))?;
-        std::fs::remove_dir_all(&top)?;
-        sides.push([create, stat, unlink]);
+/// Measures creates, stats and removals by eight callers.
+pub fn by_eight(work: &mut Work<'_>) -> Result<()> {
+    let (path, mut counts) = (folders(work)?, [work.sizes.names_by_eight / CALLERS; CALLERS]);
+    let side = work.limit.at_once(&mut counts, |caller, at| create(path(caller, at)))?;
+    work.line("create, empty, by 8", "file", side);
+    let side = work.limit.at_once(&mut counts, |caller, at| stat(path(caller, at)))?;
+    work.line("stat, by 8", "file", side);
+    let unlink = |caller, at| Ok(fs::remove_file(path(caller, at))?);
+    work.line("unlink, by 8", "file", work.limit.at_once(&mut counts, unlink)?);
+    Ok(())
+}
+
+/// Measures files that get their name after they are written, if the system has them.
+pub fn temporary(work: &mut Work<'_>) -> Result<()> {
+    let open = || File::options().write(true).custom_flags(libc::O_TMPFILE).open(&work.here);
+    if open().is_err_and(|error| error.raw_os_error() == Some(libc::EOPNOTSUPP)) {
+        return Ok(());
     }
-    let titles = ["create, empty, by 8", "stat, by 8", "unlink, by 8"];
-    let mut figures = figures(titles.map(|name| (name, sizes.names_by_eight, "file")), sides);
-    let puts = places.etcd(8, sizes.names_by_eight)?;
-    let create = figures.remove(0).with_etcd(puts);
-    figures.insert(0, create);
-    Ok(figures)
+    let write = || open().and_then(|mut file| file.write_all(&[b't'; PAGE]).map(|()| file));
+    let closed = work.limit.each(work.sizes.small, |_| Ok(write().map(drop)?))?;
+    work.line("O_TMPFILE, 4 KiB, close", "file", closed);
+    let linked = work.limit.each(work.sizes.small, |at| {
+        let (file, name) = (write()?, work.here.join(at.to_string()));
+        let open = format!("/proc/self/fd/{}", file.as_raw_fd());
+        Ok(linkat(CWD, open, CWD, name, AtFlags::SYMLINK_FOLLOW)?)
+    })?;
+    work.line("O_TMPFILE, 4 KiB, link", "file", linked);
+    Ok(())
 }
 
 /// Creates a file of 4 KiB and syncs it.
-fn synced_file(path: &PathBuf) -> std::io::Result<()> {
+fn synced_file(path: PathBuf) -> Result<()> {
     let mut file = File::create_new(path)?;
-    file.write_all(&[b'm'; 4096])?;
-    file.sync_all()
+    file.write_all(&[b'm'; PAGE])?;
+    Ok(file.sync_all()?)
 }
 
 /// Measures synced files by one caller.
-pub fn synced_by_one(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let mut sides = Vec::new();
-    for top in places.all() {
-        let folder = top.join("synced");
-        std::fs::create_dir(&folder)?;
-        let paths: Vec<_> =
-            (0..sizes.synced).map(|number| folder.join(number.to_string())).collect();
-        sides.push([each(&paths, synced_file)?]);
-        std::fs::remove_dir_all(&folder)?;
-    }
-    Ok(figures([("create 4 KiB, fsync", sizes.synced, "file")], sides))
+pub fn synced_by_one(work: &mut Work<'_>) -> Result<()> {
+    let side =
+        work.limit.each(work.sizes.small, |at| synced_file(work.here.join(at.to_string())))?;
+    work.line("create 4 KiB, fsync", "file", side);
+    Ok(())
 }
 
 /// Measures synced files by eight callers, each in its own folder.
-pub fn synced_by_eight(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let mut sides = Vec::new();
-    for top in places.all() {
-        let top = top.join("synced-by-eight");
-        let lists = lists(&top, sizes.synced_by_eight)?;
-        sides.push([at_once(&lists, synced_file)?]);
-        std::fs::remove_dir_all(&top)?;
-    }
-    Ok(figures([("create 4 KiB, fsync, by 8", sizes.synced_by_eight, "file")], sides))
+pub fn synced_by_eight(work: &mut Work<'_>) -> Result<()> {
+    let (path, mut counts) = (folders(work)?, [work.sizes.names_by_eight / CALLERS; CALLERS]);
+    let side = work.limit.at_once(&mut counts, |caller, at| synced_file(path(caller, at)))?;
+    work.line("create 4 KiB, fsync, by 8", "file", side);
+    Ok(())
 }

@@ -1,83 +1,57 @@
 //! Overwrites single pages of existing files with a sync each, as a database does.
 
 use std::fs::File;
+use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 
 use anyhow::Result;
 use ministry_tests::tree;
-use rand::seq::SliceRandom;
-use rand::{SeedableRng, rngs::SmallRng};
 
-use crate::figures::{Figure, Side};
-use crate::measures::{MIB, Sizes, at_once, each, figures};
-use crate::places::Places;
+use crate::figures::Side;
+use crate::sizes::{MIB, PAGE};
+use crate::timing::shuffled;
+use crate::work::Work;
 
-const PAGE: usize = 4096;
 const CALLERS: usize = 8;
 
-/// Measures one caller, eight callers on one file, and eight callers with separate files.
-pub fn synced(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let mut sides = Vec::new();
-    for top in places.all() {
-        let folder = top.join("overwrites");
-        std::fs::create_dir(&folder)?;
-        let files = (0..CALLERS)
-            .map(|number| filled(&folder.join(number.to_string()), sizes.overwritten_mib))
-            .collect::<Result<Vec<File>>>()?;
-        let one = each(&pages(&files[..1], sizes.overwrites, 0), fsync)?;
-        let data_only = each(&pages(&files[..1], sizes.overwrites, 0), fdatasync)?;
-        let shared = by_eight(&files[..1], sizes.overwrites_by_eight)?;
-        let own = by_eight(&files, sizes.overwrites_by_eight)?;
-        // libfuse renames a file that is removed while it is open.
-        drop(files);
-        std::fs::remove_dir_all(&folder)?;
-        sides.push([one, data_only, shared, own]);
-    }
-    let titles = [
-        ("overwrite 4 KiB, fsync", sizes.overwrites, "call"),
-        ("overwrite 4 KiB, fdatasync", sizes.overwrites, "call"),
-        ("overwrite 4 KiB, fsync, 8 on a file", sizes.overwrites_by_eight, "call"),
-        ("overwrite 4 KiB, fsync, 8 files", sizes.overwrites_by_eight, "call"),
-    ];
-    Ok(figures(titles, sides))
+pub fn by_one(work: &mut Work<'_>) -> Result<()> {
+    let files = filled(work, 1)?;
+    work.line("overwrite 4 KiB, fsync", "call", overwrite(work, &files, 1, File::sync_all)?);
+    work.line("overwrite 4 KiB, fdatasync", "call", overwrite(work, &files, 1, File::sync_data)?);
+    Ok(())
 }
 
-fn by_eight(files: &[File], count: usize) -> Result<Side> {
-    let lists: Vec<_> = (0..CALLERS)
-        .map(|caller| {
-            let file = caller % files.len();
-            pages(&files[file..=file], count / CALLERS, caller as u64 + 1)
-        })
-        .collect();
-    at_once(&lists, fsync)
+/// Measures eight callers on one file, and with separate files.
+pub fn by_eight(work: &mut Work<'_>) -> Result<()> {
+    let files = filled(work, CALLERS)?;
+    let side = |files| overwrite(work, files, CALLERS, File::sync_all);
+    work.line("overwrite 4 KiB, fsync, 8 on a file", "call", side(&files[..1])?);
+    work.line("overwrite 4 KiB, fsync, 8 files", "call", side(&files)?);
+    Ok(())
 }
 
-/// Creates a file and syncs it.
-fn filled(path: &Path, mib: usize) -> Result<File> {
+/// Creates files and syncs them.
+fn filled(work: &Work<'_>, count: usize) -> Result<Vec<File>> {
     let content = tree::bytes(9, MIB);
-    let file = File::create_new(path)?;
-    for part in 0..mib {
-        file.write_all_at(&content, (part * MIB) as u64)?;
-    }
-    file.sync_all()?;
-    Ok(file)
+    let fill = |number: usize| {
+        let mut file = File::create_new(work.here.join(number.to_string()))?;
+        (0..work.sizes.overwritten_mib).try_for_each(|_| file.write_all(&content))?;
+        file.sync_all()?;
+        Ok(file)
+    };
+    (0..count).map(fill).collect()
 }
 
-/// Returns random positions in the file, the same for every system.
-fn pages(file: &[File], count: usize, seed: u64) -> Vec<(&File, u64)> {
-    let length = file[0].metadata().map_or(0, |data| data.len());
-    let mut all: Vec<u64> = (0..length / PAGE as u64).collect();
-    let (chosen, _) = all.partial_shuffle(&mut SmallRng::seed_from_u64(seed), count);
-    chosen.iter().map(|page| (&file[0], page * PAGE as u64)).collect()
-}
-
-fn fsync((file, offset): &(&File, u64)) -> std::io::Result<()> {
-    file.write_all_at(&[b'o'; PAGE], *offset)?;
-    file.sync_all()
-}
-
-fn fdatasync((file, offset): &(&File, u64)) -> std::io::Result<()> {
-    file.write_all_at(&[b'o'; PAGE], *offset)?;
-    file.sync_data()
+fn overwrite(
+    work: &Work<'_>,
+    files: &[File],
+    callers: usize,
+    sync: fn(&File) -> io::Result<()>,
+) -> Result<Side> {
+    let pages = shuffled(work.sizes.overwritten_mib * MIB / PAGE);
+    work.limit.at_once(&mut vec![pages.len() / callers; callers], |caller, at| {
+        let file = &files[caller % files.len()];
+        file.write_all_at(&[b'o'; PAGE], (pages[at * callers + caller] * PAGE) as u64)?;
+        Ok(sync(file)?)
+    })
 }

@@ -10,9 +10,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use ministry_tests::Cluster;
 
-use crate::figures::{Figure, number};
-use crate::places::Places;
+use crate::figures::{Line, number};
 
 /// Odd, so that the samples do not coincide with millisecond timers.
 const SAMPLES_A_SECOND: u32 = 999;
@@ -25,6 +25,21 @@ const FUNCTIONS: usize = 40;
 const NODES: &str = "nodes";
 const MOUNTS: &str = "mounts";
 const OTHERS: &str = "others";
+
+/// The process ids of a cluster.
+#[derive(Clone, Default)]
+pub struct Processes {
+    nodes: Vec<u32>,
+    /// Including those that were replaced.
+    pub mounts: Vec<u32>,
+}
+
+impl Processes {
+    pub fn of_nodes(cluster: &mut Cluster) -> Processes {
+        let nodes = (0..cluster.nodes()).map(|node| cluster.running(node).id()).collect();
+        Processes { nodes, mounts: Vec::new() }
+    }
+}
 
 /// A running `perf`.
 pub struct Profile {
@@ -59,7 +74,7 @@ impl Profile {
     }
 
     /// Stops `perf` and writes a table for each figure next to the data.
-    pub fn stop(mut self, figures: &[Figure], places: &mut Places) -> Result<()> {
+    pub fn stop(mut self, figures: &[Line], processes: Processes) -> Result<()> {
         // SAFETY: no memory is involved, and the number is our child's until it is waited for.
         unsafe { libc::kill(self.perf.id() as libc::pid_t, libc::SIGINT) };
         self.perf.wait()?;
@@ -69,8 +84,8 @@ impl Profile {
             .output()?;
         let errors = String::from_utf8_lossy(&script.stderr);
         ensure!(script.status.success(), "perf script has failed: {errors}");
-        let nodes = places.node_ids().into_iter().map(|id| (id, NODES));
-        let groups = nodes.chain(places.mount_ids().into_iter().map(|id| (id, MOUNTS))).collect();
+        let nodes = processes.nodes.into_iter().map(|id| (id, NODES));
+        let groups = nodes.chain(processes.mounts.into_iter().map(|id| (id, MOUNTS))).collect();
         let (lines, zero) = (String::from_utf8_lossy(&script.stdout), clock_zero());
         let samples: Vec<_> = lines.lines().filter_map(|line| parse(line, zero, &groups)).collect();
         ensure!(!samples.is_empty(), "perf has recorded no samples in {}", self.data.display());
@@ -116,8 +131,8 @@ fn parse<'a>(
 }
 
 /// Returns the CPU time for one unit of a figure, and the functions with the most samples.
-fn table(figure: &Figure, samples: &[Sample<'_>]) -> Result<String> {
-    let Figure { name, unit, ministry: side, .. } = figure;
+fn table(figure: &Line, samples: &[Sample<'_>]) -> Result<String> {
+    let Line { name, unit, side } = figure;
     let is_measured = |sample: &&Sample<'_>| {
         let next = side.periods.partition_point(|period| period.end <= sample.time);
         side.periods.get(next).is_some_and(|period| period.contains(&sample.time))

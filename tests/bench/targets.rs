@@ -1,4 +1,4 @@
-//! Performance targets, compared with the measured figures.
+//! Performance targets. Their gains refer to release 0ce3b96 as the programs of `--against`.
 //!
 //! A missed target is not a failure, because a busy machine proves nothing. One that is missed on
 //! an idle machine needs work.
@@ -8,6 +8,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::figures::{Figure, number};
+use crate::system::System;
 
 /// One target.
 #[derive(Debug, Serialize)]
@@ -29,83 +30,44 @@ type Ratio = fn(&Figure) -> Option<f64>;
 const AT_LEAST: &str = "at least";
 const AT_MOST: &str = "at most";
 
-fn by_etcd(figure: &Figure) -> Option<f64> {
-    figure.ratios.etcd
+fn p50_gain(figure: &Figure) -> Option<f64> {
+    Some(figure.sides.get(&System::Against)?.p50_ms? / figure.ministry().p50_ms?)
 }
 
-fn by_bindfs(figure: &Figure) -> Option<f64> {
-    figure.ratios.bindfs
-}
-
-fn rate(figure: &Figure) -> Option<f64> {
-    Some(figure.ministry.rate)
-}
-
-fn p50(figure: &Figure) -> Option<f64> {
-    figure.ministry.p50_ms
-}
-
-fn p50_by_bindfs(figure: &Figure) -> Option<f64> {
-    Some(figure.ministry.p50_ms? / figure.bindfs.as_ref()?.p50_ms?)
-}
-
-/// The three replicas share one disk.
-fn p50_by_three_local(figure: &Figure) -> Option<f64> {
-    Some(figure.ministry.p50_ms? / (3.0 * figure.local.as_ref()?.p50_ms?))
+fn gain_with_attributes(figure: &Figure) -> Option<f64> {
+    Some(figure.ratio(System::Against)? / figure.ratio(System::KernelCache("attributes"))?)
 }
 
 /// What is compared with a target: its name, its value, and the kind of bound.
 type Scale = (&'static str, Ratio, &'static str);
 
-const RATE: Scale = ("rate", rate, AT_LEAST);
-const BY_BINDFS: Scale = ("by bindfs", by_bindfs, AT_LEAST);
-const BY_ETCD: Scale = ("by etcd", by_etcd, AT_LEAST);
-const P50: Scale = ("p50", p50, AT_MOST);
-const P99: Scale = ("p99", |figure| figure.ministry.p99_ms, AT_MOST);
-const P50_BY_BINDFS: Scale = ("p50 by bindfs", p50_by_bindfs, AT_MOST);
-const P50_BY_THREE_LOCAL: Scale = ("p50 by three local", p50_by_three_local, AT_MOST);
+const GAIN: Scale = ("gain", |figure| figure.ratio(System::Against), AT_LEAST);
+const GAIN_WITH_ATTRIBUTES: Scale = ("gain with attributes", gain_with_attributes, AT_LEAST);
+const P50_GAIN: Scale = ("gain of p50", p50_gain, AT_LEAST);
+const P99: Scale = ("p99", |figure| figure.ministry().p99_ms, AT_MOST);
 
 /// Figure, scale, target value.
-const ALL: [(&str, Scale, f64); 34] = [
-    ("create, empty", BY_BINDFS, 3.0),
-    ("create, empty, by 8", BY_BINDFS, 1.5),
-    ("stat", BY_BINDFS, 1.2),
-    ("rename", BY_BINDFS, 1.0),
-    ("unlink", BY_BINDFS, 1.0),
-    ("write 4 KiB, close", BY_BINDFS, 3.0),
-    ("read 4 KiB, again", BY_BINDFS, 1.5),
-    ("unpack a tree", BY_BINDFS, 2.0),
-    ("find -ls by another mount", BY_BINDFS, 1.0),
-    ("remove a tree", BY_BINDFS, 1.5),
-    ("list 100,000 with attributes", BY_BINDFS, 3.0),
-    ("sequential write, fsync", BY_BINDFS, 2.0),
-    ("sequential read, cold", BY_BINDFS, 0.8),
-    ("sequential read, again", BY_BINDFS, 1.0),
-    ("random write of 4 KiB, fsync", BY_BINDFS, 2.0),
-    ("sequential writes of 4 KiB, close", BY_BINDFS, 0.5),
-    ("sequential reads of 4 KiB", BY_BINDFS, 0.3),
-    ("sequential reads of 10 KiB, again", BY_BINDFS, 0.4),
-    ("create 4 KiB, fsync", P50_BY_BINDFS, 1.2),
-    ("create 4 KiB, fsync", P50, 1.8),
-    ("overwrite 4 KiB, fsync", P50_BY_THREE_LOCAL, 1.5),
-    ("overwrite 4 KiB, fsync", RATE, 800.0),
-    ("overwrite 4 KiB, fsync, 8 on a file", RATE, 2000.0),
-    ("overwrite 4 KiB, fsync, 8 files", RATE, 2000.0),
-    ("sequential write, fsync", RATE, 210.0),
-    ("read of a closed overwrite", P50, 0.5),
-    ("read of a closed overwrite", P99, 5.0),
-    ("appends of two mounts in turns", RATE, 1000.0),
-    ("SQLite, DELETE, 6 writers", BY_BINDFS, 1.0 / 1.5),
-    ("recall from a reader", P99, 10.0),
-    ("recall from a writer", P99, 10.0),
-    ("git status, again", BY_BINDFS, 1.0 / 1.2),
-    ("cargo build", BY_BINDFS, 1.0 / 1.3),
-    ("library: create, by 64", BY_ETCD, 2.0),
+const ALL: [(&str, Scale, f64); 19] = [
+    ("sequential read, again", GAIN, 10.0),
+    ("appends of two mounts at once", GAIN, 4.0),
+    ("list 10,000, other mount", GAIN, 4.0),
+    ("two mounts create in one directory", GAIN, 5.0),
+    ("rename after the other's stat", GAIN, 8.0),
+    ("unlink after the other's stat", GAIN, 8.0),
+    ("read of a new file", P50_GAIN, 2.0),
+    ("read of a new file", P99, 20.0),
+    ("random read of 4 KiB, cold", GAIN, 2.0),
+    ("find -ls by another mount", GAIN, 2.5),
+    ("list 10,000 with attributes", GAIN, 2.5),
+    ("first stat, other mount", GAIN, 2.5),
+    ("stat again, 4,000 names", GAIN, 3.0),
+    ("stat again, 4,000 names", GAIN_WITH_ATTRIBUTES, 15.0),
+    ("stat again, 500 names", GAIN_WITH_ATTRIBUTES, 15.0),
+    ("overwrite 4 KiB, fsync", GAIN, 1.6),
+    ("SQLite, DELETE, 6 writers", GAIN, 2.0),
+    ("SQLite, DELETE, two mounts", GAIN, 2.0),
+    ("library: create, by 64", GAIN, 1.8),
 ];
-
-/// Figures of two mounts on one file, and the part of the rate on two files that they should reach.
-const SHARED_FILE: [(&str, f64); 2] =
-    [("two mounts, one file, fsync", 0.9), ("two mounts, interleaved, fsync", 0.9)];
 
 /// Returns the targets whose figures were measured.
 pub fn reached(figures: &[Figure]) -> Vec<Target> {
@@ -115,12 +77,7 @@ pub fn reached(figures: &[Figure]) -> Vec<Target> {
         let met = if bound == AT_LEAST { measured >= wanted } else { measured <= wanted };
         Some(Target { what: format!("{name}: {scale}"), bound, wanted, measured, met })
     };
-    let shared = |(name, wanted): (&str, f64)| {
-        let measured = rate(find(name)?)? / rate(find("two mounts, two files, fsync")?)?;
-        let what = format!("{name}: by two files");
-        Some(Target { what, bound: AT_LEAST, wanted, measured, met: measured >= wanted })
-    };
-    ALL.into_iter().filter_map(target).chain(SHARED_FILE.into_iter().filter_map(shared)).collect()
+    ALL.into_iter().filter_map(target).collect()
 }
 
 impl fmt::Display for Target {

@@ -1,90 +1,39 @@
-//! A tree of small files, and a very large directory.
+//! A tree of small files.
 
-use std::fs::File;
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::fs::{self, File};
 
 use anyhow::{Result, ensure};
 use ministry_tests::{Program, tree};
 
-use crate::figures::{Figure, Side};
-use crate::measures::{Sizes, figures, once};
-use crate::places::Places;
-
-/// Parallel callers that fill the large directory of the cluster.
-const CALLERS: usize = 64;
+use crate::timing::once;
+use crate::work::Work;
 
 /// Measures unpacking with `tar`, a sync, `find -ls` through another mount, and the removal.
-pub fn unpack(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let scratch = places.cluster.scratch();
-    let (source, archive) = (scratch.join("source"), scratch.join("source.tar"));
-    tree::make(&source, sizes.tree, 5);
-    Program::new("tar").arg("-cf").arg(&archive).arg("-C").arg(&source).arg(".").ok();
-    std::fs::remove_dir_all(&source)?;
-    let mut sides = Vec::new();
-    for [top, other] in places.twice() {
-        let folder = top.join("unpacked");
-        std::fs::create_dir(&folder)?;
-        let began = Instant::now();
-        Program::new("tar")
-            .arg("-xf")
-            .arg(&archive)
-            .arg("-C")
-            .arg(&folder)
-            .within(Duration::from_secs(1_200))
-            .ok();
-        let unpacked = Side::new(sizes.tree as f64, began.elapsed(), &[]);
-        rustix::fs::syncfs(File::open(&folder)?)?;
-        let synced = Side::new(sizes.tree as f64, began.elapsed(), &[]);
-        let find = Program::new("find").arg(other.join("unpacked")).args(["-fls", "/dev/null"]);
-        let found = once(sizes.tree, || {
-            find.ok();
-            Ok(())
-        })?;
-        let removed = once(sizes.tree, || Ok(std::fs::remove_dir_all(&folder)?))?;
-        sides.push([unpacked, synced, found, removed]);
+pub fn unpack(work: &mut Work<'_>) -> Result<()> {
+    let files = work.sizes.tree;
+    let source = work.inputs.join(format!("tree-{files}"));
+    let archive = source.with_extension("tar");
+    let tar = |action| Program::new("tar").arg(action).arg(&archive);
+    if !archive.exists() {
+        tree::make(&source, files, 5);
+        tar("-cf").arg(".").dir(&source).ok();
+        fs::remove_dir_all(&source)?;
     }
-    std::fs::remove_file(&archive)?;
-    let titles =
-        ["unpack a tree", "unpack a tree, sync", "find -ls by another mount", "remove a tree"];
-    Ok(figures(titles.map(|name| (name, sizes.tree, "file")), sides))
-}
-
-/// Measures a listing, and one with the attributes of each entry, as `ls -l`.
-pub fn list(places: &mut Places, sizes: &Sizes) -> Result<Vec<Figure>> {
-    let count = sizes.listed;
-    for top in places.on_disk() {
-        std::fs::create_dir(top.join("long"))?;
-        for number in 0..count {
-            File::create_new(top.join(format!("long/file-{number}")))?;
-        }
-    }
-    // The client library fills the cluster, because this would take minutes through the mount.
-    places.library()?.fill("long", count, CALLERS)?;
-    let mut sides = Vec::new();
-    for top in places.all() {
-        let folder = top.join("long");
-        let names = once(count, || listed(&folder, count, false))?;
-        let attributes = once(count, || listed(&folder, count, true))?;
-        sides.push([names, attributes]);
-    }
-    for top in places.on_disk() {
-        std::fs::remove_dir_all(top.join("long"))?;
-    }
-    places.library()?.empty("long", count, CALLERS)?;
-    let titles = ["list 100,000", "list 100,000 with attributes"];
-    Ok(figures(titles.map(|name| (name, count, "entry")), sides))
-}
-
-fn listed(folder: &Path, expected: usize, attributes: bool) -> Result<()> {
-    let mut count = 0;
-    for entry in std::fs::read_dir(folder)? {
-        let entry = entry?;
-        if attributes {
-            entry.metadata()?;
-        }
-        count += 1;
-    }
-    ensure!(count == expected, "{count} of {expected} names are listed");
+    let unpacked = once(files, || Ok(tar("-xf").dir(&work.here).ok()))?;
+    work.line("unpack a tree", "file", unpacked.clone());
+    let folder = File::open(&work.here)?;
+    // The kernel does not pass `syncfs` on to FUSE.
+    rustix::fs::syncfs(&folder)?;
+    folder.sync_all()?;
+    work.line("unpack a tree, sync", "file", unpacked.until_now());
+    drop(folder);
+    let walked = once(files, || {
+        let listing = Program::new("find").arg("-ls").dir(&work.there).ok();
+        let found = listing.matches("/file-").count();
+        ensure!(found == files, "{found} of {files} files are found");
+        Ok(())
+    })?;
+    work.line("find -ls by another mount", "file", walked);
+    work.line("remove a tree", "file", once(files, || Ok(fs::remove_dir_all(&work.here)?))?);
     Ok(())
 }

@@ -11,17 +11,18 @@ use anyhow::{Context as _, Result};
 use ministry_tests::{Cluster, Plan, Program, tree};
 
 use crate::figures::Side;
-use crate::measures::{MIB, Sizes, once};
+use crate::sizes::{MIB, Sizes};
+use crate::timing::once;
 
 /// Time after which new ministries rest.
 const CALMS_DOWN: Duration = Duration::from_secs(12);
 /// Length of a sample.
 const SAMPLE: Duration = Duration::from_secs(10);
-/// The nodes are quiet if they use at most this much of a core during a sample, which includes a keep-alive of each mount.
-const QUIET_PERCENT: f64 = 12.0;
-const QUIET_SAMPLE: Duration = Duration::from_millis(1200);
+/// The nodes are quiet if they use at most this much of a core during a sample.
+const QUIET_PERCENT: f64 = 15.0;
+const QUIET_SAMPLE: Duration = Duration::from_millis(300);
 /// Longest wait for that.
-const QUIET_WITHIN: Duration = Duration::from_secs(60);
+const QUIET_WITHIN: Duration = Duration::from_secs(20);
 /// Number of files that are healed.
 const FILES: usize = 16;
 
@@ -43,11 +44,11 @@ pub fn idle() -> Result<()> {
     Ok(())
 }
 
-/// Waits until the nodes have ended their background work, such as the purge of removed files. Returns how long that took.
-pub fn until_quiet(cluster: &mut Cluster) -> Result<Duration> {
+/// Waits until the nodes have ended their background work, such as the purge of removed files.
+pub fn until_quiet(cluster: &mut Cluster) -> Result<()> {
     let began = Instant::now();
     while began.elapsed() < QUIET_WITHIN && cpu_percent(cluster, QUIET_SAMPLE)? > QUIET_PERCENT {}
-    Ok(began.elapsed())
+    Ok(())
 }
 
 fn idle_percent(cluster: &mut Cluster) -> Result<f64> {

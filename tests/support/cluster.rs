@@ -105,8 +105,14 @@ impl Cluster {
 
     /// Starts a cluster. When this returns, every ministry serves and the mounts are ready.
     pub fn with(plan: Plan) -> Cluster {
+        Cluster::with_programs(plan, &binaries())
+    }
+
+    /// As [`Cluster::with`], with `ministryd` and `ministryctl` from this folder.
+    pub fn with_programs(plan: Plan, programs: &Path) -> Cluster {
         let began = Instant::now();
         let mut cluster = Cluster::with_network(plan.network.then_some(plan.nodes));
+        cluster.binaries = programs.to_owned();
         if let Some(bytes) = plan.disk_bytes {
             (0..plan.nodes).for_each(|node| sandbox::small_disk(&cluster.data(node), bytes));
         }

@@ -9,6 +9,7 @@ mod crowd;
 mod failover;
 mod files;
 mod latency;
+mod memory;
 mod orphans;
 mod plot;
 mod quotas;
@@ -54,13 +55,15 @@ const PARTS: &[(&str, Part)] = &[
     ("spread", spread::run),
     ("failover", failover::run),
     ("files", files::run),
+    ("memory", memory::run),
     ("crowd", crowd::run),
 ];
 
-/// Runs the parts whose name contains `only`.
-pub fn run(scale: &Scale, only: &str, as_json: bool) -> Result<()> {
+/// Runs the parts whose name contains a word of `only`, or all if it is empty.
+pub fn run(scale: &Scale, only: &[String], as_json: bool) -> Result<()> {
     let (before, mut parts) = (context::load(), Map::new());
-    for (name, part) in PARTS.iter().filter(|(name, _)| name.contains(only)) {
+    let is_chosen = |name: &str| only.is_empty() || only.iter().any(|word| name.contains(word));
+    for (name, part) in PARTS.iter().filter(|(name, _)| is_chosen(name)) {
         eprintln!("{name} ...");
         let rows = part(scale)?;
         if !as_json {
@@ -69,7 +72,7 @@ pub fn run(scale: &Scale, only: &str, as_json: bool) -> Result<()> {
         parts.insert((*name).to_owned(), rows.into());
     }
     let names: Vec<&str> = PARTS.iter().map(|(name, _)| *name).collect();
-    ensure!(!parts.is_empty(), "--only '{only}': give {}", names.join(", "));
+    ensure!(!parts.is_empty(), "--only '{}': give {}", only.join(" "), names.join(", "));
     let context = context::collect(&std::env::temp_dir(), before);
     match as_json {
         true => println!("{:#}", json!({"quick": scale.quick, "context": context, "scale": parts})),

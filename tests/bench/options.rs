@@ -1,0 +1,169 @@
+//! The command line.
+
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use crate::measures::{self, Measure};
+use crate::sizes::Sizes;
+use crate::system::System;
+
+const USAGE: &str = "Usage: tests/bench/run [OPTIONS]
+
+Measures a mount of a five-node cluster on this machine, and beside it a local folder, bindfs, and
+an etcd of three members, all on the same disk.
+
+Options:
+  --quick         small sizes: shows that it works, the figures mean little
+  --json          print JSON instead of a table
+  --json-to FILE  write the JSON to a file too
+  --only WORD     only the measures whose name contains WORD; can be given several times
+  --against DIR   also ministryd, ministryctl and ministry-bench of another build, in turns
+  --peers         also moosefs, glusterfs and cephfs
+  --kernel-cache  also mounts with kernel_cache set to names, attributes and data
+  --skip A,B      not these of the six above, or of local, bindfs, cached and etcd;
+                  'baselines' means the last four
+  --seconds S     time after which a series of calls ends [default: 1]
+  --turns N       medians of N runs of Ministry and --against [default: 1; with --repeat: 3]
+  --repeat WORD   turns only for the measures whose name contains WORD; several times too
+  --profile DIR   CPU profiles of the machine for each line, by perf
+  --idle          instead: CPU time of an idle cluster
+  --healing       instead: speed of healing, and what a client sees of it
+  --scale         instead: the gain of ministries and clerks under CPU quotas, and the cost of
+                  migrations; its measures are writes, reads, validation, automatic, split,
+                  remove, rename, orphans, spread, failover, files, memory, crowd
+  --files N       with --scale: files of split, remove, files and memory [default: 1000000]
+  --plot FILE     with --scale: draw the course of automatic as SVG
+  -h, --help      this text
+
+Folders are made where TMPDIR says [default: /tmp].";
+
+#[derive(Default)]
+pub struct Options {
+    pub quick: bool,
+    pub json: bool,
+    pub json_to: Option<PathBuf>,
+    pub idle: bool,
+    pub healing: bool,
+    pub scale: bool,
+    pub files: Option<NonZeroUsize>,
+    pub plot: Option<PathBuf>,
+    pub only: Vec<String>,
+    pub profile: Option<PathBuf>,
+    pub against: Option<PathBuf>,
+    /// The systems besides Ministry and `against`, in the order in which they run.
+    pub systems: Vec<System>,
+    seconds: Option<f64>,
+    turns: Option<NonZeroUsize>,
+    repeat: Vec<String>,
+}
+
+/// `None`: the user asks for help.
+pub fn parse() -> Result<Option<Options>> {
+    let (mut options, mut skipped) = (Options::default(), Vec::new());
+    let mut words = std::env::args().skip(1);
+    while let Some(word) = words.next() {
+        match word.as_str() {
+            "--quick" => options.quick = true,
+            "--json" => options.json = true,
+            "--idle" => options.idle = true,
+            "--healing" => options.healing = true,
+            "--scale" => options.scale = true,
+            "--files" => {
+                let files = words.next().and_then(|word| word.parse().ok());
+                options.files = Some(files.context("--files needs a positive number")?);
+            }
+            "--plot" => options.plot = Some(words.next().context("--plot needs a file")?.into()),
+            "--only" => options.only.push(words.next().context("--only needs a word")?),
+            "--repeat" => options.repeat.push(words.next().context("--repeat needs a word")?),
+            "--against" => options.against = Some(programs(words.next().unwrap_or_default())?),
+            "--peers" => options.systems.extend(System::PEERS),
+            "--kernel-cache" => options.systems.extend(System::KERNEL_CACHES),
+            "--skip" => {
+                for word in words.next().context("--skip needs systems")?.split(',') {
+                    skipped.extend(systems(word)?);
+                }
+            }
+            "--seconds" => {
+                let seconds = words.next().and_then(|word| word.parse().ok());
+                let seconds = seconds.filter(|seconds| (0.01..=600.0).contains(seconds));
+                options.seconds = Some(seconds.context("--seconds needs 0.01 to 600")?);
+            }
+            "--turns" => {
+                let turns = words.next().and_then(|word| word.parse().ok());
+                options.turns = Some(turns.context("--turns needs a positive number")?);
+            }
+            "--json-to" => {
+                options.json_to = Some(words.next().context("--json-to needs a file")?.into());
+            }
+            "--profile" => {
+                options.profile = Some(words.next().context("--profile needs a folder")?.into());
+            }
+            "-h" | "--help" => return Ok(None),
+            other => bail!("'{other}' is not an option; see --help"),
+        }
+    }
+    if !options.scale && (options.files.is_some() || options.plot.is_some()) {
+        bail!("--files and --plot need --scale");
+    }
+    if options.scale || options.idle || options.healing {
+        ensure!(
+            options.against.is_none() && options.systems.is_empty() && options.json_to.is_none(),
+            "--against, --peers, --kernel-cache and --json-to do not go with --scale, --idle or --healing"
+        );
+        return Ok(Some(options));
+    }
+    for word in options.only.iter().chain(&options.repeat) {
+        let is_known = measures::ALL.iter().any(|measure| measure.name.contains(word));
+        ensure!(is_known, "no measure has '{word}' in its name; see --help");
+    }
+    options.systems.extend(System::BASELINES);
+    options.systems.retain(|system| !skipped.contains(system));
+    Ok(Some(options))
+}
+
+/// Returns the systems that a word of `--skip` means.
+fn systems(word: &str) -> Result<Vec<System>> {
+    if word == "baselines" {
+        return Ok(System::BASELINES.into());
+    }
+    let mut all = System::BASELINES.into_iter().chain(System::PEERS).chain(System::KERNEL_CACHES);
+    let found = all.find(|system| system.name() == word);
+    Ok(vec![found.with_context(|| format!("--skip '{word}': no such system; see --help"))?])
+}
+
+fn programs(folder: String) -> Result<PathBuf> {
+    let path = std::path::absolute(&folder).context("--against needs a folder")?;
+    for name in ["ministryd", "ministryctl"] {
+        ensure!(path.join(name).is_file(), "--against: there is no {name} in {path:?}");
+    }
+    Ok(path)
+}
+
+pub fn help() -> String {
+    let names: Vec<_> = measures::ALL.iter().map(|measure| measure.name).collect();
+    format!("{USAGE}\n\nMeasures:\n  {}", names.join("\n  "))
+}
+
+impl Options {
+    pub fn sizes(&self) -> Sizes {
+        if self.quick { Sizes::QUICK } else { Sizes::FULL }
+    }
+
+    pub fn line_time(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds.unwrap_or(if self.quick { 0.1 } else { 1.0 }))
+    }
+
+    /// Returns how often a measure runs on a system.
+    pub fn turns_of(&self, measure: &Measure, system: System) -> usize {
+        let is_chosen = measure.matches(&self.only) || (self.only.is_empty() && !measure.is_long());
+        match system {
+            _ if !is_chosen => 0,
+            System::Ministry if self.repeat.is_empty() => self.turns.map_or(1, usize::from),
+            System::Ministry if measure.matches(&self.repeat) => self.turns.map_or(3, usize::from),
+            _ => 1,
+        }
+    }
+}
