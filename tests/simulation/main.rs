@@ -20,6 +20,7 @@
 //! a fault found no victim fails, because it proves nothing.
 
 mod appends;
+mod bursts;
 mod checker;
 mod clients;
 mod clock;
@@ -31,6 +32,8 @@ mod fsck;
 mod group_splits;
 mod handovers;
 mod history;
+mod large_directory;
+mod kernel;
 mod lock_holder;
 mod locks;
 mod migrations;
@@ -51,6 +54,7 @@ mod transactions;
 mod trees;
 mod workloads;
 mod world;
+mod young_files;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -157,6 +161,7 @@ const WANTED: &[&str] = &[
     "orphans released",
     "placement groups moved",
     "placement groups split",
+    "prefetched inodes",
     "reads of regions",
     "recalls timed out",
     "replies lost",
@@ -173,6 +178,7 @@ const WANTED: &[&str] = &[
     "two successions",
     "wiped node",
     "writes with their sync",
+    "young files",
 ];
 /// Number of seeds within which a deliberate bug must be detected.
 const MUTANT_SEEDS: u64 = 10;
@@ -458,6 +464,21 @@ fn failed_groups_delay_neither_other_purges_nor_the_end_of_a_session() {
 }
 
 #[test]
+fn small_files_are_purged_right_after_a_burst_of_removals() {
+    play(Scenario::RemovalBurst);
+}
+
+#[test]
+fn young_files_reach_storage_only_beyond_their_limits() {
+    play(Scenario::YoungFiles);
+}
+
+#[test]
+fn a_young_file_survives_a_failover_and_moves_when_its_client_ends() {
+    play(Scenario::YoungFailover);
+}
+
+#[test]
 fn a_new_president_does_not_wait_for_the_dead_minister() {
     play(Scenario::BothLeaders);
 }
@@ -496,6 +517,11 @@ fn a_minister_logs_its_writes_before_it_hands_over() {
 #[test]
 fn requests_that_wait_for_a_reclaim_leave_room_for_other_ministries() {
     play(Scenario::CrowdedReclaim);
+}
+
+#[test]
+fn changes_of_a_batch_take_effect_once_and_do_not_wait_for_a_blocked_one() {
+    play(Scenario::Batches);
 }
 
 #[test]
@@ -557,6 +583,31 @@ fn unlogged_writes_migrate_with_their_file() {
 #[test]
 fn read_leases_are_renewed_ahead_and_end_before_a_change() {
     play(Scenario::ReadLeases);
+}
+
+#[test]
+fn lookups_prefetch_the_idle_files_of_their_directory() {
+    play(Scenario::Prefetch);
+}
+
+#[test]
+fn only_others_wait_for_a_kernel_and_a_failover_keeps_its_pause() {
+    play(Scenario::KernelCaches);
+}
+
+#[test]
+fn shared_directories_and_files_cost_few_waits() {
+    play(Scenario::SharingCosts);
+}
+
+#[test]
+fn tenures_lose_and_repeat_nothing_in_faults() {
+    play(Scenario::SharingFaults);
+}
+
+#[test]
+fn changes_in_a_large_directory_are_written_behind() {
+    play(Scenario::LargeDirectories);
 }
 
 #[test]

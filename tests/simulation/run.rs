@@ -699,7 +699,9 @@ impl Run {
             ("answers from ministers", self.counters.sum("ministry_client_cache_total", "miss")),
             ("leases taken back", self.counters.sum("ministry_minister_recalls_total", "")),
             ("recalls timed out", self.counters.sum("ministry_minister_recall_timeouts_total", "")),
+            ("waits for kernels", self.counters.sum("ministry_minister_kernel_waits_total", "")),
             ("leases on regions", self.counters.sum("ministry_minister_region_grants_total", "")),
+            ("tenures", self.counters.sum("ministry_minister_tenures_total", "")),
             ("existing objects given", self.counters.sum("ministry_minister_own_grants_total", "")),
             ("changes in journals", self.counters.sum("ministry_client_journal_steps_total", "")),
             (
@@ -708,11 +710,16 @@ impl Run {
             ),
             ("files staged for storage", self.counters.sum(STAGED, "storage")),
             ("files staged for the log", self.counters.sum(STAGED, "log")),
+            ("young files", self.counters.sum("ministry_client_young_files_total", "")),
             (
                 "writes with their sync",
                 self.counters.sum("ministry_client_synced_writes_total", ""),
             ),
             ("extents in lists", self.counters.sum("ministry_client_listed_extents_total", "")),
+            (
+                "prefetched inodes",
+                self.counters.sum("ministry_minister_prefetched_inodes_total", ""),
+            ),
             ("reads of regions", self.counters.sum("ministry_client_region_reads_total", "")),
             ("rests of ministries", self.counters.sum("ministry_raft_rests_total", "")),
             ("leases given up", self.counters.sum("ministry_client_evictions_total", "")),

@@ -1,11 +1,14 @@
 //! Runs with fixed faults.
 
 mod balancing;
+mod batches;
 mod clerks;
 mod group_splits;
 mod healing;
 mod interrupted_append;
 mod interrupted_migrations;
+mod kernel_caches;
+mod large_directories;
 mod late_writes;
 mod many_migrations;
 mod migrations;
@@ -13,15 +16,19 @@ mod new_minister;
 mod online_check;
 mod orphans;
 mod pauses;
+mod prefetch;
 mod programs;
 mod read_leases;
 mod recoveries;
+mod removal_burst;
 mod revival;
+mod sharing;
 mod silent_clients;
 mod slow_read;
 mod stray_orders;
 mod transactions;
 mod upgrade;
+mod young_files;
 
 use std::collections::BTreeSet;
 
@@ -82,12 +89,24 @@ pub enum Scenario {
     PlannedSuccession,
     /// More requests wait for a new minister than its node admits. The node also serves another ministry.
     CrowdedReclaim,
+    /// Batches of changes meet a blocked change, a lost reply, failures and a migration.
+    Batches,
     /// Ministers change beside silent clients that read, write or are idle.
     SilentClients,
     /// A read reaches storage after a truncation, and after the next write of another client.
     SlowRead,
     /// A reader is busy and then idle, also on slow links. Another one confirms no recall.
     ReadLeases,
+    /// A client looks up many files, also beside writes and across a failover.
+    Prefetch,
+    /// A kernel caches a directory while its lease is recalled or evicted, and while ministers change.
+    KernelCaches,
+    /// Clients append to one file, create in one directory, and read what another has just written.
+    SharingCosts,
+    /// Tenures do not pay, or the minister is killed or a client stops during them.
+    SharingFaults,
+    /// A client changes a large directory whose files another one has read. The minister fails meanwhile.
+    LargeDirectories,
     /// The coordinator's minister, a participant's minister and all nodes are killed after each phase of a transaction.
     InterruptedTransactions,
     /// The result of a transaction reaches a participant late. The commit of another one reaches the log late.
@@ -120,6 +139,12 @@ pub enum Scenario {
     OrphanQueue,
     /// Files are removed while some of their placement groups do not serve, and a client stops.
     BlockedPurge,
+    /// A lone client removes many files.
+    RemovalBurst,
+    /// Young files meet their limits, and then all nodes lose power.
+    YoungFiles,
+    /// The minister fails with unlogged writes to a young file.
+    YoungFailover,
     /// A modelled load comes and goes. The president fails after its first split.
     Balancing,
     /// Clerks are asked for what only the minister or another client knows.
@@ -139,7 +164,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 45] = [
+    const ALL: [Scenario; 54] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -158,9 +183,15 @@ impl Scenario {
         Scenario::InterruptedAppend,
         Scenario::PlannedSuccession,
         Scenario::CrowdedReclaim,
+        Scenario::Batches,
         Scenario::SilentClients,
         Scenario::SlowRead,
         Scenario::ReadLeases,
+        Scenario::Prefetch,
+        Scenario::KernelCaches,
+        Scenario::SharingCosts,
+        Scenario::SharingFaults,
+        Scenario::LargeDirectories,
         Scenario::InterruptedTransactions,
         Scenario::SlowTransactions,
         Scenario::CrossedMoves,
@@ -177,6 +208,9 @@ impl Scenario {
         Scenario::CutOffCache,
         Scenario::OrphanQueue,
         Scenario::BlockedPurge,
+        Scenario::RemovalBurst,
+        Scenario::YoungFiles,
+        Scenario::YoungFailover,
         Scenario::Balancing,
         Scenario::Clerks,
         Scenario::ChangingClerks,
@@ -208,9 +242,15 @@ impl Scenario {
             Scenario::InterruptedAppend => "interrupted-append",
             Scenario::PlannedSuccession => "planned-succession",
             Scenario::CrowdedReclaim => "crowded-reclaim",
+            Scenario::Batches => "batches",
             Scenario::SilentClients => "silent-clients",
             Scenario::SlowRead => "slow-read",
             Scenario::ReadLeases => "read-leases",
+            Scenario::Prefetch => "prefetch",
+            Scenario::KernelCaches => "kernel-caches",
+            Scenario::SharingCosts => "sharing-costs",
+            Scenario::SharingFaults => "sharing-faults",
+            Scenario::LargeDirectories => "large-directories",
             Scenario::InterruptedTransactions => "interrupted-transactions",
             Scenario::SlowTransactions => "slow-transactions",
             Scenario::CrossedMoves => "crossed-moves",
@@ -227,6 +267,9 @@ impl Scenario {
             Scenario::CutOffCache => "cut-off-cache",
             Scenario::OrphanQueue => "orphan-queue",
             Scenario::BlockedPurge => "blocked-purge",
+            Scenario::RemovalBurst => "removal-burst",
+            Scenario::YoungFiles => "young-files",
+            Scenario::YoungFailover => "young-failover",
             Scenario::Balancing => "balancing",
             Scenario::Clerks => "clerks",
             Scenario::ChangingClerks => "changing-clerks",
@@ -267,9 +310,15 @@ impl Scenario {
             Scenario::InterruptedAppend => interrupted_append::play(run),
             Scenario::PlannedSuccession => new_minister::planned_succession(run),
             Scenario::CrowdedReclaim => new_minister::crowded_reclaim(run),
+            Scenario::Batches => batches::play(run),
             Scenario::SilentClients => silent_clients::play(run),
             Scenario::SlowRead => slow_read::play(run),
             Scenario::ReadLeases => read_leases::play(run),
+            Scenario::Prefetch => prefetch::play(run),
+            Scenario::KernelCaches => kernel_caches::play(run),
+            Scenario::SharingCosts => sharing::costs(run),
+            Scenario::SharingFaults => sharing::faults(run),
+            Scenario::LargeDirectories => large_directories::play(run),
             Scenario::InterruptedTransactions => transactions::crashes(run),
             Scenario::SlowTransactions => transactions::delays(run),
             Scenario::CrossedMoves => transactions::loops(run),
@@ -286,6 +335,9 @@ impl Scenario {
             Scenario::CutOffCache => migrations::cached_data(run),
             Scenario::OrphanQueue => orphans::queue(run),
             Scenario::BlockedPurge => orphans::blocked_purge(run),
+            Scenario::RemovalBurst => removal_burst::play(run),
+            Scenario::YoungFiles => young_files::limits(run),
+            Scenario::YoungFailover => young_files::failover(run),
             Scenario::Balancing => balancing::play(run),
             Scenario::Clerks => clerks::play(run),
             Scenario::ChangingClerks => clerks::changes(run),

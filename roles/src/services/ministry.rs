@@ -3,23 +3,27 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
+use futures::future::join_all;
 use ministry_transport::{PeerIdentity, TimeSlices};
-use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT};
+use ministry_types::limits::{ATTEMPT_TIMEOUT, BATCH_CHANGES_MAX, OPERATION_TIMEOUT};
 use ministry_types::locks::LockProgress;
 use ministry_types::{
-    ClientId, Epoch, FsError, InodeId, MapVersion, MinistryId, NodeId, SessionId,
+    ClientId, Epoch, FsError, InodeId, MapVersion, MinistryId, NodeId, SessionId, mutant,
 };
 use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
     JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, MapUpdate, Ministry,
     NotPresident, ObjectLeases, OwnReply, OwnRequest, QueryReply, QueryRequest, RecallsReply,
-    RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, WriteRightsReply,
-    WriteRightsRequest,
+    RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, TenureRequest,
+    WriteRightsReply, WriteRightsRequest,
 };
 use tarpc::context::Context;
+use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use crate::activity::Activity;
@@ -104,6 +108,51 @@ impl MinistryService {
         let room = room.inspect_err(|_| minister.note_refused(session, self.client()))?;
         Ok((minister, room))
     }
+
+    async fn serve_change(
+        &self,
+        request: ChangeRequest,
+        is_logging: Option<&AtomicBool>,
+    ) -> Result<ChangeReply, Refusal> {
+        let operation = request.operation.word();
+        let served = Box::pin(async {
+            let cost = Cost::of_change(&request.operation);
+            let (minister, _room) = self
+                .admit(
+                    (request.ministry, request.id.session),
+                    request.operation.routing_inode(),
+                    cost,
+                )
+                .await?;
+            self.activity.count(request.caller.uid, request.operation.routing_inode(), |load| {
+                load.changes += 1
+            });
+            minister.meter().count_change(&request.operation);
+            minister
+                .meter()
+                .time_pinned(Work::Write, pin!(minister.change(request, self.client(), is_logging)))
+                .await
+        });
+        counted(operation, |reply| reply.result.is_err(), served).await
+    }
+
+    /// Makes a change of a batch. Cancels it if it must wait for anything but the log.
+    async fn change_unless_blocked(
+        &self,
+        request: ChangeRequest,
+    ) -> Option<Result<ChangeReply, Refusal>> {
+        if !request.operation.may_be_batched() {
+            return None;
+        }
+        let is_logging = AtomicBool::new(mutant!("blocked-change-delays-its-batch"));
+        // Unconstrained, or the end of the task's budget would look like a wait.
+        let mut change = pin!(unconstrained(self.serve_change(request, Some(&is_logging))));
+        match futures::poll!(&mut change) {
+            Poll::Ready(reply) => Some(reply),
+            Poll::Pending if is_logging.load(Ordering::Relaxed) => Some(change.await),
+            Poll::Pending => None,
+        }
+    }
 }
 
 /// Counts requests that fail. Callers box the request, because the future of a connection's request is moved
@@ -179,26 +228,19 @@ impl Ministry for MinistryService {
     }
 
     async fn change(self, _: Context, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
-        let operation = request.operation.word();
-        let served = Box::pin(async {
-            let cost = Cost::of_change(&request.operation);
-            let (minister, _room) = self
-                .admit(
-                    (request.ministry, request.id.session),
-                    request.operation.routing_inode(),
-                    cost,
-                )
-                .await?;
-            self.activity.count(request.caller.uid, request.operation.routing_inode(), |load| {
-                load.changes += 1
-            });
-            minister.meter().count_change(&request.operation);
-            minister
-                .meter()
-                .time_pinned(Work::Write, pin!(minister.change(request, self.client())))
-                .await
-        });
-        counted(operation, |reply| reply.result.is_err(), served).await
+        self.serve_change(request, None).await
+    }
+
+    async fn changes(
+        self,
+        _: Context,
+        requests: Vec<ChangeRequest>,
+    ) -> Vec<Option<Result<ChangeReply, Refusal>>> {
+        metrics::counter!("ministry_minister_batches_total").increment(1);
+        if requests.len() > BATCH_CHANGES_MAX {
+            return requests.iter().map(|_| None).collect();
+        }
+        join_all(requests.into_iter().map(|request| self.change_unless_blocked(request))).await
     }
 
     async fn journal(self, _: Context, request: JournalRequest) -> Result<JournalReply, Refusal> {
@@ -301,6 +343,10 @@ impl Ministry for MinistryService {
 
     async fn recalls(self, _: Context, request: RecallsRequest) -> Result<RecallsReply, Refusal> {
         self.minister(request.ministry).await?.recalls(request, self.client()).await
+    }
+
+    async fn tenure(self, _: Context, request: TenureRequest) -> Result<bool, Refusal> {
+        self.minister(request.ministry).await?.tenure(request, self.client()).await
     }
 
     async fn renew_read_lease(

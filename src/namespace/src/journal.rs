@@ -110,9 +110,8 @@ impl Namespace {
             Err(Refused::Fs(error)) => return Ok(Err(error)),
             Err(Refused::Elsewhere(_)) => return Ok(Err(FsError::Stale)),
         };
-        let is_new = matches!(operation, Operation::Create { .. } | Operation::Put { .. });
         let number = match &outcome {
-            Outcome::Attributes(of) if is_new => Some(of.inode),
+            Outcome::Attributes(of) if operation.is_creation() => Some(of.inode),
             _ => None,
         };
         let has_changed = !matches!(outcome, Outcome::Conflict { .. } | Outcome::NotInline { .. });
@@ -200,36 +199,32 @@ impl Namespace {
         &self,
         state: &dyn KvRead,
         inode: InodeId,
-        entries_max: u32,
     ) -> Result<Option<FileKind>, KvError> {
-        Ok(self.ownable(state, inode, entries_max)?.map(|record| record.attributes.kind))
+        Ok(self.ownable(state, inode)?.map(|record| record.attributes.kind))
     }
 
-    fn ownable(
-        &self,
-        state: &dyn KvRead,
-        inode: InodeId,
-        entries_max: u32,
-    ) -> Result<Option<InodeRecord>, KvError> {
+    fn ownable(&self, state: &dyn KvRead, inode: InodeId) -> Result<Option<InodeRecord>, KvError> {
         let records = self.records(state);
         let record = records.inode_here(inode)?.filter(|record| !record.is_removed());
         let Some(record) = record else { return Ok(None) };
-        let Some(directory) = &record.directory else { return Ok(Some(record)) };
+        if !record.is_directory() {
+            return Ok(Some(record));
+        }
         // All paths lead through the root, so a client that dies with it would delay everybody.
-        let is_possible = inode != InodeId::ROOT
-            && directory.entries <= entries_max.into()
-            && records.kept_xattr(&record, DIRSYNC_XATTR)?.is_none();
+        let is_possible =
+            inode != InodeId::ROOT && records.kept_xattr(&record, DIRSYNC_XATTR)?.is_none();
         Ok(is_possible.then_some(record))
     }
 
-    /// Returns the records of an existing object for the copy of a client, if it can get the object for itself.
+    /// Returns the records of an existing object for the copy of a client, if it can get the object for itself. A directory
+    /// with more than `entries_max` entries comes without them.
     pub fn own_records(
         &self,
         state: &dyn KvRead,
         inode: InodeId,
         entries_max: u32,
     ) -> Result<Option<OwnRecords>, KvError> {
-        let Some(mut record) = self.ownable(state, inode, entries_max)? else { return Ok(None) };
+        let Some(mut record) = self.ownable(state, inode)? else { return Ok(None) };
         let (keys, mut records) = (self.keys, Vec::new());
         for kind in AclKind::ALL.into_iter().filter(|kind| record.acls.has(*kind)) {
             let key = keys.acl(inode, kind);
@@ -239,7 +234,8 @@ impl Namespace {
             // Numbers from a block of the ministry are not reserved for the client.
             directory.numbers_next = directory.numbers_end;
             let names = (keys.dentry(inode, 0), keys.dentry(inode, u64::MAX));
-            for range in [names, keys.xattrs(inode)] {
+            let names = (directory.entries <= entries_max.into()).then_some(names);
+            for range in names.into_iter().chain([keys.xattrs(inode)]) {
                 self.records(state).each(&range, |key, value| {
                     records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
                     Ok(ControlFlow::Continue(()))
@@ -247,7 +243,7 @@ impl Namespace {
             }
         }
         records.push((keys.inode(inode).into(), encode(&record).into()));
-        Ok(Some(OwnRecords { inode, is_directory: record.is_directory(), records }))
+        Ok(Some(OwnRecords { inode, is_directory: record.is_directory(), records, filter: None }))
     }
 
     /// Returns the files among the `count` entries of a directory that follow a cookie. The first entry follows the last.
@@ -332,6 +328,7 @@ impl Namespace {
             keys.acl(inode, AclKind::Access),
             keys.acl(inode, AclKind::Default),
             keys.orphan(inode),
+            keys.orphan_wait(inode),
             keys.awaited(session, inode),
             keys.truncated(inode),
             keys.purge(inode),
@@ -385,9 +382,7 @@ impl Work<'_> {
             Operation::WriteStored { inode, offset, length } => {
                 self.write_stored(session, inode, offset, length)
             }
-            Operation::RemoveTree { .. }
-            | Operation::CreateUnnamed { .. }
-            | Operation::LinkUnnamed { .. } => Err(FsError::Invalid.into()),
+            Operation::RemoveTree { .. } => Err(FsError::Invalid.into()),
             _ => self.carry_out(session, operation),
         }
     }

@@ -208,12 +208,18 @@ metrics_table! {
         "Requests for a read lease. A client that uses its cache sends 5 to 20 a second.";
     "ministry_minister_recall_timeouts_total" Counter Count Stable []
         "Recalls whose change went on without a confirmation, after the read lease had ended.";
+    "ministry_minister_kernel_waits_total" Counter Count Stable []
+        "Changes that waited until the kernel of a mount with 'kernel_cache' had dropped their objects.";
     "ministry_minister_grants_total" Counter Count Stable []
         "Leases that were granted or confirmed with an answer.";
+    "ministry_minister_prefetched_inodes_total" Counter Count Stable []
+        "Inodes that the minister has read for a client before a program asked for them.";
     "ministry_minister_region_read_grants_total" Counter Count Stable []
         "Read leases on regions of files that were granted.";
     "ministry_minister_region_grants_total" Counter Count Stable []
         "Leases on regions of files that were granted.";
+    "ministry_minister_tenures_total" Counter Count Stable []
+        "Tenures of directories and files that several clients change at once.";
     "ministry_minister_recalls_total" Counter Count Stable []
         "Leases that changes had to take back from other clients.";
     "ministry_minister_evictions_total" Counter Count Stable []
@@ -248,6 +254,8 @@ metrics_table! {
         "Answers of a clerk that the minister validates in one call.";
     "ministry_minister_rejected_reads_total" Counter Count Stable ["reason"]
         "Answers of clerks that the minister rejected. The client then asks the minister.";
+    "ministry_minister_batches_total" Counter Count Experimental []
+        "Calls with a batch of concurrent changes.";
     "ministry_minister_journal_steps_total" Counter Count Stable []
         "Changes that clients had made in their own directories.";
     "ministry_minister_recall_seconds" Histogram Seconds Stable []
@@ -304,6 +312,10 @@ metrics_table! {
         "Inodes in the client's cache.";
     "ministry_client_cached_data_bytes" Gauge Bytes Stable []
         "File data in the client's cache.";
+    "ministry_client_data_cache_limit_bytes" Gauge Bytes Stable []
+        "File data that the client's cache may hold at present.";
+    "ministry_client_data_cache_released_bytes_total" Counter Bytes Stable []
+        "File data that left the client's cache because memory was short or the cache was idle.";
     "ministry_client_evictions_total" Counter Count Stable []
         "Inodes whose metadata left the cache because it was full.";
     "ministry_client_region_reads_total" Counter Count Stable []
@@ -328,6 +340,8 @@ metrics_table! {
         "Such changes that were lost before they were sent.";
     "ministry_client_staged_files_total" Counter Count Stable ["to"]
         "Staged files, by where their content went: to storage, or to the log because storage did not accept it.";
+    "ministry_client_young_files_total" Counter Count Stable []
+        "New files that stayed inline above 4 KiB, because the client expected their removal.";
     "ministry_client_open_files" Gauge Count Stable []
         "Open files of the client.";
     "ministry_client_locks" Gauge Count Stable []
@@ -346,6 +360,12 @@ metrics_table! {
         "Kernel requests that took longer than the mount option 'slow'.";
     "ministry_fuse_invalidations_total" Counter Count Stable []
         "Times that the mount made the kernel drop the pages of an open file.";
+    "ministry_fuse_kernel_timeouts_total" Counter Count Stable []
+        "Names and attributes that the kernel was allowed to cache.";
+    "ministry_fuse_kernel_expiries_total" Counter Count Stable ["result"]
+        "Attributes or directories whose lease ended while the kernel cached them: the mount 'notified' it, or 'waited' for the timeouts.";
+    "ministry_fuse_kernel_waits_total" Counter Count Stable []
+        "Calls that waited for timeouts of this mount's kernel.";
     "ministry_fuse_unmerged_pages_total" Counter Count Stable []
         "Mapped pages that were written back whole, because there was no room for a copy to compare them with.";
     "ministry_fuse_inflight" Gauge Count Stable []

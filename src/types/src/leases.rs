@@ -10,6 +10,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::InodeId;
+use crate::limits::LISTING_ENTRIES_MAX;
+use crate::name_filter::NameFilter;
+use crate::operations::Answer;
+use crate::record_range::RecordRange;
 
 /// Number of changes that [`RecentChanges`] remembers, at about 64 bytes each.
 const REMEMBERED_MAX: usize = 1 << 14;
@@ -20,10 +24,44 @@ pub type Record = (Bytes, Option<Bytes>);
 /// Records that a query has read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasedRecords {
-    /// The records, also those that do not exist.
+    /// Single records, also those that do not exist.
     pub records: Vec<Record>,
-    /// Ranges of keys, without their ends. All records in them are in `records`.
-    pub ranges: Vec<(Bytes, Bytes)>,
+    /// The ranges that were scanned.
+    pub ranges: Vec<RecordRange>,
+}
+
+impl LeasedRecords {
+    /// Adds further records.
+    pub fn extend(&mut self, more: LeasedRecords) {
+        self.records.extend(more.records);
+        self.ranges.extend(more.ranges);
+    }
+}
+
+/// Records that a client wants with the answer to a query about a directory, if they can be leased at once.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prefetch {
+    /// Objects in the directory.
+    pub objects: Vec<InodeId>,
+    /// The objects of so many entries of the answer, if that is a listing.
+    pub listed: u32,
+    /// The names of the directory from this key on.
+    pub names_from: Option<Bytes>,
+}
+
+impl Prefetch {
+    /// Returns the wanted objects in ascending order, which is the fastest to read.
+    pub fn inodes(&self, answer: Option<&Answer>) -> Vec<InodeId> {
+        let entries = match answer {
+            Some(Answer::Listing { entries, .. }) => entries.as_slice(),
+            _ => &[],
+        };
+        let listed = entries.iter().take(self.listed as usize).map(|entry| entry.inode);
+        let mut inodes =
+            Vec::from_iter(self.objects.iter().copied().chain(listed).take(LISTING_ENTRIES_MAX));
+        inodes.sort_unstable();
+        inodes
+    }
 }
 
 /// The extended attribute of a directory in which each change waits for the log. No client gets such a directory for
@@ -35,10 +73,13 @@ pub const DIRSYNC_XATTR: &[u8] = b"user.ministry.dirsync";
 pub struct OwnRecords {
     /// The object.
     pub inode: InodeId,
-    /// Of a directory, these are all records. Of a file, they are those that a change of its names needs.
+    /// Of a directory, these are all records, except the names of a large one. Of a file, they are those that a change
+    /// of its names needs.
     pub is_directory: bool,
     /// Keys and values.
     pub records: Vec<(Bytes, Bytes)>,
+    /// Of a directory that is given for a tenure: the names that it may have.
+    pub filter: Option<NameFilter>,
 }
 
 /// The newest changes of inodes, by a counter.

@@ -26,6 +26,23 @@ pub const FILE_BYTES_MAX: u64 = 17_592_186_040_320;
 ///
 /// When met: the content moves to storage nodes; no error.
 pub const INLINE_BYTES_MAX: usize = 4096;
+/// A young file stays in its inode up to this size. That is a new file in a directory where its client syncs files and
+/// soon removes them.
+///
+/// When met: the content moves to storage nodes; no error.
+pub const YOUNG_FILE_BYTES_MAX: usize = 32 << 10;
+/// Time for which a file is young.
+///
+/// When met: as above.
+pub const YOUNG_AGE_MAX: Duration = Duration::from_secs(5);
+/// Young files of a client.
+///
+/// When met: further new files go to storage nodes; no error.
+pub const YOUNG_FILES_MAX: usize = 32;
+/// Time for which a burst of removals delays the purges of small files.
+///
+/// When met: their space is freed while the removals go on; no error.
+pub const PURGE_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A new file in a client's own directory is staged up to this size: its writes and `close` do not wait for storage.
 ///
 /// When met: the write waits for storage; no error.
@@ -172,6 +189,10 @@ pub const PEER_CONNECTIONS_MAX: usize = 4_096;
 ///
 /// When met: further changes of the client wait for a slot.
 pub const SLOTS_PER_SESSION: u32 = 64;
+/// Changes that share one call. Less than the slots, so that the minister works on one batch while another is synced.
+///
+/// When met: further changes go in another call.
+pub const BATCH_CHANGES_MAX: usize = 32;
 /// Concurrent queries of one session. The client queues further ones itself, because a busy node
 /// would reject them, and the retries would add to its load.
 ///
@@ -223,15 +244,16 @@ pub const LEASED_INODES_MAX: usize = 1 << 20;
 ///
 /// When met: the client gives up the leases that it has not used for the longest time; no error.
 pub const CACHED_INODES_MAX: usize = 1 << 17;
-/// Entries of an existing directory that a client can get for itself.
+/// Names that come with an existing directory that a client gets for itself.
 ///
-/// When met: each change in the directory waits for the log; no error.
+/// When met: the client loads pages of names as it needs them; no error.
 pub const OWN_ENTRIES_MAX: u32 = 4096;
 /// Files of one request whose names a client wants to change itself.
 ///
 /// When met: the client requests further files later; no error.
 pub const OWN_NAMES_AT_ONCE_MAX: usize = 1024;
-/// Bytes of file data that a client caches, and of records for each ministry. The mount option `cache_size` changes it.
+/// Bytes of file data that a client caches, and of records for all ministries together. A mount sizes its cache of read data by
+/// the available memory instead. The mount option `cache_size` sets both.
 ///
 /// When met: what was not used for the longest time leaves the cache; no error.
 pub const CACHED_BYTES_MAX: usize = 64 << 20;
@@ -249,6 +271,22 @@ pub const UNWRITTEN_BYTES_PER_FILE_MAX: usize = 8 << 20;
 /// When met: the minister serves these inodes too; writes of the missing session that were not
 /// synced may be lost.
 pub const RECLAIM_GRACE: Duration = SESSION_TIMEOUT;
+/// Time for which a busy client keeps a directory or file that other busy clients wait for.
+///
+/// When met: the next of them gets it; no error.
+pub const TENURE: Duration = Duration::from_millis(8);
+/// Wait for such a tenure.
+///
+/// When met: the clients send their changes to the minister for a while; no error.
+pub const TENURE_WAIT_MAX: Duration = Duration::from_millis(250);
+/// Clients that have one directory or file in tenures.
+///
+/// When met: they send their changes to the minister for a while; no error.
+pub const TENURE_CLIENTS_MAX: usize = 8;
+/// Entries of a directory at which tenures can begin.
+///
+/// When met: clients that change it at once send their changes to the minister; no error.
+pub const TENURE_ENTRIES_MAX: u64 = 1 << 16;
 /// Timeout of a turn to append.
 ///
 /// When met: the next writer gets the turn; the previous one writes its bytes again, after them.

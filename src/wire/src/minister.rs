@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_types::format::FeatureLevel;
-use ministry_types::leases::{LeasedRecords, OwnRecords};
+use ministry_types::leases::{LeasedRecords, OwnRecords, Prefetch};
 use ministry_types::locks::{LockKind, LockMode, LockProgress, LockRange};
 use ministry_types::operations::{
     AccessTimes, Answer, JournalStep, Name, Operation, Outcome, Query,
@@ -92,7 +92,7 @@ pub struct OwnRequest {
     pub session: SessionId,
     /// Directories, and files that the client wants to remove or rename.
     pub inodes: Vec<InodeId>,
-    /// The client does not want directories with more entries.
+    /// Directories with more entries, or with more than `OWN_ENTRIES_MAX`, come without their names. 0 asks for a filter of them.
     pub entries_max: u32,
 }
 
@@ -165,6 +165,8 @@ pub struct ChangeReply {
     pub own: Option<OwnDirectory>,
     /// As [`QueryReply::has_waited`], for [`Operation::Settle`].
     pub has_waited: bool,
+    /// Other clients change the directory or file at the same time. A busy client should call [`Ministry::tenure`].
+    pub is_contended: bool,
 }
 
 /// Identifies the reign of a minister. A node that restarts under the same appointment begins
@@ -295,6 +297,8 @@ pub struct QueryRequest {
     pub cache: Option<u32>,
     /// With [`Query::Read`]: the bytes to read, if the client wants a read lease on a region around them.
     pub region: Option<Range<u64>>,
+    /// Further records to lease.
+    pub prefetch: Option<Prefetch>,
 }
 
 impl QueryRequest {
@@ -304,6 +308,7 @@ impl QueryRequest {
             || matches!(
                 self.query,
                 Query::TestLock { .. }
+                    | Query::AnnounceClose { .. }
                     | Query::Read { access: AccessTimes::Always, .. }
                     | Query::ReadLink { access: AccessTimes::Always, .. }
                     | Query::List { access: AccessTimes::Always, after: 0, .. }
@@ -424,6 +429,23 @@ pub struct ReleasedLeases {
     pub leases: Vec<(InodeId, u64)>,
 }
 
+/// Ends a client's tenure of a contended directory or file, if it has one, and asks for the next.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TenureRequest {
+    /// The ministry.
+    pub ministry: MinistryId,
+    /// The session.
+    pub session: SessionId,
+    /// The directory or file.
+    pub inode: InodeId,
+    /// Number of calls that the client has served under the lease of its tenure.
+    pub served: u32,
+    /// Set if it returns its right to write the file: as [`KeepAliveRequest::requested`].
+    pub returned: Option<u64>,
+    /// The client is still busy.
+    pub wants_next: bool,
+}
+
 /// A request for the right to change the data of files at storage.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WriteRightsRequest {
@@ -533,6 +555,8 @@ pub struct RecallsRequest {
     /// Those of the recalled files whose data the client is still writing to storage. It had them for itself, and
     /// others must wait.
     pub unwritten: Vec<InodeId>,
+    /// Objects without a lease that its kernel still caches, for a read lease at most. Changes by others must wait.
+    pub lingering: Vec<InodeId>,
     /// Recalled files that the client has closed, as [`KeepAliveRequest::returned`]. Others can cache them at once.
     pub returned: Vec<InodeId>,
     /// As [`KeepAliveRequest::requested`].
@@ -733,4 +757,10 @@ pub trait Ministry {
         session: SessionId,
         reign: ReignId,
     ) -> Result<Duration, Refusal>;
+    /// Makes independent changes, each as by [`Ministry::change`]. `None`: it was not made, because it would delay the
+    /// others. The client sends it alone.
+    async fn changes(requests: Vec<ChangeRequest>) -> Vec<Option<Result<ChangeReply, Refusal>>>;
+    /// Returns `true` when the other busy clients hold their calls back, so that this one can get the directory or file
+    /// for itself. `false`: it should send its changes to the minister.
+    async fn tenure(request: TenureRequest) -> Result<bool, Refusal>;
 }

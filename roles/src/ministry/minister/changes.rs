@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Claim, Command, CommandReply};
@@ -23,11 +24,12 @@ use super::state::leases::{Asker, Author, busy};
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(26 * 3600);
 
 impl Minister {
-    /// Applies a change.
+    /// Applies a change. One of a batch sets `is_logging` when it waits only for the log. It has no effect before that.
     pub async fn change(
         self: &Arc<Self>,
         request: ChangeRequest,
         client: ClientId,
+        is_logging: Option<&AtomicBool>,
     ) -> Result<ChangeReply, Refusal> {
         self.serving_for(request.id.session, client)?;
         let inode = request.operation.routing_inode();
@@ -39,19 +41,26 @@ impl Minister {
         self.note_activity(&request.operation);
         let started = Instant::now();
         let word = request.operation.word();
-        let reply = match self.needs_transaction(&request).await? {
+        let is_creation = self.observe_request(&request);
+        let mut reply = match self.needs_transaction(&request).await? {
+            // Not begun, because its batch would abandon it with locks.
+            true if is_logging.is_some() => std::future::pending().await,
             true => Box::pin(self.coordinate(request)).await?,
-            false => self.change_locally(request).await?,
+            false => self.change_locally(request, is_logging).await?,
         };
         if reply.result == Ok(Outcome::NotHere) {
             return Err(self.member.not_owner(inode));
         }
+        self.observe_reply(inode, is_creation, &mut reply);
         metrics::histogram!("ministry_minister_change_seconds", "operation" => word)
             .record(started.elapsed().as_secs_f64());
         Ok(reply)
     }
 
     fn note_activity(&self, operation: &Operation) {
+        if matches!(operation, Operation::Unlink { .. }) {
+            self.state.removals.note(Instant::now());
+        }
         let is_new = matches!(operation, Operation::Create { .. } | Operation::Put { .. });
         if is_new || operation.may_span_ministries() {
             self.state.migration.active.note(operation.routing_inode());
@@ -67,7 +76,11 @@ impl Minister {
         }
     }
 
-    async fn change_locally(&self, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
+    async fn change_locally(
+        &self,
+        request: ChangeRequest,
+        is_logging: Option<&AtomicBool>,
+    ) -> Result<ChangeReply, Refusal> {
         let (session, cache) =
             (request.id.session, request.cache.as_ref().map(|cache| cache.number));
         let is_directory =
@@ -101,6 +114,9 @@ impl Minister {
             Some(reply) => reply,
             None => {
                 change.begin_logging();
+                if let Some(is_logging) = is_logging {
+                    is_logging.store(true, Ordering::Relaxed);
+                }
                 let reply = self.by_log(request).await;
                 change.end_logging(&reply);
                 reply?
@@ -191,6 +207,7 @@ impl Minister {
             leases: None,
             own: None,
             has_waited: false,
+            is_contended: false,
         }
     }
 
@@ -243,20 +260,22 @@ impl Minister {
             return Ok(JournalReply { index, done: 0, error, time: now });
         }
         let mut inodes = BTreeSet::new();
-        let mut created = Vec::new();
+        let (mut created, mut names) = (Vec::new(), Vec::new());
         for JournalStep { operation, number, .. } in &steps {
             self.note_activity(operation);
             inodes.insert(operation.routing_inode());
-            inodes.extend(Affected::names(operation).into_iter().map(|(directory, _)| directory));
+            names.extend(Affected::names(operation));
             let kind = match operation {
                 Operation::Create { kind, .. } => Some(*kind),
                 _ => None,
             };
             created.push(number.filter(|_| kind == Some(FileKind::Directory)));
         }
+        inodes.extend(names.iter().map(|(directory, _)| *directory));
         let (epoch, level) = (self.epoch, level.min(self.level()?));
         self.state.claims.touch(session, inodes.iter().copied());
         let mut change = self.begin_journal(session, inodes).await?;
+        self.state.leases.note_names(&names);
         let journal = match level > FeatureLevel::BASELINE {
             true => Command::JournalAt { epoch, level, request: (session, slot, sequence), steps },
             false => Command::Journal { epoch, session, slot, sequence, steps },

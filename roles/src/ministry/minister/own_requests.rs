@@ -42,7 +42,7 @@ impl Minister {
         inodes.retain(|inode| {
             !writers.has(*inode) && !self.is_withheld(*inode) && leases.may_give(session, *inode)
         });
-        let wanted = self.ownable(session, &inodes, entries_max)?;
+        let wanted = self.ownable(session, &inodes)?;
         let inodes: Vec<InodeId> = wanted.iter().map(|(inode, _)| *inode).collect();
 
         let claims = wanted.iter().map(|(inode, kind)| match kind {
@@ -75,7 +75,10 @@ impl Minister {
         }
 
         self.linearize().await?;
-        let given = self.own_records(&given, entries_max)?;
+        let mut given = self.own_records(&given, entries_max)?;
+        if entries_max == 0 {
+            given = Vec::from_iter(given.pop().and_then(|own| self.with_filter(session, own)));
+        }
         metrics::counter!("ministry_minister_own_grants_total").increment(given.len() as u64);
         metrics::histogram!("ministry_minister_query_seconds", "query" => "own")
             .record(started.elapsed().as_secs_f64());
@@ -87,7 +90,6 @@ impl Minister {
         &self,
         session: SessionId,
         inodes: &[InodeId],
-        entries_max: u32,
     ) -> Result<Vec<(InodeId, OwnKind)>, Refusal> {
         let namespace = self.member.machine.namespace();
         let found = self.member.machine.read(|state| {
@@ -97,7 +99,7 @@ impl Minister {
                 return Ok(found);
             }
             for inode in inodes {
-                found.extend(namespace.ownable_kind(state, *inode, entries_max)?.map(|kind| {
+                found.extend(namespace.ownable_kind(state, *inode)?.map(|kind| {
                     let is_directory = kind == FileKind::Directory;
                     (*inode, if is_directory { OwnKind::Directory } else { OwnKind::Name })
                 }));

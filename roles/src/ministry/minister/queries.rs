@@ -38,8 +38,10 @@ impl Minister {
         self.await_reports(&[request.query.routing_inode()]).await?;
 
         let started = Instant::now();
-        if let Query::TestLock { inode, .. } = request.query {
-            self.recall_locks(request.session, inode).await?;
+        match request.query {
+            Query::TestLock { inode, .. } => self.recall_locks(request.session, inode).await?,
+            Query::AnnounceClose { inode } => self.state.closing_locks.mark(inode, started),
+            _ => {}
         }
         let asker = request.cache.map(|cache| Asker { session: request.session, cache });
         // Granted before the answer, which then logs all writes that others have made to these bytes.
@@ -85,7 +87,7 @@ impl Minister {
                 && !shown.is_empty()
                 && others.is_empty()
             {
-                self.settle_files(shown.clone()).await?;
+                self.settle_shown(&request.query, shown).await?;
                 (others, inodes) = depends_on();
             }
             if others.is_empty()
@@ -101,13 +103,16 @@ impl Minister {
                         self.await_unblocked(&[inode]).await?;
                         return Err(busy());
                     }
-                    self.state.leases.accessed(inode, request.session);
+                    self.state.leases.accessed(inode, request.session, request.needs_minister());
                     if asker.is_some() {
                         // The client must not cache the old access time.
                         continue;
                     }
                 }
                 break answer;
+            }
+            if sharing.is_none() {
+                self.state.tenures.await_turn(request.session, &others).await;
             }
             // Another client has changed them without the minister.
             sharing.get_or_insert_with(|| self.state.leases.begin_sharing());
@@ -117,15 +122,23 @@ impl Minister {
         };
         let has_waited = sharing.take().is_some()
             || self.state.leases.was_taken_lately(request.session, request.query.routing_inode());
-        let RecordedAnswer { answer, read, .. } =
+        let RecordedAnswer { answer, mut read, .. } =
             answer.map_err(|error| self.member.unreadable(&error))?;
         let result = match answer {
+            Ok(Answer::Lock(Some(held)))
+                if self.state.closing_locks.is_marked(request.query.routing_inode(), started) =>
+            {
+                Ok(Answer::ClosingLock(held))
+            }
             Ok(answer) => Ok(answer),
             Err(QueryRefusal::Fs(error)) => Err(error),
             Err(QueryRefusal::Elsewhere { .. }) => {
                 return Err(self.member.not_owner(request.query.routing_inode()));
             }
         };
+        read.extend(
+            asker.and_then(|_| self.prefetch(&request, result.as_ref().ok())).unwrap_or_default(),
+        );
         let leases = asker.and_then(|asker| self.lease(asker, since, read, None));
         metrics::histogram!("ministry_minister_query_seconds", "query" => request.query.word())
             .record(started.elapsed().as_secs_f64());
@@ -217,7 +230,7 @@ impl Minister {
         }
         let namespace = self.member.machine.namespace();
         let keys = answer.read.records.iter().map(|(key, _)| key);
-        let keys = keys.chain(answer.read.ranges.iter().map(|(from, _)| from));
+        let keys = keys.chain(answer.read.ranges.iter().map(|range| &range.from));
         let read = keys.filter_map(|key| Some(namespace.lease_of(key)?.inode()));
         read.chain(answer.directories.iter().copied()).collect()
     }
@@ -275,7 +288,7 @@ impl Minister {
         let is_leased =
             |key: &Bytes| namespace.lease_of(key).is_some_and(|of| leased.contains(&of.inode()));
         read.records.retain(|(key, _)| is_leased(key));
-        read.ranges.retain(|(from, _)| is_leased(from));
+        read.ranges.retain(|range| is_leased(&range.from));
         // Looked up after the grant: a later right takes the lease back.
         let written = self.state.writers.files_of_others(asker.session, &leased);
         Some(Leases { number: asker.cache, granted, records: read, written })
@@ -283,7 +296,7 @@ impl Minister {
 
     /// Like [`Minister::look`], but also returns the files of which it read another session's
     /// writes.
-    fn look_at_all<T>(
+    pub(super) fn look_at_all<T>(
         &self,
         session: SessionId,
         ask: impl Fn(&dyn KvRead) -> Result<T, KvError>,

@@ -46,6 +46,7 @@ impl Minister {
                 leases,
                 own,
                 has_waited: false,
+                is_contended: false,
             }))
         };
         match self.state.unlogged.answered(request.id) {
@@ -146,7 +147,9 @@ impl Minister {
         Ok(match at {
             WriteAt::Within(_) => false,
             WriteAt::End => !data.is_empty(),
-            WriteAt::Offset(offset) => offset.saturating_add(data.len() as u64) > size,
+            WriteAt::Offset(offset) | WriteAt::Young(offset) => {
+                offset.saturating_add(data.len() as u64) > size
+            }
         })
     }
 

@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ministry_types::limits::{OPEN_FILES_MAX, REPORTED_OPEN_FILES_MAX};
@@ -49,6 +49,8 @@ const RECENT: Duration = Duration::from_secs(1);
 /// Number of writes that end this pause. Only a reply tells the client of new writers, which get no regions until it has
 /// narrowed its right. The number doubles while the client keeps losing the file, because each recall delays others.
 const WRITES_PER_PAUSE: u32 = 64;
+/// Number of kept writes that are worth a recall. After so many, a client that loses the file does not pause.
+const KEPT_PER_RECALL: u32 = 128;
 /// Maximum number of pending confirmations. The minister repeats its query for the others.
 const CONFIRMATIONS_MAX: usize = 1 << 14;
 
@@ -193,6 +195,8 @@ pub(crate) struct OpenFile {
     pub merging: tokio::sync::RwLock<()>,
     /// This client has created the file, and no `fsync` of it has begun here. `None`: neither is known.
     pub is_new: Mutex<Option<bool>>,
+    /// The directory in which this client has created the file.
+    pub created_in: OnceLock<InodeId>,
     /// This client has created the file without a name, and has not linked it.
     pub is_unnamed: AtomicBool,
     /// Where this client writes.
@@ -224,6 +228,8 @@ struct Recent {
     /// Number of writes since then, and how many end the pause.
     waited: u32,
     patience: u32,
+    /// Number of kept writes since the last one that was not.
+    kept: u32,
 }
 
 impl OpenFile {
@@ -253,6 +259,12 @@ impl OpenFile {
         *self.began.lock()
     }
 
+    /// Counts a kept write.
+    pub fn note_kept(&self) {
+        let kept = &mut self.recent.lock().kept;
+        *kept = kept.saturating_add(1);
+    }
+
     /// Counts a write. Returns whether there are so many that later ones should not wait for storage, at most once
     /// in a while.
     pub fn writes_often(&self) -> bool {
@@ -260,6 +272,11 @@ impl OpenFile {
         let now = Instant::now();
         if recent.since.is_none_or(|since| now.duration_since(since) >= RECENT) {
             (recent.count, recent.since) = (0, Some(now));
+        }
+        if std::mem::take(&mut recent.kept) >= KEPT_PER_RECALL
+            && !ministry_types::mutant!("each-recall-pauses-the-writer")
+        {
+            recent.asked = None;
         }
         recent.count += 1;
         recent.waited = recent.waited.saturating_add(1);
@@ -372,6 +389,7 @@ impl OpenTable {
                 write_lock: WriteLock::default(),
                 merging: tokio::sync::RwLock::default(),
                 is_new: Mutex::default(),
+                created_in: OnceLock::new(),
                 is_unnamed: AtomicBool::new(false),
                 pattern: Mutex::default(),
                 read_pacing: Mutex::default(),

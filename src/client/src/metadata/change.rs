@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ministry_transport::trace;
 use ministry_types::limits::SETTLE_INTERVAL;
 use ministry_types::operations::{Answer, Operation, Outcome, Query};
 use ministry_types::{
-    Attributes, Caller, ChangeStamp, Epoch, FsError, InodeId, MinistryId, SessionId, mutant,
+    Attributes, Caller, ChangeStamp, Epoch, FileKind, FsError, InodeId, MinistryId, SessionId,
+    mutant,
 };
 use ministry_wire::minister::{CacheState, ChangeReply, ChangeRequest, RequestId, UnloggedWrite};
 
@@ -15,6 +17,7 @@ use super::{Metadata, unexpected};
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::pending::journal::Here;
 use crate::pending::unlogged;
+use crate::sessions::batcher::BATCHED_FROM;
 use crate::sessions::session::Session;
 
 /// Outcome of a change under one request id.
@@ -58,6 +61,10 @@ impl Metadata {
         let is_overtaken =
             || follows_all(&operation) && self.sessions.pending.losses.count() != losses;
         let mut ordered_in = None;
+        let _tenure = match operation.is_creation() || operation.may_span_ministries() {
+            true => self.sessions.await_tenure(inode, FileKind::Directory).await,
+            false => None,
+        };
         loop {
             let session = self.sessions.session_of(inode, &mut backoff).await?;
             if follows_all(&operation) && ordered_in.replace(session.id) != Some(session.id) {
@@ -199,6 +206,11 @@ impl Metadata {
                 }
             }
             Here::Wait => journal.progress().await,
+            Here::Page(page) => {
+                if !Box::pin(self.load_page(session, page)).await {
+                    asked.insert(page.directory);
+                }
+            }
             Here::Numbers => {
                 let inode = operation.routing_inode();
                 let reserve = Operation::ReserveNumbers { inode };
@@ -257,6 +269,11 @@ impl Metadata {
             self.sessions.pending.unlogged.begin(ministry, session.id, write)
         });
         let cached = session.cache.begin(operation);
+        // A call has one trace.
+        let mut is_batched = session.slots.in_use() >= BATCHED_FROM
+            && operation.may_be_batched()
+            && trace::current().id.is_none()
+            && !mutant!("speed-batches");
         loop {
             let request = ChangeRequest {
                 ministry,
@@ -270,17 +287,24 @@ impl Metadata {
                 grows_from,
                 after,
             };
-            let attempt =
-                self.sessions.ministries.attempt(ministry, |client, context| async move {
-                    client.change(context, request).await
-                });
-            let attempt = attempt.await;
+            let attempt = if std::mem::take(&mut is_batched) {
+                session.batcher.attempt(&self.sessions.ministries, request).await
+            } else {
+                let alone =
+                    self.sessions.ministries.attempt(ministry, |client, context| async move {
+                        client.change(context, request).await
+                    });
+                alone.await
+            };
             if !matches!(&attempt, Attempt::Done(reply) if !reply.has_waited) {
                 // Without an answer, the next one may not say so.
                 self.late_data.fetch_add(1, Ordering::Relaxed);
             }
             match attempt {
                 Attempt::Done(reply) => {
+                    if reply.is_contended {
+                        session.tenures.invite(operation.routing_inode());
+                    }
                     if self.acknowledged(ministry, id, caller, operation, &reply) {
                         if let Some(cached) = cached {
                             let since = cached.since();

@@ -11,7 +11,8 @@
 //!
 //! # Invariants
 //!
-//! An inode is *here* if the copy has all records about it, or those that a change of its names needs.
+//! An inode is *here* if the copy has all records about it, or those that a change of its names needs. A large
+//! directory can lack names (`pages`).
 //! While it is here, the copy is the present
 //! state, and the records of the minister and of [`crate::cache::record_cache`] may be outdated. An operation is
 //! carried out here only if all inodes that it affects are here.
@@ -27,12 +28,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use ministry_namespace::{Affected, Namespace, Overlay, QueryRefusal, Rehearsed, access_is_due};
+use ministry_namespace::{Affected, Namespace, Overlay, Rehearsed};
 use ministry_transport::trace::{self, Stage};
 use ministry_types::kv::{KvError, Step};
 use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::INODE_BLOCK;
-use ministry_types::operations::{AccessTimes, Answer, JournalStep, Operation, Outcome, Query};
+use ministry_types::operations::{JournalStep, Operation, Outcome};
 use ministry_types::{
     Attributes, Caller, FileKind, FsError, InodeId, MinistryId, SessionId, Timestamp, mutant,
 };
@@ -43,18 +44,23 @@ use tokio::time::Instant;
 
 use crate::cache::record_cache::RecordCache;
 use backlog::{Backlog, STEPS_AT_ONCE};
-pub(crate) use existing::Wanted;
+pub(crate) use existing::{Requested, Wanted};
 use numbers::Reservations;
 use pacing::Pacing;
+pub(crate) use pages::Page;
+use pages::PartialDirectories;
 pub(crate) use sending::Batch;
 use staging::Staging;
 pub(crate) use staging::Upload;
 
 mod backlog;
 mod existing;
+mod leaving;
 mod level;
 mod numbers;
 mod pacing;
+mod pages;
+mod queries;
 mod sending;
 mod staging;
 
@@ -64,6 +70,8 @@ const GATHER: Duration = Duration::from_millis(20);
 const AHEAD_MAX: Duration = Duration::from_secs(1);
 /// Maximum size of the copy. When met, all directories are given back.
 const COPY_BYTES_MAX: usize = 64 << 20;
+/// What the tree and the allocator add to each record of the copy.
+const RECORD_OVERHEAD: usize = 96;
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -78,6 +86,8 @@ pub(crate) enum Here<T> {
     GiveBack(Vec<InodeId>),
     /// The minister must answer it. Send all changes first.
     Flush,
+    /// Names of a large directory are needed. Load them, then try again.
+    Page(Page),
     /// More inode numbers are needed.
     Numbers,
     /// Wait for [`Journal::progress`], then try again.
@@ -108,8 +118,10 @@ struct Inner {
     here: HashSet<InodeId>,
     /// Those of them that are directories.
     directories: BTreeSet<InodeId>,
-    /// Those of them that are existing files. Only their names can be changed here.
-    names: BTreeSet<InodeId>,
+    partial: PartialDirectories,
+    /// Those of them that are existing files, and the number of changes until the log has their last one. Only their
+    /// names can be changed here.
+    names: BTreeMap<InodeId, u64>,
     /// Inodes with a request under way, and whether the reply counts.
     requested: HashMap<InodeId, bool>,
     reservations: Reservations,
@@ -203,7 +215,12 @@ impl Inner {
 
     /// Returns whether the copy has all records about an inode, and certainly nobody else has used it.
     fn owns(&self, inode: InodeId) -> bool {
-        self.here.contains(&inode) && !self.names.contains(&inode) && !self.is_doubtful
+        self.here.contains(&inode) && !self.names.contains_key(&inode) && !self.is_doubtful
+    }
+
+    /// Returns what to give back, if the copy is full.
+    fn make_room<T>(&self) -> Option<Here<T>> {
+        (self.bytes >= COPY_BYTES_MAX).then(|| Here::GiveBack(self.here.iter().copied().collect()))
     }
 
     /// Ignores these inodes in the replies that are under way.
@@ -220,8 +237,8 @@ impl Inner {
         for step in steps {
             match step {
                 Step::Put(key, value) => {
-                    self.bytes += key.len() + value.len();
-                    let length = key.len();
+                    let length = RECORD_OVERHEAD + key.len();
+                    self.bytes += length + value.len();
                     if let Some(before) = self.copy.insert(key, value) {
                         self.bytes -= length + before.len();
                     }
@@ -234,7 +251,7 @@ impl Inner {
 
     fn remove(&mut self, key: &[u8]) {
         if let Some(value) = self.copy.remove(key) {
-            self.bytes -= key.len() + value.len();
+            self.bytes -= RECORD_OVERHEAD + key.len() + value.len();
         }
     }
 
@@ -377,7 +394,7 @@ impl Journal {
         if inner.is_doubtful || inner.closing > 0 {
             return Here::Wait;
         }
-        if let Some(file) = are_here.iter().find(|inode| inner.names.contains(inode)) {
+        if let Some(file) = are_here.iter().find(|inode| inner.names.contains_key(inode)) {
             return Here::GiveBack(vec![*file]);
         }
         let is_truncating = inodes.iter().any(|inode| inner.is_truncating(*inode));
@@ -396,10 +413,17 @@ impl Journal {
             self.urgent.notify_one();
             return Here::Wait;
         }
-        if inner.bytes >= COPY_BYTES_MAX {
-            return Here::GiveBack(inner.here.iter().copied().collect());
+        if let Some(give_back) = inner.make_room() {
+            return give_back;
         }
-        let is_possible = are_here.len() == inodes.len()
+        let are_all_here = are_here.len() == inodes.len();
+        let mut missing = names
+            .iter()
+            .filter_map(|(directory, name)| inner.partial.missing_name(*directory, name));
+        if are_all_here && let Some(page) = missing.next() {
+            return Here::Page(page);
+        }
+        let is_possible = are_all_here
             && match operation {
                 Operation::Unlink { .. } | Operation::RemoveDirectory { .. } => {
                     inner.knows_names(&self.rules, &names, false).unwrap_or(false)
@@ -411,8 +435,6 @@ impl Journal {
                         && inner.knows_names(&self.rules, &names, files).unwrap_or(false)
                 }
                 Operation::RemoveTree { .. }
-                | Operation::CreateUnnamed { .. }
-                | Operation::LinkUnnamed { .. }
                 | Operation::Lock { .. }
                 | Operation::Unlock { .. }
                 | Operation::CancelLock { .. }
@@ -426,17 +448,24 @@ impl Journal {
         if !is_possible {
             return Here::GiveBack(are_here);
         }
-        let is_new = matches!(operation, Operation::Create { .. } | Operation::Put { .. });
-        if is_new && self.rules.free_numbers(&inner.copy).unwrap_or(0) < INODE_BLOCK {
+        if operation.is_creation()
+            && self.rules.free_numbers(&inner.copy).unwrap_or(0) < INODE_BLOCK
+        {
             return Here::Numbers;
         }
+        let moved = inner.moved_by(&self.rules, operation);
         match self.rehearse(inner, caller, operation) {
             // Too many truncations that storage has not confirmed: the minister sees when it has.
             Ok(Err(FsError::Overloaded)) => Here::GiveBack(are_here),
             Ok(result) => {
-                let is_removal = matches!(operation, Operation::Unlink { .. });
-                if let Some((directory, _)) = names.first() {
-                    inner.pacing.served(*directory, is_removal, Instant::now());
+                let until = inner.until();
+                for (_, object) in moved {
+                    inner.names.entry(object).and_modify(|logged| *logged = until);
+                }
+                let is_removal =
+                    matches!(operation, Operation::Unlink { .. } | Operation::Rename { .. });
+                if !names.is_empty() || operation.is_creation() {
+                    inner.pacing.served(inodes[0], is_removal, Instant::now());
                 }
                 Here::Done(result)
             }
@@ -508,122 +537,6 @@ impl Journal {
         self.is_on && self.inner.lock().is_truncating(inode)
     }
 
-    /// Answers a query about an inode that is here.
-    pub fn query(&self, caller: &Caller, query: &Query) -> Here<Result<Answer, FsError>> {
-        if !self.is_on {
-            return Here::Elsewhere;
-        }
-        let mut inner = self.inner.lock();
-        let inner = &mut *inner;
-        let inode = query.routing_inode();
-        if !inner.here.contains(&inode) {
-            return Here::Elsewhere;
-        }
-        if inner.is_doubtful {
-            return Here::Wait;
-        }
-        if inner.is_truncating(inode) {
-            self.urgent.notify_one();
-            return Here::Wait;
-        }
-        let read = match query {
-            Query::GetAttributes { .. } | Query::Access { .. } => None,
-            Query::Get { parent, name } => {
-                self.rules.find(&inner.copy, *parent, name).ok().flatten().map(|(_, file)| file)
-            }
-            _ => Some(inode),
-        };
-        if let Some(file) = read.filter(|read| {
-            inner.names.contains(read) && !mutant!("existing-file-is-read-without-its-content")
-        }) {
-            return Here::GiveBack(vec![file]);
-        }
-        let is_known = match query {
-            Query::TestLock { .. } => false,
-            Query::Parent { .. } => {
-                let parents = self.rules.parents(&inner.copy, inode).unwrap_or_default();
-                parents.first().is_some_and(|parent| inner.here.contains(parent))
-            }
-            _ => true,
-        };
-        if !is_known {
-            return Here::Flush;
-        }
-        let answer = match self.rules.query(&inner.copy, caller, query) {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(QueryRefusal::Fs(error))) => return Here::Done(Err(error)),
-            Ok(Err(QueryRefusal::Elsewhere { .. })) => return Here::Flush,
-            Err(error) => {
-                tracing::error!(%error, "a query cannot be answered here");
-                return Here::GiveBack(vec![inode]);
-            }
-        };
-        // The answer to a lookup would tell storage of the truncation too.
-        let shown = match &answer {
-            Answer::Attributes(of)
-            | Answer::Content { attributes: of, .. }
-            | Answer::Entry { attributes: Some(of), .. } => Some(of.inode),
-            _ => None,
-        };
-        if shown.is_some_and(|inode| inner.is_truncating(inode)) {
-            self.urgent.notify_one();
-            return Here::Wait;
-        }
-        if inner.closing == 0
-            && let Some(read) = self.accessed(inner, query, &answer)
-        {
-            // Only the access time changes. If this fails, it stays.
-            let _ = self.rehearse(inner, &Caller::root(), &Operation::Access { inode: read });
-        }
-        Here::Done(Ok(answer))
-    }
-
-    /// Returns the inode whose access time a query changes.
-    fn accessed(&self, inner: &mut Inner, query: &Query, answer: &Answer) -> Option<InodeId> {
-        let (of, access) = match (query, answer) {
-            (Query::Get { .. }, Answer::Content { attributes, .. }) => {
-                (attributes.clone(), AccessTimes::Relative)
-            }
-            (Query::Read { access, .. }, Answer::Content { attributes, .. }) => {
-                (attributes.clone(), *access)
-            }
-            (
-                Query::List { inode, after: 0, access, .. } | Query::ReadLink { inode, access },
-                _,
-            ) => (self.rules.attributes(&inner.copy, *inode).ok().flatten()?, *access),
-            _ => return None,
-        };
-        let now = inner.time();
-        (access != AccessTimes::Never && access_is_due(&of, access, now)).then_some(of.inode)
-    }
-
-    /// Replaces the attributes in an answer of the minister or of the cache by those that are here.
-    pub fn refresh(&self, answer: &mut Answer) {
-        if !self.is_on {
-            return;
-        }
-        let inner = self.inner.lock();
-        if inner.here.is_empty() {
-            return;
-        }
-        let refresh = |of: &mut Attributes| {
-            if inner.here.contains(&of.inode)
-                && let Ok(Some(newest)) = self.rules.attributes(&inner.copy, of.inode)
-            {
-                *of = newest;
-            }
-        };
-        match answer {
-            Answer::Attributes(of)
-            | Answer::Content { attributes: of, .. }
-            | Answer::Entry { attributes: Some(of), .. } => refresh(of),
-            Answer::Listing { entries, .. } => {
-                entries.iter_mut().filter_map(|entry| entry.attributes.as_mut()).for_each(refresh);
-            }
-            _ => {}
-        }
-    }
-
     /// Waits until a call that was told to wait can be tried again, at most for a moment.
     pub async fn progress(&self) {
         let _waiting = trace::waiting(Stage::WriteBehind);
@@ -657,93 +570,6 @@ impl Journal {
         }
     }
 
-    /// Gives inodes back to the minister, with their directories and all files in these. Returns when all
-    /// changes are in the log.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: the inodes stay here.
-    pub async fn give_back(&self, inodes: &[InodeId], cache: &RecordCache) {
-        let Some(_closing) = self.close(inodes) else { return };
-        self.flush().await;
-        let mut inner = self.inner.lock();
-        let inner = &mut *inner;
-        let mut leaving: BTreeSet<InodeId> =
-            inodes.iter().copied().filter(|inode| inner.here.contains(inode)).collect();
-        let mut directories = BTreeSet::new();
-        for inode in &leaving {
-            match inner.directories.contains(inode) {
-                true => drop(directories.insert(*inode)),
-                // The minister knows that this client has the file, so it does not depend on its directory.
-                false if inner.names.contains(inode) => {}
-                false => {
-                    directories.extend(self.rules.parents(&inner.copy, *inode).unwrap_or_default());
-                }
-            }
-        }
-        directories.retain(|directory| inner.here.contains(directory));
-        for directory in directories {
-            leaving.insert(directory);
-            let children = self.rules.children(&inner.copy, directory).unwrap_or_default();
-            let files = children.into_iter().filter(|(_, kind)| *kind != FileKind::Directory);
-            leaving.extend(files.map(|(file, _)| file).filter(|file| inner.here.contains(file)));
-        }
-        self.leave(inner, &leaving, cache);
-    }
-
-    /// Forgets removed inodes that are not open, if the minister knows that they are removed.
-    pub fn forget(&self, inodes: &[InodeId], cache: &RecordCache) {
-        let mut inner = self.inner.lock();
-        let inner = &mut *inner;
-        if inner.here.is_empty() {
-            return;
-        }
-        let (ended, until) = (inner.ended, inner.until());
-        let changing: HashSet<InodeId> =
-            inner.steps.iter().map(|step| step.operation.routing_inode()).collect();
-        let mut leaving = BTreeSet::new();
-        for inode in inodes.iter().copied().filter(|inode| inner.here.contains(inode)) {
-            let known_at = *inner.removed.entry(inode).or_insert(until);
-            if known_at <= ended && !changing.contains(&inode) {
-                leaving.insert(inode);
-            }
-        }
-        // No answer from elsewhere can show them.
-        let departures = inner.departures;
-        self.leave(inner, &leaving, cache);
-        inner.departures = departures;
-    }
-
-    fn leave(&self, inner: &mut Inner, leaving: &BTreeSet<InodeId>, cache: &RecordCache) {
-        if leaving.is_empty() {
-            return;
-        }
-        // It may have records from before.
-        cache.recall(&leaving.iter().copied().collect::<Vec<_>>());
-        inner.recall_requested(leaving);
-        for inode in leaving {
-            for range in self.rules.records_about(self.session, *inode) {
-                inner.remove_range(range);
-            }
-            inner.here.remove(inode);
-            inner.directories.remove(inode);
-            inner.names.remove(inode);
-            inner.truncated.remove(inode);
-            inner.removed.remove(inode);
-        }
-        inner.departures += 1;
-    }
-
-    /// Stops changes here while inodes are given back. `None`: none of them is here.
-    fn close(&self, inodes: &[InodeId]) -> Option<Closing<'_>> {
-        let mut inner = self.inner.lock();
-        inner.recall_requested(inodes);
-        inodes.iter().any(|inode| inner.here.contains(inode)).then(|| {
-            inner.closing += 1;
-            Closing { journal: self }
-        })
-    }
-
     /// The lease on the session has expired, so others may have used the directories. Everything waits
     /// until the minister has accepted the last changes. Then all directories are given back.
     pub fn doubt(&self) {
@@ -767,7 +593,7 @@ impl Journal {
 
     /// Returns the existing files whose names this client has for itself, in order.
     pub fn names(&self) -> Vec<InodeId> {
-        self.inner.lock().names.iter().copied().collect()
+        self.inner.lock().names.keys().copied().collect()
     }
 }
 

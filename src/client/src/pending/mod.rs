@@ -6,9 +6,11 @@
 mod change_times;
 pub mod journal;
 pub(crate) mod losses;
+pub(crate) mod tenures;
 pub(crate) mod unlogged;
 pub(crate) mod write_behind;
 pub(crate) mod write_rights;
+pub(crate) mod young_files;
 
 use std::sync::Arc;
 
@@ -16,6 +18,7 @@ use self::change_times::ChangeTimes;
 use self::losses::JournalLosses;
 use self::unlogged::UnloggedWrites;
 use self::write_behind::WriteBehind;
+use self::young_files::YoungFiles;
 use crate::cache::Caching;
 
 /// The pending changes that outlive a session.
@@ -26,6 +29,8 @@ pub(crate) struct Pending {
     pub unlogged: UnloggedWrites,
     pub losses: JournalLosses,
     pub times: ChangeTimes,
+    /// Inline files that this client must move out.
+    pub young: YoungFiles,
 }
 
 impl Pending {
@@ -36,6 +41,7 @@ impl Pending {
             unlogged: UnloggedWrites::default(),
             losses: JournalLosses::default(),
             times: ChangeTimes::default(),
+            young: YoungFiles::default(),
         }
     }
 }

@@ -10,14 +10,17 @@
 //! state is gone. The next call opens a new session with a new id, and the outcome of unfinished
 //! changes stays unknown.
 
+pub(crate) mod batcher;
 mod by_inode;
 mod journal_sender;
 mod keeper;
+mod lingering;
 mod notices;
 mod orphan_check;
 mod read_renewals;
 mod recalls;
 mod reclaim;
+mod rotation;
 pub(crate) mod session;
 pub(crate) mod slots;
 pub(crate) mod supervisor;

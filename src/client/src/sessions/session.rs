@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use ministry_types::operations::Operation;
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::batcher::Batcher;
 use super::notices::Notices;
 use super::slots::Slots;
 use crate::cache::Caching;
@@ -22,7 +23,8 @@ use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
 use crate::cluster::session_lease::LeaseClock;
 use crate::files::term::Term;
-use crate::pending::journal::{Journal, Wanted};
+use crate::pending::journal::{Journal, Requested, Wanted};
+use crate::pending::tenures::Tenures;
 use crate::pending::write_rights::{RightsRequest, WriteRights};
 
 /// How long a confirmation waits, so that others can join it.
@@ -37,12 +39,14 @@ pub(crate) struct Session {
     pub ministry: MinistryId,
     pub id: SessionId,
     pub slots: Arc<Slots>,
+    pub batcher: Batcher,
     pub cache: RecordCache,
     pub read_lease: Arc<ReadLease>,
     /// Changes in this client's own directories.
     pub journal: Arc<Journal>,
     /// Files whose data this client may change at storage.
     pub write_rights: WriteRights,
+    pub tenures: Tenures,
     /// The keeper, and the tasks for recalls, the journal and the read lease.
     pub(super) opened: OnceCell<[AbortOnDropHandle<()>; 4]>,
     /// Held during a reclaim, so that there is one at a time.
@@ -50,6 +54,8 @@ pub(crate) struct Session {
     /// The reign that counts this session as late, and so gives it nothing for itself.
     pub(super) late_in: Mutex<Option<ReignId>>,
     pub(super) notices: Arc<Notices>,
+    /// The cache is about to be dropped, so the outer one gets nothing new.
+    pub(super) is_draining: AtomicBool,
     /// Steps until it counts as unused. Each call begins them anew.
     steps_left: AtomicU32,
 }
@@ -67,14 +73,17 @@ impl Session {
             ministry,
             id,
             slots: Slots::new(),
+            batcher: Batcher::default(),
             read_lease: Arc::new(ReadLease::new(clock)),
             cache: RecordCache::new(ministry, caching != Caching::None, data_cache),
             journal: Arc::new(Journal::new(ministry, id, caching == Caching::Full)),
             write_rights: WriteRights::default(),
+            tenures: Tenures::default(),
             opened: OnceCell::new(),
             reclaiming: tokio::sync::Mutex::default(),
             late_in: Mutex::default(),
             notices: Arc::default(),
+            is_draining: AtomicBool::new(false),
             steps_left: AtomicU32::new(0),
         }
     }
@@ -166,6 +175,7 @@ impl Session {
             Operation::Unlink { .. } | Operation::Rename { .. } => self.write_rights.undeclared(),
             Operation::Create { .. }
             | Operation::Put { .. }
+            | Operation::CreateUnnamed { .. }
             | Operation::RemoveDirectory { .. } => Vec::new(),
             _ => return false,
         };
@@ -183,6 +193,12 @@ impl Session {
             Wanted::Request(requested) => requested,
         };
         asked.extend(&requested.inodes);
+        self.ask_for_own(ministries, requested).await;
+        true
+    }
+
+    /// Makes one attempt of a request for existing objects.
+    pub(super) async fn ask_for_own(&self, ministries: &Ministries, requested: Requested<'_>) {
         let (ministry, session) = (self.ministry, self.id);
         let (inodes, entries_max) = (requested.inodes.clone(), requested.entries_max);
         let request = OwnRequest { ministry, session, inodes, entries_max };
@@ -192,7 +208,6 @@ impl Session {
         if let Attempt::Done(reply) = attempt.await {
             requested.answered(reply, &self.cache);
         }
-        true
     }
 
     /// Requests the right to change the data of files at storage. Returns when no other client caches it.

@@ -35,7 +35,7 @@ use ministry_wire::minister::{
     JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, MapUpdate, Ministry,
     NotPresident, ObjectLeases, OwnReply, OwnRequest, Ownership, QueryReply, QueryRequest,
     RECLAIMED_WRITES, RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId,
-    UnloggedMark, WriteRightsReply, WriteRightsRequest,
+    TenureRequest, UnloggedMark, WriteRightsReply, WriteRightsRequest,
 };
 use parking_lot::Mutex;
 use rand::SeedableRng;
@@ -688,6 +688,7 @@ impl Node {
                 let (logged_until, leases) = (0, None);
                 let own = replica.give(id.session, &result, now).filter(|_| wants_own);
                 Ok(ChangeReply {
+                    is_contended: false,
                     index,
                     result,
                     reign,
@@ -792,6 +793,15 @@ impl Ministry for Node {
             CommandReply::UnknownSession => Err(Refusal::UnknownSession),
             other => panic!("{other:?}"),
         }
+    }
+
+    async fn changes(
+        self,
+        context: Context,
+        requests: Vec<ChangeRequest>,
+    ) -> Vec<Option<Result<ChangeReply, Refusal>>> {
+        let changes = requests.into_iter().map(|request| self.clone().change(context, request));
+        futures::future::join_all(changes).await.into_iter().map(Some).collect()
     }
 
     async fn change(self, _: Context, request: ChangeRequest) -> Result<ChangeReply, Refusal> {
@@ -954,6 +964,10 @@ impl Ministry for Node {
             lock_leases: Vec::new(),
             has_notice,
         })
+    }
+
+    async fn tenure(self, _: Context, _: TenureRequest) -> Result<bool, Refusal> {
+        Ok(false)
     }
 
     async fn renew_read_lease(

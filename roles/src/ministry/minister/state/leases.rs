@@ -49,6 +49,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use bounces::Bounces;
+use filters::Filters;
 use holders::{Holders, Lease};
 pub use own::OwnKind;
 use own::{Own, Taken};
@@ -57,7 +59,10 @@ pub use recalls::Recall;
 use recalls::Recalls;
 pub use report::Found;
 
+mod bounces;
+mod filters;
 mod holders;
+mod lingering;
 mod own;
 mod readers;
 mod recalls;
@@ -79,6 +84,8 @@ pub struct LeaseTable {
     names_freed: Notify,
     /// Signals a change with an unknown outcome.
     doubt: Notify,
+    /// Wakes the changes that wait for the kernel of a client.
+    expired: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -104,8 +111,11 @@ struct Inner {
     /// Number of queries that wait for such directories.
     sharing: u32,
     sessions: HashMap<SessionId, Recalls>,
+    lingering: BTreeMap<SessionId, lingering::Lingering>,
     /// Recalled inodes, with the sessions that have asked once since the last change.
     contested: HashMap<InodeId, Vec<SessionId>>,
+    bounces: Bounces,
+    filters: Filters,
     /// When the last recall of an inode ended that others waited for, and how long that took.
     recalled: HashMap<InodeId, (Instant, Duration)>,
     /// Changes that may still be applied.
@@ -220,6 +230,17 @@ impl Inner {
         self.recalled.extend(inodes.iter().map(|inode| (*inode, (now, now - began))));
     }
 
+    /// Records a change before its recalls.
+    fn observe(&mut self, inodes: &[InodeId], names: &[(InodeId, Name)], by: Author<'_>) {
+        if !matches!(by, Author::Journal(_)) {
+            self.filters.change(inodes, names);
+        }
+        for (directory, _) in names {
+            let holders = self.holders.of(*directory).map(|(holder, held)| (holder, held.since));
+            self.bounces.change(*directory, by.session(), holders);
+        }
+    }
+
     /// Ends a change.
     fn end(&mut self, extent: &Extent) {
         for inode in &extent.inodes {
@@ -315,7 +336,12 @@ impl LeaseTable {
     /// Creates a table with at most so many leases of caches.
     pub fn new(holders_max: usize) -> LeaseTable {
         let inner = Mutex::new(Inner { holders_max, ..Inner::default() });
-        LeaseTable { inner, names_freed: Notify::new(), doubt: Notify::new() }
+        LeaseTable {
+            inner,
+            names_freed: Notify::new(),
+            doubt: Notify::new(),
+            expired: Notify::new(),
+        }
     }
 
     /// Returns the present moment, for [`LeaseTable::grant`].
@@ -331,6 +357,11 @@ impl LeaseTable {
     /// Returns whether a change of one of these numbers is under way.
     pub fn is_changing(&self, numbers: &InodeSet) -> bool {
         self.inner.lock().changing.keys().any(|inode| numbers.contains(*inode))
+    }
+
+    /// Returns whether a change of an inode is under way.
+    pub fn has_change(&self, inode: InodeId) -> bool {
+        self.inner.lock().changing.contains_key(&inode)
     }
 
     /// Begins a change of these names, when no other change of them is under way.
@@ -396,7 +427,8 @@ impl LeaseTable {
             if is_others || !is_present(inner, &inode) || !has_room {
                 continue;
             }
-            if !inner.may_hold(inode, asker.session) {
+            let has_bounced = inner.bounces.withholds(inode, asker.session);
+            if !inner.may_hold(inode, asker.session) || has_bounced {
                 continue;
             }
             // Otherwise the client has not confirmed yet that it dropped the last one.
@@ -410,13 +442,25 @@ impl LeaseTable {
         (granted, leased)
     }
 
+    /// Removes the inodes that a client has for itself, or whose leases were just recalled.
+    pub fn retain_idle(&self, inodes: &mut Vec<InodeId>) {
+        let inner = self.inner.lock();
+        inodes.retain(|inode| {
+            inner.owners(*inode).next().is_none() && !inner.contested.contains_key(inode)
+        });
+    }
+
     /// Records that a query of this client has changed an inode: its access time. The other clients
-    /// see that soon.
-    pub fn accessed(&self, inode: InodeId, session: SessionId) {
+    /// see that soon. `recurs`: each such query does that.
+    pub fn accessed(&self, inode: InodeId, session: SessionId, recurs: bool) {
         let mut inner = self.inner.lock();
         inner.changes.note(inode);
+        let is_contested = recurs || inner.contested.contains_key(&inode);
         // Nobody waits for the confirmations.
         drop(inner.recall(inode, Some(session), |holder, _| holder == session));
+        if !is_contested {
+            inner.contested.remove(&inode);
+        }
     }
 
     /// Waits for a change with an unknown outcome.
@@ -517,6 +561,7 @@ impl Change<'_> {
         };
         {
             let mut inner = self.table.inner.lock();
+            inner.observe(&inodes, &self.affected.names, by);
             for inode in &inodes {
                 if !matches!(by, Author::Journal(_) | Author::Fence) {
                     own.extend(inner.recall_own(*inode, stays));
@@ -538,6 +583,7 @@ impl Change<'_> {
         let silent = self.table.shared(own, &lapses, deadline).await?;
         let taken = TakenBack { had_own, silent };
         if waits.is_empty() || mutant!("recall-is-not-awaited") {
+            self.table.await_kernels(&self.inodes, by.session(), deadline).await?;
             return Ok(taken);
         }
         metrics::counter!("ministry_minister_recalls_total").increment(waits.len() as u64);
@@ -545,6 +591,7 @@ impl Change<'_> {
         while let Some(recall) = waits.pop() {
             self.table.confirmed(&recall, &lapses, deadline).await?;
         }
+        self.table.await_kernels(&self.inodes, by.session(), deadline).await?;
         self.table.inner.lock().note_recall(&recalled, began);
         Ok(taken)
     }

@@ -1,15 +1,19 @@
 //! The tables that a minister keeps in memory. They send no messages and log nothing.
 
 pub mod append_turns;
+pub mod awaited_files;
 pub mod claims;
 pub mod cleanup_pacing;
+pub mod closing_locks;
 pub mod cursor;
 pub mod leases;
 pub mod migration;
 pub mod orphan_checks;
 pub mod reclaim;
 pub mod referrals;
+pub mod removal_bursts;
 pub mod sessions;
+pub mod tenures;
 pub mod unlogged;
 pub mod writers;
 
@@ -21,12 +25,16 @@ use ministry_types::{ClientId, SessionId};
 use ministry_wire::minister::ReignId;
 
 use append_turns::AppendTurns;
+use awaited_files::AwaitedFiles;
 use claims::ClaimTable;
+use closing_locks::ClosingLocks;
 use leases::LeaseTable;
 use migration::MigrationState;
 use orphan_checks::OrphanChecks;
 use reclaim::Reclaim;
 use referrals::Referrals;
+use removal_bursts::RemovalBursts;
+use tenures::Tenures;
 use unlogged::UnloggedTable;
 use writers::Writers;
 
@@ -36,6 +44,10 @@ pub(super) struct ReignState {
     pub unlogged: Arc<UnloggedTable>,
     /// Turns to append.
     pub append_turns: Arc<AppendTurns>,
+    /// The order in which busy clients get contended inodes.
+    pub tenures: Tenures,
+    /// New files that others are about to read.
+    pub awaited: AwaitedFiles,
     /// What clients cache.
     pub leases: LeaseTable,
     /// Who changes file data at storage.
@@ -50,6 +62,10 @@ pub(super) struct ReignState {
     pub referrals: Referrals,
     /// Which removed files the sessions have checked.
     pub orphans: OrphanChecks,
+    /// The files whose locks may end soon.
+    pub closing_locks: ClosingLocks,
+    /// Whether clients are removing many files.
+    pub removals: RemovalBursts,
     /// The reign.
     pub reign: ReignId,
 }
@@ -66,12 +82,16 @@ impl ReignState {
             reign,
             unlogged: Arc::default(),
             append_turns: Arc::default(),
+            tenures: Tenures::default(),
+            awaited: AwaitedFiles::default(),
             leases: LeaseTable::new(leased_inodes_max),
             writers: Writers::default(),
             orphans: OrphanChecks::default(),
+            removals: RemovalBursts::default(),
             migration: MigrationState::default(),
             referrals: Referrals::default(),
             claims: ClaimTable::default(),
+            closing_locks: ClosingLocks::new(tokio::time::Instant::now()),
             reclaim: Reclaim::new(reign, sessions, claims),
         }
     }

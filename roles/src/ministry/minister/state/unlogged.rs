@@ -70,6 +70,8 @@ struct InFlight {
     changes: u32,
     /// Entries that only settle unlogged changes.
     settles: u32,
+    /// The newest write in one of those.
+    settling: Option<Timestamp>,
     /// The newest write that was logged meanwhile.
     logged: Option<Timestamp>,
 }
@@ -278,10 +280,28 @@ impl UnloggedTable {
     /// they build on the same unlogged changes, and include them.
     pub fn begin_settling(self: &Arc<UnloggedTable>, inode: InodeId) -> Begun {
         let mut inner = self.inner.lock();
-        inner.in_flight.entry(inode).or_default().settles += 1;
         let unlogged = inner.unlogged.get(&inode).cloned();
+        let in_flight = inner.in_flight.entry(inode).or_default();
+        in_flight.settles += 1;
+        in_flight.settling = unlogged.as_ref().and_then(|unlogged| unlogged.newest());
         drop(inner);
         Begun { table: Arc::clone(self), inode: Some(inode), settles_only: true, unlogged }
+    }
+
+    /// Waits for the entries that are settling all writes of a file, if there are any. Returns whether all are logged.
+    pub async fn join_settling(&self, inode: InodeId) -> bool {
+        loop {
+            let freed = self.freed.notified();
+            {
+                let inner = self.inner.lock();
+                let Some(unlogged) = inner.unlogged.get(&inode) else { return true };
+                let has_all = |of: &InFlight| of.settles > 0 && of.settling == unlogged.newest();
+                if !inner.in_flight.get(&inode).is_some_and(has_all) {
+                    return false;
+                }
+            }
+            freed.await;
+        }
     }
 
     /// Completes when a file may accept writes again. Must be created before checking the file.

@@ -6,14 +6,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ministry_types::FsError;
 use ministry_types::limits::OPERATION_TIMEOUT;
+use ministry_types::{FileKind, FsError};
 use tokio::time::{Instant, timeout};
 
 use super::room::RoomProbe;
 use crate::cluster::retry::Backoff;
 use crate::files::open_files::FileHandle;
 use crate::pending::journal::Here;
+use crate::pending::tenures::Pass;
 use crate::pending::write_behind::{Keeping, WriteBehind};
 use crate::pending::write_rights::needed;
 use crate::sessions::Sessions;
@@ -38,6 +39,14 @@ impl DeferredWriter {
             || self.sessions.files.locks.has_lost(handle.inode());
         // Asked for each write, so that a disk that fills up is reported by the write itself.
         self.behind.is_on() && !must_wait && self.room.has_room()
+    }
+
+    /// Waits for the tenure of a file to which several clients append, if the append could be kept.
+    pub async fn await_tenure(&self, handle: &FileHandle) -> Option<Pass> {
+        if handle.flags.write_through {
+            return None;
+        }
+        self.sessions.await_tenure(handle.inode(), FileKind::Regular).await
     }
 
     /// Adds a write that outgrows its inode to the journal, if the file is new and in an own
@@ -103,7 +112,7 @@ impl DeferredWriter {
             let Some(term) = self.sessions.term(inode) else { return Ok(false) };
             let alone = || self.sessions.alone_since(inode, &bytes);
             match self.behind.keep(handle, offset, data, alone) {
-                Keeping::Done => {}
+                Keeping::Done => handle.file().note_kept(),
                 Keeping::Full if began.elapsed() < OPERATION_TIMEOUT => {
                     self.behind.written().await;
                     continue;

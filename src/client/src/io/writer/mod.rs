@@ -38,6 +38,7 @@ mod room;
 mod route;
 mod space;
 mod sync;
+mod young;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ use self::route::Route;
 use self::space::copy::CopyOrigin;
 use self::space::{Change, Space};
 use self::sync::Syncer;
+use self::young::YoungWriter;
 use super::reader::Reader;
 use crate::cluster::deadline::timed;
 use crate::cluster::retry::Backoff;
@@ -86,6 +88,7 @@ pub(crate) struct Writer {
     merger: Merger,
     space: Space,
     syncer: Syncer,
+    young: YoungWriter,
     _flusher: Option<FlusherTask>,
 }
 
@@ -108,6 +111,7 @@ impl Writer {
                 mover: mover.clone(),
                 data: data.clone(),
             },
+            young: YoungWriter::start(metadata.clone(), mover.clone()),
             space: Space::new(metadata.clone(), chunks, mover, usage, data.clone()),
             syncer: Syncer::new(metadata.clone(), data),
             direct,
@@ -120,9 +124,10 @@ impl Writer {
         self.behind.settle(inode).await;
     }
 
-    /// Writes all kept data.
-    pub async fn settle_all(&self) {
+    /// Writes all kept data, and moves the young files out.
+    pub async fn shutdown(&self) {
         self.behind.settle_all().await;
+        self.young.shutdown().await;
     }
 
     /// Writes at an offset, or appends. `within`: drops the bytes beyond the end of the file.
@@ -147,8 +152,10 @@ impl Writer {
         let (bytes, is_placed) = (needed(offset, written), offset.is_some() && !within);
         if is_placed {
             handle.file().pattern.lock().note(&bytes);
+            self.young.admit(handle.file(), bytes.end);
         }
         let deferred = &self.deferred;
+        let _tenure = if offset.is_none() { deferred.await_tenure(handle).await } else { None };
         let route = Route::propose(|| handle.known(), offset, written, within);
         let is_deferred = match route {
             Route::Staged => {
@@ -183,9 +190,10 @@ impl Writer {
             self.direct.write(write).await
         };
         let write = |deadline| self.locks.guard(locks, write(deadline));
-        timed("write", write).await?;
+        // Boxed, because the future of each kept write contains these, and is copied several times.
+        Box::pin(timed("write", write)).await?;
         drop(pause);
-        deferred.after_write(handle, &bytes).await;
+        Box::pin(deferred.after_write(handle, &bytes)).await;
         metrics::counter!("ministry_client_bytes_total", "direction" => "write").increment(written);
         Ok(written)
     }

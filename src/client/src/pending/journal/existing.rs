@@ -7,9 +7,9 @@
 //!
 //! Of an existing file, the copy has only the attributes. It can be removed and renamed here. Any other use gives it back.
 
-use ministry_namespace::Affected;
+use ministry_namespace::{Affected, Namespace};
 use ministry_types::kv::Step;
-use ministry_types::limits::OWN_ENTRIES_MAX;
+use ministry_types::limits::{OWN_ENTRIES_MAX, OWN_NAMES_AT_ONCE_MAX};
 use ministry_types::operations::{Answer, Operation, Query};
 use ministry_types::{InodeId, mutant};
 use ministry_wire::minister::OwnReply;
@@ -52,16 +52,12 @@ impl Journal {
         let mut inner = self.inner.lock();
         let (inner, now) = (&mut *inner, Instant::now());
         let names = Affected::names(operation);
-        let directories = inner.missing(names.iter().map(|(directory, _)| *directory));
-        let found: Vec<(u64, InodeId)> = match operation {
-            _ if !directories.is_empty() => Vec::new(),
-            Operation::Create { .. } | Operation::Put { .. } => Vec::new(),
-            _ => names
-                .iter()
-                .filter_map(|(directory, name)| {
-                    self.rules.find(&inner.copy, *directory, name).ok()?
-                })
-                .collect(),
+        let parents = names.iter().map(|(directory, _)| *directory);
+        let directories = inner.missing(parents.chain([operation.routing_inode()]));
+        let found = if directories.is_empty() {
+            inner.moved_by(&self.rules, operation)
+        } else {
+            Vec::new()
         };
         let objects = inner.missing(found.iter().map(|(_, object)| *object));
         let mut inodes = [directories.as_slice(), &objects].concat();
@@ -76,16 +72,39 @@ impl Journal {
         let Some(entries_max) = due.into_iter().min().unwrap_or(Some(OWN_ENTRIES_MAX)) else {
             return Wanted::Nothing;
         };
-        if let (Operation::Unlink { parent, .. }, [(cookie, _)]) = (operation, found.as_slice()) {
+        if let Operation::Unlink { parent, .. } | Operation::Rename { parent, .. } = operation
+            && let Some((cookie, _)) = found.first().filter(|(_, source)| objects.contains(source))
+        {
             // Most programs remove files in the order of the listing.
             let count = inner.pacing.files_ahead(now);
-            let mut next =
+            let next =
                 self.rules.files_after(&inner.copy, *parent, *cookie, count).unwrap_or_default();
-            next.retain(|file| !inner.requested.contains_key(file) && may_request(*file));
+            let next = next.into_iter().filter(|file| {
+                !inner.here.contains(file)
+                    && !inner.requested.contains_key(file)
+                    && may_request(*file)
+            });
+            let mut next: Vec<_> = next.take(OWN_NAMES_AT_ONCE_MAX - inodes.len()).collect();
+            next.truncate(inner.pacing.spend_credit(next.len()));
             inodes = inner.missing(inodes.into_iter().chain(next));
         }
         inner.requested.extend(inodes.iter().map(|inode| (*inode, true)));
         Wanted::Request(Requested { journal: self, cache, inodes, entries_max })
+    }
+
+    /// Begins to request a directory with a filter instead of its names, unless it is here or requested.
+    pub fn request_for_tenure(
+        &self,
+        directory: InodeId,
+        cache: &RecordCache,
+    ) -> Option<Requested<'_>> {
+        let cache = cache.ask().0?;
+        let mut inner = self.inner.lock();
+        if inner.here.contains(&directory) || inner.requested.contains_key(&directory) {
+            return None;
+        }
+        inner.requested.insert(directory, true);
+        Some(Requested { journal: self, cache, inodes: vec![directory], entries_max: 0 })
     }
 
     /// Records an answer from here. Returns whether to give its directory back, because the program reads many children
@@ -109,6 +128,17 @@ impl Journal {
 }
 
 impl Inner {
+    /// Returns the objects that a change takes names from, with the cookies of these.
+    pub(super) fn moved_by(&self, rules: &Namespace, operation: &Operation) -> Vec<(u64, InodeId)> {
+        if operation.is_creation() {
+            return Vec::new();
+        }
+        let names = Affected::names(operation).into_iter();
+        names
+            .filter_map(|(directory, name)| rules.find(&self.copy, directory, &name).ok()?)
+            .collect()
+    }
+
     /// Returns those inodes that are not here, each one once.
     fn missing(&self, inodes: impl Iterator<Item = InodeId>) -> Vec<InodeId> {
         let mut missing: Vec<InodeId> = inodes.filter(|inode| !self.here.contains(inode)).collect();
@@ -133,12 +163,18 @@ impl Requested<'_> {
             if inner.requested.get(&own.inode) != Some(&true) || !inner.here.insert(own.inode) {
                 continue;
             }
-            match own.is_directory {
-                true => inner.directories.insert(own.inode),
-                false => inner.names.insert(own.inode),
-            };
             let records = own.records.into_iter();
             inner.write(records.map(|(key, value)| Step::Put(key.into(), value.into())).collect());
+            if !own.is_directory {
+                inner.names.insert(own.inode, 0);
+                continue;
+            }
+            inner.directories.insert(own.inode);
+            // With an unreadable record, each call gives the directory back.
+            let missing = self.journal.rules.missing_names(&inner.copy, own.inode).unwrap_or(0);
+            if missing > 0 {
+                inner.partial.insert(own.inode, missing, own.filter);
+            }
         }
     }
 }
