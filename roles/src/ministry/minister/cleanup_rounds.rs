@@ -29,6 +29,8 @@ const ROUND: Duration = Duration::from_millis(200);
 const ROUNDS_AT_ONCE: usize = 16;
 const PURGES_PER_ROUND: usize = 4096;
 const TRUNCATIONS_PER_ROUND: usize = 512;
+/// The purge of a larger file never waits for a burst of removals.
+const SMALL_BYTES: u64 = 256 << 10;
 
 /// Selects a list of pending work.
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +63,13 @@ impl Minister {
                 self.scan(move |_, state| kind.next_page(&cursor, &machine, state)).await?;
             if page.is_empty() && rounds.is_empty() {
                 return Ok(());
+            }
+            if self.state.removals.delays_purges(Instant::now())
+                && !self.member.context.disk.is_short()
+            {
+                page.retain(
+                    |work| !matches!(work, Cleanup::Purge(of) if of.data_end <= SMALL_BYTES),
+                );
             }
             let storage = self.cleanup();
             page.retain(|work| {
