@@ -21,10 +21,13 @@ use tokio::time::sleep;
 
 use crate::clients::me;
 use crate::history::{History, Shared};
-use crate::{trace, transactions};
+use crate::large_directory::LargeDirectory;
+use crate::{bursts, trace, transactions, young_files};
 
 /// Number of directories below the top of a tree.
 const PARTS: usize = 3;
+/// Names in a directory that comes in pages, if it is requested during a series of changes.
+const PAGED: usize = 260;
 /// Pause before a tree is made, and before it is removed, in milliseconds.
 const PAUSE: Range<u64> = 1..1_500;
 /// Content of the files that survive. It is inline, so no fault of storage can lose it.
@@ -67,10 +70,24 @@ async fn round(
     client.put(&me, any(&parts, rng), b"freed", 0o644, FREED).await?;
     let open = client.put(&me, any(&parts, rng), b"open", 0o644, KEPT).await?.inode;
     let linked = client.put(&me, any(&parts, rng), b"linked", 0o644, KEPT).await?.inode;
+    if rng.random_ratio(1, 12) {
+        let mut large = LargeDirectory::fill(client, any(&parts, rng), PAGED).await?;
+        // The reader uses its number, which must be in the log.
+        client.fsync_directory(large.inode).await?;
+        large.look_up(reader, 0).await?;
+        large.churn(client, 20, rng).await?;
+        large.compare(reader).await?;
+    }
+    if rng.random_ratio(1, 3) {
+        young_files::round((reader, client), any(&parts, rng), rng).await?;
+    }
     let outside = any(&homes, rng);
     client.link(&me, linked, outside, &name).await?;
     for directory in homes.iter().chain(&parts) {
         client.fsync_directory(*directory).await?;
+    }
+    if rng.random_ratio(1, 3) {
+        bursts::round(reader, any(&parts, rng), 16).await?;
     }
     let handle = reader.open(&me, open, OpenFlags::READ).await?;
     reader.lookup(&me, InodeId::ROOT, &name).await?;

@@ -5,8 +5,8 @@
 //!
 //! # Invariants
 //!
-//! The content record of an inline file has the size of the file. Only [`crate::staging`] makes it larger than the
-//! limit; such a file is moved to chunks before the next write. Each change of a chunked file's
+//! The content record of an inline file has the size of the file. Only [`crate::staging`] and [`WriteAt::Young`] make it
+//! larger than the limit; such a file is moved to chunks before any other write. Each change of a chunked file's
 //! size adds a truncate mark. The mark is at the new end if the file shrinks, and at the old end if
 //! it grows: data behind the old end that was never reported must not appear. A file with
 //! unconfirmed truncate marks has an entry in an index. `allocated_bytes` is the sum of the file's
@@ -17,6 +17,7 @@ use std::ops::{ControlFlow, Range};
 use ministry_types::kv::KvError;
 use ministry_types::limits::{
     BLOCK_BYTES, CHUNK_BYTES, FILE_BYTES_MAX, INLINE_BYTES_MAX, TRUNCATE_MARKS_MAX,
+    YOUNG_FILE_BYTES_MAX,
 };
 use ministry_types::operations::{Outcome, WriteAt, move_out_mark};
 use ministry_types::{
@@ -110,7 +111,7 @@ impl Work<'_> {
     }
 
     fn set_inline_content(&mut self, record: &mut InodeRecord, content: Vec<u8>) {
-        assert!(content.len() <= INLINE_BYTES_MAX, "the caller checks the limit");
+        assert!(content.len() <= YOUNG_FILE_BYTES_MAX, "the caller checks the limit");
         record.attributes.size = content.len() as u64;
         record.attributes.allocated_bytes = record.attributes.size;
         self.write_content(record.attributes.inode, content);
@@ -235,7 +236,7 @@ impl Work<'_> {
         check_has_bytes(&record.attributes)?;
         let size = record.attributes.size;
         let (offset, data) = match at {
-            WriteAt::Offset(offset) => (offset, data),
+            WriteAt::Offset(offset) | WriteAt::Young(offset) => (offset, data),
             WriteAt::End => (size, data),
             WriteAt::Within(offset) => {
                 let room = usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX);
@@ -253,7 +254,9 @@ impl Work<'_> {
         let (Ok(from), Ok(to)) = (usize::try_from(offset), usize::try_from(end)) else {
             return Err(FsError::FileTooLarge.into());
         };
-        if to > INLINE_BYTES_MAX || is_large_inline(&record.attributes) {
+        let is_young = matches!(at, WriteAt::Young(_));
+        let limit = if is_young { YOUNG_FILE_BYTES_MAX } else { INLINE_BYTES_MAX };
+        if end.max(size) > limit as u64 {
             return Ok(Outcome::NotInline { attributes: record.attributes });
         }
         let mut content = self.inline_content(&record)?;

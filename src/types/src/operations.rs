@@ -99,6 +99,9 @@ pub enum WriteAt {
     /// At this offset, but truncated at the end of the file when the command is applied. Used for
     /// pages of a mapping, which never extend a file.
     Within(u64),
+    /// At this offset of a young file, which stays inline up to [`crate::limits::YOUNG_FILE_BYTES_MAX`]. The client
+    /// moves it out later.
+    Young(u64),
 }
 
 /// What a lock request does while a conflicting lock is held.
@@ -652,7 +655,8 @@ pub enum Query {
         /// The object. If it has several names, one of them is returned.
         inode: InodeId,
     },
-    /// Finds a lock that conflicts with the given one (`F_GETLK`). Returns [`Answer::Lock`] or [`Answer::LocksLeased`].
+    /// Finds a lock that conflicts with the given one (`F_GETLK`). Returns [`Answer::Lock`],
+    /// [`Answer::ClosingLock`] or [`Answer::LocksLeased`].
     TestLock {
         /// The file.
         inode: InodeId,
@@ -664,6 +668,11 @@ pub enum Query {
         range: LockRange,
         /// Shared or exclusive.
         mode: LockMode,
+    },
+    /// Tells the minister that locks may end soon, because their holder closes a descriptor. Returns [`Answer::Done`].
+    AnnounceClose {
+        /// The file.
+        inode: InodeId,
     },
 }
 
@@ -738,6 +747,8 @@ pub enum Answer {
         /// Cookie of the name in it.
         cookie: u64,
     },
+    /// Replaces [`Answer::Lock`] after a recent [`Query::AnnounceClose`].
+    ClosingLock(HeldLock),
 }
 
 /// The result of a query.
@@ -755,6 +766,12 @@ impl Operation {
                 | Operation::RemoveTree { .. }
                 | Operation::Rename { .. }
         )
+    }
+
+    /// Returns whether it can share a call with others: it takes effect only by the log, and waits for nothing after that.
+    pub fn may_be_batched(&self) -> bool {
+        matches!(self, Operation::Create { .. } | Operation::Put { .. })
+            || self.may_span_ministries()
     }
 
     /// Returns whether it waits while a transaction has locked one of its inodes.
@@ -832,6 +849,14 @@ impl Operation {
             Operation::SetAttributes { set, .. } => set.size.is_none(),
             _ => false,
         }
+    }
+
+    /// Returns whether the operation creates an inode and returns its attributes.
+    pub fn is_creation(&self) -> bool {
+        matches!(
+            self,
+            Operation::Create { .. } | Operation::Put { .. } | Operation::CreateUnnamed { .. }
+        )
     }
 
     /// Returns whether the operation may add names, content or attributes to a ministry's state.
@@ -926,6 +951,7 @@ impl Query {
             | Query::GetXattr { inode, .. }
             | Query::ListXattrs { inode }
             | Query::Parent { inode }
+            | Query::AnnounceClose { inode }
             | Query::TestLock { inode, .. } => *inode,
         }
     }
@@ -945,6 +971,7 @@ impl Query {
             Query::ListXattrs { .. } => "listxattr",
             Query::Parent { .. } => "parent",
             Query::TestLock { .. } => "test_lock",
+            Query::AnnounceClose { .. } => "announce_close",
         }
     }
 }

@@ -260,7 +260,7 @@ impl Client {
     /// Waits until all writes are logged, and closes all sessions, so that no server waits for this
     /// client. Calls still in progress continue under new sessions.
     pub async fn shutdown(&self) {
-        self.core.writer.settle_all().await;
+        self.core.writer.shutdown().await;
         self.core.sessions.settle_all().await;
         self.core.locks.return_all_leases().await;
         self.core.sessions.close_all().await;

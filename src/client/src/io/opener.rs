@@ -106,7 +106,11 @@ impl Opener<'_> {
             let new = NewObject { umask, ..NewObject::file(permissions) };
             let _creation = self.open_files.begin_creation();
             let error = match self.names.create(caller, parent, name, new).await {
-                Ok(attributes) => return self.opened_new(caller, attributes, flags),
+                Ok(attributes) => {
+                    let (attributes, handle) = self.opened_new(caller, attributes, flags)?;
+                    handle.file().created_in.get_or_init(|| parent);
+                    return Ok((attributes, handle));
+                }
                 Err(FsError::Exists) if exclusive => return Err(FsError::Exists),
                 Err(FsError::Exists) => {
                     match self.open_existing(caller, parent, name, flags, deadline).await {

@@ -14,6 +14,7 @@
 mod change;
 pub(crate) mod names;
 mod order;
+mod pages;
 mod query;
 mod turns;
 
@@ -65,6 +66,7 @@ impl Metadata {
 
     /// Records that a change removed the last name of an inode.
     pub fn orphaned(&self, inode: InodeId) {
+        self.sessions.pending.young.removed(inode);
         self.sessions.files.open.orphaned(inode);
         self.sessions.files.open.confirm_soon();
     }

@@ -101,7 +101,7 @@ impl Kept {
     }
 }
 
-fn bytes(write: &UnloggedWrite) -> usize {
+pub(crate) fn bytes(write: &UnloggedWrite) -> usize {
     let data = match &write.operation {
         Operation::WriteInline { data, .. } => data.len(),
         Operation::ReportWrite { allocated, .. } => allocated.len() * 16,
@@ -308,6 +308,11 @@ impl UnloggedWrites {
 pub(crate) fn placed(operation: &Operation, offset: u64) -> Operation {
     match operation {
         Operation::WriteInline { at: WriteAt::Within(_), .. } => operation.clone(),
+        Operation::WriteInline { at: WriteAt::Young(_), .. }
+            if !mutant!("young-write-is-reclaimed-as-an-ordinary-one") =>
+        {
+            operation.clone()
+        }
         Operation::WriteInline { inode, data, .. } => Operation::WriteInline {
             inode: *inode,
             at: WriteAt::Offset(offset),

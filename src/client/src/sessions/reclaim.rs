@@ -8,11 +8,13 @@ use ministry_wire::minister::{KeepAliveRequest, ReclaimReply, ReclaimRequest, Re
 use super::Sessions;
 use super::session::Session;
 use crate::cluster::retry::{Attempt, Backoff, Refused};
-use crate::pending::unlogged::Skipped;
+use crate::pending::unlogged::{self, Skipped};
 use crate::pending::write_rights::HeldRights;
 
 /// Maximum number of writes in one reclaim request: a few MiB if they are large.
 const WRITES_PER_RECLAIM: usize = 512;
+/// The same for their size.
+const BYTES_PER_RECLAIM: usize = 2 << 20;
 /// Maximum number of ministers in one reclaim, if each is replaced during it. The next refusal
 /// starts another reclaim.
 const REIGNS_PER_RECLAIM: u32 = 4;
@@ -79,8 +81,13 @@ impl Sessions {
         let mut skipped = Skipped::default();
         let (mut told, mut is_late) = (0, false);
         loop {
-            let part: Vec<_> =
-                telling.writes.iter().skip(told).take(WRITES_PER_RECLAIM).cloned().collect();
+            let mut size = 0;
+            let fitting = telling.writes.iter().skip(told).take_while(|write| {
+                let has_room = size < BYTES_PER_RECLAIM;
+                size += unlogged::bytes(write);
+                has_room
+            });
+            let part: Vec<_> = fitting.take(WRITES_PER_RECLAIM).cloned().collect();
             let first = told;
             told += part.len();
             let more = told < telling.writes.len();
@@ -100,6 +107,8 @@ impl Sessions {
                 request.regions = regions.clone();
                 request.alone = alone.clone();
                 request.appending = appending.clone();
+                // The new minister recalls only what this report names.
+                session.await_expiry(|inode| request.own.binary_search(inode).is_err()).await;
             }
             let reply = self.tell_part(request).await?;
             if reply.is_late {

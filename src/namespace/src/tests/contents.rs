@@ -88,6 +88,19 @@ fn pages_that_are_written_back_end_where_the_file_does() {
 }
 
 #[test]
+fn only_young_writes_keep_a_larger_file_inline() {
+    let mut world = World::new();
+    let (inode, last) = (world.file(ROOT, "f"), (32 << 10) - 1);
+    world.write(inode, WriteAt::Young(last), b"z").unwrap();
+    let before = world.stat(inode);
+    assert_eq!(world.content(inode).unwrap()[last as usize - 1..], *b"\0z");
+    for at in [WriteAt::Young(last + 1), WriteAt::Offset(0), WriteAt::Within(0), WriteAt::End] {
+        let refused = Outcome::NotInline { attributes: before.clone() };
+        assert_eq!(world.write(inode, at, b"a"), Ok(refused));
+    }
+}
+
+#[test]
 fn a_file_that_would_grow_too_large_for_its_inode_is_left_alone() {
     let mut world = World::new();
     let inode = world.file(ROOT, "f");

@@ -43,6 +43,14 @@ pub(super) struct Write<'a> {
 }
 
 impl Write<'_> {
+    fn at(&self) -> WriteAt {
+        match self.offset {
+            None => WriteAt::End,
+            Some(offset) if self.within => WriteAt::Within(offset),
+            Some(offset) => WriteAt::Offset(offset),
+        }
+    }
+
     /// Returns the part of the write that lies within a file of this size. It may be empty.
     fn cut_to(&self, size: u64) -> Write<'_> {
         let room = size.saturating_sub(self.offset.unwrap_or(size));
@@ -108,8 +116,15 @@ impl DirectWriter {
                 return Ok(attributes);
             }
             let length = write.data.len() as u64;
-            let step = match DirectRoute::propose(&attributes, write.offset, length, overtaken)? {
-                DirectRoute::Inline => self.write_inline(write).await?,
+            let is_young =
+                || !write.within && self.sessions.pending.young.is_young(attributes.inode);
+            let route =
+                DirectRoute::propose(&attributes, write.offset, length, overtaken, is_young);
+            let step = match route? {
+                DirectRoute::Inline => self.write_inline(write, write.at()).await?,
+                DirectRoute::Young(offset) => {
+                    self.write_inline(write, WriteAt::Young(offset)).await?
+                }
                 DirectRoute::MoveOut => {
                     let (inode, known) = (write.file.inode, Some(&attributes));
                     Step::Again(
@@ -138,13 +153,8 @@ impl DirectWriter {
         if is_over { Err(FsError::Damaged) } else { Ok(()) }
     }
 
-    async fn write_inline(&self, write: &Write<'_>) -> Result<Step, FsError> {
+    async fn write_inline(&self, write: &Write<'_>, at: WriteAt) -> Result<Step, FsError> {
         let &Write { file: &OpenFile { inode, .. }, caller, deadline, .. } = write;
-        let at = match write.offset {
-            None => WriteAt::End,
-            Some(offset) if write.within => WriteAt::Within(offset),
-            Some(offset) => WriteAt::Offset(offset),
-        };
         let operation = Operation::WriteInline { inode, at, data: write.data.clone() };
         match self.metadata.change(caller, operation).await? {
             Outcome::Written { attributes, .. } => {

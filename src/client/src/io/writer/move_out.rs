@@ -38,6 +38,18 @@ impl Mover {
         known: Option<&Attributes>,
         deadline: Instant,
     ) -> Result<Attributes, FsError> {
+        let moved = self.until_moved(caller, inode, known, deadline).await?;
+        self.metadata.sessions.pending.young.survived(inode);
+        Ok(moved)
+    }
+
+    async fn until_moved(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        known: Option<&Attributes>,
+        deadline: Instant,
+    ) -> Result<Attributes, FsError> {
         let mut backoff = Backoff::new();
         let mut refused_at = None;
         // An empty file has no content to fetch. If the file has changed since, so have its times,

@@ -5,6 +5,7 @@ use ministry_types::limits::{INLINE_BYTES_MAX, STAGED_FILE_BYTES_MAX};
 use ministry_types::{Attributes, FileKind, FsError, Layout};
 
 use crate::pending::write_behind::Sending;
+use crate::pending::young_files::YOUNG_SIZES;
 
 /// Number of times that others may extend a file during a write, before that takes a turn. The first time may only
 /// show that the cached size was old.
@@ -32,6 +33,8 @@ pub(super) enum Route {
 pub(super) enum DirectRoute {
     /// Into the inode: through the journal in an own directory, else at the minister.
     Inline,
+    /// The same, at this offset of a young file.
+    Young(u64),
     /// The file outgrows its inode, and moves to a chunk first.
     MoveOut,
     /// To storage, with a report to the minister.
@@ -81,9 +84,15 @@ impl DirectRoute {
         offset: Option<u64>,
         length: u64,
         overtaken: u32,
+        is_young: impl FnOnce() -> bool,
     ) -> Result<DirectRoute, FsError> {
         let end = offset.unwrap_or(known.size).saturating_add(length);
         let needs_turn = offset.is_none() || (overtaken >= OVERTAKEN_MAX && end > known.size);
+        let fits_young =
+            known.layout == Layout::Inline && YOUNG_SIZES.contains(&end.max(known.size));
+        if let Some(offset) = offset.filter(|_| fits_young && is_young()) {
+            return Ok(DirectRoute::Young(offset));
+        }
         match known.layout {
             Layout::Inline if end > INLINE_BYTES_MAX as u64 => Ok(DirectRoute::MoveOut),
             Layout::Inline => Ok(DirectRoute::Inline),

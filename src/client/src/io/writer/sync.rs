@@ -40,6 +40,11 @@ impl Syncer {
         let kept = self.behind.report(handle.inode()).await;
         let sync = |deadline| self.sync(handle, data_only, kept, deadline, &progress);
         timed_with_progress("fsync", &progress, sync).await?;
+        if let Some(directory) = handle.file().created_in.get()
+            && let Some(known) = handle.known()
+        {
+            self.metadata.sessions.pending.young.synced(known.inode, *directory, known.size);
+        }
         handle.check_losses()
     }
 
