@@ -37,6 +37,32 @@ for mount in "$a" "$b"; do
 done
 "#;
 
+/// Groups are read only where they matter. Each directory is used by its descriptor, so the mount knows an older mode.
+const GROUPS: &str = r#"
+member() { setpriv --reuid 5001 --regid 5001 --groups 77 "$@"; }
+for mount in "$a" "$b"; do
+    for change in 'chmod 705' 'setfacl -m g:77:-,g::-,m::rwx'; do
+        mkdir -m 777 "$mount/team"; cd "$mount/team"; chgrp 77 .; touch file
+        member cat file
+        $change "$a/team"
+        fails_with denied member cat file
+        user cat file
+        chmod 770 "$a/team"; setfacl -m g:77:rwx "$a/team"
+        member touch new
+        fails_with denied user rm -f new
+        cd "$a"; rm -r team
+    done
+done
+mkdir -m 2777 inherits; chgrp 77 inherits; cd inherits
+member perl -e 'sysopen F, "program", 65, 02755'; [ -g program ]
+cd "$b/inherits"
+bytes_read() { awk '/^rchar/ { print $2 }' /proc/"$server"/io; }
+before=$(bytes_read)
+member perl -e 'stat "program" and open F, "program" or die for 1..50'
+# A status has over 1,000 bytes.
+[ $(($(bytes_read) - before)) -lt 50000 ]
+"#;
+
 /// The second mount delays its replies, so the first one renames between its two lookups. From the second round on, its
 /// kernel has an old entry for the target.
 const RENAMES: &str = r#"
@@ -142,6 +168,7 @@ fn calls_behave_as_on_a_local_disk() {
     let mut failures = Vec::new();
     for (name, script) in [
         ("capabilities", CAPABILITIES),
+        ("groups", GROUPS),
         ("renames", RENAMES),
         ("locks", LOCKS),
         ("unnamed", UNNAMED),

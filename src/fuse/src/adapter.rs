@@ -16,15 +16,16 @@ use fuser::{FileAttr, FileHandle as Number, FopenFlags, WriteFlags};
 use ministry_client::{Client, FileHandle, NewMode, OpenFlags};
 use ministry_types::operations::Entry;
 use ministry_types::{Attributes, Caller, Capabilities, FsError, InodeId, limits};
-use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::caller_thread;
 use crate::convert::{self, Opening, SetFields, StatusFlags};
 use crate::directory::{self, Page, Position};
 use crate::failure::{Failure, MountFailure};
 use crate::handles::{Handles, OpenDirectory, OpenFile};
+use crate::kernel_cache::KernelTimeouts;
 use crate::known_inodes::KnownInodes;
+use crate::lazy_groups::{CallsOf, Refusals};
+use crate::lock_history::LockHistory;
 use crate::lookup_timeouts::LookupTimeouts;
 use crate::moved_directories::KnownDirectories;
 use crate::pages::Pages;
@@ -79,31 +80,43 @@ pub(crate) struct Adapter {
     pub(crate) files: Handles<OpenFile>,
     pub(crate) directories: Handles<OpenDirectory>,
     pub(crate) pages: Arc<Pages>,
+    pub(crate) timeouts: Arc<KernelTimeouts>,
     pub(crate) lookup_timeouts: LookupTimeouts,
     pub(crate) known_directories: KnownDirectories,
     pub(crate) known_inodes: KnownInodes,
+    refusals: Refusals,
     pub(crate) path_walks: PathWalks,
     /// FIFOs and device nodes that the kernel may have open.
     pub(crate) special_files: SpecialFiles,
-    /// When a descriptor was last closed whose open file still had locks.
-    pub(crate) closed_with_locks: Mutex<Option<Instant>>,
+    pub(crate) lock_history: LockHistory,
 }
 
 impl Adapter {
-    pub(crate) fn new(client: Client, view: View, pages: Arc<Pages>) -> Adapter {
+    pub(crate) fn new(
+        client: Client,
+        view: View,
+        pages: Arc<Pages>,
+        timeouts: Arc<KernelTimeouts>,
+    ) -> Adapter {
         Adapter {
             client,
             view,
             files: Handles::default(),
             directories: Handles::default(),
             pages,
+            timeouts,
             lookup_timeouts: LookupTimeouts::default(),
             known_directories: KnownDirectories::default(),
             known_inodes: KnownInodes::default(),
+            refusals: Refusals::default(),
             path_walks: PathWalks::default(),
             special_files: SpecialFiles::default(),
-            closed_with_locks: Mutex::default(),
+            lock_history: LockHistory::default(),
         }
+    }
+
+    pub(crate) fn calls_of(&self, who: Requester) -> CallsOf<'_> {
+        CallsOf { who, client: &self.client, known: &self.known_inodes, refusals: &self.refusals }
     }
 
     /// Returns the object with an inode number from a file handle. The kernel looks it up with the
@@ -128,6 +141,15 @@ impl Adapter {
         self.view.attributes(attributes)
     }
 
+    /// As [`Adapter::show`], for a reply that the kernel counts as a lookup.
+    pub(crate) fn show_entry(&self, attributes: &Attributes) -> Result<FileAttr, FsError> {
+        self.pages.saw(attributes);
+        let shown = self.view.entry(attributes).ok_or(FsError::NotFound)?;
+        self.special_files.replied(&self.client, attributes);
+        self.known_inodes.replied(attributes);
+        Ok(shown)
+    }
+
     pub(crate) async fn set_attributes(
         &self,
         who: Requester,
@@ -148,6 +170,7 @@ impl Adapter {
             return Ok(self.client.getattr(caller, inode).await?);
         }
         let writable = open.as_ref().is_some_and(|open| open.file.flags().write);
+        self.timeouts.before_setattr(inode, fields.mode, fields.uid).await;
         let set = convert::set_attributes(fields, writable);
         let resizes = set.size.is_some();
         let attributes = match open {
@@ -162,11 +185,11 @@ impl Adapter {
 
     pub(crate) async fn open(
         self: &Arc<Self>,
-        caller: Caller,
+        who: Requester,
         inode: InodeId,
         opening: Opening,
     ) -> Result<Opened, Failure> {
-        let file = self.client.open(&caller, inode, open_flags(opening)).await?;
+        let file = self.calls_of(who).open(inode, open_flags(opening)).await?;
         let opened = self.register(file, opening.synchronous)?;
         let mut unanswered = UnansweredOpen { adapter: self, number: Some(opened.number) };
         // No lookup precedes an open by a file handle or through `/proc/self/fd`.
@@ -178,7 +201,7 @@ impl Adapter {
     /// Creates and opens a file, also without a name.
     pub(crate) async fn create(
         &self,
-        caller: Caller,
+        who: Requester,
         parent: InodeId,
         name: Option<&[u8]>,
         mode: NewMode,
@@ -187,11 +210,11 @@ impl Adapter {
         let flags = open_flags(opening);
         let (attributes, file) = match name {
             Some(name) => {
-                self.client
-                    .create_and_open(&caller, parent, name, mode, flags, opening.exclusive)
+                self.calls_of(who)
+                    .create_and_open(parent, name, mode, flags, opening.exclusive)
                     .await?
             }
-            None => self.client.create_unnamed(&caller, parent, mode, flags).await?,
+            None => self.client.create_unnamed(&who.caller(), parent, mode, flags).await?,
         };
         let shown = self.show(&attributes);
         let opened = self.register(file, opening.synchronous)?;
@@ -215,11 +238,11 @@ impl Adapter {
         offset: u64,
         size: u32,
         fills_pages: bool,
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Vec<Bytes>, Failure> {
         let open = self.open_file(inode, number, false)?;
         Ok(match fills_pages {
             // Boxed, so that ordinary reads stay small.
-            true => Box::pin(self.pages.fill(&open.file, offset, size as usize)).await?,
+            true => vec![Box::pin(self.pages.fill(&open.file, offset, size as usize)).await?],
             false => self.pages.read(&open.file, offset, size as usize).await?,
         })
     }
@@ -305,6 +328,7 @@ impl Adapter {
         (target, target_number, to): (InodeId, Number, u64),
         length: u64,
     ) -> Result<u32, Failure> {
+        let _change = self.timeouts.change(target);
         let source = self.open_file(source, source_number, false)?;
         let target = self.open_file(target, target_number, true)?;
         let file = target.file.clone().on_behalf_of(writer.caller());
@@ -348,7 +372,7 @@ impl Adapter {
         // Not an error: locks that cannot be released in time are released later.
         let _ = self.client.release_owner(&Caller::root(), open.file.inode(), owner).await;
         if self.client.has_locks(&open.file) {
-            *self.closed_with_locks.lock() = Some(Instant::now());
+            self.closed_with_locks(open.file.inode()).await;
         }
         Ok(flushed?)
     }
@@ -423,23 +447,15 @@ impl Adapter {
         }
     }
 
-    /// Returns the page of names for the kernel's offset, and requests the next one ahead.
+    /// Returns the page of names for the kernel's offset, and requests the next ones ahead.
     async fn next_page(&self, directory: &OpenDirectory, offset: u64) -> Result<Page, Failure> {
         let after = directory::list_after(offset);
-        let page = match directory.position.take_ahead(after).await {
-            // A listing that starts again shows the current entries.
-            Some(page) if offset != 0 => page,
-            _ => {
-                let question = Question::of(self, directory, after);
-                question.ask(limits::LISTING_ENTRIES_MAX, false).await?
-            }
+        let question = Question::of(self, directory, after);
+        let ask = |after| {
+            let question = Question { after, ..question.clone() };
+            async move { question.ask(limits::LISTING_ENTRIES_MAX, false).await }
         };
-        if let Some(next) = page.next() {
-            let question = Question::of(self, directory, next);
-            let ask = async move { question.ask(limits::LISTING_ENTRIES_MAX, false).await.ok() };
-            directory.position.ask_ahead(next, ask);
-        }
-        Ok(page)
+        directory.position.next_page(after, ask).await
     }
 
     /// Returns one page with attributes, and the attributes of the directory and its parent. Leaves
@@ -471,7 +487,7 @@ async fn undoes_write(open: &OpenFile, who: Requester) -> bool {
 }
 
 /// A query for one page of a directory.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Question {
     client: Client,
     view: View,

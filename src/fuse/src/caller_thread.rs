@@ -9,7 +9,12 @@
 //! pending. That applies to processes outside of our PID namespace, and to those of other users
 //! under a strict `ptrace_scope`.
 
+use std::fs::File;
+use std::io::Read;
 use std::time::Duration;
+
+/// Room for the usual status of a thread.
+const STATUS_BYTES: usize = 4_096;
 
 /// How often a thread is checked that does not sleep in its call yet, and the time between checks.
 const LOOKS: u32 = 50;
@@ -119,7 +124,11 @@ pub(crate) struct Status(pub(crate) Vec<u8>);
 impl Status {
     pub(crate) fn of(thread: u32) -> Status {
         // `/proc` is served from memory: this does not block.
-        Status(std::fs::read(format!("/proc/{thread}/status")).unwrap_or_default())
+        let mut text = Vec::with_capacity(STATUS_BYTES);
+        // Through `take`, the file is not asked for its size, which is 0.
+        let read = File::open(format!("/proc/{thread}/status"))
+            .and_then(|file| file.take(u64::MAX).read_to_end(&mut text));
+        Status(read.map(|_| text).unwrap_or_default())
     }
 
     /// Returns the decimal numbers of a line.

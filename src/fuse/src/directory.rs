@@ -4,8 +4,8 @@
 //! 2 are `.` and `..`. Every other entry has its own cookie, which stays the same when other
 //! entries are added or removed. So `telldir` and `seekdir` work, and no entry is listed twice or
 //! left out. The kernel's buffer is often smaller than one reply of the minister, so the remaining
-//! entries are kept with the handle. The next page is requested while one is being listed. So there
-//! are at most two pages, whatever the size of the directory.
+//! entries are kept with the handle. The next pages are requested while one is being listed. Cookies
+//! are hashes, so one page predicts where the next ones begin. They are requested to overlap a little.
 //!
 //! # Invariants
 //!
@@ -26,6 +26,11 @@ pub(crate) const COOKIE_DOT: u64 = 1;
 /// Cookie of the entry `..`.
 pub(crate) const COOKIE_DOT_DOT: u64 = 2;
 
+/// Pages that are requested ahead.
+const PAGES_AHEAD: usize = 4;
+/// No cookie is as large as this.
+const COOKIES_END: u64 = i64::MAX as u64;
+
 /// The next entries of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Page {
@@ -44,6 +49,17 @@ impl Page {
         let last = self.entries.back().map_or(self.after, |entry| entry.cookie);
         (!self.end).then_some(last)
     }
+
+    /// Returns how many cookies it covers.
+    fn span(&self) -> u64 {
+        self.entries.back().map_or(0, |last| last.cookie - self.after)
+    }
+
+    /// Returns the part after a cookie, if the page reaches beyond it.
+    fn rest_after(mut self, after: u64) -> Option<Page> {
+        self.entries.drain(..self.entries.partition_point(|entry| entry.cookie <= after));
+        (self.end || !self.entries.is_empty()).then_some(Page { after, ..self })
+    }
 }
 
 /// A page that was requested ahead. Dropping it cancels the request.
@@ -57,36 +73,64 @@ struct Ahead {
 #[derive(Debug, Default)]
 pub(crate) struct Position {
     left_over: Mutex<Option<Page>>,
-    ahead: Mutex<Option<Ahead>>,
+    /// In the order of their cookies.
+    ahead: Mutex<VecDeque<Ahead>>,
 }
 
 impl Position {
     /// Returns the remaining entries if they continue at `offset`. A listing that starts again does
-    /// not use them.
+    /// not use them, nor the pages that were requested ahead.
     pub(crate) fn take(&self, offset: u64) -> Option<Page> {
-        let page = self.left_over.lock().take()?;
-        (offset != 0 && page.after == list_after(offset)).then_some(page)
+        let page = self.left_over.lock().take();
+        let page = page.filter(|page| offset != 0 && page.after == list_after(offset));
+        if page.is_none() {
+            self.ahead.lock().clear();
+        }
+        page
     }
 
-    /// Requests the page after this cookie ahead. Must be called in the runtime.
-    pub(crate) fn ask_ahead(
-        &self,
-        after: u64,
-        question: impl Future<Output = Option<Page>> + Send + 'static,
-    ) {
-        let mut tasks = JoinSet::new();
-        tasks.spawn(question);
-        *self.ahead.lock() = Some(Ahead { after, question: tasks });
-    }
-
-    /// Returns the page after this cookie if it was requested ahead and has arrived.
+    /// Returns the page after a cookie, and requests further ones. `ask` requests one. Must be called in the runtime.
     ///
     /// # Cancel safety
     ///
     /// The page is lost, and is requested again.
-    pub(crate) async fn take_ahead(&self, after: u64) -> Option<Page> {
-        let mut ahead = self.ahead.lock().take().filter(|ahead| ahead.after == after)?;
-        ahead.question.join_next().await?.ok()?
+    pub(crate) async fn next_page<E, F>(
+        &self,
+        after: u64,
+        ask: impl Fn(u64) -> F,
+    ) -> Result<Page, E>
+    where
+        F: Future<Output = Result<Page, E>> + Send + 'static,
+    {
+        let (span, page) = loop {
+            let ahead = self.ahead.lock().pop_front_if(|ahead| ahead.after <= after);
+            let Some(mut ahead) = ahead else {
+                let page = ask(after).await?;
+                break (page.span(), page);
+            };
+            if let Some(Ok(Some(page))) = ahead.question.join_next().await
+                && let (span, Some(rest)) = (page.span(), page.rest_after(after))
+            {
+                break (span, rest);
+            }
+        };
+        let mut ahead = self.ahead.lock();
+        // Some programs read only the first names.
+        let wanted = if after == 0 { PAGES_AHEAD / 2 } else { PAGES_AHEAD };
+        while let Some(next) = page.next()
+            && ahead.len() < wanted
+        {
+            let after = ahead
+                .back()
+                .map_or(next, |last| next.max(last.after.saturating_add(span - span / 10)));
+            if after >= COOKIES_END {
+                break;
+            }
+            let (mut question, answer) = (JoinSet::new(), ask(after));
+            question.spawn(async move { answer.await.ok() });
+            ahead.push_back(Ahead { after, question });
+        }
+        Ok(page)
     }
 
     /// Keeps the remaining entries.
@@ -127,7 +171,12 @@ pub(crate) fn fill(
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+    use std::time::Duration;
+
     use ministry_types::FileKind;
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 
@@ -193,17 +242,55 @@ mod tests {
         assert_eq!(position.take(7), Some(page(7, &[9])));
     }
 
+    /// Lists with a round trip of a second, and checks the result. Returns the requests and the seconds. One request fails.
+    async fn list_ahead(all: &[u64], failing: u32) -> (u32, u64) {
+        let (requests, began) = (Cell::new(0), Instant::now());
+        let ask = |after| {
+            let rest = &all[all.partition_point(|cookie| *cookie <= after)..];
+            let page =
+                Page { end: rest.len() <= 1024, ..page(after, &rest[..rest.len().min(1024)]) };
+            requests.update(|count| count + 1);
+            let result = if requests.get() == failing { Err(()) } else { Ok(page) };
+            async move {
+                sleep(Duration::from_secs(1)).await;
+                result
+            }
+        };
+        let (position, mut listed, mut next) = (Position::default(), Vec::new(), Some(0));
+        while let Some(after) = next {
+            let page = position.next_page(after, ask).await.unwrap();
+            listed.extend(page.entries.iter().map(|entry| entry.cookie));
+            next = page.next();
+        }
+        assert!(listed == all, "{} of {} are listed", listed.len(), all.len());
+        (requests.get(), began.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pages_are_requested_together_and_list_each_entry_once() {
+        let hash = |name: u32| BuildHasherDefault::<DefaultHasher>::default().hash_one(name) >> 1;
+        let mut hashes = Vec::from_iter((0..20 * 1024).map(hash));
+        hashes.sort_unstable();
+        let (requests, round_trips) = list_ahead(&hashes, 0).await;
+        assert!(
+            requests <= 24 && round_trips <= 8,
+            "{requests} requests in {round_trips} round trips"
+        );
+        list_ahead(&hashes, 3).await;
+        // Each prediction is too short, or too long.
+        list_ahead(&Vec::from_iter((2..6_000).map(|n| n * n * n)), 0).await;
+        list_ahead(&Vec::from_iter((2..6_000).map(|n| COOKIES_END - COOKIES_END / n)), 0).await;
+    }
+
     #[tokio::test]
-    async fn only_the_page_that_is_wanted_is_taken_of_what_was_asked_ahead() {
+    async fn a_rewind_drops_the_pages_that_were_requested_ahead() {
         let position = Position::default();
-        assert_eq!(position.take_ahead(4).await, None, "nothing was asked for");
-        position.ask_ahead(4, async { Some(page(4, &[5])) });
-        assert_eq!(position.take_ahead(4).await, Some(page(4, &[5])));
-        assert_eq!(position.take_ahead(4).await, None, "it is taken once");
-        position.ask_ahead(4, async { Some(page(4, &[5])) });
-        assert_eq!(position.take_ahead(9).await, None, "seekdir went elsewhere");
-        position.ask_ahead(4, async { None });
-        assert_eq!(position.take_ahead(4).await, None, "it failed");
+        let ask = |step| {
+            move |after| async move { Ok::<_, ()>(Page { end: false, ..page(after, &[after + step]) }) }
+        };
+        position.keep(position.next_page(0, ask(10)).await.unwrap());
+        assert_eq!(position.take(0), None);
+        assert_eq!(position.next_page(10, ask(5)).await.unwrap().next(), Some(15));
     }
 
     #[test]

@@ -11,6 +11,7 @@
 //! that would end the mount.
 
 use std::ffi::OsStr;
+use std::io::IoSlice;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,16 +19,15 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileAttr, FileHandle, Filesystem,
-    INodeNo, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags,
-    PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
-    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr,
-    StatxMask, TimeOrNow, WriteFlags,
+    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo,
+    IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier,
+    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
+    ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx,
+    ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
 use ministry_client::{NewMode, NewObject};
 use ministry_types::locks::{HeldLock, LockKind, LockRange};
-use ministry_types::operations::{Entry, RenameMode};
+use ministry_types::operations::Entry;
 use ministry_types::{Caller, Capabilities, FileKind, FsError, InodeId, limits};
 
 use crate::adapter::{Adapter, WriteRequest};
@@ -39,22 +39,10 @@ use crate::failure::Failure;
 use crate::ioctl::SYNC_MOUNT;
 use crate::locks::{self, Asked};
 use crate::requester::Requester;
-use crate::service::{GENERATION, MinistryFilesystem, Refuse, TIME_TO_LIVE};
+use crate::service::{GENERATION, MinistryFilesystem, TIME_TO_LIVE};
 use crate::syncs::SYNCFS;
 
 impl MinistryFilesystem {
-    fn stat<R: Refuse>(&self, req: &Request, ino: INodeNo, reply: R, answer: fn(R, FileAttr)) {
-        let call = self.call("getattr", req, ino);
-        let walk = self.adapter.path_walks.end(req.pid());
-        let (who, inode) = (Requester::of(req), self.inode(ino));
-        let work = move |adapter: Arc<Adapter>| async move {
-            let attributes = adapter.attributes(who, inode, walk).await?;
-            adapter.pages.revalidate(inode).await;
-            Ok(adapter.show(&attributes))
-        };
-        self.serve(call, reply, work, answer);
-    }
-
     fn make(
         &self,
         operation: &'static str,
@@ -66,7 +54,7 @@ impl MinistryFilesystem {
         let (call, number) = (self.call(operation, req, parent), parent);
         let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
         self.serve_entry(call, reply, move |adapter| async move {
-            let made = adapter.client.create(&who.caller(), parent, &name, new).await?;
+            let made = adapter.calls_of(who).create(parent, &name, &new).await?;
             adapter.known_directories.replied(number, OsStr::from_bytes(&name), &made);
             Ok(made)
         });
@@ -92,36 +80,7 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (call, number) = (self.call("lookup", req, parent), parent);
-        let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
-        self.serve_entry(call, reply, move |adapter| async move {
-            if name == b"." {
-                return adapter.by_number(&who.caller(), parent).await;
-            }
-            if adapter.lookup_timeouts.repeats(who.thread(), parent, &name) {
-                return Err(FsError::TimedOut);
-            }
-            let found = adapter.client.lookup(&who.caller(), parent, &name).await;
-            let place = (parent, name.clone());
-            match &found {
-                Ok(of) => {
-                    adapter.check_rename_race(who, &place, of).await?;
-                    adapter.path_walks.found(who.thread(), place, of);
-                }
-                Err(_) => adapter.path_walks.missed(who.thread()),
-            }
-            let known = &adapter.known_directories;
-            known.await_blocked_drop(who.thread()).await;
-            if let Ok(of) = &found
-                && let Some(former) = known.replied(number, OsStr::from_bytes(&name), of)
-            {
-                known.drop_for_rename(who.thread(), former).await;
-            }
-            if found == Err(FsError::TimedOut) {
-                adapter.lookup_timeouts.ended(who.thread(), parent, name);
-            }
-            found
-        });
+        self.serve_lookup(req, (parent, name.to_owned()), reply);
     }
 
     fn forget(&self, _req: &Request, ino: INodeNo, nlookup: u64) {
@@ -131,7 +90,7 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
-        self.stat(req, ino, reply, |reply, shown| reply.attr(&TIME_TO_LIVE, &shown));
+        self.serve_stat(req, ino, reply, |reply, timeout, shown| reply.attr(&timeout, &shown));
     }
 
     /// The kernel sends this instead of `getattr` if a program wants the birth time.
@@ -144,10 +103,10 @@ impl Filesystem for MinistryFilesystem {
         _mask: StatxMask,
         reply: ReplyStatx,
     ) {
-        self.stat(req, ino, reply, |reply, shown| {
+        self.serve_stat(req, ino, reply, |reply, timeout, shown| {
             let mut extended = StatxAttr::from(shown);
             extended.btime = Some(shown.crtime);
-            reply.statx(&TIME_TO_LIVE, &extended);
+            reply.statx(&timeout, &extended);
         });
     }
 
@@ -186,7 +145,7 @@ impl Filesystem for MinistryFilesystem {
         let call = self.call("readlink", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
-            Ok(adapter.client.readlink(&who.caller(), inode).await?)
+            Ok(adapter.client.readlink(&who.caller_without_groups(), inode).await?)
         };
         self.serve(call, reply, work, |reply, target: Vec<u8>| reply.data(&target));
     }
@@ -240,19 +199,11 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let call = self.call("unlink", req, parent);
-        let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
-        self.serve_empty(call, reply, move |adapter| async move {
-            adapter.client.unlink(&who.caller(), parent, &name).await
-        });
+        self.serve_removal(req, (parent, name.to_owned()), false, reply);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let call = self.call("rmdir", req, parent);
-        let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
-        self.serve_empty(call, reply, move |adapter| async move {
-            adapter.client.rmdir(&who.caller(), parent, &name).await
-        });
+        self.serve_removal(req, (parent, name.to_owned()), true, reply);
     }
 
     fn rename(
@@ -266,17 +217,8 @@ impl Filesystem for MinistryFilesystem {
         _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let call = self.call("rename", req, parent);
-        let who = Requester::of(req);
-        let (old, new) = ((parent, name.to_owned()), (newparent, newname.to_owned()));
-        let (parent, new_parent) = (self.inode(parent), self.inode(newparent));
-        self.serve_empty(call, reply, move |adapter| async move {
-            let mode = convert::rename_mode(flags)?;
-            let (from, to) = ((parent, old.1.as_bytes()), (new_parent, new.1.as_bytes()));
-            adapter.client.rename(&who.caller(), from, to, mode).await?;
-            adapter.known_directories.renamed(old, new, mode == RenameMode::Exchange);
-            Ok::<_, FsError>(())
-        });
+        let places = ((parent, name.to_owned()), (newparent, newname.to_owned()));
+        self.serve_rename(req, places, flags, reply);
     }
 
     fn link(
@@ -291,6 +233,7 @@ impl Filesystem for MinistryFilesystem {
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let (parent, name) = (self.inode(newparent), owned(newname));
         self.serve_entry(call, reply, move |adapter| async move {
+            let _change = adapter.timeouts.change(parent);
             adapter.client.link(&who.caller(), inode, parent, &name).await
         });
     }
@@ -308,7 +251,7 @@ impl Filesystem for MinistryFilesystem {
         let opening = convert::opening(flags.0);
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.sync_before_open(call, flags).await?;
-            adapter.open(who.caller(), inode, opening).await
+            adapter.open(who, inode, opening).await
         };
         self.serve(call, reply, work, |reply, opened| reply.opened(opened.number, opened.flags));
     }
@@ -330,7 +273,7 @@ impl Filesystem for MinistryFilesystem {
         let mode = convert::new_mode(mode, umask);
         let opening = convert::opening(flags);
         let work = move |adapter: Arc<Adapter>| async move {
-            adapter.create(who.caller(), parent, Some(&name), mode, opening).await
+            adapter.create(who, parent, Some(&name), mode, opening).await
         };
         self.serve(call, reply, work, |reply, (shown, opened)| {
             reply.created(&TIME_TO_LIVE, &shown, GENERATION, opened.number, opened.flags);
@@ -351,7 +294,7 @@ impl Filesystem for MinistryFilesystem {
         let (call, who) = (self.call("tmpfile", req, parent), Requester::of(req));
         let (mode, opening) = (convert::new_mode(mode, umask), convert::opening(flags));
         let work = move |adapter: Arc<Adapter>| async move {
-            adapter.create(who.caller(), call.inode, None, mode, opening).await
+            adapter.create(who, call.inode, None, mode, opening).await
         };
         self.serve(call, reply, work, |reply, (shown, opened)| {
             reply.created(&TIME_TO_LIVE, &shown, GENERATION, opened.number, opened.flags);
@@ -376,7 +319,12 @@ impl Filesystem for MinistryFilesystem {
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.read(inode, fh, offset, size, fills_pages).await
         };
-        self.serve(call, reply, work, |reply, data: Bytes| reply.data(&data));
+        self.serve(call, reply, work, |reply, parts: Vec<Bytes>| match &parts[..] {
+            [only] => reply.data(only),
+            parts => {
+                reply.data_vectored(&Vec::from_iter(parts.iter().map(|part| IoSlice::new(part))))
+            }
+        });
     }
 
     fn write(
@@ -513,7 +461,7 @@ impl Filesystem for MinistryFilesystem {
         let work = move |adapter: Arc<Adapter>| async move {
             let caller = who.caller();
             if !caller.can(Capabilities::DAC_OVERRIDE) {
-                adapter.access(who, &caller, (inode, walk), libc::R_OK as u32).await?;
+                adapter.access(who, (inode, walk), libc::R_OK as u32).await?;
             }
             adapter.sync_before_open(call, flags).await?;
             adapter.open_directory(caller, inode)
@@ -651,6 +599,7 @@ impl Filesystem for MinistryFilesystem {
         let value = Bytes::copy_from_slice(value);
         self.serve_empty(call, reply, move |adapter| async move {
             let mode = convert::xattr_mode(flags)?;
+            adapter.timeouts.before_setxattr(inode, &name, &value).await;
             adapter.client.setxattr(&who.caller(), inode, &name, value, mode).await
         });
     }
@@ -660,7 +609,7 @@ impl Filesystem for MinistryFilesystem {
         let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode, name) = (Requester::of(req), self.inode(ino), owned(name));
         let work = move |adapter: Arc<Adapter>| async move {
-            let value = match adapter.client.getxattr(&who.caller(), inode, &name).await {
+            let value = match adapter.calls_of(who).getxattr(inode, &name).await {
                 Err(FsError::Stale) if adapter.has_lost_xattrs(inode, &walk) => {
                     Err(FsError::NoAttribute)
                 }
@@ -699,7 +648,7 @@ impl Filesystem for MinistryFilesystem {
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let mask = mask.bits() as u32;
         self.serve_empty(call, reply, move |adapter| async move {
-            adapter.access(who, &who.caller(), (inode, walk), mask).await
+            adapter.access(who, (inode, walk), mask).await
         });
     }
 

@@ -5,16 +5,15 @@
 //! An entry begins before the reply that gives the kernel the inode, and ends when the kernel has forgotten all such
 //! replies. So the kernel's cache bounds the table.
 
-use std::collections::BTreeMap;
-
 use ministry_types::{Attributes, FileKind, InodeId, Layout, Timestamp};
 use parking_lot::Mutex;
+
+use crate::inode_map::InodeMap;
 
 /// The inodes that the kernel knows.
 #[derive(Debug, Default)]
 pub(crate) struct KnownInodes {
-    /// A tree, because it grows without pauses and shrinks with the kernel's cache.
-    table: Mutex<BTreeMap<InodeId, Known>>,
+    table: Mutex<InodeMap<Known>>,
 }
 
 /// Only what `stat` shows, because there can be millions.
@@ -62,7 +61,7 @@ impl KnownInodes {
     /// Records a reply that the kernel counts as a lookup.
     pub(crate) fn replied(&self, of: &Attributes) {
         let mut table = self.table.lock();
-        let known = table.entry(of.inode).or_insert_with(|| Known::new(of, 0));
+        let known = table.get_or_insert_with(of.inode, || Known::new(of, 0));
         *known = Known::new(of, known.lookups + 1);
     }
 
@@ -81,6 +80,24 @@ impl KnownInodes {
         if known.lookups == 0 {
             table.remove(&inode);
         }
+    }
+
+    /// Returns whether the last reply has had these attributes. Only the access time changes without the ctime.
+    pub(crate) fn has(&self, of: &Attributes) -> bool {
+        self.as_removed(of.inode).is_some_and(|last| (last.ctime, last.size) == (of.ctime, of.size))
+    }
+
+    /// Returns `false` if by the last mode, a user has the permissions in `mask` only with certain supplementary groups.
+    pub(crate) fn may_permit(&self, inode: InodeId, uid: u32, gid: u32, mask: u32) -> bool {
+        self.table.lock().get(&inode).is_none_or(|known| {
+            let mode = u32::from(known.permissions);
+            let digit = match (uid == known.uid, gid == known.gid) {
+                (true, _) => mode >> 6,
+                (false, true) => mode >> 3,
+                (false, false) => mode >> 3 & mode,
+            };
+            digit & mask == mask
+        })
     }
 
     /// Returns the size in the last reply.

@@ -7,8 +7,8 @@
 //!
 //! * **Only the minister checks permissions.** The kernel checks none (`default_permissions` is
 //!   never set). Each request carries the user, groups and capabilities of the process.
-//! * **Mounts are coherent without leases.** The kernel does not cache names and attributes
-//!   (timeouts of 0). Reads and writes bypass the page cache, except on old kernels.
+//! * **Mounts are coherent.** The kernel caches names and attributes only on request, and within
+//!   a lease (`kernel_cache`). Reads and writes bypass the page cache, except on old kernels.
 //!   `pages` keeps that cache coherent. Inode numbers are Ministry's
 //!   own and never reused, so the generation is always 0.
 //! * **A removed inode keeps its attributes** for as long as the kernel refers to it (`removed`).
@@ -32,13 +32,18 @@ mod caller_thread;
 mod capabilities;
 mod convert;
 mod directory;
+mod entries;
 mod failure;
 mod filesystem;
 mod fusermount;
 mod handles;
+mod inode_map;
 mod interrupts;
 mod ioctl;
+mod kernel_cache;
 mod known_inodes;
+mod lazy_groups;
+mod lock_history;
 mod locks;
 mod lookup_timeouts;
 pub mod mount;
@@ -60,4 +65,4 @@ mod view;
 
 pub use ioctl::sync_mount;
 pub use mount::{Mount, MountError, Unmount, remount, unmount_path};
-pub use options::{IoMode, MountOptions};
+pub use options::{IoMode, KernelCache, MountOptions};

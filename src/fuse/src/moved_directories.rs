@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! An entry ends when the kernel forgets its inode. So the kernel's cache bounds the table.
+//! An entry ends when the kernel forgets its inode. A full table drops the half that was looked up least recently.
 //!
 //! No reply waits longer than [`PATIENCE`] for the kernel. The `rename` may have locked the old parent. Then the name is
 //! dropped when the call has failed, and the kernel repeats the call once by itself. Its first lookup waits until the name is
@@ -16,7 +16,8 @@
 //! # Failure modes
 //!
 //! The kernel keeps the old name while the directory is in use on this machine. Then `rename` fails and changes nothing,
-//! until another call has looked up the new name. So it does if `/proc` does not show the call ([`crate::caller_thread`]).
+//! until another call has looked up the new name. So it does if `/proc` does not show the call ([`crate::caller_thread`]),
+//! or the table has dropped the directory.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -32,6 +33,9 @@ use crate::caller_thread;
 
 /// How long a lookup waits until the kernel has dropped a name.
 const PATIENCE: Duration = Duration::from_millis(100);
+
+/// Number of directories in the table, at about 200 bytes each.
+const DIRECTORIES_MAX: usize = 100_000;
 
 /// A name with its parent.
 pub(crate) type Place = (INodeNo, OsString);
@@ -49,6 +53,8 @@ pub(crate) struct KnownDirectories {
 struct Table {
     by_inode: HashMap<InodeId, Known>,
     by_place: HashMap<Place, InodeId>,
+    /// Number of replies.
+    clock: u64,
 }
 
 #[derive(Debug, Default)]
@@ -57,9 +63,18 @@ struct Known {
     place: Option<Place>,
     /// Number of replies that the kernel has not forgotten.
     lookups: u64,
+    /// [`Table::clock`] at the last reply.
+    used: u64,
 }
 
 impl Table {
+    fn drop_older_half(&mut self) {
+        let mut uses = Vec::from_iter(self.by_inode.values().map(|known| known.used));
+        let median = *uses.select_nth_unstable(self.by_inode.len() / 2).1;
+        self.by_inode.retain(|_, known| known.used >= median);
+        self.by_place.retain(|_, inode| self.by_inode.contains_key(inode));
+    }
+
     /// Returns the former place.
     fn put(&mut self, inode: InodeId, place: Place) -> Option<Place> {
         self.take(&place);
@@ -81,8 +96,13 @@ impl KnownDirectories {
         if of.kind != FileKind::Directory || name == "." || name == ".." {
             return None;
         }
-        let mut table = self.table.lock();
+        let table = &mut *self.table.lock();
+        if table.by_inode.len() >= DIRECTORIES_MAX {
+            table.drop_older_half();
+        }
+        table.clock += 1;
         let known = table.by_inode.entry(of.inode).or_default();
+        known.used = table.clock;
         known.lookups += 1;
         if known.place.as_ref().is_some_and(|place| place.0 == parent && place.1 == name) {
             return None;
@@ -134,5 +154,22 @@ impl KnownDirectories {
     pub(crate) async fn await_blocked_drop(&self, thread: u32) {
         let Some(dropping) = self.blocked_drops.lock().remove(&thread) else { return };
         let _is_dropped = tokio::time::timeout(PATIENCE, dropping).await.is_ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_keeps_the_directories_that_were_used_last() {
+        let mut table = Table::default();
+        for used in 0..10 {
+            table.by_inode.insert(InodeId(used), Known { used, ..Known::default() });
+            table.put(InodeId(used), (INodeNo::ROOT, used.to_string().into()));
+        }
+        table.drop_older_half();
+        assert_eq!((table.by_inode.len(), table.by_place.len()), (5, 5));
+        assert_eq!(table.by_place.values().min(), Some(&InodeId(5)));
     }
 }

@@ -30,7 +30,7 @@ impl Adapter {
         inode: InodeId,
         walk: Walk,
     ) -> Result<Attributes, FsError> {
-        let removed = match self.client.getattr(&who.caller(), inode).await {
+        let removed = match self.client.getattr(&who.caller_without_groups(), inode).await {
             Ok(attributes) if attributes.links == 0 => attributes,
             Err(FsError::Stale) => self.purged(inode)?,
             other => return other,
@@ -42,16 +42,19 @@ impl Adapter {
     pub(crate) async fn access(
         &self,
         who: Requester,
-        caller: &Caller,
         (inode, walk): (InodeId, Walk),
         mask: u32,
     ) -> Result<(), FsError> {
-        let removed = match self.client.access(caller, inode, mask).await {
+        let removed = match self.calls_of(who).access(inode, mask).await {
             Err(FsError::Stale) => self.purged(inode)?,
             other => return other,
         };
         let last = self.unless_found_by_name(who, walk, removed).await?;
-        if mask & !granted(caller, &last) == 0 { Ok(()) } else { Err(FsError::PermissionDenied) }
+        if mask & !granted(&who.caller(), &last) == 0 {
+            Ok(())
+        } else {
+            Err(FsError::PermissionDenied)
+        }
     }
 
     /// Returns whether an inode that the client calls stale shows no extended attributes, instead of that error.
@@ -72,13 +75,17 @@ impl Adapter {
         walk: Walk,
         removed: Attributes,
     ) -> Result<Attributes, FsError> {
-        let Some(found) = walk.found(removed.inode) else { return Ok(removed) };
+        let found = walk.found(removed.inode);
+        // A cached name needs no lookup, except in a retry.
+        if found.is_none() && (walk.is_retry || !self.timeouts.is_on()) {
+            return Ok(removed);
+        }
         // The lookup may be that of an earlier `open` with `O_PATH`.
         let has_path = move || caller_thread::is_in_call_with_path(who.thread());
         if !tokio::task::spawn_blocking(has_path).await.unwrap_or(false) {
             return Ok(removed);
         }
-        if walk.is_retry {
+        if let Some(found) = found.filter(|_| walk.is_retry) {
             // Replaced twice within one call. The call takes effect at its lookup.
             return Ok(found.clone());
         }

@@ -2,8 +2,8 @@
 //!
 //! FUSE sends the user, group and thread of the process, but not its supplementary groups and capabilities. They are
 //! in `/proc/<thread>/status`, and can be read until the request is answered, because the process
-//! waits for that. They are read for each request, because a process can change them, and reading
-//! takes microseconds. For root with all capabilities, one system call is enough.
+//! waits for that. They are never kept, because a process can change them. Most requests do without
+//! them ([`crate::lazy_groups`]). For root with all capabilities, one system call is enough.
 //!
 //! # Invariants
 //!

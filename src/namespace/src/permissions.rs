@@ -8,7 +8,7 @@
 //! `CAP_DAC_OVERRIDE` gives all permissions, but executes a regular file only if an execute bit is set.
 //! The error is `EACCES` for missing mode bits, and `EPERM` for missing ownership.
 
-use ministry_types::{Attributes, Caller, Capabilities, FileKind, FsError};
+use ministry_types::{Attributes, Caller, Capabilities, FileKind, FsError, mutant};
 
 use crate::acl::Acl;
 use crate::records::InodeRecord;
@@ -55,12 +55,14 @@ pub(crate) fn check(
     } else if mask & !reading == 0 && caller.can(Capabilities::DAC_READ_SEARCH) {
         true
     } else if let Some(acl) = acl.filter(|_| asks_acl(caller, of)) {
-        acl.lets(caller, of, mask)
+        !caller.has_unknown_groups() && acl.lets(caller, of, mask)
     } else {
         let digit = if caller.uid == of.uid {
             of.permissions >> 6
         } else if caller.in_group(of.gid) {
             of.permissions >> 3
+        } else if caller.has_unknown_groups() && !mutant!("unknown-groups-count-as-none") {
+            of.permissions >> 3 & of.permissions
         } else {
             of.permissions
         };

@@ -68,6 +68,17 @@ impl Caller {
         Caller::default()
     }
 
+    /// Returns a user other than root whose supplementary groups and capabilities are not known. It has only the
+    /// permissions that it would have with any groups.
+    pub fn with_unknown_groups(uid: u32, gid: u32) -> Caller {
+        Caller { uid, gid, groups: vec![MARK, MARK] }
+    }
+
+    /// Returns whether it is a result of [`Caller::with_unknown_groups`].
+    pub fn has_unknown_groups(&self) -> bool {
+        self.groups == [MARK, MARK]
+    }
+
     /// Returns whether this is the super-user, who by default has all capabilities.
     pub fn is_root(&self) -> bool {
         self.uid == 0
