@@ -153,10 +153,18 @@ async fn list(shared: &Shared, client: &Client, attributes: bool) -> Result<Stat
 /// Lists the shelf and checks the result. The client must not be a writer.
 pub async fn check(shared: &Shared, client: &Client) -> Result<(), FsError> {
     let begun = shared.with(|history| history.shelf.begin());
-    // With attributes, so that the client caches the files.
-    let found = list(shared, client, true).await?;
+    // The client caches the files, by the listing or by a prefetch.
+    let attributes = trace::tick().is_multiple_of(2);
+    let found = list(shared, client, attributes).await?;
     trace::note(format_args!("the shelf has {found:?}"));
     shared.with(|history| history.shelf.seen(begun, &found));
+    let inode = shared.with(|history| history.shelf.inode);
+    for name in found.iter().take(if attributes { 0 } else { 3 }) {
+        match client.lookup(&me(), inode, name.as_bytes()).await {
+            Ok(_) | Err(FsError::NotFound) => {}
+            Err(error) => return Err(error),
+        }
+    }
     Ok(())
 }
 

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use ministry_types::kv::{KvError, KvRead, Visit};
 use ministry_types::leases::LeasedRecords;
 use ministry_types::operations::{Name, Operation};
+use ministry_types::record_range::RangeBuilder;
 use ministry_types::{InodeId, mutant};
 
 use crate::Namespace;
@@ -190,10 +191,10 @@ impl KvRead for Recorder<'_> {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), KvError> {
-        let mut found = Vec::new();
+        let mut found = RangeBuilder::default();
         let mut end = None;
         self.state.scan(from, to, &mut |key, value| {
-            found.push((Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value))));
+            found.push(key, value);
             let step = visit(key, value);
             if step.is_break() {
                 // The next key in order.
@@ -202,9 +203,7 @@ impl KvRead for Recorder<'_> {
             step
         })?;
         let end = end.unwrap_or_else(|| Bytes::copy_from_slice(to));
-        let mut read = self.read.borrow_mut();
-        read.ranges.push((Bytes::copy_from_slice(from), end));
-        read.records.append(&mut found);
+        self.read.borrow_mut().ranges.push(found.finish(Bytes::copy_from_slice(from), end));
         Ok(())
     }
 
@@ -240,10 +239,12 @@ mod tests {
         recorder.scan(b"a1", b"b", &mut first_only).unwrap();
         recorder.scan(b"a2", b"a3", &mut |_, _| ControlFlow::Continue(())).unwrap();
         let LeasedRecords { records, ranges } = recorder.into_records();
-        let value = || Some(Bytes::from_static(b"v"));
-        let keys = [("b", None), ("a1", value()), ("a2", value())];
-        assert_eq!(records, keys.map(|(key, value)| (Bytes::from(key), value)));
-        let known = [("a1", "a1\0"), ("a2", "a3")];
-        assert_eq!(ranges, known.map(|(from, to)| (Bytes::from(from), Bytes::from(to))));
+        assert_eq!(records, [(Bytes::from("b"), None)]);
+        let range = |(from, to): (&'static str, &'static str)| {
+            let mut found = RangeBuilder::default();
+            found.push(from.as_bytes(), b"v");
+            found.finish(from.into(), to.into())
+        };
+        assert_eq!(ranges, [("a1", "a1\0"), ("a2", "a3")].map(range));
     }
 }

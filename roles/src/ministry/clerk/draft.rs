@@ -53,7 +53,16 @@ impl Draft {
             Err(QueryRefusal::Fs(error)) => Err(error),
             Err(_) => return Ok(None),
         };
-        let records = recorder.into_records();
+        let mut records = recorder.into_records();
+        if let Some(wanted) = &request.prefetch {
+            let inodes = wanted.inodes(result.as_ref().ok());
+            records.extend(namespace.prefetch(
+                view,
+                &inodes,
+                subject,
+                wanted.names_from.as_deref(),
+            )?);
+        }
         let (found, absent) = subjects(namespace, &records);
         // The answer about an absent inode depends on its owner, which no read set covers.
         if found.binary_search(&subject).is_err() {
@@ -97,7 +106,7 @@ impl Draft {
                 })
             };
             records.records.retain(|(key, _)| is_leased(key));
-            records.ranges.retain(|(from, _)| is_leased(from));
+            records.ranges.retain(|range| is_leased(&range.from));
             Leases { number, granted, records, written }
         });
         QueryReply { index, result, reign, leases, has_waited: false, regions: None, clerks }
@@ -108,7 +117,7 @@ impl Draft {
 fn subjects(namespace: &Namespace, read: &LeasedRecords) -> (Vec<InodeId>, Vec<InodeId>) {
     let (mut found, mut absent) = (Vec::new(), Vec::new());
     let records = read.records.iter().map(|(key, value)| (key, value.is_some()));
-    for (key, exists) in records.chain(read.ranges.iter().map(|(from, _)| (from, false))) {
+    for (key, exists) in records.chain(read.ranges.iter().map(|range| (&range.from, false))) {
         match namespace.lease_of(key) {
             Some(Covered::Inode(inode)) if exists => found.push(inode),
             other => absent.extend(other.map(Covered::inode)),

@@ -22,8 +22,7 @@
 //! used quarter, and the next keep-alives give these leases up.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::ops::Bound;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +30,7 @@ use bytes::Bytes;
 use ministry_namespace::{Affected, Covered, Namespace, QueryRefusal, access_is_due};
 use ministry_types::kv::{KvError, KvRead, Visit};
 use ministry_types::leases::{LeasedRecords, RecentChanges};
-use ministry_types::limits::{CACHED_INODES_MAX, LISTING_ENTRIES_MAX};
+use ministry_types::limits::CACHED_INODES_MAX;
 use ministry_types::operations::{AccessTimes, Answer, Operation, Query};
 use ministry_types::{Attributes, Caller, FsError, InodeId, MinistryId, mutant};
 use ministry_wire::minister::{CacheState, Leases, ReignId, ReleasedLeases};
@@ -39,11 +38,16 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::cache::data_cache::{DataCache, RegionLease};
+use parts::{Parts, size_of};
+use prefetch::{ListingUse, Misses};
+
+mod parts;
+mod prefetch;
 
 /// How long the client believes that other clients change the data of a file. Then it asks again.
 const WRITTEN_FOR: Duration = Duration::from_secs(1);
-/// Memory of a record beside its key and value: its place in a half-full B-tree, and two allocations.
-const RECORD_OVERHEAD_BYTES: usize = 192;
+/// A cache of up to this size need not make room for those of other sessions.
+const SPARED_BYTES: usize = 256 << 10;
 /// Maximum number of leases that one keep-alive gives up.
 const RELEASES_PER_CALL_MAX: usize = 1 << 15;
 
@@ -72,6 +76,7 @@ struct Inner {
     clock: Cell<u64>,
     /// Evicted inodes that the minister does not know of, each with the newest grant at that time.
     released: Vec<(InodeId, u64)>,
+    listing_use: ListingUse,
     /// The data of files with leases.
     data: Arc<DataCache>,
 }
@@ -81,76 +86,67 @@ struct Inner {
 struct Cached {
     /// The record of the inode itself.
     inode: Option<Bytes>,
-    /// Other records. `None`: there is no such record.
-    parts: BTreeMap<Bytes, Option<Bytes>>,
-    /// Ranges of keys, without their ends, of which all records are known.
-    ranges: BTreeMap<Bytes, Bytes>,
+    more: Option<Box<More>>,
     bytes: usize,
     /// Value of [`Inner::clock`] at the last use.
     used: Cell<u64>,
     /// Changes of this client that are under way. Until they end, the records are not used.
     changes: u32,
-    /// How many lookups have found the name but not its object.
-    misses: u32,
-    /// Such a lookup must not fetch other objects: that has not helped before.
-    is_narrow: bool,
     /// When the minister said that other clients change the data of this file at storage.
     written: Option<Instant>,
 }
 
-/// Returns the memory of a record.
-fn size_of(key: &Bytes, value: Option<&Bytes>) -> usize {
-    RECORD_OVERHEAD_BYTES + key.len() + value.map_or(0, Bytes::len)
+/// What most cached files do not need.
+#[derive(Debug, Default)]
+struct More {
+    parts: Parts,
+    misses: Misses,
 }
 
 impl Cached {
-    fn put(&mut self, covered: Covered, key: Bytes, value: Option<Bytes>, cache_size: usize) {
+    fn put_inode(&mut self, key: &[u8], value: Option<Bytes>) {
+        let size =
+            |value: &Option<Bytes>| value.as_ref().map_or(0, |value| size_of(key, Some(value)));
+        self.bytes = self.bytes + size(&value) - size(&self.inode);
+        self.inode = value;
+    }
+
+    fn parts(&self) -> Option<&Parts> {
+        self.more.as_ref().map(|more| &more.parts)
+    }
+
+    fn change_parts(&mut self, cache_size: usize, change: impl FnOnce(&mut Parts)) {
+        let more = self.more.get_or_insert_default();
+        self.bytes -= more.parts.bytes();
         // Listing a huge directory must not empty the cache.
-        if self.bytes > cache_size / 2 {
-            self.ranges.clear();
-            for (key, value) in std::mem::take(&mut self.parts) {
-                self.bytes -= size_of(&key, value.as_ref());
-            }
+        if more.parts.bytes() > cache_size / 2 {
+            **more = More::default();
         }
-        self.bytes += size_of(&key, value.as_ref());
-        let before = match covered {
-            Covered::Inode(_) => std::mem::replace(&mut self.inode, value).map(Some),
-            Covered::Part(_) => self.parts.insert(key.clone(), value),
-        };
-        if let Some(before) = before {
-            self.bytes -= size_of(&key, before.as_ref());
-        }
-    }
-
-    /// Adds a range. Its records must be added next.
-    fn put_range(&mut self, mut from: Bytes, mut to: Bytes) {
-        let old: Vec<Bytes> =
-            self.parts.range(from.clone()..to.clone()).map(|(key, _)| key.clone()).collect();
-        for key in old {
-            let value = self.parts.remove(&key).flatten();
-            self.bytes -= size_of(&key, value.as_ref());
-        }
-        let touching = self.ranges.range(..=to.clone()).rev();
-        let touching: Vec<(Bytes, Bytes)> = touching
-            .take_while(|(_, end)| **end >= from)
-            .map(|(start, end)| (start.clone(), end.clone()))
-            .collect();
-        for (start, end) in touching {
-            self.ranges.remove(&start);
-            (from, to) = (from.min(start), to.max(end));
-        }
-        self.ranges.insert(from, to);
-    }
-
-    /// Returns the end of the known range that has this key.
-    fn known_until(&self, key: &[u8]) -> Option<&Bytes> {
-        let (_, end) =
-            self.ranges.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()?;
-        (key < end.as_ref()).then_some(end)
+        change(&mut more.parts);
+        self.bytes += more.parts.bytes();
     }
 }
 
 impl Inner {
+    /// Returns how much memory the records may take.
+    fn size(&self) -> usize {
+        self.data.size()
+    }
+
+    /// Changes what is cached of an inode, unless that has changed after the moment `since`.
+    fn update(&mut self, inode: InodeId, since: u64, change: impl FnOnce(&mut Cached)) {
+        if !self.changes.is_unchanged(inode, since) && !mutant!("overtaken-answer-is-cached") {
+            return;
+        }
+        let cached = self.inodes.entry(inode).or_default();
+        if cached.changes == 0 {
+            cached.used.set(self.clock.get());
+            self.bytes -= cached.bytes;
+            change(cached);
+            self.bytes += cached.bytes;
+        }
+    }
+
     /// Drops the records about an inode.
     fn drop_records(&mut self, inode: InodeId) {
         let Some(cached) = self.inodes.get_mut(&inode) else { return };
@@ -194,8 +190,8 @@ impl Inner {
         metrics::counter!("ministry_client_evictions_total")
             .increment((self.released.len() - known) as u64);
         if self.released.len() > CACHED_INODES_MAX {
-            // The keep-alives do not keep up. A new number ends all leases at once.
-            self.drop_all();
+            // The keep-alives do not keep up. The minister recalls these leases when it needs to.
+            self.released.clear();
         }
     }
 
@@ -216,33 +212,23 @@ impl Inner {
     fn add(&mut self, rules: &Namespace, records: LeasedRecords, written: &[InodeId], since: u64) {
         let LeasedRecords { records, ranges } = records;
         let written: HashSet<InodeId> = written.iter().copied().collect();
-        let (size, now) = (self.data.size(), self.tick());
-        let changes = &self.changes;
-        let inodes = &mut self.inodes;
-        let bytes = &mut self.bytes;
-        let mut change = |key: &Bytes, change: &mut dyn FnMut(Covered, &mut Cached)| {
-            let Some(covered) = rules.lease_of(key) else { return };
-            let inode = covered.inode();
-            let is_changing = inodes.get(&inode).is_some_and(|cached| cached.changes > 0);
-            let is_mutant = mutant!("overtaken-answer-is-cached");
-            if is_changing || (!changes.is_unchanged(inode, since) && !is_mutant) {
-                return;
+        let size = self.size();
+        self.tick();
+        for range in ranges {
+            if let Some(Covered::Part(inode)) = rules.lease_of(&range.from) {
+                self.update(inode, since, |cached| {
+                    cached.change_parts(size, |parts| parts.put_range(range))
+                });
             }
-            let cached = inodes.entry(inode).or_default();
-            cached.used.set(now);
-            *bytes -= cached.bytes;
-            change(covered, cached);
-            *bytes += cached.bytes;
-        };
-        for (from, to) in ranges {
-            change(&from, &mut |_, cached| cached.put_range(from.clone(), to.clone()));
         }
         for (key, value) in records {
-            change(&key, &mut |covered, cached| {
-                if let Covered::Inode(inode) = covered {
+            let Some(covered) = rules.lease_of(&key) else { continue };
+            self.update(covered.inode(), since, |cached| match covered {
+                Covered::Inode(inode) => {
                     cached.written = written.contains(&inode).then(Instant::now);
+                    cached.put_inode(&key, value);
                 }
-                cached.put(covered, key.clone(), value.clone(), size);
+                Covered::Part(_) => cached.change_parts(size, |parts| parts.put(key, value)),
             });
         }
         if self.inodes.len() > CACHED_INODES_MAX || self.bytes > size {
@@ -295,11 +281,12 @@ impl KvRead for View<'_> {
             Some((Covered::Inode(_), Cached { inode: Some(value), .. })) => {
                 Ok(Some(value.to_vec()))
             }
-            Some((Covered::Part(_), cached)) => match cached.parts.get(key) {
-                Some(value) => Ok(value.as_ref().map(|value| value.to_vec())),
-                None if cached.known_until(key).is_some() => Ok(None),
-                None => self.missing(),
-            },
+            Some((Covered::Part(_), cached)) => {
+                match cached.parts().and_then(|parts| parts.get(key)) {
+                    Some(value) => Ok(value.map(<[u8]>::to_vec)),
+                    None => self.missing(),
+                }
+            }
             _ => match self.rules.lease_of(key) {
                 Some(Covered::Inode(inode)) if (self.is_remote)(inode) => Ok(None),
                 _ => self.missing(),
@@ -309,22 +296,11 @@ impl KvRead for View<'_> {
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), KvError> {
         let Some((_, cached)) = self.cached(from) else { return self.missing() };
-        let mut at = from;
-        while at < to {
-            let Some(end) = cached.known_until(at) else { return self.missing() };
-            let end = to.min(end.as_ref());
-            for (key, value) in
-                cached.parts.range::<[u8], _>((Bound::Included(at), Bound::Excluded(end)))
-            {
-                if let Some(value) = value
-                    && visit(key, value).is_break()
-                {
-                    return Ok(());
-                }
-            }
-            at = end;
+        if cached.parts().is_some_and(|parts| parts.scan(from, to, visit)) {
+            Ok(())
+        } else {
+            self.missing()
         }
-        Ok(())
     }
 }
 
@@ -486,42 +462,20 @@ impl RecordCache {
         }
     }
 
-    /// Returns a query for the objects of several names, if the names are cached and the objects are
-    /// not: a program that lists a directory often looks up all names in it.
-    pub fn wider(&self, query: &Query) -> Option<Query> {
-        let Query::Lookup { parent, name } = query else { return None };
-        let mut inner = self.inner.lock();
-        let view = View::new(&self.rules, &inner);
-        let (cookie, inode) = self.rules.find(&view, *parent, name).ok()??;
-        let is_unknown =
-            |inode| inner.inodes.get(&inode).is_none_or(|cached| cached.inode.is_none());
-        if !is_unknown(inode) {
-            return None;
-        }
-        let misses = inner.inodes.get(parent).filter(|cached| !cached.is_narrow)?.misses;
-        let entries_max = (4 << (2 * misses.min(4))).min(LISTING_ENTRIES_MAX as u32);
-        let list = |entries_max, attributes| Query::List {
-            inode: *parent,
-            after: cookie - 1,
-            entries_max,
-            attributes,
-            access: AccessTimes::Never,
-        };
-        let listed = self.rules.query(&view, &Caller::root(), &list(entries_max, false));
-        let Ok(Ok(Answer::Listing { entries, .. })) = listed else { return None };
-        let unknown = entries.iter().take_while(|entry| is_unknown(entry.inode)).count() as u32;
-        inner.inodes.get_mut(parent)?.misses += 1;
-        (unknown > 1).then(|| list(unknown, true))
+    /// Returns the memory of the records.
+    pub fn bytes(&self) -> usize {
+        self.inner.lock().bytes
     }
 
-    /// Records that [`RecordCache::wider`] has not helped: another ministry has the objects, or the caller
-    /// may not list the directory.
-    pub fn narrow(&self, query: &Query) {
-        if let Query::Lookup { parent, .. } = query
-            && let Some(cached) = self.inner.lock().inodes.get_mut(parent)
-        {
-            cached.is_narrow = true;
+    /// Gives up this cache's share of the excess, if those of all sessions have `total` bytes, and frees unused memory.
+    pub fn trim(&self, total: usize) {
+        let mut inner = self.inner.lock();
+        if total > inner.size() && inner.bytes > SPARED_BYTES {
+            let share = inner.bytes as u128 * inner.size() as u128 / total as u128;
+            inner.evict(share as usize);
         }
+        let needed = inner.inodes.len();
+        inner.inodes.shrink_to(needed + needed / 2);
     }
 
     /// Returns the number of the cache and the present moment, to send a question.

@@ -48,10 +48,14 @@ impl Metadata {
                 let Some(answer) = current(answer) else { continue };
                 return answer.map(|answer| (session.id, answer));
             }
-            // Also held during the wait after a refusal, so that retries count against the limit.
-            let _place = session.slots.ask().await;
-            let attempt = self.ask(&session, caller, query, None).await;
-            let answer = self.answer_or_wait(&session, attempt, &mut backoff).await;
+            // Boxed, so that the future of a cached call stays small.
+            let answer = Box::pin(async {
+                // Also held during the wait after a refusal, so that retries count against the limit.
+                let _place = session.slots.ask().await;
+                let attempt = self.ask(&session, caller, query, None).await;
+                self.answer_or_wait(&session, attempt, &mut backoff).await
+            })
+            .await;
             if let Some(answer) = answer.and_then(current) {
                 return answer.map(|answer| (session.id, answer));
             }
@@ -87,8 +91,10 @@ impl Metadata {
             Here::Done(_) | Here::Elsewhere | Here::Numbers => {}
             Here::GiveBack(inodes) => {
                 // If the session has ended, so have the changes. The caller uses the next one.
-                let _given = session.give_back(&self.sessions.ministries, inodes).await.is_ok();
+                let _given =
+                    Box::pin(session.give_back(&self.sessions.ministries, inodes)).await.is_ok();
             }
+            Here::Page(page) => drop(Box::pin(self.load_page(session, page)).await),
             Here::Flush => drop(journal.flush().await),
             Here::Wait => journal.progress().await,
         }
@@ -102,24 +108,14 @@ impl Metadata {
         caller: &Caller,
         query: &Query,
     ) -> Option<Result<Answer, FsError>> {
-        if !session.cache.is_on() {
+        if !session.cache.is_on() || matches!(query, Query::AnnounceClose { .. }) {
             return None;
         }
         let (number, lease) = (session.cache.number(), &session.read_lease);
         let period = lease.period();
         let is_remote = |inode| self.sessions.ministries.is_remote(session.ministry, inode);
         let mut answer = session.cache.answer(caller, query, is_remote);
-        if answer.is_none()
-            && let Some(wider) = session.cache.wider(query)
-        {
-            let _place = session.slots.ask().await;
-            // If it fails, the query itself is sent next.
-            drop(self.ask(session, caller, wider, None).await);
-            answer = session.cache.answer(caller, query, is_remote);
-            if answer.is_none() {
-                session.cache.narrow(query);
-            }
-        }
+
         if answer.is_some() && !lease.has_lasted(period) {
             // Boxed, because the future of each call contains this one.
             let period = Box::pin(lease.await_use()).await;
@@ -144,6 +140,8 @@ impl Metadata {
     ) -> Attempt<Result<Answer, FsError>> {
         let ministry = session.ministry;
         let (cache, since) = session.cache.ask();
+        let is_remote = |inode| self.sessions.ministries.is_remote(ministry, inode);
+        let prefetch = cache.and_then(|_| session.cache.prefetch(&query, is_remote));
         let request = QueryRequest {
             ministry,
             session: session.id,
@@ -152,6 +150,7 @@ impl Metadata {
             query,
             cache,
             region,
+            prefetch,
         };
         let ministries = &self.sessions.ministries;
         let attempt = match ministries.clerks.ask(&request).await {

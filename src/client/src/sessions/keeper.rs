@@ -1,5 +1,6 @@
 //! The task that renews a session, and confirms which removed files are not open here.
 
+use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -71,7 +72,7 @@ impl Keeper {
             if now.saturating_sub(cached_since) >= CACHED_FOR
                 && let Some(session) = self.session.upgrade()
             {
-                session.cache.begin_anew();
+                session.drain_cache().await;
                 cached_since = now;
             }
             // The minister names a bounded number of removed files at a time.
@@ -92,17 +93,21 @@ impl Keeper {
             let Some(session) = self.session.upgrade() else { return false };
             let (ministry, id) = (session.ministry, session.id);
             let mut closed = self.closed_here(ministry);
-            session.journal.forget(&closed, &session.cache);
+            let linked = session.journal.forget(&closed, &session.cache);
+            self.open_files.restored(&linked);
             // The minister must know first that they are removed.
-            closed.retain(|inode| !session.journal.has(*inode));
+            closed.retain(|inode| !session.journal.has(*inode) && !linked.contains(inode));
             // The minister may remove them without taking leases back.
             session.cache.recall(&closed);
             let checked = orphans.answer(&session, &self.open_files);
             let wants_page = checked.is_some();
             let (returned, requested) = session.write_rights.return_idle(&self.behind.unwritten());
             let released = session.cache.take_released();
+            let evicted: HashSet<_> = released.leases.iter().map(|(inode, _)| *inode).collect();
+            session.await_expiry(|inode| evicted.contains(inode)).await;
             let caught_up = session.caught_up();
             let Some(sessions) = self.sessions.upgrade() else { return false };
+            session.cache.trim(sessions.all().iter().map(|session| session.cache.bytes()).sum());
             let migration = sessions.carried_out(&session);
             self.drop_unawaited(&sessions);
             drop((sessions, session));

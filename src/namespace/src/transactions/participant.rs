@@ -62,8 +62,15 @@ impl Namespace {
             let range = records.same_hash(*directory, keys::first_cookie(name));
             records.each(&range, |_, _| Ok(ControlFlow::Continue(())))?;
         }
-        let read = recorder.into_records().records.into_iter();
-        Ok(read.map(|(key, value)| (Keys::portable(&key), value)).collect())
+        let read = recorder.into_records();
+        let names = read.ranges.iter().flat_map(|range| range.records_from(&range.from));
+        let names = names.map(|(key, value)| (Keys::portable(key), Some(value.to_vec().into())));
+        Ok(read
+            .records
+            .into_iter()
+            .map(|(key, value)| (Keys::portable(&key), value))
+            .chain(names)
+            .collect())
     }
 
     /// Stores the result of a committed transaction and unlocks. No effect without the lock.

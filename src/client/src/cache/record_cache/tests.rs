@@ -170,10 +170,24 @@ impl Model {
             .collect();
         let is_leased = |key: &Bytes| of(key).is_some_and(|inode| inodes.contains(&inode));
         read.records.retain(|(key, _)| is_leased(key));
-        read.ranges.retain(|(from, _)| is_leased(from));
+        read.ranges.retain(|range| is_leased(&range.from));
         self.grants += 1;
         let number = self.cache.inner.lock().number;
         Some(Leases { number, granted: self.grants, records: read, written: Vec::new() })
+    }
+
+    fn with_prefetch(
+        &self,
+        mut read: LeasedRecords,
+        query: &Query,
+        answer: Option<&Answer>,
+    ) -> LeasedRecords {
+        let wanted = self.cache.prefetch(query, |_| false).unwrap_or_default();
+        let (inodes, names) = (wanted.inodes(answer), wanted.names_from.as_deref());
+        read.extend(
+            self.rules.prefetch(&self.state, &inodes, query.routing_inode(), names).unwrap(),
+        );
+        read
     }
 
     fn change(&mut self, is_own: bool) {
@@ -229,6 +243,7 @@ impl Model {
             return;
         }
         let (_, since) = self.cache.ask();
+        let read = self.with_prefetch(read, &query, truth.as_ref().ok());
         let leases = self.leases(read);
         self.cache.add(REIGN, leases, since);
         let again = self.cache.answer(&caller, &query, |_| false);
@@ -318,7 +333,8 @@ fn the_objects_of_a_listed_directory_are_fetched_together() {
         let recorder = Recorder::new(&state);
         let answer = model.rules.query(&recorder, &root, query).unwrap().unwrap();
         let (_, since) = model.cache.ask();
-        let leases = model.leases(recorder.into_records());
+        let read = model.with_prefetch(recorder.into_records(), query, Some(&answer));
+        let leases = model.leases(read);
         model.cache.add(REIGN, leases, since);
         answer
     };
@@ -329,8 +345,7 @@ fn the_objects_of_a_listed_directory_are_fetched_together() {
     for entry in entries {
         let query = Query::Lookup { parent: InodeId::ROOT, name: entry.name };
         if model.cache.answer(&root, &query, |_| false).is_none() {
-            let wider = model.cache.wider(&query).unwrap_or(query.clone());
-            ask(&mut model, &wider);
+            ask(&mut model, &query);
         }
         assert!(matches!(
             model.cache.answer(&root, &query, |_| false),
@@ -338,7 +353,6 @@ fn the_objects_of_a_listed_directory_are_fetched_together() {
         ));
     }
     assert!(questions <= 6, "{questions} questions for 200 files");
-    assert!(model.cache.wider(&list).is_none(), "only lookups lead to more");
 }
 
 #[test]
@@ -397,4 +411,21 @@ fn a_lookup_of_a_remote_inode_is_answered_from_the_cache() {
     assert_eq!(cache.answer(&root, &lookup, |_| false), None, "a local inode must be fetched");
     cache.recall(&[parent]);
     assert_eq!(cache.answer(&root, &lookup, |_| true), None, "the parent is unknown, not removed");
+}
+
+#[test]
+fn the_caches_of_all_sessions_share_one_size() {
+    let mut model = Model::new(1);
+    let recorder = Recorder::new(&model.state);
+    for inode in 10..110 {
+        model.rules.attributes(&recorder, InodeId(inode)).unwrap();
+    }
+    let mut read = recorder.into_records();
+    read.records.iter_mut().for_each(|(_, value)| *value = Some(vec![0; 8 << 10].into()));
+    let (leases, cache) = (model.leases(read), &model.cache);
+    cache.add(REIGN, leases, cache.ask().1);
+    cache.trim(cache.data().size());
+    assert_eq!(cache.inode_count(), 100);
+    cache.trim(3 * cache.data().size() / 2);
+    assert!((45..=66).contains(&cache.inode_count()), "{} stay", cache.inode_count());
 }
