@@ -12,6 +12,7 @@ use crate::figures::Line;
 use crate::library::Library;
 use crate::profile::Processes;
 use crate::sizes::Sizes;
+use crate::timing::Limit;
 use crate::upkeep;
 
 /// Returns name, callers and count of each line.
@@ -23,13 +24,13 @@ fn rounds(sizes: &Sizes) -> [(&'static str, usize, usize); 3] {
     ]
 }
 
-pub fn library(sizes: &Sizes, record: &mut dyn FnMut(Line)) -> Result<Processes> {
+pub fn library(sizes: &Sizes, limit: Limit, record: &mut dyn FnMut(Line)) -> Result<Processes> {
     // With idle mounts, as in the benchmarks of releases.
     let mut cluster = Cluster::with_two_mounts();
     upkeep::until_quiet(&mut cluster)?;
     let library = Library::connect(&cluster.new_client("library"))?;
     for (name, callers, count) in rounds(sizes) {
-        let side = library.creates(&format!("library-{callers}"), callers, count)?;
+        let side = library.creates(&format!("library-{callers}"), callers, count, limit)?;
         record(Line { name, unit: "file", side });
     }
     Ok(Processes::of_nodes(&mut cluster))

@@ -95,15 +95,18 @@ impl Comparison<'_> {
         record: &mut dyn FnMut(Line),
     ) -> Result<Processes> {
         let (options, sizes) = (self.options, self.options.sizes().on(system));
+        let limit = Limit(options.line_time());
         let other = options.against.clone().filter(|_| system == System::Against);
         let programs = other.unwrap_or_else(cluster::binaries);
         let Some(run) = measure.run else {
             self.places.clear();
             rustix::fs::sync();
+            // The benchmarks of releases always make all their calls.
+            let limit = options.seconds.map_or(Limit::NONE, |_| limit);
             match system {
                 System::Etcd => commits::etcd(&sizes, record)?,
                 System::Against => commits::other_library(&programs, options.quick, record)?,
-                _ => return commits::library(&sizes, record),
+                _ => return commits::library(&sizes, limit, record),
             }
             return Ok(Processes::default());
         };
@@ -115,7 +118,6 @@ impl Comparison<'_> {
         self.places.remove(&system);
         rustix::fs::sync();
         self.runs += 1;
-        let limit = Limit(options.line_time());
         let setting = Setting {
             sizes,
             limit,

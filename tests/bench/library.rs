@@ -16,6 +16,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use crate::figures::Side;
+use crate::timing::Limit;
 
 /// A client with its runtime.
 pub struct Library {
@@ -45,8 +46,8 @@ impl Library {
         Ok(Library { runtime, client })
     }
 
-    /// Creates `count` empty files by parallel callers, each in its own subfolder of `/name`.
-    pub fn creates(&self, name: &str, callers: usize, count: usize) -> Result<Side> {
+    /// Creates up to `count` empty files by parallel callers, each in its own subfolder of `/name`.
+    pub fn creates(&self, name: &str, callers: usize, count: usize, limit: Limit) -> Result<Side> {
         let each = count / callers;
         self.runtime.block_on(async {
             let top = self.folder(InodeId::ROOT, name).await?;
@@ -57,13 +58,13 @@ impl Library {
             let began = Instant::now();
             let tasks = folders.into_iter().map(|folder| {
                 let client = self.client.clone();
-                tokio::spawn(create_all(client, folder, 0..each))
+                tokio::spawn(create_all(client, folder, each, limit))
             });
             let mut times = Vec::with_capacity(count);
             for task in tasks.collect::<Vec<_>>() {
                 times.extend(task.await??);
             }
-            Ok(Side::new((each * callers) as f64, began.elapsed(), &times))
+            Ok(Side::new(times.len() as f64, began.elapsed(), &times))
         })
     }
 
@@ -83,10 +84,11 @@ impl Drop for Library {
 async fn create_all(
     client: Client,
     folder: InodeId,
-    numbers: std::ops::Range<usize>,
+    count: usize,
+    limit: Limit,
 ) -> Result<Vec<Duration>> {
-    let mut times = Vec::with_capacity(numbers.len());
-    for number in numbers {
+    let (first, mut times) = (Instant::now(), Vec::with_capacity(count));
+    for number in (0..count).take_while(|_| first.elapsed() < limit.0) {
         let name = format!("file-{number}");
         let began = Instant::now();
         let new = NewObject::file(0o644);

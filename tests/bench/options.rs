@@ -25,7 +25,7 @@ Options:
   --kernel-cache  also mounts with kernel_cache set to names, attributes and data
   --skip A,B      not these of the six above, or of local, bindfs, cached and etcd;
                   'baselines' means the last four
-  --seconds S     time after which a series of calls ends [default: 1]
+  --seconds S     time after which a series of calls ends [default: 1; none for the library]
   --turns N       medians of N runs of Ministry and --against [default: 1; with --repeat: 3]
   --repeat WORD   turns only for the measures whose name contains WORD; several times too
   --profile DIR   CPU profiles of the machine for each line, by perf
@@ -55,7 +55,7 @@ pub struct Options {
     pub against: Option<PathBuf>,
     /// The systems besides Ministry and `against`, in the order in which they run.
     pub systems: Vec<System>,
-    seconds: Option<f64>,
+    pub seconds: Option<f64>,
     turns: Option<NonZeroUsize>,
     repeat: Vec<String>,
 }
