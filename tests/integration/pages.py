@@ -2,6 +2,7 @@
 
 import ctypes
 import fcntl
+import http.client
 import mmap
 import os
 import platform
@@ -244,6 +245,41 @@ def plain() -> None:
         os.close(writer)
 
 
+def bytes_through_b() -> int:
+    page = http.client.HTTPConnection(os.environ["METRICS_OF_B"])
+    page.request("GET", "/metrics")
+    lines = page.getresponse().read().decode().splitlines()
+    counters = (line for line in lines if line.startswith("ministry_client_bytes_total"))
+    return sum(int(line.split()[-1]) for line in counters)
+
+
+def kept() -> None:
+    """The kernel answers repeated reads, also after a close, until any mount changes the file."""
+
+    def await_cached(content: bytes, file: int | None) -> None:
+        deadline, before = time.monotonic() + 10, -1
+        while before != (before := bytes_through_b()):
+            assert time.monotonic() < deadline, "each read reaches the mount"
+            time.sleep(0.03)
+            with open(f"{B}/kept", "rb") as again:
+                expect(pread, file or again.fileno(), content)
+
+    def change(mount: str, size: int) -> bytes:
+        with open(f"{mount}/kept", "r+b") as file:
+            if size:
+                file.truncate(size)
+            return rewrite(file.fileno())
+
+    os.mknod(f"{A}/kept")
+    changes = [(A, 70_000), (A, 0), (B, 0), (A, 5000), (B, 9000)]
+    for mount, size in changes:
+        await_cached(change(mount, size), None)
+    with open(f"{B}/kept", "rb") as held:
+        for mount, size in changes:
+            expect(pread, held.fileno(), content := change(mount, size))
+            await_cached(content, held.fileno())
+
+
 def killed() -> None:
     """Kills B while a recall makes it write back many pages."""
     with shared(bytes(8 << 20), "r+b") as (a, b):
@@ -275,7 +311,7 @@ def racing_stores() -> None:
         expect(pread, a, bytes([60]) * 12_000)
 
 
-def racing_reads() -> None:
+def racing_reads(is_leased: bool = False) -> None:
     """Each read has all overwrites and appends that had returned before it."""
     done, last = mmap.mmap(-1, 1), 250
 
@@ -293,7 +329,15 @@ def racing_reads() -> None:
             assert data[1:] == b"x" * (len(data) - 1), number
 
     with shared(bytes(1)) as (a, b):
+        if is_leased:
+            # Waits for the end of the write lease.
+            time.sleep(1.5)
+            b = os.open(os.readlink(f"/proc/self/fd/{b}"), os.O_RDONLY)
         together(partial(write, a), *[partial(read, b)] * 3)
+
+
+def racing_cached_reads() -> None:
+    racing_reads(is_leased=True)
 
 
 for check in sys.argv[3:]:

@@ -43,12 +43,24 @@ fn pages_and_sizes_follow_another_mount_in_each_mode() {
 }
 
 #[test]
+fn reads_from_the_cache_of_the_kernel_follow_the_changes_of_each_mount() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let metrics = cluster.ports().spare(0);
+    let cached = cluster.add_mount_with(&format!("kernel_cache=data,metrics={metrics}"));
+    let mounts = [cluster.mount(0), cluster.mount(cached)];
+    checks(mounts, "kept rewritten mapped punched plain").env("METRICS_OF_B", metrics).ok();
+    healthy(&mut cluster);
+}
+
+#[test]
 fn pages_stay_right_under_races_and_beyond_the_memory_for_twins() {
     let mut cluster = cluster();
     let old = cluster.add_mount_with("io=buffered");
     for reader in [1, old] {
         check([cluster.mount(0), cluster.mount(reader)], "racing_stores racing_reads");
     }
+    let cached = cluster.add_mount_with("kernel_cache=data");
+    check([cluster.mount(0), cluster.mount(cached)], "racing_cached_reads");
     check([cluster.mount(0), cluster.mount(1)], "large");
     cluster.assert_all_run();
 }

@@ -23,10 +23,14 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ministry_report::text;
+use ministry_telemetry::huge_pages::HugePages;
 use ministry_telemetry::logging::{self, LogTarget};
 
 use crate::cli::{Cli, Command};
 use crate::failure::{Failure, Kind};
+
+#[global_allocator]
+static ALLOCATOR: HugePages = HugePages;
 
 fn main() -> ExitCode {
     let mut words = std::env::args_os();

@@ -12,6 +12,7 @@
 
 mod addresses;
 mod background;
+mod cache_size;
 mod helper;
 mod options;
 mod outcome;
@@ -48,6 +49,8 @@ Options for -o (see docs/operations/mount.md):
   credentials=DIR         folder with the client's credentials
   timeout=30s             how long to wait for the cluster
   cache=full|read|none    what the mount caches
+  kernel_cache=off|names|attributes|data
+                          what the kernel caches too; docs/caching.md says what each level gives up
   io=auto|direct|buffered whether reads and writes use the page cache; auto: before Linux 6.6
   slow=1s                 log calls that take this long, with what they waited for
   trace                   log every call with an id, here and on the nodes

@@ -19,10 +19,19 @@ pub fn limit_unused_memory() -> std::io::Result<()> {
         std::thread::Builder::new().name("malloc-trim".to_owned()).spawn(|| {
             loop {
                 std::thread::sleep(TRIM_INTERVAL);
-                // SAFETY: the call is thread-safe and releases only free pages.
-                unsafe { libc::malloc_trim(0) };
+                release_unused_memory();
             }
         })?;
     }
     Ok(())
+}
+
+/// Returns free pages to the kernel now.
+pub fn release_unused_memory() {
+    crate::huge_pages::release();
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the call is thread-safe and releases only free pages.
+    unsafe {
+        libc::malloc_trim(0)
+    };
 }

@@ -6,10 +6,7 @@
 use std::time::Duration;
 
 use metrics::gauge;
-use sysinfo::{
-    CGroupLimits, CpuRefreshKind, MemoryRefreshKind, Pid, ProcessRefreshKind, ProcessesToUpdate,
-    System,
-};
+use sysinfo::{CpuRefreshKind, Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -77,15 +74,13 @@ impl Sampler {
             wanted,
         );
         self.system.refresh_cpu_specifics(CpuRefreshKind::nothing().with_usage());
-        self.system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
     }
 
     /// Takes a sample. Returns `None` if the operating system does not list this process.
     pub fn sample(&mut self) -> Option<Sample> {
         self.refresh();
         let process = self.system.process(self.pid)?;
-        let host = (self.system.total_memory(), self.system.available_memory());
-        let (machine_memory_bytes, machine_available_bytes) = memory(host, process.cgroup_limits());
+        let scarcest = crate::memory::limits().into_iter().min_by_key(|memory| memory.available)?;
         Some(Sample {
             cpu_cores: f64::from(process.cpu_usage()) / 100.0,
             resident_bytes: process.memory(),
@@ -93,18 +88,10 @@ impl Sampler {
             open_files: open_files(),
             uptime_seconds: process.run_time(),
             machine_cpu_ratio: f64::from(self.system.global_cpu_usage()) / 100.0,
-            machine_memory_bytes,
-            machine_available_bytes,
+            machine_memory_bytes: scarcest.total,
+            machine_available_bytes: scarcest.available,
         })
     }
-}
-
-/// Returns the total and the available memory, of the host or of the control group: whichever runs out first.
-fn memory(host: (u64, u64), group: Option<CGroupLimits>) -> (u64, u64) {
-    // `free_memory` counts the page cache as used, and a storage node always fills that.
-    let group =
-        group.map(|group| (group.total_memory, group.total_memory.saturating_sub(group.rss)));
-    group.filter(|group| group.1 < host.1).unwrap_or(host)
 }
 
 /// Counts the entries of `/proc/self/fd`, without the one for the listing itself.
@@ -153,16 +140,6 @@ pub async fn run_sampler() {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_limit_of_a_container_counts_and_its_page_cache_does_not() {
-        let group =
-            |rss| Some(CGroupLimits { total_memory: 100, free_memory: 0, free_swap: 0, rss });
-        assert_eq!(memory((1000, 900), None), (1000, 900));
-        assert_eq!(memory((1000, 900), group(98)), (100, 2));
-        assert_eq!(memory((1000, 900), group(10)), (100, 90));
-        assert_eq!(memory((1000, 20), group(10)), (1000, 20));
-    }
 
     #[test]
     fn a_look_sees_this_process() {

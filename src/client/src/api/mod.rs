@@ -1,6 +1,7 @@
 //! The public calls. Each checks its arguments, and passes them to the owner of the state.
 
 pub mod client;
+mod data_cache;
 pub(crate) mod held_leases;
 mod leases;
 mod locks;

@@ -18,4 +18,14 @@ impl Client {
     ) -> Result<Bytes, FsError> {
         self.core.reader.read(handle, offset, length).await
     }
+
+    /// As [`Client::read`], in consecutive parts. That saves a copy of cached data.
+    pub async fn read_vectored(
+        &self,
+        handle: &FileHandle,
+        offset: u64,
+        length: usize,
+    ) -> Result<Vec<Bytes>, FsError> {
+        self.core.reader.read_vectored(handle, offset, length).await
+    }
 }

@@ -20,7 +20,9 @@
 //! # Failure modes
 //!
 //! When the cache is full, the blocks leave that were not used for the longest time. Blocks that were read together
-//! share one buffer. It counts with its full size until the last of them has left.
+//! share one buffer. It counts with its full size until the last of them has left. So does a segment ([`segments`]).
+
+mod segments;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -31,19 +33,36 @@ use bytes::{Bytes, BytesMut};
 use ministry_types::limits::CACHED_BYTES_MAX;
 use ministry_types::regions::Regions;
 use ministry_types::{Attributes, InodeId, MinistryId, mutant};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
+use self::segments::{SEGMENT_BYTES, Segments};
 use super::outer_cache::OuterCache;
 
 /// Size of a cached block. Storage is read in whole blocks.
 pub(crate) const CACHE_BLOCK: u64 = 64 << 10;
 /// Number of changes of a file whose places are kept. A read that lasts longer adds nothing.
 const RECENT_CHANGES_MAX: usize = 64;
+/// A cache uses segments if it may grow beyond the first size, and has the second. In a smaller one, a few hot blocks
+/// would keep all of them.
+const SEGMENTS_FROM: (usize, usize) = (2 * CACHED_BYTES_MAX, 4 * SEGMENT_BYTES);
+/// A cache shrinks by so many bytes before it lets others have its lock.
+const SHRINK_STEP: usize = 32 << 20;
+
+/// The state of a client's cache of file data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DataCacheUsage {
+    /// The memory of the data.
+    pub bytes: usize,
+    /// Grows whenever the cache is used.
+    pub uses: u64,
+}
 
 /// The cached data of one client.
 #[derive(Debug, Default)]
 pub(crate) struct DataCache {
     inner: Mutex<Inner>,
+    segments: Mutex<Segments>,
     /// Relies on the same leases.
     pub outer: OnceLock<Weak<dyn OuterCache>>,
 }
@@ -58,10 +77,30 @@ struct Inner {
     /// Source of ids and of the numbers in `order`.
     clock: u64,
     bytes: usize,
-    /// All bytes that were ever added.
-    added: u64,
+    /// The number of extents in each segment.
+    segments: HashMap<u64, usize>,
+    unread: Unread,
+    /// How many times the added bytes would have filled the cache.
+    turnover: f64,
     /// Replaces [`CACHED_BYTES_MAX`].
     size: Option<usize>,
+    /// Replace `size` for data that was read: now, and after the cache has grown.
+    limit: Option<usize>,
+    target: Option<usize>,
+}
+
+/// The blocks that were written and not read since. Most never are, so they do not make the cache large.
+#[derive(Debug, Default)]
+struct Unread {
+    /// By their numbers in [`Inner::order`].
+    lengths: BTreeMap<u64, usize>,
+    bytes: usize,
+}
+
+impl Unread {
+    fn remove(&mut self, used: u64) {
+        self.bytes -= self.lengths.remove(&used).unwrap_or(0);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +115,8 @@ struct CachedFile {
     /// The blocks of the changes that led to this version, the newest first.
     recent: VecDeque<Range<u64>>,
     blocks: BTreeMap<u64, Block>,
+    /// Reads at random that have not found their bytes.
+    misses: u64,
     /// Set if the lease is not on the whole file.
     part: Option<Box<RegionLease>>,
 }
@@ -123,6 +164,7 @@ struct Extent {
     /// Offset of the first block in the file.
     offset: u64,
     data: Bytes,
+    segment: Option<u64>,
 }
 
 impl Extent {
@@ -185,9 +227,27 @@ fn parts(offset: u64, data: &Bytes) -> Vec<(u64, Bytes)> {
     blocks(&(offset..end)).map(part).collect()
 }
 
+/// Joins the parts of a read. A single one is not copied.
+pub(crate) fn joined(mut parts: Vec<Bytes>) -> Bytes {
+    if parts.len() <= 1 { parts.pop().unwrap_or_default() } else { parts.concat().into() }
+}
+
 impl Inner {
     fn size(&self) -> usize {
         self.size.unwrap_or(CACHED_BYTES_MAX)
+    }
+
+    fn limit(&self) -> usize {
+        self.limit.unwrap_or(self.size())
+    }
+
+    fn target(&self) -> usize {
+        self.target.unwrap_or(self.size())
+    }
+
+    fn publish(&self) {
+        metrics::gauge!("ministry_client_cached_data_bytes").set(self.bytes as f64);
+        metrics::gauge!("ministry_client_data_cache_limit_bytes").set(self.limit() as f64);
     }
 
     fn tick(&mut self) -> u64 {
@@ -216,12 +276,21 @@ impl Inner {
     fn count_removed(&mut self, blocks: impl IntoIterator<Item = Block>) {
         for block in blocks {
             self.order.remove(&block.used);
+            self.unread.remove(block.used);
             self.release(block.extent);
         }
     }
 
     fn release(&mut self, extent: Arc<Extent>) {
-        self.bytes -= Arc::into_inner(extent).map_or(0, |freed| freed.data.len());
+        let Some(freed) = Arc::into_inner(extent) else { return };
+        match freed.segment.map(|number| self.segments.entry(number)) {
+            Some(Entry::Occupied(mut extents)) if *extents.get() > 1 => *extents.get_mut() -= 1,
+            Some(Entry::Occupied(last)) => {
+                last.remove();
+                self.bytes -= SEGMENT_BYTES;
+            }
+            _ => self.bytes -= freed.data.len(),
+        }
     }
 
     /// Returns bytes of a file, in one part for each buffer, if all are cached.
@@ -257,6 +326,7 @@ impl Inner {
             }
             parts.push(block.extent.slice(last.1..to));
             self.order.remove(&block.used);
+            self.unread.remove(block.used);
             self.clock += 1;
             block.used = self.clock;
             self.order.insert(block.used, (inode, number));
@@ -265,10 +335,14 @@ impl Inner {
     }
 
     /// Adds the blocks from number `first` on.
-    fn put(&mut self, inode: InodeId, first: u64, data: Bytes) {
-        self.bytes += data.len();
-        self.added += data.len() as u64;
-        let extent = Arc::new(Extent { offset: first * CACHE_BLOCK, data });
+    fn put(&mut self, inode: InodeId, first: u64, data: Bytes, segment: Option<u64>) {
+        self.bytes += segment.map_or(data.len(), |number| {
+            let extents = self.segments.entry(number).or_default();
+            *extents += 1;
+            if *extents == 1 { SEGMENT_BYTES } else { 0 }
+        });
+        self.turnover += data.len() as f64 / self.limit().max(1) as f64;
+        let extent = Arc::new(Extent { offset: first * CACHE_BLOCK, data, segment });
         for number in blocks(&(extent.offset..extent.end())) {
             let used = self.tick();
             let file = self.files.get_mut(&inode).filter(|file| file.covers(&extent.block(number)));
@@ -278,30 +352,95 @@ impl Inner {
             self.count_removed(before);
         }
         self.release(extent);
-        while self.bytes > self.size()
-            && let Some((_, (inode, number))) = self.order.pop_first()
-        {
-            let oldest = self.files.get_mut(&inode).and_then(|file| file.blocks.remove(&number));
-            self.count_removed(oldest);
+        self.shrink();
+    }
+
+    /// Adds one block that this client has written.
+    fn put_written(&mut self, inode: InodeId, number: u64, data: Bytes) {
+        let (length, used) = (data.len(), self.clock + 1);
+        self.put(inode, number, data, None);
+        if self.order.contains_key(&used) {
+            self.unread.lengths.insert(used, length);
+            self.unread.bytes += length;
         }
+        while self.unread.bytes > self.size()
+            && !mutant!("writes-make-the-cache-large")
+            && let Some((&oldest, _)) = self.unread.lengths.first_key_value()
+        {
+            self.evict(oldest);
+        }
+    }
+
+    fn shrink(&mut self) {
+        while self.bytes > self.limit()
+            && let Some((&oldest, _)) = self.order.first_key_value()
+        {
+            self.evict(oldest);
+        }
+    }
+
+    fn evict(&mut self, used: u64) {
+        let (inode, number) = self.order.remove(&used).expect("each block is listed");
+        let block = self.files.get_mut(&inode).and_then(|file| file.blocks.remove(&number));
+        self.count_removed(block);
     }
 }
 
 impl DataCache {
-    /// Returns how many bytes the cache may have.
+    /// Returns the configured size of the caches.
     pub fn size(&self) -> usize {
         self.inner.lock().size()
     }
 
     /// Sets that. A cache that is too large shrinks with the next block.
     pub fn set_size(&self, bytes: usize) {
-        self.inner.lock().size = Some(bytes);
+        let mut inner = self.inner.lock();
+        inner.size = Some(bytes);
+        inner.publish();
+    }
+
+    /// Returns how many bytes this cache may have now.
+    pub fn limit(&self) -> usize {
+        self.inner.lock().limit()
+    }
+
+    /// See [`crate::Client::limit_data_cache`].
+    pub fn set_limit(&self, limit: usize, target: usize) {
+        let (mut inner, mut released) = (self.inner.lock(), 0);
+        inner.target = Some(target);
+        while inner.limit != Some(limit) {
+            let before = inner.bytes;
+            inner.limit = Some(limit.max(before.saturating_sub(SHRINK_STEP)));
+            inner.shrink();
+            released += (before - inner.bytes) as u64;
+            MutexGuard::bump(&mut inner);
+        }
+        metrics::counter!("ministry_client_data_cache_released_bytes_total").increment(released);
+        inner.publish();
+    }
+
+    pub fn usage(&self) -> DataCacheUsage {
+        let inner = self.inner.lock();
+        DataCacheUsage { bytes: inner.bytes, uses: inner.clock }
+    }
+
+    /// Records a miss of a read at random in a file of this size. Returns whether to fetch and cache its whole blocks.
+    ///
+    /// A small read then takes longer, which pays only if they are read again. So a large file must have had many misses.
+    pub fn admits(&self, inode: InodeId, size: u64, read: &Range<u64>) -> bool {
+        let begins_run = read.start == 0 || read.end - read.start >= CACHE_BLOCK;
+        let mut inner = self.inner.lock();
+        let (small, fitting) = (inner.size().min(inner.target()) as u64 / 2, inner.target() as u64);
+        inner.files.get_mut(&inode).is_some_and(|file| {
+            file.misses += 1;
+            size <= small
+                || (size <= fitting && (begins_run || file.misses > size / CACHE_BLOCK / 4))
+        })
     }
 
     /// Returns how many times the added bytes would have filled the cache.
     pub fn turnover(&self) -> f64 {
-        let inner = self.inner.lock();
-        inner.added as f64 / inner.size().max(1) as f64
+        self.inner.lock().turnover
     }
 
     /// Allows to cache a file. The caller must hold the lease on it, also during this call.
@@ -400,13 +539,20 @@ impl DataCache {
 
     /// Returns bytes of a file, if all are cached. They are not copied if they came in one read of storage.
     pub fn read(&self, inode: InodeId, truncate_sequence: u64, bytes: Range<u64>) -> Option<Bytes> {
-        let mut parts = self.inner.lock().use_bytes(inode, truncate_sequence, &bytes)?;
-        if parts.len() <= 1 {
-            return parts.pop();
-        }
-        let mut whole = BytesMut::with_capacity((bytes.end - bytes.start) as usize);
-        parts.iter().for_each(|part| whole.extend_from_slice(part));
-        Some(whole.freeze())
+        self.read_parts(inode, truncate_sequence, &bytes).map(joined)
+    }
+
+    /// As [`DataCache::read`], without any copy.
+    pub fn read_parts(
+        &self,
+        inode: InodeId,
+        truncate_sequence: u64,
+        bytes: &Range<u64>,
+    ) -> Option<Vec<Bytes>> {
+        self.inner
+            .lock()
+            .use_bytes(inode, truncate_sequence, bytes)
+            .filter(|parts| !parts.is_empty())
     }
 
     /// Returns whether all these bytes are cached. They count as used, so that they stay until they are read.
@@ -442,16 +588,36 @@ impl DataCache {
     /// and otherwise whether the bytes are cached now.
     pub fn fill(&self, fill: Fill, offset: u64, data: &Bytes) -> Option<bool> {
         let Fill { inode, id, truncate_sequence, version } = fill;
+        let parts = self.buffers_for(data);
         let mut inner = self.inner.lock();
         let file = inner.files.get(&inode).filter(|file| file.id == id)?;
         let read = blocks(&(offset..offset + data.len() as u64));
         let is_current =
             file.truncate_sequence == truncate_sequence && file.is_unchanged(&read, version);
         if is_current {
-            inner.put(inode, offset / CACHE_BLOCK, data.clone());
+            let mut first = read.start;
+            for (part, segment) in parts {
+                let count = part.len() as u64 / CACHE_BLOCK;
+                inner.put(inode, first, part, segment);
+                first += count;
+            }
         }
         metrics::gauge!("ministry_client_cached_data_bytes").set(inner.bytes as f64);
         Some(is_current)
+    }
+
+    /// Returns the buffers in which read data is kept, each with its segment.
+    fn buffers_for(&self, data: &Bytes) -> Vec<(Bytes, Option<u64>)> {
+        // Single blocks are read at random, and would not leave together.
+        let packs = data.len() as u64 > CACHE_BLOCK && {
+            let inner = self.inner.lock();
+            inner.target() > SEGMENTS_FROM.0 && inner.bytes >= SEGMENTS_FROM.1
+        };
+        if !packs || mutant!("cache-without-segments") {
+            return vec![(data.clone(), None)];
+        }
+        let parts = self.segments.lock().pack(data, CACHE_BLOCK as usize);
+        parts.into_iter().map(|(part, segment)| (part, Some(segment))).collect()
     }
 
     /// Begins a change of these bytes.
@@ -500,14 +666,14 @@ impl CacheChange {
                 continue;
             }
             if from == 0 && to >= old.len() {
-                inner.put(self.inode, number, new);
+                inner.put_written(self.inode, number, new);
                 continue;
             }
             let mut patched = BytesMut::with_capacity(old.len().max(to));
             patched.extend_from_slice(&old[..from]);
             patched.extend_from_slice(&new);
             patched.extend_from_slice(old.get(to..).unwrap_or_default());
-            inner.put(self.inode, number, patched.freeze());
+            inner.put_written(self.inode, number, patched.freeze());
         }
         metrics::gauge!("ministry_client_cached_data_bytes").set(inner.bytes as f64);
     }

@@ -2,28 +2,34 @@
 //!
 //! Each open file has its own state, because several programs can read one file at different places. If a
 //! program reads in order, [`crate::io::reader`] fetches the next bytes into [`crate::cache::data_cache`]. The window grows with the bytes
-//! that were read, and slides with each read. So storage works while the program does.
+//! that were read, and slides with each read. So storage works while the program does. A long round trip allows a larger
+//! window ([`super::path_estimate`]).
 //!
 //! All files share the cache. A window is at most what its program reads while a third of the cache is replaced.
 //! Otherwise many readers would evict each other's pieces before their use.
 //!
 //! # Invariants
 //!
-//! An open file fetches at most [`PIECES_MAX`] pieces at a time. A piece consists of whole blocks, and does not cross a
+//! An open file fetches at most [`PIECES_MAX`] pieces at a time for each [`WINDOW_MAX`] of its window.
+//! A piece consists of whole blocks, and does not cross a
 //! multiple of a frame. So it is one request, and an aligned read of the program needs no copy.
 
 use std::ops::Range;
 
 use ministry_types::limits::DATA_FRAME_BYTES_MAX;
+use ministry_types::mutant;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
+use tokio::time::Instant;
 
 use crate::cache::data_cache::CACHE_BLOCK;
+use crate::cache::path_estimate::PathEstimate;
 
-/// How far the pieces reach beyond the last read: at first, and at most.
+/// How far the pieces reach beyond the last read: at first, at most for near storage, and for distant storage.
 const WINDOW_MIN: u64 = 256 << 10;
 const WINDOW_MAX: u64 = 4 << 20;
+const DISTANT_WINDOW_MAX: u64 = 32 << 20;
 /// Maximum number of pieces under way, including those that the program has left behind with a seek.
 const PIECES_MAX: usize = 8;
 /// Part of the cache for all windows. It is less than half, because as many bytes are used as are fetched, and both
@@ -49,6 +55,18 @@ struct Inner {
     fetched: u64,
     under_way: Vec<Range<u64>>,
     pace: Pace,
+    /// All bytes that pieces have brought.
+    arrived: u64,
+    path: PathEstimate,
+    /// The window that the path needs and the cache can hold.
+    needed: u64,
+}
+
+/// The start of a fetch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Departure {
+    time: Instant,
+    arrived: u64,
 }
 
 /// The progress of a run, in periods in which [`CACHE_SHARE`] of the cache is replaced.
@@ -82,13 +100,14 @@ impl ReadAhead {
             (inner.run, inner.window, inner.fetched) = (read.clone(), 0, 0);
             inner.pace = Pace { offset: read.start, turnover, last: None };
             inner.largest = read.end - read.start;
+            (inner.path, inner.needed) = Default::default();
             return Vec::new();
         }
         inner.run.end = read.end;
         inner.largest = inner.largest.max(read.end - read.start);
         // Neither a few large reads nor many small ones make it large: the program may soon stop.
         if inner.window <= read.end - inner.run.start {
-            inner.window = (2 * inner.window).clamp(WINDOW_MIN, WINDOW_MAX);
+            inner.window = (2 * inner.window).clamp(WINDOW_MIN, WINDOW_MAX.max(inner.needed));
         }
         // A power of two keeps the pieces aligned.
         let limit = 1 << inner.pace.advance(read.end, turnover).max(1).ilog2();
@@ -105,7 +124,7 @@ impl ReadAhead {
         if earlier == 0 && inner.fetched > cached + reserve {
             return Vec::new();
         }
-        while inner.under_way.len() < PIECES_MAX {
+        while inner.under_way.len() < PIECES_MAX * window.div_ceil(WINDOW_MAX) as usize {
             let from = inner.fetched.max(cached);
             let to = (from + 1).next_multiple_of(piece_bytes);
             if from >= size || to > cached + window {
@@ -115,6 +134,22 @@ impl ReadAhead {
             inner.under_way.push(from..to.min(size));
         }
         inner.under_way[earlier..].to_vec()
+    }
+
+    /// Begins to measure the fetch of a piece.
+    pub fn depart(&self, now: Instant) -> Departure {
+        Departure { time: now, arrived: self.inner.lock().arrived }
+    }
+
+    /// Records that storage has sent a piece for a cache of this size.
+    pub fn arrive(&self, piece: &Range<u64>, since: Departure, now: Instant, cache_bytes: usize) {
+        let inner = &mut *self.inner.lock();
+        inner.arrived += piece.end - piece.start;
+        inner.path.record(now - since.time, inner.arrived - since.arrived);
+        let room = 1 << ((cache_bytes as f64 * CACHE_SHARE) as u64).max(1).ilog2();
+        if !mutant!("read-ahead-ignores-the-round-trip") {
+            inner.needed = inner.path.window().min(room).min(DISTANT_WINDOW_MAX);
+        }
     }
 
     /// Returns whether a read continues the last one.
@@ -142,6 +177,9 @@ impl ReadAhead {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+    use std::time::Duration;
+
     use bytes::Bytes;
     use ministry_types::{InodeId, MinistryId};
 
@@ -236,6 +274,43 @@ mod tests {
         }
         assert!(ahead.is_in_order(4096) && !ahead.is_in_order(0));
         assert_ne!(ahead.next(&(4096..8192), 8 * MIB, 0.0), [], "in order again");
+    }
+
+    /// Reads 1 GiB over a link with this round trip in milliseconds and rate in MiB/s. Returns the share of the rate
+    /// that was used, and the most MiB under way.
+    fn read_over(round_trip: u64, rate: u64, cache_mib: usize) -> (f64, u64) {
+        let (ahead, size, start) = (ReadAhead::default(), 1024 * MIB, Instant::now());
+        let (mut now, mut link_free, mut most) = (start, start, 0);
+        let mut under_way = VecDeque::new();
+        for read in (0..size).step_by(CACHE_BLOCK as usize).map(|at| at..at + CACHE_BLOCK) {
+            while ahead.is_fetching(&read) {
+                let (piece, departure, arrival) = under_way.pop_front().unwrap();
+                now = arrival;
+                ahead.arrive(&piece, departure, now, cache_mib << 20);
+                ahead.end(&piece);
+            }
+            for piece in ahead.next(&read, size, 0.0) {
+                let sending = (piece.end - piece.start) as f64 / (rate * MIB) as f64;
+                link_free = link_free.max(now) + Duration::from_secs_f64(sending);
+                most = most.max(piece.end - read.end);
+                let arrival = link_free + Duration::from_millis(round_trip);
+                under_way.push_back((piece, ahead.depart(now), arrival));
+            }
+        }
+        ((size / MIB) as f64 / (now - start).as_secs_f64() / rate as f64, most / MIB)
+    }
+
+    #[test]
+    fn the_window_fills_a_long_link_and_does_not_flood_a_slow_one() {
+        for (round_trip, rate, window) in [(1, 1000, 4), (50, 2, 4), (50, 120, 16), (50, 250, 32)] {
+            let (share, most) = read_over(round_trip, rate, 1024);
+            assert!(
+                share > 0.8 && most == window,
+                "{round_trip} ms, {rate} MiB/s: {share}, {most}"
+            );
+        }
+        assert_eq!(read_over(200, 1000, 1024).1, DISTANT_WINDOW_MAX / MIB);
+        assert_eq!(read_over(200, 1000, 32).1, 8);
     }
 
     #[test]

@@ -102,8 +102,14 @@ impl Drop for Transfer<'_> {
 }
 
 impl KernelFile {
-    pub fn new(context: Arc<Context>, inode: InodeId, size: u64) -> KernelFile {
-        let state = Mutex::new(State { least_size: size, told_size: size, ..State::default() });
+    pub fn new(
+        context: Arc<Context>,
+        inode: InodeId,
+        size: u64,
+        pages: Option<Timestamp>,
+    ) -> KernelFile {
+        let state =
+            Mutex::new(State { pages, least_size: size, told_size: size, ..State::default() });
         KernelFile { inode, context, state, corrected: Notify::new(), wake: Notify::new() }
     }
 
@@ -115,6 +121,12 @@ impl KernelFile {
     pub fn has_pages(&self) -> bool {
         let state = self.state.lock();
         state.pages.is_some() || state.ended < state.requested
+    }
+
+    /// Returns the ctime of the oldest page, if no lease has ended since the pages were last checked.
+    pub fn leased_pages(&self) -> Option<Timestamp> {
+        let state = self.state.lock();
+        state.pages.filter(|_| state.poll.is_none() && state.ended == state.requested)
     }
 
     /// Returns whether there are pages, and all are current.

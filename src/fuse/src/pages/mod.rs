@@ -6,8 +6,10 @@
 //!
 //! # Invariants
 //!
-//! A recall waits for the kernel only by the clock. Nothing is kept about a closed file: the next open drops its pages.
+//! A recall waits for the kernel only by the clock. The next open of a closed file drops its pages, except with
+//! `kernel_cache=data` ([`closed`]).
 
+mod closed;
 mod file;
 mod kernel;
 mod twins;
@@ -28,15 +30,21 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
+use self::closed::ClosedFiles;
 use self::file::{CONCURRENCY, Context, KernelFile, PATIENCE, POLL_LATE, POLL_SOON};
 pub(crate) use self::kernel::Kernel;
 use self::twins::Twins;
+use crate::options::KernelCache;
 
 /// The kernel's cache of the files of one mount.
 #[derive(Debug)]
 pub(crate) struct Pages {
     context: Arc<Context>,
     files: Mutex<HashMap<InodeId, Open>>,
+    /// Locked only under `files`, so that no recall misses a file between the two.
+    closed: Mutex<ClosedFiles>,
+    /// `read` uses pages where nobody writes.
+    caches_reads: bool,
     twins: Arc<tokio::sync::Mutex<Twins>>,
     /// `read` and `write` use pages too.
     is_buffered: AtomicBool,
@@ -49,6 +57,7 @@ struct Open {
     file: Arc<KernelFile>,
     all: u32,
     readable: u32,
+    writable: u32,
     /// Those that allow a writable shared mapping.
     storable: u32,
     has_twins: bool,
@@ -64,8 +73,8 @@ fn is_storable(flags: OpenFlags) -> bool {
 
 impl Pages {
     /// Must be called before mounting.
-    pub(crate) fn new(client: &Client, runtime: &Handle) -> Arc<Pages> {
-        let pages = Arc::new(Pages {
+    pub(crate) fn new(client: &Client, runtime: &Handle, level: KernelCache) -> Arc<Pages> {
+        Arc::new(Pages {
             context: Arc::new(Context {
                 client: client.clone(),
                 runtime: runtime.clone(),
@@ -74,12 +83,12 @@ impl Pages {
                 polls: Semaphore::new(CONCURRENCY as usize),
             }),
             files: Mutex::default(),
+            closed: Mutex::default(),
+            caches_reads: level >= KernelCache::Data,
             twins: Arc::new(Twins::new().into()),
             is_buffered: AtomicBool::new(false),
             lacked_twins: Once::new(),
-        });
-        client.set_outer_cache(Arc::<Pages>::downgrade(&pages));
-        pages
+        })
     }
 
     pub(crate) fn connect(&self, kernel: Kernel) {
@@ -101,16 +110,19 @@ impl Pages {
 
     /// Records an open file, and decides how the kernel accesses it. `size`: the last one that the kernel got.
     pub(crate) fn open(&self, inode: InodeId, access: OpenFlags, size: u64) -> FopenFlags {
-        let (file, needs_twins) = {
+        let (file, needs_twins, has_writer) = {
             let mut files = self.files.lock();
             let open = files.entry(inode).or_insert_with(|| {
-                let file = Arc::new(KernelFile::new(Arc::clone(&self.context), inode, size));
-                Open { file, all: 0, readable: 0, storable: 0, has_twins: false }
+                // Each write would have to drop its pages.
+                let pages = self.closed.lock().take(inode).filter(|_| !access.write);
+                let file = Arc::new(KernelFile::new(Arc::clone(&self.context), inode, size, pages));
+                Open { file, all: 0, readable: 0, writable: 0, storable: 0, has_twins: false }
             });
             open.all += 1;
+            open.writable += u32::from(access.write);
             open.readable += u32::from(is_readable(access));
             open.storable += u32::from(is_storable(access));
-            (Arc::clone(&open.file), is_storable(access) && !open.has_twins)
+            (Arc::clone(&open.file), is_storable(access) && !open.has_twins, open.writable > 0)
         };
         if is_readable(access) && self.lacks_lease(inode) {
             file.doubt(POLL_SOON);
@@ -119,7 +131,10 @@ impl Pages {
         flags.set(FopenFlags::FOPEN_KEEP_CACHE, !needs_twins && file.has_current_pages());
         // A buffered append is split at the border of a page, and others could append in between.
         let may_be_mapped = access.read && !(access.write && access.append);
-        if !may_be_mapped || !self.is_buffered.load(Ordering::Relaxed) {
+        let is_cached = self.caches_reads
+            && !has_writer
+            && self.context.client.coverage(inode) == Coverage::Leased;
+        if !may_be_mapped || !(is_cached || self.is_buffered.load(Ordering::Relaxed)) {
             // The client orders concurrent writes that overlap.
             flags |= FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES;
         }
@@ -132,11 +147,18 @@ impl Pages {
             let Entry::Occupied(mut entry) = files.entry(inode) else { return };
             let open = entry.get_mut();
             open.all -= 1;
+            open.writable -= u32::from(access.write);
             open.readable -= u32::from(is_readable(access));
             open.storable -= u32::from(is_storable(access));
             let had_twins = open.storable == 0 && std::mem::take(&mut open.has_twins);
             if open.all == 0 {
-                entry.remove().file.close();
+                let file = entry.remove().file;
+                if let Some(ctime) =
+                    file.leased_pages().filter(|_| self.caches_reads && !access.write)
+                {
+                    self.closed.lock().insert(inode, ctime);
+                }
+                file.close();
             }
             had_twins
         };
@@ -203,9 +225,9 @@ impl Pages {
         handle: &FileHandle,
         offset: u64,
         length: usize,
-    ) -> Result<Bytes, FsError> {
-        let data = self.context.client.read(handle, offset, length).await?;
-        let end = offset + data.len() as u64;
+    ) -> Result<Vec<Bytes>, FsError> {
+        let data = self.context.client.read_vectored(handle, offset, length).await?;
+        let end = offset + data.iter().map(|part| part.len() as u64).sum::<u64>();
         if let Some(file) = self.find(handle.inode()).filter(|file| file.reads_to(end)) {
             file.grow().await;
         }
@@ -313,6 +335,10 @@ impl Pages {
         Ok(length)
     }
 
+    pub(crate) fn is_open(&self, inode: InodeId) -> bool {
+        self.files.lock().contains_key(&inode)
+    }
+
     fn find(&self, inode: InodeId) -> Option<Arc<KernelFile>> {
         self.files.lock().get(&inode).map(|open| Arc::clone(&open.file))
     }
@@ -342,6 +368,7 @@ impl Pages {
 impl OuterCache for Pages {
     fn recall(&self, inodes: &[InodeId]) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let (files, mut recalled) = (self.files.lock(), Vec::new());
+        inodes.iter().for_each(|inode| self.closed.lock().lease_ended(Some(*inode)));
         for open in inodes.iter().filter_map(|inode| files.get(inode)) {
             open.file.drop_pages();
             if open.readable > 0 {
@@ -361,6 +388,7 @@ impl OuterCache for Pages {
 
     fn lease_ended(&self, inode: Option<InodeId>) {
         let files = self.files.lock();
+        self.closed.lock().lease_ended(inode);
         let doubt = |open: &Open| {
             if open.readable > 0 || open.file.has_pages() {
                 open.file.doubt(POLL_LATE);

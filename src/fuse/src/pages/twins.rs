@@ -139,9 +139,7 @@ impl Twins {
             let mut end = 0;
             while end < new.len() {
                 let (start, differs) = (end, old[end] != new[end]);
-                while end < new.len() && (old[end] != new[end]) == differs {
-                    end += 1;
-                }
+                end += run_length(&old[end..], &new[end..], differs);
                 if differs {
                     add(part.start + start..part.start + end);
                 }
@@ -197,6 +195,18 @@ impl Twins {
             _ => {}
         }
     }
+}
+
+/// Returns how many leading bytes all differ, or are all equal.
+fn run_length(old: &[u8], new: &[u8], differs: bool) -> usize {
+    let continues = |(old, new): (&u8, &u8)| (old != new) == differs;
+    // Without an early exit, the compiler compares a group in one instruction.
+    let groups =
+        old.as_chunks::<16>().0.iter().zip(new.as_chunks::<16>().0).take_while(|(old, new)| {
+            old.iter().zip(*new).fold(true, |all, pair| all & continues(pair))
+        });
+    let skipped = 16 * groups.count();
+    skipped + old[skipped..].iter().zip(&new[skipped..]).take_while(|pair| continues(*pair)).count()
 }
 
 /// Splits `length` bytes at the borders of pages: the page's number, the offset in it, and the range of the bytes.

@@ -31,7 +31,7 @@ use crate::mount::outcome::Outcome;
 use crate::mount::plan::Plan;
 use crate::mount::presence::Presence;
 use crate::mount::profile_socket::ProfileSocket;
-use crate::mount::{addresses, background, place, usage};
+use crate::mount::{addresses, background, cache_size, place, usage};
 use crate::renewal;
 
 /// Pause between two attempts to connect.
@@ -74,6 +74,8 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
             connect(credentials, Arc::clone(&security), path, cache, plan.timeout).await?;
         if let Some(mib) = plan.options.cache_mib {
             client.set_cache_size(usize::from(mib) << 20);
+        } else {
+            tasks.spawn(cache_size::follow_memory(client.clone()));
         }
         tasks.spawn(renewal::keep_fresh(security, folder.clone(), client.clone()));
         tasks.spawn(addresses::keep(client.clone(), folder, seeds));

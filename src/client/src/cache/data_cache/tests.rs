@@ -149,3 +149,55 @@ fn blocks_count_only_under_the_lease_of_the_ministry_that_has_allowed_them() {
     assert_eq!(read(&cache, 0..3), None);
     assert_eq!(cache.inner.lock().bytes, 0);
 }
+
+const MIB: usize = 1 << 20;
+
+fn large_cache() -> Arc<DataCache> {
+    let cache = cache();
+    cache.set_size(MIB);
+    cache.set_limit(1024 * MIB, 1024 * MIB);
+    cache
+}
+
+#[test]
+fn a_large_cache_counts_whole_segments_and_shrinks_at_once() {
+    let (cache, start) = (large_cache(), SEGMENTS_FROM.1);
+    fill(&cache, 0, start, 0);
+    // The third crosses the end of a segment.
+    let data = Bytes::from(Vec::from_iter(0..251).repeat(3_000));
+    let places = [0, 1, 2].map(|at| start + at * MIB).map(|at| at as u64..(at + data.len()) as u64);
+    for place in &places {
+        cache.fill(cache.begin_fill(FILE, 0, place).unwrap(), place.start, &data);
+    }
+    assert_eq!(cache.usage().bytes, start + 2 * SEGMENT_BYTES);
+    assert_eq!(cache.read_parts(FILE, 0, &places[2]).unwrap().len(), 2);
+    for place in places.iter().rev() {
+        assert!(read(&cache, place.clone()).unwrap() == data);
+    }
+    cache.set_limit(3 * MIB, 3 * MIB);
+    assert_eq!(cache.usage().bytes, SEGMENT_BYTES);
+    assert_eq!(places.map(|place| cache.touch(FILE, 0, &place)), [true, true, false]);
+    cache.forbid(&[FILE]);
+    assert_eq!(cache.usage().bytes, 0);
+}
+
+#[test]
+fn written_data_makes_the_cache_large_only_if_it_is_read() {
+    let (cache, data) = (large_cache(), Bytes::from(vec![1; MIB]));
+    let places = [0, 1, 2, 3].map(|at| at * MIB as u64..(at + 1) * MIB as u64);
+    for place in &places {
+        cache.begin_change(FILE, place.clone()).written(0, place.start, &data);
+        assert!(cache.touch(FILE, 0, &places[0]));
+    }
+    assert_eq!(cache.usage().bytes, 2 * MIB);
+    assert_eq!(places.map(|place| cache.touch(FILE, 0, &place)), [true, false, false, true]);
+}
+
+#[test]
+fn random_reads_fetch_blocks_if_the_file_is_small_or_fits_and_is_read_often() {
+    let first_admitted = |size: usize| {
+        let cache = large_cache();
+        (0..10_000).find(|_| cache.admits(FILE, size as u64, &(4096..8192)))
+    };
+    assert_eq!([MIB / 2, 1024 * MIB, 1025 * MIB].map(first_admitted), [Some(0), Some(4096), None]);
+}

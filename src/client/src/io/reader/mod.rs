@@ -30,7 +30,7 @@ use ministry_types::{Attributes, FileKind, FsError, InodeId, Layout};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::cache::data_cache::{CACHE_BLOCK, DataCache};
+use crate::cache::data_cache::{CACHE_BLOCK, DataCache, joined};
 use crate::cluster::deadline::timed;
 use crate::cluster::retry::Backoff;
 use crate::files::lock_book::LockBook;
@@ -90,6 +90,16 @@ impl Reader {
         offset: u64,
         length: usize,
     ) -> Result<Bytes, FsError> {
+        self.read_vectored(handle, offset, length).await.map(joined)
+    }
+
+    /// As [`Reader::read`], in the parts that the cache has.
+    pub async fn read_vectored(
+        self: &Arc<Reader>,
+        handle: &FileHandle,
+        offset: u64,
+        length: usize,
+    ) -> Result<Vec<Bytes>, FsError> {
         let wanted = offset..offset.saturating_add(length as u64);
         let has_changed = self.behind.before_read(handle.inode(), &wanted).await;
         let access = match self.access_rules.lock().files {
@@ -101,11 +111,11 @@ impl Reader {
             let read = self.read_current(handle, offset, length as u64, access, deadline);
             self.locks.guard(handle.locks(), read)
         };
-        let bytes = timed("read", read).await?;
-        self.read_ahead(handle, offset..offset + bytes.len() as u64);
-        metrics::counter!("ministry_client_bytes_total", "direction" => "read")
-            .increment(bytes.len() as u64);
-        Ok(bytes)
+        let parts = timed("read", read).await?;
+        let length = parts.iter().map(|part| part.len() as u64).sum();
+        self.read_ahead(handle, offset..offset + length);
+        metrics::counter!("ministry_client_bytes_total", "direction" => "read").increment(length);
+        Ok(parts)
     }
 
     /// Begins to read what a program that reads in order will need next.
@@ -123,7 +133,10 @@ impl Reader {
             let (reader, ahead, known) = (Arc::clone(self), Arc::clone(ahead), known.clone());
             // Ends by itself, at the latest after the time of an operation.
             tokio::spawn(trace::scope(trace::current(), async move {
-                reader.fetch(known, &piece).await;
+                let departure = ahead.depart(Instant::now());
+                if reader.fetch(known, &piece).await.is_some() {
+                    ahead.arrive(&piece, departure, Instant::now(), reader.data_cache.limit());
+                }
                 ahead.end(&piece);
             }));
         }
@@ -136,7 +149,7 @@ impl Reader {
         length: u64,
         access: AccessTimes,
         deadline: Instant,
-    ) -> Result<Bytes, FsError> {
+    ) -> Result<Vec<Bytes>, FsError> {
         if !handle.flags.read && !handle.flags.execute {
             // The kernel refuses such calls itself, with EBADF.
             return Err(FsError::Invalid);
@@ -150,7 +163,7 @@ impl Reader {
                 return Ok(bytes);
             }
             match self.read_part(inode, &wanted, deadline).await.map_err(as_fs_error) {
-                Ok(bytes) => return Ok(bytes),
+                Ok(bytes) => return Ok(vec![bytes]),
                 Err(Some(error)) => return Err(error),
                 // A writer has extended the file, which adds a truncate mark.
                 Err(None) => self.metadata.forget_cached(inode),
@@ -169,26 +182,28 @@ impl Reader {
             }
             let (content, mut bytes) = match (cached, guess.take()) {
                 (Poll::Ready(content), _) => (content?, None),
-                (Poll::Pending, Some(guess)) => {
+                (Poll::Pending, Some(guess))
+                    if !(may_be_cached && self.is_cached(inode, &guess)) =>
+                {
                     let late_data = self.metadata.late_data();
                     let reading = self.read_part(inode, &guess, deadline);
                     let (content, bytes) = tokio::join!(biased; contents, reading);
                     is_early = self.metadata.late_data() != late_data;
                     (content?, (!is_early).then_some((guess, bytes)))
                 }
-                (Poll::Pending, None) => (contents.await?, None),
+                (Poll::Pending, _) => (contents.await?, None),
             };
             let (attributes, inline) = content;
             if attributes.kind == FileKind::Directory {
                 return Err(FsError::IsDirectory);
             }
             if let Some(inline) = inline {
-                return Ok(slice(&inline, offset, length));
+                return Ok(vec![slice(&inline, offset, length)]);
             }
-            let Some(wanted) = part(&attributes, offset, length) else { return Ok(Bytes::new()) };
+            let Some(wanted) = part(&attributes, offset, length) else { return Ok(Vec::new()) };
             if let Some((_, bytes)) = bytes.take_if(|(guess, _)| *guess == wanted) {
                 match bytes.map_err(as_fs_error) {
-                    Ok(bytes) => return Ok(bytes),
+                    Ok(bytes) => return Ok(vec![bytes]),
                     Err(Some(error)) => return Err(error),
                     // Truncated since those attributes were returned.
                     Err(None) => {
@@ -206,7 +221,7 @@ impl Reader {
             if is_early {
                 // Now storage has the data for which the minister has waited. The next answer may say the same again.
                 match self.read_part(inode, &wanted, deadline).await.map_err(as_fs_error) {
-                    Ok(bytes) => return Ok(bytes),
+                    Ok(bytes) => return Ok(vec![bytes]),
                     Err(Some(error)) => return Err(error),
                     Err(None) => {
                         self.metadata.forget_cached(inode);
@@ -216,6 +231,11 @@ impl Reader {
             }
             guess = Some(wanted);
         }
+    }
+
+    fn is_cached(&self, inode: InodeId, Part { offset, length, layout }: &Part) -> bool {
+        self.data_cache.allows_all(inode)
+            && self.data_cache.touch(inode, layout.truncate_sequence(), &(*offset..offset + length))
     }
 
     /// Waits for the read lease if a file is leased, so that the first read after a pause uses the cache too.
@@ -236,7 +256,7 @@ impl Reader {
         attributes: &Attributes,
         wanted: &Part,
         deadline: Instant,
-    ) -> Option<Bytes> {
+    ) -> Option<Vec<Bytes>> {
         let inode = attributes.inode;
         let session = self.sessions.open_session_of(inode)?;
         let number = session.cache.number();
@@ -257,7 +277,7 @@ impl Reader {
             arrived.as_mut().enable();
             let (lease, is_own) = (&session.read_lease, session.journal.owns(inode));
             let period = if is_own { None } else { lease.period() };
-            if let Some(bytes) = self.data_cache.read(inode, sequence, range.clone()) {
+            if let Some(bytes) = self.data_cache.read_parts(inode, sequence, &range) {
                 if !is_own && !lease.has_lasted(period) {
                     Box::pin(lease.await_use()).await?;
                     continue;
@@ -272,9 +292,9 @@ impl Reader {
             arrived.await;
         }
         count("miss");
-        if attributes.size > self.data_cache.size() as u64 / 2 && !ahead.is_in_order(wanted.offset)
+        if !ahead.is_in_order(wanted.offset)
+            && !self.data_cache.admits(inode, attributes.size, &range)
         {
-            // Reads at random in a large file rarely find a block again.
             return None;
         }
         let start = range.start / CACHE_BLOCK * CACHE_BLOCK;
@@ -285,21 +305,20 @@ impl Reader {
         let was_leased = self.data_cache.fill(fill, start, &bytes).is_some();
         let from = (range.start - start) as usize;
         let bytes = bytes.slice(from..from + wanted.length as usize);
-        (was_leased && is_valid()).then_some(bytes)
+        (was_leased && is_valid()).then(|| vec![bytes])
     }
 
-    /// Reads whole blocks of a file into the cache, if that is possible.
-    async fn fetch(&self, Attributes { inode, layout, .. }: Attributes, bytes: &Range<u64>) {
-        let fill = self.data_cache.begin_fill(inode, layout.truncate_sequence(), bytes);
-        let (Some(fill), Layout::Chunked { chunk_bytes, truncates }) = (fill, layout) else {
-            return;
-        };
-        let deadline = Instant::now() + OPERATION_TIMEOUT;
-        let place = Place { inode, chunk_bytes, truncates, deadline };
-        if let Ok(data) = self.data.read_any(&place, bytes.start, bytes.end - bytes.start).await {
-            // The cache takes the data only if the lease has lasted and this client has not written there.
-            self.data_cache.fill(fill, bytes.start, &data);
-        }
+    /// Reads whole blocks of a file into the cache. Returns as [`DataCache::fill`], or `None` after a failure.
+    async fn fetch(
+        &self,
+        Attributes { inode, layout, .. }: Attributes,
+        bytes: &Range<u64>,
+    ) -> Option<bool> {
+        let fill = self.data_cache.begin_fill(inode, layout.truncate_sequence(), bytes)?;
+        let place = Place::of(inode, layout, Instant::now() + OPERATION_TIMEOUT)?;
+        let data = self.data.read_any(&place, bytes.start, bytes.end - bytes.start).await.ok()?;
+        // The cache takes the data only if the lease has lasted and this client has not written there.
+        self.data_cache.fill(fill, bytes.start, &data)
     }
 
     async fn read_part(

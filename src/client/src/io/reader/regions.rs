@@ -58,11 +58,13 @@ impl Reader {
         }
         let _place = session.slots.ask().await;
         // If the minister grants no lease, it answers as usual.
-        match self
-            .metadata
-            .ask(&session, &handle.caller, Query::Read { inode, access }, Some(bytes.clone()))
-            .await
-        {
+        let ask = self.metadata.ask(
+            &session,
+            &handle.caller,
+            Query::Read { inode, access },
+            Some(bytes.clone()),
+        );
+        match Box::pin(ask).await {
             Attempt::Done(Ok(Answer::Content { attributes, .. })) => {
                 Some(self.metadata.learned(attributes)).filter(has_bytes)
             }
