@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use ministry_tests::{Cluster, Program, wait};
 
+use crate::budgets::sum;
+use crate::operator::get;
 use crate::{MINUTE, healthy, text};
 
 /// Timeout for an immediate answer, also on a busy machine.
@@ -432,4 +434,41 @@ fn locks_that_a_mount_has_granted_itself_hold_for_others_and_outlive_the_ministe
     leased(&cluster);
     cluster.mount_process(0).kill();
     there.does("posix f ex 0 0 wait", "ok");
+}
+
+/// Returns the numbers of logged lock requests and of lock tests at the minister, during `work`.
+fn lock_messages(cluster: &Cluster, work: impl FnOnce()) -> (f64, f64) {
+    let address = cluster.ports().metrics(cluster.minister(1));
+    let count = || {
+        let (_, page) = get(&address, "/metrics");
+        (
+            sum(&page, "ministry_minister_change_seconds_count{operation=\"lock\"}"),
+            sum(&page, "ministry_minister_query_seconds_count{query=\"test_lock\"}"),
+        )
+    };
+    let before = count();
+    work();
+    let after = count();
+    (after.0 - before.0, after.1 - before.1)
+}
+
+#[test]
+fn a_refusal_costs_one_test_and_is_retried_only_after_a_close() {
+    let (cluster, mut here, mut there) = two();
+    // A new minister expects closes of all files.
+    std::thread::sleep(ministry_types::locks::CLOSING_FOR);
+    let requests = ["flock f ex", "ofd f ex 0 1", "posix f ex 1 1"];
+    for request in requests {
+        here.does(request, "ok");
+        let polls = || (0..10).for_each(|_| there.does(request, "EAGAIN"));
+        assert_eq!(lock_messages(&cluster, polls), (1.0, 10.0), "{request}");
+    }
+    let after_a_close = lock_messages(&cluster, || {
+        here.does("dup f g", "ok");
+        here.does("close g", "ok");
+        there.does(requests[0], "EAGAIN");
+    });
+    assert_eq!(after_a_close, (0.0, 4.0));
+    here.does("flock f un", "ok");
+    there.does(requests[0], "ok");
 }

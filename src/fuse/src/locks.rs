@@ -12,11 +12,11 @@
 use std::time::Duration;
 
 use fuser::FileHandle as Number;
-use ministry_client::{LockRequest, WaitFor};
+use ministry_client::{LockConflict, LockRequest, WaitFor};
 use ministry_types::locks::{HeldLock, LockKind, LockMode, LockOwner, LockRange};
 use ministry_types::{Caller, FsError, InodeId};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::adapter::Adapter;
@@ -33,8 +33,6 @@ const CLOSING: [Duration; 3] =
 /// The same for a lock test, which programs call often. The kernel has sent the close before the
 /// test, but perhaps to another thread.
 const CLOSING_BEFORE_QUESTION: Duration = Duration::from_millis(1);
-/// How long the release of locks may be under way after a close on this mount, also through a failover.
-const CLOSED_LATELY: Duration = Duration::from_secs(10);
 
 /// A lock request of the kernel.
 #[derive(Debug, Clone)]
@@ -111,10 +109,16 @@ impl Adapter {
             false => WaitFor::Nothing,
             true => WaitFor::Lock { find_deadlock: asked.is_for_process().await },
         };
-        let handle = self.files.get(asked.handle)?.file.id();
+        let (handle, converts) = {
+            let open = self.files.get(asked.handle)?;
+            (
+                open.file.id(),
+                asked.owner.kind == LockKind::Flock && self.client.has_locks(&open.file),
+            )
+        };
         let request = asked.request(handle, mode, wait);
         if wait == WaitFor::Nothing {
-            self.try_lock(&asked.caller, &request).await?;
+            self.try_lock(&asked.caller, &request, converts).await?;
         } else {
             self.await_lock(&asked.caller, &request, interrupted).await?;
         }
@@ -142,32 +146,54 @@ impl Adapter {
 
     /// Acquires a lock without waiting for its holder. The holder may just have closed the file,
     /// and the kernel reports the last close only after `close` has returned. So this retries for a
-    /// moment.
-    async fn try_lock(&self, caller: &Caller, request: &LockRequest) -> Result<(), Failure> {
+    /// moment if it has. `converts`: even a refusal has an effect, as it ends the owner's present `flock`.
+    async fn try_lock(
+        &self,
+        caller: &Caller,
+        request: &LockRequest,
+        converts: bool,
+    ) -> Result<(), Failure> {
         let never = CancellationToken::new();
-        let mut result = self.client.lock(caller, request, &never).await;
+        let polls = !converts && self.lock_history.was_refused(request);
+        let mut result = match polls {
+            true => Err(FsError::Locked),
+            false => self.client.lock(caller, request, &never).await,
+        };
         for moment in CLOSING.map(Some).into_iter().chain([None]) {
             if result != Err(FsError::Locked) {
                 break;
             }
             // Unlike a request, a test needs no commit.
-            match (self.client.test_lock(caller, request).await?, moment) {
+            match (self.client.lock_conflict(caller, request).await?, moment) {
                 (None, _) => result = self.client.lock(caller, request, &never).await,
-                (Some(held), Some(moment)) if self.may_be_closed(request, &held) => {
+                (Some(conflict), Some(moment)) if self.may_be_closed(request, &conflict) => {
                     self.closes_are_done(request.inode, moment).await;
                 }
                 (Some(_), _) => break,
             }
         }
+        self.lock_history.set_refused(request, result == Err(FsError::Locked));
         Ok(result?)
     }
 
     /// Returns whether the file of a conflicting lock may be closed already. SQLite holds a shared lock during each pause,
-    /// for which the writer waits. So a holder on this mount, which has a process id, causes none without a recent close.
-    fn may_be_closed(&self, request: &LockRequest, held: &HeldLock) -> bool {
-        let has_closed =
-            self.closed_with_locks.lock().is_some_and(|at| at.elapsed() < CLOSED_LATELY);
-        request.owner.kind != LockKind::Posix || held.pid == 0 || has_closed
+    /// for which the writer waits.
+    fn may_be_closed(&self, request: &LockRequest, conflict: &LockConflict) -> bool {
+        match conflict.held.pid {
+            // Only a holder on this mount has a process id.
+            0 => conflict.is_closing,
+            _ => request.owner.kind != LockKind::Posix || self.lock_history.has_closed_lately(),
+        }
+    }
+
+    /// Handles a close after which the open file still has locks. It may be the last one, and all must know that
+    /// before it returns.
+    pub(crate) async fn closed_with_locks(&self, inode: InodeId) {
+        let now = Instant::now();
+        // Not an error of `close`: without the minister, the locks cannot be released either.
+        if self.lock_history.closed(inode, now) && self.client.announce_close(inode).await.is_ok() {
+            self.lock_history.announced(inode, now);
+        }
     }
 
     /// Waits until the locks of all files that were closed before are released.

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::SessionId;
 
+/// How long a minister expects the locks of a file to end, after a holder has announced a close.
+pub const CLOSING_FOR: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// The kind of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LockKind {

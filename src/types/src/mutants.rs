@@ -1,5 +1,7 @@
 //! Named faults that `tests/mutants/run` switches on, to check that a test notices each.
 
+use std::sync::LazyLock;
+
 /// Returns whether the fault of this name is switched on. `tests/mutants/list` names its test.
 ///
 /// Without the feature `mutants` this is `false`, and the compiler removes the faulty branch.
@@ -15,5 +17,7 @@ pub const COMPILED: bool = cfg!(feature = "mutants");
 
 /// Returns whether `MINISTRY_MUTANT` has this name.
 pub fn is_selected(name: &str) -> bool {
-    COMPILED && std::env::var_os("MINISTRY_MUTANT").is_some_and(|selected| selected == name)
+    static SELECTED: LazyLock<Option<String>> =
+        LazyLock::new(|| std::env::var("MINISTRY_MUTANT").ok());
+    COMPILED && SELECTED.as_deref() == Some(name)
 }

@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::Client;
 use crate::files::open_files::FileHandle;
-use crate::locks::request::LockRequest;
+use crate::locks::request::{LockConflict, LockRequest};
 
 impl Client {
     /// Acquires a lock. The wait has no deadline; `interrupted` ends it with
@@ -42,7 +42,22 @@ impl Client {
         caller: &Caller,
         request: &LockRequest,
     ) -> Result<Option<HeldLock>, FsError> {
-        self.core.locks.test_lock(caller, request).await
+        Ok(self.lock_conflict(caller, request).await?.map(|conflict| conflict.held))
+    }
+
+    /// As [`Client::test_lock`], and says whether the lock may end in a moment.
+    pub async fn lock_conflict(
+        &self,
+        caller: &Caller,
+        request: &LockRequest,
+    ) -> Result<Option<LockConflict>, FsError> {
+        self.core.locks.lock_conflict(caller, request).await
+    }
+
+    /// Tells other clients that locks on a file may be released in a moment, so that they can wait before they
+    /// refuse one. A mount needs this, because it learns of the last close only after that has returned.
+    pub async fn announce_close(&self, inode: InodeId) -> Result<(), FsError> {
+        self.core.locks.announce_close(inode).await
     }
 
     /// Releases all locks of a process on a file: POSIX requires this when it closes any

@@ -20,13 +20,13 @@ use std::sync::{Arc, Weak};
 use futures::future::try_join_all;
 use ministry_namespace::LeasedLocks;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::locks::{HeldLock, LockLease, LockRange};
+use ministry_types::locks::{LockLease, LockRange};
 use ministry_types::operations::{Answer, Operation, Outcome, Query};
 use ministry_types::{Caller, FsError, InodeId, SessionId};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::request::LockRequest;
+use super::request::{LockConflict, LockRequest};
 use crate::files::lock_book::{LockBook, UnderWay};
 use crate::files::lock_leases::{File, Lease, LockLeases};
 use crate::metadata::{Metadata, unexpected};
@@ -122,10 +122,12 @@ impl LockRouter {
         &self,
         caller: &Caller,
         request: &LockRequest,
-    ) -> Result<(SessionId, Option<HeldLock>), FsError> {
+    ) -> Result<(SessionId, Option<LockConflict>), FsError> {
         let LockRequest { inode, owner, range, mode, .. } = *request;
-        let test =
-            |locks: &mut LeasedLocks| range.is_valid().then(|| locks.test(owner, range, mode));
+        let lasting = |held| LockConflict { held, is_closing: false };
+        let test = |locks: &mut LeasedLocks| {
+            range.is_valid().then(|| locks.test(owner, range, mode).map(lasting))
+        };
         let query = |session| Query::TestLock { inode, session, owner, range, mode };
         let mut met = None;
         loop {
@@ -133,7 +135,10 @@ impl LockRouter {
                 return Ok(done);
             }
             match self.metadata.query_in(caller, inode, query).await? {
-                (session, Answer::Lock(held)) => return Ok((session, held)),
+                (session, Answer::Lock(held)) => return Ok((session, held.map(lasting))),
+                (session, Answer::ClosingLock(held)) => {
+                    return Ok((session, Some(LockConflict { held, is_closing: true })));
+                }
                 (session, Answer::LocksLeased(lease)) => met = number_if_of(lease, session),
                 (_, other) => return Err(unexpected("test_lock", &other)),
             }

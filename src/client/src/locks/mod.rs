@@ -30,8 +30,8 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::ready;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::locks::{HeldLock, LockOwner, LockRange};
-use ministry_types::operations::{Operation, Outcome};
+use ministry_types::locks::{LockOwner, LockRange};
+use ministry_types::operations::{Operation, Outcome, Query};
 use ministry_types::{Caller, FsError, InodeId};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -42,7 +42,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::acquisition::LockAcquisition;
 use self::lease::{LockRouter, return_leases};
 use self::polls::LockPolls;
-pub use self::request::{LockRequest, WaitFor};
+pub use self::request::{LockConflict, LockRequest, WaitFor};
 use crate::cluster::deadline::timed;
 use crate::files::lock_book::{Key, LockBook};
 use crate::files::open_files::FileHandle;
@@ -141,17 +141,23 @@ impl Locks {
         .await
     }
 
-    pub async fn test_lock(
+    pub async fn lock_conflict(
         &self,
         caller: &Caller,
         request: &LockRequest,
-    ) -> Result<Option<HeldLock>, FsError> {
+    ) -> Result<Option<LockConflict>, FsError> {
         let find = |_| self.router.find_conflict(caller, request);
-        let (session, held) = timed("test_lock", find).await?;
-        Ok(held.map(|held| HeldLock {
-            pid: if held.session == session { held.pid } else { 0 },
-            ..held
-        }))
+        let (session, mut conflict) = timed("test_lock", find).await?;
+        if let Some(other) = conflict.as_mut().filter(|of| of.held.session != session) {
+            other.held.pid = 0;
+        }
+        Ok(conflict)
+    }
+
+    pub async fn announce_close(&self, inode: InodeId) -> Result<(), FsError> {
+        let root = Caller::root();
+        let announce = |_| self.metadata.query(&root, Query::AnnounceClose { inode });
+        timed("announce_close", announce).await.map(drop)
     }
 
     pub async fn release_owner(

@@ -1,7 +1,7 @@
 //! What a program asks for when it locks a file.
 
 use ministry_types::InodeId;
-use ministry_types::locks::{LockMode, LockOwner, LockRange};
+use ministry_types::locks::{HeldLock, LockMode, LockOwner, LockRange};
 
 /// Request for a lock.
 #[derive(Debug, Clone)]
@@ -32,4 +32,14 @@ pub enum WaitFor {
         /// Fails with [`FsError::Deadlock`] if the wait would never end.
         find_deadlock: bool,
     },
+}
+
+/// A lock that conflicts with a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockConflict {
+    /// The lock.
+    pub held: HeldLock,
+    /// The minister expects that it may end in a moment: see [`crate::Client::announce_close`].
+    pub is_closing: bool,
 }
