@@ -174,6 +174,10 @@ pub async fn work(
         // A few records, so that leases are given up all the time.
         client.set_cache_size(3_000);
     }
+    let kernel = (number == 0).then(|| {
+        let inodes = shared.with(|history| history.directories.values().copied().collect());
+        tokio::spawn(crate::kernel::use_briefly(client.clone(), inodes))
+    });
     let mut tasks = Vec::new();
     for workload in shared.with(|history| history.workloads.clone()) {
         let mut further = None;
@@ -191,6 +195,7 @@ pub async fn work(
     for ended in join_all(tasks).await {
         assert!(ended.is_ok(), "a task of a client ends in order");
     }
+    kernel.inspect(|task| task.abort());
     client.shutdown().await;
     trace::note("the client has ended");
     shared.works(false);

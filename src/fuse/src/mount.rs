@@ -35,6 +35,7 @@ use crate::access_times;
 use crate::adapter::Adapter;
 use crate::capabilities::Tuning;
 use crate::fusermount;
+use crate::kernel_cache::KernelTimeouts;
 use crate::mount_table::{self, FILE_SYSTEM_TYPE, MountEntry};
 use crate::observer::Observer;
 use crate::options::MountOptions;
@@ -148,8 +149,9 @@ impl Mount {
             readdirplus: options.readdirplus,
             io: options.io,
         };
-        let pages = Pages::new(&client, runtime);
-        let adapter = Arc::new(Adapter::new(client, options.view(), pages));
+        let pages = Pages::new(&client, runtime, options.kernel_cache);
+        let timeouts = KernelTimeouts::new(&client, &pages, options, runtime);
+        let adapter = Arc::new(Adapter::new(client, options.view(), pages, timeouts));
         let profiler = Arc::new(Profiler::default());
         let observer = Observer::new(options, Arc::clone(&profiler));
         let filesystem =
@@ -161,6 +163,7 @@ impl Mount {
         };
         let session = begin_session(filesystem, device, &path, options)?;
         adapter.known_directories.kernel.get_or_init(|| session.notifier());
+        adapter.timeouts.connect(session.notifier());
         let entry = mount_table::find(&path).map_err(MountError::Serve)?;
         if let Some(entry) = &entry {
             adapter.client.set_access_rules(access_times::rules(entry));
@@ -220,6 +223,7 @@ tracing::info!(%error, "if this process is killed, the mount may need 'umount --
 
     /// Must be called before the process exits while programs still use the mount.
     pub async fn abandon(&self) {
+        self.adapter.timeouts.stop().await;
         self.adapter.pages.stop().await;
     }
 

@@ -29,6 +29,20 @@ pub enum IoMode {
     Buffered,
 }
 
+/// What the kernel may answer without asking the mount. Each level includes the ones before it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KernelCache {
+    /// Nothing.
+    #[default]
+    Off,
+    /// Lookups of existing names.
+    Names,
+    /// `stat`.
+    Attributes,
+    /// `read`.
+    Data,
+}
+
 /// Options of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountOptions {
@@ -69,6 +83,8 @@ pub struct MountOptions {
     pub readdirplus: bool,
     /// Use of the page cache.
     pub io: IoMode,
+    /// What the kernel caches.
+    pub kernel_cache: KernelCache,
     /// Whether every request is logged with an id, also by the nodes that work on it.
     pub trace: bool,
     /// Requests that take this long are logged.
@@ -97,6 +113,7 @@ impl MountOptions {
             read_ahead_kib: 1024,
             readdirplus: false,
             io: IoMode::Auto,
+            kernel_cache: KernelCache::default(),
             trace: false,
             slow: Duration::from_secs(1),
         }

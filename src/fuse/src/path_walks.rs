@@ -1,6 +1,6 @@
 //! Remembers the lookup that each thread has just made, for [`crate::removed`] and [`crate::rename_races`].
 //!
-//! The kernel caches no names. So a call that reaches an inode by its name sends a lookup right before its own request.
+//! Unless the kernel caches the name, a call that reaches an inode by its name sends a lookup right before its own request.
 //!
 //! # Invariants
 //!
@@ -38,6 +38,8 @@ pub(crate) enum Race {
 #[derive(Debug, Default)]
 pub(crate) struct Walk {
     found: Option<Attributes>,
+    /// The object that was found before that one.
+    earlier: Option<InodeId>,
     /// The name of `found`, unless a later lookup has failed.
     name: Option<Name>,
     /// The old name in the last race.
@@ -47,6 +49,16 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
+    /// Returns the last objects that were found, the newest first.
+    pub(crate) fn objects(&self) -> impl Iterator<Item = InodeId> {
+        self.found.iter().map(|found| found.inode).chain(self.earlier)
+    }
+
+    /// Returns whether another `ESTALE` could reach the program.
+    pub(crate) fn may_be_retry(&self) -> bool {
+        self.is_retry || self.race.is_some()
+    }
+
     /// Returns the reply to the last lookup, if that found this inode.
     pub(crate) fn found(&self, inode: InodeId) -> Option<&Attributes> {
         self.found.as_ref().filter(|found| found.inode == inode)
@@ -60,11 +72,13 @@ impl PathWalks {
             if let Some((_, race)) = walk.race.as_mut().filter(|(source, _)| *source == name) {
                 *race = Race::Retried;
             }
+            let earlier = walk.objects().find(|inode| *inode != attributes.inode);
+            walk.earlier = earlier;
             (walk.found, walk.name) = (Some(attributes.clone()), Some(name));
         });
     }
 
-    /// Records a lookup that has found nothing.
+    /// Records a lookup that has found nothing, or a name that the kernel caches.
     pub(crate) fn missed(&self, thread: u32) {
         self.threads.lock().entry(thread).and_modify(|walk| walk.name = None);
     }
@@ -94,6 +108,11 @@ impl PathWalks {
     /// Records that the thread gets `ESTALE`, and will walk its path again.
     pub(crate) fn expect_retry(&self, thread: u32) {
         self.update(thread, |walk| walk.is_retry = true);
+    }
+
+    /// As [`Walk::may_be_retry`].
+    pub(crate) fn may_be_retry(&self, thread: u32) -> bool {
+        self.threads.lock().get(&thread).is_some_and(Walk::may_be_retry)
     }
 
     /// Ends the walk of a thread, and returns it.

@@ -40,8 +40,7 @@ use crate::observer::Observer;
 use crate::profile::Call;
 use crate::requester::Requester;
 
-/// How long the kernel may cache names and attributes. The mount is not notified when another
-/// client changes them, so they are not cached at all. This makes mounts coherent.
+/// The timeout of all replies but those to `lookup` and `stat`: see [`crate::kernel_cache`].
 pub(crate) const TIME_TO_LIVE: Duration = Duration::ZERO;
 
 /// Inode numbers are never reused, so they need no generation.
@@ -187,12 +186,13 @@ impl MinistryFilesystem {
             self.adapter.path_walks.end(call.thread);
         }
         let under_way = self.observer.begin(call);
+        let change = self.adapter.timeouts.begin(call);
         // Boxed, because a spawned future is moved, and may be large.
         let mut work = Box::pin(trace::scope(under_way.origin, work(Arc::clone(&self.adapter))));
         match begin(&self.runtime, work.as_mut()) {
             Poll::Ready(result) => {
                 let waits = trace::end(work.as_mut());
-                drop(work);
+                drop((work, change));
                 under_way.end(waits, reply_with(reply, result, answer));
             }
             Poll::Pending => {
@@ -204,7 +204,7 @@ impl MinistryFilesystem {
                         failure = given_up => Err(failure),
                     };
                     let waits = trace::end(work.as_mut());
-                    drop(work);
+                    drop((work, change));
                     under_way.end(waits, reply_with(reply, result, answer));
                 }));
             }
@@ -244,14 +244,7 @@ impl MinistryFilesystem {
         F: Future<Output = Result<Attributes, FsError>> + Send + 'static,
     {
         let show = Arc::clone(&self.adapter);
-        let work = |adapter| async move {
-            let attributes = work(adapter).await?;
-            show.pages.saw(&attributes);
-            let shown = show.view.entry(&attributes).ok_or(FsError::NotFound)?;
-            show.special_files.replied(&show.client, &attributes);
-            show.known_inodes.replied(&attributes);
-            Ok(shown)
-        };
+        let work = |adapter| async move { Ok(show.show_entry(&work(adapter).await?)?) };
         self.serve(call, reply, work, |reply, shown| {
             reply.entry(&TIME_TO_LIVE, &shown, GENERATION);
         });

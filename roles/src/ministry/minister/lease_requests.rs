@@ -159,6 +159,7 @@ impl Minister {
             reign,
             done,
             unwritten,
+            lingering,
             returned,
             requested,
             cache,
@@ -170,6 +171,7 @@ impl Minister {
         table.begin_cache(session, cache);
         if reign == self.state.reign {
             table.forget_files(session, &self.state.writers.remove(session, requested, &returned));
+            table.linger(session, done, lingering);
             table.confirm(session, done, unwritten);
         }
         let deadline = Instant::now() + wait.min(ATTEMPT_TIMEOUT);

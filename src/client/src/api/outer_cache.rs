@@ -3,10 +3,12 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use ministry_types::{Attributes, InodeId};
+use ministry_types::operations::{Answer, Query};
+use ministry_types::{Attributes, FsError, InodeId};
 
 use super::client::Client;
 use crate::cache::outer_cache::OuterCache;
+use crate::cache::read_lease;
 
 /// Whether a client is told before another one changes a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +39,29 @@ impl Client {
     pub fn lease_left(&self, inode: InodeId) -> Duration {
         let sessions = &self.core.sessions;
         sessions.open_session_of(inode).map_or(Duration::ZERO, |of| sessions.lease_left(&of, inode))
+    }
+
+    /// Returns the attributes of a leased object, and for how long an [`OuterCache`] may answer for it. That does not
+    /// count if [`OuterCache::lease_ended`] is called meanwhile.
+    pub fn leased(&self, inode: InodeId) -> Option<(Attributes, Duration)> {
+        let sessions = &self.core.sessions;
+        let session = sessions.open_session_of(inode)?;
+        // Nobody waits longer for what lingers, even from an own directory.
+        let left = sessions.lease_left(&session, inode).min(read_lease::LONGEST);
+        if left.is_zero() || sessions.pending.behind.has(inode) {
+            return None;
+        }
+        match session.peek(&Query::GetAttributes { inode })? {
+            Ok(Answer::Attributes(of)) if of.links > 0 => Some((of, left)),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a leased object is known to have no access control list.
+    pub fn lacks_acl(&self, inode: InodeId) -> bool {
+        let query = Query::GetXattr { inode, name: b"system.posix_acl_access".to_vec() };
+        let session = self.core.sessions.open_session_of(inode);
+        matches!(session.and_then(|of| of.peek(&query)), Some(Err(FsError::NoAttribute)))
     }
 
     /// Returns whether the next change of an open file by another client causes [`OuterCache::recall`].

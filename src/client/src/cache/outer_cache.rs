@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use ministry_types::InodeId;
 
-/// A cache of file data that a program keeps on top of the client.
+/// A cache that a program keeps on top of the client.
 pub trait OuterCache: Debug + Send + Sync {
     /// Another client is about to change these objects. It waits up to a second for the returned future. Later
     /// recalls wait too, so the future must end by the clock: calls of this client may wait for that change.
@@ -14,4 +14,18 @@ pub trait OuterCache: Debug + Send + Sync {
     /// Changes of an object are no longer announced. `None`: this may concern any object. The client holds
     /// its locks during this call, so it must not be called back.
     fn lease_ended(&self, inode: Option<InodeId>);
+
+    /// Returns the objects that it still answers for after [`OuterCache::lease_ended`], within the time of
+    /// [`crate::Client::leased`]. Changes by other clients wait for these; those of this client do not.
+    fn lingering(&self) -> Vec<InodeId> {
+        Vec::new()
+    }
+
+    /// Waits until these objects linger no more.
+    fn expired<'a>(
+        &'a self,
+        _inodes: &'a [InodeId],
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
+        Box::pin(std::future::ready(()))
+    }
 }

@@ -16,6 +16,8 @@ use crate::cluster::session_lease::LeaseClock;
 
 /// Unused part of the lease, for clocks of different speed.
 const MARGIN: Duration = Duration::from_millis(25);
+/// Most that can be left of a lease.
+pub(crate) const LONGEST: Duration = ministry_types::limits::READ_LEASE.saturating_sub(MARGIN);
 /// What should be left of a lease when the next one arrives.
 const RESERVE: Duration = Duration::from_millis(125);
 /// Usual pause between renewals.

@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use ministry_types::InodeId;
@@ -56,6 +57,7 @@ pub(super) async fn receive_recalls(
     // Recalled files whose data is being written. Other recalls are confirmed meanwhile.
     let mut unwritten = BTreeSet::new();
     let mut closed = (Vec::new(), 0);
+    let mut lingering = Vec::new();
     let mut sharing = FuturesUnordered::new();
     loop {
         while let Some(Some(inode)) = sharing.next().now_or_never() {
@@ -63,6 +65,7 @@ pub(super) async fn receive_recalls(
         }
         let Some(here) = session.upgrade().filter(|here| here.cache.is_on()) else { return };
         let (ministry, id, cache) = (here.ministry, here.id, here.cache.number());
+        let outer = here.cache.data().outer().filter(|_| !lingering.is_empty());
         // The session must be able to end during the request.
         drop(here);
         let wait = RECALLS_WAIT;
@@ -75,6 +78,7 @@ pub(super) async fn receive_recalls(
             reign,
             done,
             unwritten: files,
+            lingering: lingering.clone(),
             returned,
             requested,
             cache,
@@ -88,6 +92,10 @@ pub(super) async fn receive_recalls(
             // The minister learns that at once. It repeats the recalls of a reply that is lost here.
             Some(inode) = sharing.next() => {
                 unwritten.remove(&inode);
+                continue;
+            }
+            Some(()) = OptionFuture::from(outer.as_ref().map(|outer| outer.expired(&lingering))) => {
+                lingering.clear();
                 continue;
             }
         };
@@ -130,6 +138,7 @@ pub(super) async fn receive_recalls(
                 if given.is_err() {
                     break;
                 }
+                lingering = here.lingering();
                 (reign, done) = (reply.reign, reply.last);
                 backoff = Backoff::new();
             }

@@ -142,6 +142,8 @@ impl Supervisor {
             Job::Release(id, below) => {
                 let Some(session) = sessions.find_by_id(id) else { return };
                 session.journal.release_numbers(below, &session.cache).await;
+                // The minister cannot recall the new files.
+                session.await_expiry(|_| true).await;
                 match session.declare_writes(&sessions.ministries).await {
                     Ok(()) => session.notices.released(below),
                     Err(_) => sessions.lost(&session),

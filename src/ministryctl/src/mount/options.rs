@@ -13,7 +13,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use ministry_client::Caching;
-use ministry_fuse::{IoMode, MountOptions};
+use ministry_fuse::{IoMode, KernelCache, MountOptions};
 use ministry_types::Address;
 use ministry_types::operations::AccessTimes;
 use ministry_types::settings::LogFormat;
@@ -26,7 +26,7 @@ use crate::mount::usage;
 /// Every option that has an effect, listed in the error for an unknown option.
 const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev nodev relatime \
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
-    timeout= log= log_format= trace slow= metrics= cache= cache_size= io= \
+    timeout= log= log_format= trace slow= metrics= cache= cache_size= kernel_cache= io= \
     max_background= read_ahead= readdirplus noreaddirplus nonempty remount allow_suid allow_dev";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.
@@ -136,6 +136,8 @@ pub struct Options {
     pub caching: Option<Caching>,
     /// `cache_size=`.
     pub cache_mib: Option<u16>,
+    /// `kernel_cache=`.
+    pub kernel_cache: KernelCache,
     /// `io=`.
     pub io: IoMode,
     /// `max_background=`.
@@ -232,7 +234,7 @@ impl Options {
             "remount" => self.remount = true,
             "uid" | "gid" | "subdir" | "name" | "credentials" | "timeout" | "log" | "metrics"
             | "log_format" | "slow" | "cache" | "cache_size" | "max_background" | "read_ahead"
-            | "io" => {
+            | "kernel_cache" | "io" => {
                 return Err(usage(format!("the option '{name}' needs a value: {name}=…")));
             }
             _ => return Ok(false),
@@ -272,6 +274,13 @@ impl Options {
                     .filter(|mib| *mib >= 16);
                 self.cache_mib = Some(mib.ok_or_else(|| wrong(name, value, why))?);
             }
+            "kernel_cache" => match value {
+                "off" => self.kernel_cache = KernelCache::Off,
+                "names" => self.kernel_cache = KernelCache::Names,
+                "attributes" => self.kernel_cache = KernelCache::Attributes,
+                "data" => self.kernel_cache = KernelCache::Data,
+                _ => return Err(wrong(name, value, "give 'off', 'names', 'attributes' or 'data'")),
+            },
             "io" => match value {
                 "auto" => self.io = IoMode::Auto,
                 "direct" => self.io = IoMode::Direct,
@@ -315,6 +324,7 @@ impl Options {
             read_ahead_kib: self.read_ahead_kib.unwrap_or(plain.read_ahead_kib),
             readdirplus: self.readdirplus,
             io: self.io,
+            kernel_cache: self.kernel_cache,
             trace: self.trace,
             slow: self.slow.unwrap_or(plain.slow),
             ..plain
@@ -400,6 +410,7 @@ mod tests {
                 Some("log_format") => "log_format=json".to_owned(),
                 Some("metrics") => "metrics=127.0.0.1:1".to_owned(),
                 Some("cache_size") => "cache_size=16".to_owned(),
+                Some("kernel_cache") => "kernel_cache=names".to_owned(),
                 Some("io") => "io=direct".to_owned(),
                 Some("cache") => "cache=none".to_owned(),
                 Some(name) => format!("{name}=7"),
@@ -448,6 +459,7 @@ mod tests {
             "timeout=5",
             "metrics=here",
             "cache=most",
+            "kernel_cache=all",
             "cache_size=15",
             "cache_size=1T",
             "name=",

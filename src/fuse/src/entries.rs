@@ -1,0 +1,163 @@
+//! Serves the requests that fill the kernel's cache of names and attributes, and those that move or remove its names.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fuser::{FileAttr, INodeNo, RenameFlags, ReplyEmpty, ReplyEntry, Request};
+use ministry_types::operations::RenameMode;
+use ministry_types::{Attributes, FsError};
+
+use crate::adapter::Adapter;
+use crate::convert;
+use crate::kernel_cache::Found;
+use crate::moved_directories::Place;
+use crate::requester::Requester;
+use crate::service::{GENERATION, MinistryFilesystem, Refuse};
+
+impl MinistryFilesystem {
+    pub(crate) fn serve_stat<R: Refuse>(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        reply: R,
+        answer: fn(R, Duration, FileAttr),
+    ) {
+        let call = self.call("getattr", req, ino);
+        let walk = self.adapter.path_walks.end(req.pid());
+        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let work = move |adapter: Arc<Adapter>| async move {
+            let attributes = adapter.attributes(who, inode, walk).await?;
+            adapter.pages.revalidate(inode).await;
+            Ok((adapter, attributes))
+        };
+        self.serve(call, reply, work, move |reply, (adapter, of)| {
+            let (is_repeated, shown) = (adapter.is_repeated(&of), adapter.show(&of));
+            adapter.timeouts.reply_attributes(&of, is_repeated, |time| answer(reply, time, shown));
+        });
+    }
+
+    pub(crate) fn serve_lookup(&self, req: &Request, (number, name): Place, reply: ReplyEntry) {
+        let (call, who) = (self.call("lookup", req, number), Requester::of(req));
+        let (parent, thread) = (call.inode, call.thread);
+        let work = move |adapter: Arc<Adapter>| async move {
+            let ticket = adapter.timeouts.names_ticket(parent);
+            let found = adapter.look_up(who, number, &name).await;
+            let found = found.inspect_err(|error| adapter.note_failure(thread, *error))?;
+            let ticket = ticket.filter(|_| {
+                name != "." && name != ".." && !adapter.path_walks.may_be_retry(thread)
+            });
+            let (is_repeated, shown) = (adapter.is_repeated(&found), adapter.show_entry(&found)?);
+            Ok(move |reply: ReplyEntry| {
+                let name = (parent, name.as_bytes());
+                let found = Found { thread, name, attributes: &found, is_repeated };
+                adapter.timeouts.reply_entry(ticket, found, |of_name, of_attributes| {
+                    if !of_name.is_zero() {
+                        adapter.path_walks.missed(thread);
+                    }
+                    reply.entry_with_ttls(&of_attributes, &of_name, &shown, GENERATION);
+                });
+            })
+        };
+        self.serve(call, reply, work, |reply, answer| answer(reply));
+    }
+
+    pub(crate) fn serve_removal(
+        &self,
+        req: &Request,
+        (number, name): Place,
+        is_directory: bool,
+        reply: ReplyEmpty,
+    ) {
+        let call = self.call(if is_directory { "rmdir" } else { "unlink" }, req, number);
+        let (who, walk) = (Requester::of(req), self.adapter.path_walks.end(req.pid()));
+        self.serve_empty(call, reply, move |adapter| async move {
+            let (parent, name) = (call.inode, name.as_bytes());
+            let _changes = adapter.timeouts.change_named(&[(parent, name)], &walk);
+            match is_directory {
+                true => adapter.client.rmdir(&who.caller(), parent, name).await?,
+                false => adapter.calls_of(who).unlink(parent, name).await?,
+            }
+            adapter.timeouts.removed((parent, name));
+            Ok::<_, FsError>(())
+        });
+    }
+
+    pub(crate) fn serve_rename(
+        &self,
+        req: &Request,
+        (old, new): (Place, Place),
+        flags: RenameFlags,
+        reply: ReplyEmpty,
+    ) {
+        let call = self.call("rename", req, old.0);
+        let (who, walk) = (Requester::of(req), self.adapter.path_walks.end(req.pid()));
+        let (parent, new_parent) = (call.inode, self.inode(new.0));
+        self.serve_empty(call, reply, move |adapter| async move {
+            let mode = convert::rename_mode(flags)?;
+            let (from, to) = ((parent, old.1.as_bytes()), (new_parent, new.1.as_bytes()));
+            let (timeouts, is_exchange) = (&adapter.timeouts, mode == RenameMode::Exchange);
+            let _changes = (timeouts.change(new_parent), timeouts.change_named(&[from, to], &walk));
+            let moves = &[(from, to), (to, from)][..=usize::from(is_exchange)];
+            let failed = |error: &FsError| adapter.note_failure(call.thread, *error);
+            timeouts.before_rename(moves, call.thread, &walk).await.inspect_err(failed)?;
+            adapter.calls_of(who).rename(from, to, mode).await.inspect_err(failed)?;
+            if !is_exchange {
+                timeouts.removed(from);
+            }
+            adapter.known_directories.renamed(old, new, is_exchange);
+            Ok::<_, FsError>(())
+        });
+    }
+}
+
+impl Adapter {
+    async fn look_up(
+        &self,
+        who: Requester,
+        number: INodeNo,
+        name: &OsStr,
+    ) -> Result<Attributes, FsError> {
+        let (parent, bytes) = (self.view.inode(number), name.as_bytes());
+        if name == "." {
+            return self.by_number(&who.caller(), parent).await;
+        }
+        if self.lookup_timeouts.repeats(who.thread(), parent, bytes) {
+            return Err(FsError::TimedOut);
+        }
+        let found = self.calls_of(who).lookup(parent, bytes).await;
+        let place = (parent, bytes.to_vec());
+        match &found {
+            Ok(of) => {
+                self.check_rename_race(who, &place, of).await?;
+                self.path_walks.found(who.thread(), place, of);
+            }
+            Err(_) => self.path_walks.missed(who.thread()),
+        }
+        let known = &self.known_directories;
+        known.await_blocked_drop(who.thread()).await;
+        if let Ok(of) = &found
+            && let Some(former) = known.replied(number, name, of)
+        {
+            // The kernel may fail to move the old name.
+            self.note_failure(who.thread(), FsError::Stale);
+            known.drop_for_rename(who.thread(), former).await;
+        }
+        if found == Err(FsError::TimedOut) {
+            self.lookup_timeouts.ended(who.thread(), parent, bytes.to_vec());
+        }
+        found
+    }
+
+    fn is_repeated(&self, attributes: &Attributes) -> bool {
+        self.timeouts.is_on() && self.known_inodes.has(attributes)
+    }
+
+    /// The lookups of a repeated call get no timeouts, so that it needs no second `ESTALE`.
+    fn note_failure(&self, thread: u32, error: FsError) {
+        if error == FsError::Stale && self.timeouts.is_on() {
+            self.path_walks.expect_retry(thread);
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Records the timeouts that the kernel has got, and decides whether an object may get another.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_types::InodeId;
+use ministry_types::leases::RecentChanges;
+use tokio::time::Instant;
+
+use super::replies::Reply;
+
+/// Maximum number of names and attributes. When met: replies have no timeouts.
+const ENTRIES_MAX: usize = 1 << 16;
+/// How long an entry stays after its end, in case its caller has had no CPU. Also the pause between sweeps.
+const GRACE: Duration = Duration::from_millis(250);
+/// How long an object gets no timeouts after a recall.
+const QUIET: Duration = Duration::from_secs(1);
+
+/// What the kernel caches of an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Part {
+    Names,
+    Attributes,
+}
+
+pub(super) type Key = (InodeId, Part);
+
+/// The timeouts of one part of an object.
+#[derive(Debug, Clone)]
+pub(super) struct Grant {
+    /// When the last one has certainly ended.
+    pub until: Instant,
+    pub names: HashMap<Vec<u8>, CachedName>,
+    /// Those that may not be applied yet.
+    pub replies: Vec<Arc<Reply>>,
+    /// Number of additions.
+    pub version: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CachedName {
+    pub inode: InodeId,
+    pub until: Instant,
+    /// The thread whose last lookup has ended the timeout.
+    pub reset_by: Option<u32>,
+    version: u64,
+}
+
+impl Grant {
+    pub fn is_applied(&self) -> bool {
+        self.replies.iter().all(|reply| reply.is_applied())
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    pub grants: HashMap<Key, Grant>,
+    /// The grants that are being expired.
+    pub revoked: BTreeSet<Key>,
+    pub changes: RecentChanges,
+    /// Number of this mount's changes under way.
+    pub changing: HashMap<InodeId, u32>,
+    /// The last reply to each thread, until its next request.
+    pub replies: HashMap<u32, Arc<Reply>>,
+    /// The threads whose rename was refused, with the end of the timeout that was in its way.
+    pub refused: BTreeSet<(u32, Instant)>,
+    pub is_stopped: bool,
+    quiet: HashMap<InodeId, Instant>,
+    /// Number of entries, including those removed since the last sweep.
+    count: usize,
+    swept: Option<Instant>,
+}
+
+impl Table {
+    /// Returns whether an answer that was made after the moment `since` may get a timeout.
+    pub fn allows(&mut self, key: Key, since: u64, now: Instant) -> bool {
+        self.sweep(now);
+        !self.is_stopped
+            && self.count < ENTRIES_MAX
+            && self.changes.is_unchanged(key.0, since)
+            && !self.revoked.contains(&key)
+            && self.quiet.get(&key.0).is_none_or(|until| *until <= now)
+    }
+
+    pub fn add(&mut self, key: Key, until: Instant, replies: &[Arc<Reply>]) -> &mut Grant {
+        let grant = self.grants.entry(key).or_insert_with(|| {
+            self.count += 1;
+            Grant { until, names: HashMap::new(), replies: Vec::new(), version: 0 }
+        });
+        (grant.until, grant.version) = (grant.until.max(until), grant.version + 1);
+        for new in replies.iter().filter(|new| !new.is_applied()) {
+            grant.replies.retain(|old| !old.is_applied() && old.thread != new.thread);
+            grant.replies.push(Arc::clone(new));
+        }
+        grant
+    }
+
+    pub fn add_name(
+        &mut self,
+        (parent, name): (InodeId, &[u8]),
+        inode: InodeId,
+        until: Instant,
+        replies: &[Arc<Reply>],
+    ) {
+        let grant = self.add((parent, Part::Names), until, replies);
+        let new = CachedName { inode, until, reset_by: None, version: grant.version };
+        if let Some(old) = grant.names.get_mut(name) {
+            *old = CachedName { until: old.until.max(until), ..new };
+        } else {
+            grant.names.insert(name.to_vec(), new);
+            self.count += 1;
+        }
+    }
+
+    pub fn name(&self, (parent, name): (InodeId, &[u8])) -> Option<CachedName> {
+        self.grants.get(&(parent, Part::Names))?.names.get(name).copied()
+    }
+
+    /// Records that a thread gets a name without a timeout. That ends the old one, unless an earlier reply overtakes it.
+    pub fn reset(&mut self, (parent, name): (InodeId, &[u8]), thread: u32) {
+        let grant = self.grants.get_mut(&(parent, Part::Names)).filter(|grant| grant.is_applied());
+        if let Some(name) = grant.and_then(|grant| grant.names.get_mut(name)) {
+            name.reset_by = (thread != 0).then_some(thread);
+        }
+    }
+
+    pub fn keep_quiet(&mut self, inode: InodeId, now: Instant) {
+        self.sweep(now);
+        if self.quiet.len() < ENTRIES_MAX {
+            self.quiet.insert(inode, now + QUIET);
+        }
+    }
+
+    /// Removes what a grant had at a version. Returns whether nothing is left.
+    pub fn expired(&mut self, key: Key, version: u64) -> bool {
+        if let Some(grant) = self.grants.get_mut(&key).filter(|grant| grant.version > version) {
+            grant.names.retain(|_, name| name.version > version);
+            return false;
+        }
+        self.grants.remove(&key);
+        self.revoked.remove(&key);
+        true
+    }
+
+    fn sweep(&mut self, now: Instant) {
+        if self.swept.is_some_and(|at| now < at + GRACE) {
+            return;
+        }
+        (self.swept, self.count) = (Some(now), 0);
+        self.refused.retain(|(_, until)| *until > now);
+        self.quiet.retain(|_, until| *until > now);
+        self.grants.retain(|key, grant| {
+            grant.names.retain(|_, name| now < name.until + GRACE);
+            grant.replies.retain(|reply| !reply.is_applied() && now < reply.until + GRACE);
+            let stays = now < grant.until + GRACE || self.revoked.contains(key);
+            self.count += if stays { 1 + grant.names.len() } else { 0 };
+            stays
+        });
+        self.replies.retain(|_, reply| now < reply.until + GRACE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DIRECTORY: InodeId = InodeId(5);
+    const KEY: Key = (DIRECTORY, Part::Names);
+
+    #[test]
+    fn a_full_table_allows_nothing_until_its_timeouts_have_ended() {
+        let (mut table, now) = (Table::default(), Instant::now());
+        for number in 1..ENTRIES_MAX {
+            assert!(table.allows(KEY, 0, now));
+            table.add_name((DIRECTORY, &number.to_le_bytes()), InodeId(6), now, &[]);
+        }
+        assert!(!table.allows(KEY, 0, now));
+        assert!(table.allows(KEY, 0, now + GRACE) && table.grants.is_empty());
+    }
+
+    #[test]
+    fn a_name_that_is_renamed_during_an_expiry_needs_another() {
+        let (mut table, now) = (Table::default(), Instant::now());
+        table.add_name((DIRECTORY, b"old"), InodeId(6), now, &[]);
+        let version = table.grants[&KEY].version;
+        table.add_name((DIRECTORY, b"new"), InodeId(6), now, &[]);
+        assert!(!table.expired(KEY, version));
+        assert_eq!(Vec::from_iter(table.grants[&KEY].names.keys()), [b"new"]);
+        assert!(table.expired(KEY, version + 1));
+    }
+}
