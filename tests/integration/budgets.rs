@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use ministry_tests::{Cluster, tree};
-use rustix::fs::{Access, access, getxattr};
+use rustix::fs::{Access, Mode, OFlags, access, getxattr};
 use rustix::io::Errno;
 
 use crate::operator::get;
@@ -137,6 +137,10 @@ fn calls_cost_what_the_page_says() {
     measure_journaled(&cluster, "unlink in a new directory", |number| {
         std::fs::remove_file(own(number)).unwrap();
     });
+    measure_journaled(&cluster, "`O_TMPFILE` and write in a new directory", |_| {
+        let file = rustix::fs::open(&new, OFlags::TMPFILE | OFlags::RDWR, Mode::RWXU).unwrap();
+        File::from(file).write_all(b"some bytes").unwrap();
+    });
     std::fs::create_dir(cluster.mount(1).join("existing")).unwrap();
     let existing = |mount, name: String| cluster.mount(mount).join("existing").join(name);
     (0..CALLS).for_each(|number| drop(File::create(existing(1, format!("f{number}"))).unwrap()));
@@ -150,6 +154,15 @@ fn calls_cost_what_the_page_says() {
     });
     measure_journaled(&cluster, "unlink in an existing directory, in a series", |number| {
         std::fs::remove_file(existing(0, format!("f{number}"))).unwrap();
+    });
+    let large = |mount, number: u32| cluster.mount(mount).join(format!("large/{number}"));
+    std::fs::create_dir(cluster.mount(1).join("large")).unwrap();
+    (0..5_000).for_each(|number| drop(File::create(large(1, number)).unwrap()));
+    let rename = |number| std::fs::rename(large(0, number), large(0, number + 5_000)).unwrap();
+    // These load the pages, and get most files.
+    (100..700).for_each(rename);
+    measure_journaled(&cluster, "rename among 5,000 files, in a long series", |number| {
+        rename(number as u32)
     });
     // No mount gets this directory for itself, and no other mount has used it lately.
     std::fs::create_dir(cluster.mount(1).join("budgets")).unwrap();

@@ -60,12 +60,8 @@ impl Minister {
         // Checked after it is given, because no write, right to write or lock can be added then.
         let is_at_rest =
             |inode| unlogged.is_clean(inode) && !writers.has(inode) && !self.is_withheld(inode);
-        let given = wanted.into_iter().filter_map(|(inode, kind)| {
-            // It may have left during the wait.
-            (self.is_served(inode) == Ok(true)
-                && leases.give_existing(session, inode, kind)
-                && is_at_rest(inode))
-            .then_some(inode)
+        let given = self.still_served(&wanted)?.into_iter().filter_map(|(inode, kind)| {
+            (leases.give_existing(session, inode, kind) && is_at_rest(inode)).then_some(inode)
         });
         let given: Vec<InodeId> = given.collect();
         drop(change);
@@ -107,6 +103,23 @@ impl Minister {
             Ok(found)
         });
         found.map_err(|error| self.member.unreadable(&error))
+    }
+
+    /// Returns those objects that are not frozen and have not migrated during a wait.
+    fn still_served(
+        &self,
+        wanted: &[(InodeId, OwnKind)],
+    ) -> Result<Vec<(InodeId, OwnKind)>, Refusal> {
+        let namespace = self.member.machine.namespace();
+        self.read(|state| {
+            let mut served = Vec::new();
+            for &(inode, kind) in wanted {
+                let is_remote =
+                    namespace.unless_frozen(state, |state| namespace.is_remote(state, inode))?;
+                served.extend((is_remote == Some(false)).then_some((inode, kind)));
+            }
+            Ok(served)
+        })
     }
 
     /// Reads the records of given objects, with their unlogged access times.

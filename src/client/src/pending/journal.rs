@@ -256,8 +256,9 @@ impl Inner {
     }
 
     fn remove_range(&mut self, (from, to): (Vec<u8>, Vec<u8>)) {
-        let keys: Vec<Vec<u8>> = self.copy.range(from..to).map(|(key, _)| key.clone()).collect();
-        keys.iter().for_each(|key| self.remove(key));
+        for (key, value) in self.copy.extract_if(from..to, |_, _| true) {
+            self.bytes -= RECORD_OVERHEAD + key.len() + value.len();
+        }
     }
 
     /// Returns whether all these names are free, or their objects are here. `false` also if one is a

@@ -7,15 +7,15 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use ministry_types::InodeId;
 use ministry_types::limits::{OWN_ENTRIES_MAX, OWN_NAMES_AT_ONCE_MAX};
+use ministry_types::{InodeId, mutant};
 use tokio::time::Instant;
 
 /// Longest pause between two changes of a series.
 const GAP_MAX: Duration = Duration::from_millis(300);
 /// Length of a series from which on a directory is requested.
 const SERIES_MIN: u32 = 3;
-/// Entries of a directory that is requested at its first change, if the series has begun in others.
+/// Names that come with a directory that is requested at its first change, if the series has begun in others.
 const FEW_ENTRIES: u32 = 256;
 /// Number of changes for which a directory is worth its request and its recall.
 const CHANGES_PER_REQUEST: u32 = 32;
@@ -24,6 +24,9 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_
 /// Number of unknown children that a program can look up between two changes. Then the directory is given back, because
 /// the cache fetches such children many at a time.
 const MISSES_MAX: u32 = 16;
+/// Files that may be requested ahead for each removal or rename, in a short and in a long series. The most cost about
+/// as much as the commit and the recall that it saves.
+const CREDIT_PER_REMOVAL: (usize, usize) = (32, 128);
 /// Number of directories that are remembered.
 const DIRECTORIES_MAX: usize = 1 << 12;
 
@@ -32,8 +35,10 @@ const DIRECTORIES_MAX: usize = 1 << 12;
 pub(super) struct Pacing {
     /// Changes in any directory.
     changes: Series,
-    /// Removals in own directories.
+    /// Removals and renames in own directories.
     removals: Series,
+    /// Files that this series may still request before it needs them.
+    credit: usize,
     directories: HashMap<InodeId, Directory>,
 }
 
@@ -77,7 +82,7 @@ impl Pacing {
     }
 
     /// Records a change in a directory that is not here. If the client should request it first, returns how many
-    /// entries it may have.
+    /// names may come with it.
     pub fn is_due(&mut self, directory: InodeId, now: Instant) -> Option<u32> {
         let is_busy = self.changes.add(now) >= SERIES_MIN;
         let is_new = !self.directories.contains_key(&directory);
@@ -99,16 +104,31 @@ impl Pacing {
     pub fn served(&mut self, directory: InodeId, is_removal: bool, now: Instant) {
         self.changes.add(now);
         if is_removal {
-            self.removals.add(now);
+            let (length, (least, most)) = (self.removals.add(now) as usize, CREDIT_PER_REMOVAL);
+            let left = if length > 1 { self.credit } else { 0 };
+            self.credit = left.saturating_add(length.saturating_mul(4).clamp(least, most));
         }
         if let Some(known) = self.directories.get_mut(&directory) {
             (known.served, known.misses) = (known.served.saturating_add(1), 0);
         }
     }
 
-    /// Returns how many further files to request with one that is removed.
+    /// Returns how many of these files the series may request ahead.
+    pub fn spend_credit(&mut self, files: usize) -> usize {
+        let allowed = files.min(self.credit);
+        self.credit -= allowed;
+        if mutant!("files-ahead-are-free") { files } else { allowed }
+    }
+
+    /// Records that a requested file was needed for something else. The next ones may be, too.
+    pub fn file_was_used(&mut self) {
+        self.removals = Series::default();
+    }
+
+    /// Returns how far to look for further files to request with one that is removed or renamed.
     pub fn files_ahead(&self, now: Instant) -> usize {
-        (self.removals.length(now) as usize).saturating_mul(8).min(OWN_NAMES_AT_ONCE_MAX - 1)
+        let length = self.removals.length(now) as usize;
+        length.saturating_mul(length.max(8)).min(OWN_NAMES_AT_ONCE_MAX - 1)
     }
 
     /// Records that a program has looked up children of an own directory that are neither here nor cached. Returns

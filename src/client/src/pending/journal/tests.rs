@@ -5,7 +5,9 @@ use futures::FutureExt;
 use ministry_namespace::{Command, CommandReply};
 use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{Kv, MemoryKv};
-use ministry_types::operations::{RenameMode, SetAttributes, WriteAt, XattrMode};
+use ministry_types::operations::{
+    AccessTimes, Answer, Query, RenameMode, SetAttributes, WriteAt, XattrMode,
+};
 use ministry_types::{ClientId, Epoch, NodeId};
 
 use ministry_wire::minister::{OwnReply, ReignId};
@@ -13,6 +15,7 @@ use ministry_wire::minister::{OwnReply, ReignId};
 use super::existing::Requested;
 use super::*;
 
+mod pages;
 mod staging;
 
 const SESSION: SessionId = SessionId([1; 16]);
@@ -438,4 +441,33 @@ async fn a_session_changes_its_level_only_while_no_change_waits() {
     bench.journal.allow_level(level);
     assert_eq!((link(&bench, "during"), bench.send()), (0o777, 2));
     assert_eq!((link(&bench, "after"), bench.send()), (0o755, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_existing_file_leaves_when_its_own_changes_are_in_the_log() {
+    let (bench, old, files) = with_existing(&["a", "b"]);
+    ["a", "a", "b"].into_iter().for_each(|name| bench.get(&unlink(old, name)));
+    bench.here(&unlink(old, "a")).unwrap();
+    let leaves = |file| bench.journal.give_back(&[file], &bench.cache).now_or_never().is_some();
+    assert_eq!([leaves(files[0]), leaves(files[1])], [false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn files_without_a_name_are_created_and_linked_here() {
+    let (mut bench, parent, _) = with_existing(&[]);
+    bench.apply(&Command::SetLevel { epoch: Epoch(1), level: FeatureLevel::BASELINE });
+    let create = Operation::CreateUnnamed { parent, permissions: 0o600, umask: 0 };
+    bench.get(&create);
+    let [closed, linked] = [(); 2].map(|()| match bench.here(&create) {
+        Ok(Outcome::Attributes(of)) => of.inode,
+        other => panic!("{other:?}"),
+    });
+    bench.here(&Operation::LinkUnnamed { inode: linked, parent, name: "new".into() }).unwrap();
+    assert_eq!(bench.send(), 3);
+    assert_eq!(bench.rules.children(&bench.kv, parent).unwrap(), [(linked, FileKind::Regular)]);
+    assert_eq!(bench.journal.forget(&[closed, linked], &bench.cache), [linked]);
+    assert_eq!([closed, linked].map(|file| bench.journal.has(file)), [false, true]);
+    let number = closed.0.to_be_bytes();
+    let left = bench.journal.inner.lock().copy.keys().filter(|key| key.ends_with(&number)).count();
+    assert_eq!(left, 1, "only the reservation, which begins with this number");
 }

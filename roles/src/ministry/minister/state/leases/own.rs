@@ -108,6 +108,20 @@ impl Inner {
         recalls.collect()
     }
 
+    /// Takes back the names that the owner of a file's name has in its block of numbers. A client gets names many at
+    /// a time, and a reader of these files would otherwise wait for a recall of each.
+    fn recall_names_beside(&mut self, file: InodeId, spared: &[SessionId]) {
+        let is_name = |own: &Own| own.kind == OwnKind::Name && own.recall == 0;
+        let owner = self.owners(file).find(|own| is_name(own)).map(|own| own.session);
+        let Some(owner) = owner.filter(|owner| !spared.contains(owner)) else { return };
+        let (first, last) = Claim::file(file).numbers().into_inner();
+        let block = self.own.range(*keys_of(first).start()..=*keys_of(last).end());
+        let names = block.filter(|(_, own)| own.session == owner && is_name(own));
+        for inode in names.map(|((inode, _), _)| *inode).collect::<Vec<_>>() {
+            self.recall_own(inode, |_| mutant!("names-are-recalled-one-by-one"));
+        }
+    }
+
     fn count_own(&self) {
         metrics::gauge!("ministry_minister_own_inodes").set(self.own.len() as f64);
     }
@@ -184,6 +198,10 @@ impl LeaseTable {
         }
         inner.sessions.entry(session).or_default();
         inner.own.insert((inode, session), Own::new(session, kind));
+        if kind == OwnKind::Name && !mutant!("given-name-stays-contested") {
+            // A recall of many files in advance is no sign that clients use them in turns.
+            inner.contested.remove(&inode);
+        }
         inner.count_own();
         true
     }
@@ -398,6 +416,7 @@ impl LeaseTable {
     ) -> Result<Vec<Recall>, Refusal> {
         let waits: Vec<_> = {
             let mut inner = self.inner.lock();
+            inodes.iter().for_each(|inode| inner.recall_names_beside(*inode, spared));
             inodes
                 .into_iter()
                 .flat_map(|inode| inner.recall_own(inode, |own| spared.contains(&own.session)))
