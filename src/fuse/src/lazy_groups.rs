@@ -13,7 +13,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use ministry_client::{Client, FileHandle, NewMode, NewObject, OpenFlags};
 use ministry_types::operations::RenameMode;
-use ministry_types::{Attributes, Caller, FsError, InodeId, mutant};
+use ministry_types::{Attributes, Caller, FsError, InodeId};
 use parking_lot::Mutex;
 
 use crate::known_inodes::KnownInodes;
@@ -67,8 +67,7 @@ impl CallsOf<'_> {
         let Caller { uid, gid, .. } = self.who.caller_without_groups();
         let mut is_tentative = uid != 0
             && mask.is_some_and(|mask| self.known.may_permit(inode, uid, gid, mask))
-            && !self.refusals.contains(uid, inode)
-            && !mutant!("groups-are-always-read");
+            && !self.refusals.contains(uid, inode);
         loop {
             let caller = if is_tentative {
                 Caller::with_unknown_groups(uid, gid)

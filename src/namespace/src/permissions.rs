@@ -162,6 +162,19 @@ mod tests {
     }
 
     #[test]
+    fn unknown_groups_get_only_what_any_groups_get() {
+        for (mode, mask) in (0..0o1000).flat_map(|mode| (1..8).map(move |mask| (mode, mask))) {
+            let may = |caller| {
+                check(&caller, &object(FileKind::Regular, mode, 1, 10), None, mask).is_ok()
+            };
+            for (uid, gid) in [(1, 11), (2, 10), (2, 11)] {
+                let is_certain = may(caller(uid, gid, &[])) && may(caller(uid, gid, &[10]));
+                assert_eq!(may(Caller::with_unknown_groups(uid, gid)), is_certain, "{mode:o}");
+            }
+        }
+    }
+
+    #[test]
     fn the_super_user_executes_only_what_somebody_may() {
         let root = Caller::root();
         assert!(check(&root, &object(FileKind::Regular, 0, 1, 1), None, READ | WRITE).is_ok());
