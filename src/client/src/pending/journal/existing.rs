@@ -85,7 +85,8 @@ impl Journal {
                     && may_request(*file)
             });
             let mut next: Vec<_> = next.take(OWN_NAMES_AT_ONCE_MAX - inodes.len()).collect();
-            next.truncate(inner.pacing.spend_credit(next.len()));
+            let entries = self.rules.name_count(&inner.copy, *parent).unwrap_or(u64::MAX);
+            next.truncate(inner.pacing.spend_credit(next.len(), entries));
             inodes = inner.missing(inodes.into_iter().chain(next));
         }
         inner.requested.extend(inodes.iter().map(|inode| (*inode, true)));

@@ -27,6 +27,10 @@ const MISSES_MAX: u32 = 16;
 /// Files that may be requested ahead for each removal or rename, in a short and in a long series. The most cost about
 /// as much as the commit and the recall that it saves.
 const CREDIT_PER_REMOVAL: (usize, usize) = (32, 128);
+/// Up to so many entries, all files of a directory cost only a fraction of a second.
+const CHEAP_ENTRIES: u64 = 1 << 14;
+/// So many files cost as much as one more request.
+const FILES_PER_REQUEST: u32 = 32;
 /// Number of directories that are remembered.
 const DIRECTORIES_MAX: usize = 1 << 12;
 
@@ -113,10 +117,13 @@ impl Pacing {
         }
     }
 
-    /// Returns how many of these files the series may request ahead.
-    pub fn spend_credit(&mut self, files: usize) -> usize {
-        let allowed = files.min(self.credit);
-        self.credit -= allowed;
+    /// Returns how many of these files the series may request ahead, in a directory with so many entries.
+    pub fn spend_credit(&mut self, files: usize, entries: u64) -> usize {
+        // Scattered changes in a larger one use few of them. So they get few, until their requests have cost as much as all.
+        let paid = u64::from(self.removals.length) * u64::from(FILES_PER_REQUEST);
+        let price = if entries <= CHEAP_ENTRIES + paid { 1 } else { FILES_PER_REQUEST as usize };
+        let allowed = files.min(self.credit / price);
+        self.credit -= allowed * price;
         if mutant!("files-ahead-are-free") { files } else { allowed }
     }
 
@@ -148,6 +155,17 @@ mod tests {
 
     fn after(start: Instant, millis: u64) -> Instant {
         start + Duration::from_millis(millis)
+    }
+
+    #[test]
+    fn a_series_gets_all_files_of_a_huge_directory_only_if_it_is_long() {
+        let (mut pacing, now) = (Pacing::default(), Instant::now());
+        let mut remove = |_| {
+            pacing.served(DIRECTORY, true, now);
+            pacing.spend_credit(OWN_NAMES_AT_ONCE_MAX, 100_000)
+        };
+        assert!((0..2_000).map(&mut remove).sum::<usize>() <= 8_000);
+        assert!((0..2_000).map(&mut remove).sum::<usize>() >= 100_000);
     }
 
     #[test]
