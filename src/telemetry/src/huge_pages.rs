@@ -4,39 +4,96 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ptr::null_mut;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 const HUGE_PAGE: usize = 2 << 20;
+/// Number of pages that are kept ready during a series of allocations.
+const READY: usize = 4;
+
+static TAKEN: Condvar = Condvar::new();
 
 /// The system's allocator, except for buffers of the size of a huge page.
 #[derive(Debug)]
 pub struct HugePages;
 
 /// Freed pages. Each begins with the address of the next. Unmapping gigabytes at once would delay a recall.
-struct FreeList(*mut u8);
+struct FreeList {
+    first: *mut u8,
+    length: usize,
+    /// Allocations since the last [`release`].
+    taken: usize,
+}
 
 // SAFETY: the list owns its pages.
 unsafe impl Send for FreeList {}
 
 fn free_list() -> MutexGuard<'static, FreeList> {
-    static FREE: Mutex<FreeList> = Mutex::new(FreeList(null_mut()));
+    static FREE: Mutex<FreeList> = Mutex::new(FreeList { first: null_mut(), length: 0, taken: 0 });
     FREE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl FreeList {
+    fn wanted(&self) -> usize {
+        if self.taken > 1 { READY } else { 0 }
+    }
+
+    /// Takes a page if more than `kept` are here.
+    fn pop(&mut self, kept: usize) -> Option<*mut u8> {
+        let page = (self.length > kept).then_some(self.first)?;
+        // SAFETY: `push` has written the address.
+        self.first = unsafe { page.cast::<*mut u8>().read() };
+        self.length -= 1;
+        Some(page)
+    }
+
+    /// # Safety
+    ///
+    /// The page must come from [`map`], and have no other user.
+    unsafe fn push(&mut self, page: *mut u8) {
+        // SAFETY: the page is mapped and aligned.
+        unsafe { page.cast::<*mut u8>().write(self.first) };
+        self.first = page;
+        self.length += 1;
+    }
 }
 
 fn take_free() -> Option<*mut u8> {
     let mut list = free_list();
-    let page = Some(list.0).filter(|page| !page.is_null())?;
-    // SAFETY: `dealloc` has written the address.
-    list.0 = unsafe { page.cast::<*mut u8>().read() };
-    Some(page)
+    list.taken += 1;
+    TAKEN.notify_one();
+    list.pop(0)
 }
 
-/// Returns the freed pages to the kernel.
+/// Returns the freed pages to the kernel. A few stay if allocations go on.
 pub fn release() {
-    while let Some(page) = take_free() {
+    let kept = free_list().wanted();
+    free_list().taken = 0;
+    for page in std::iter::from_fn(|| free_list().pop(kept)) {
         // SAFETY: nothing refers to a free page.
         unsafe { libc::munmap(page.cast(), HUGE_PAGE) };
     }
+}
+
+/// Starts a thread that takes the faults of new pages in advance. In a virtual machine, each can last milliseconds.
+///
+/// # Errors
+///
+/// Fails if the thread cannot be started.
+pub fn prefault() -> std::io::Result<()> {
+    let work = || loop {
+        drop(TAKEN.wait_while(free_list(), |list| list.length >= list.wanted()));
+        let page = map();
+        if page.is_null() {
+            free_list().taken = 0;
+            continue;
+        }
+        // SAFETY: the page is new, and all offsets lie within it.
+        unsafe {
+            (0..HUGE_PAGE).step_by(4096).for_each(|at| page.add(at).write_volatile(0));
+            free_list().push(page);
+        }
+    };
+    std::thread::Builder::new().name("prefault".to_owned()).spawn::<_, ()>(work).map(drop)
 }
 
 fn map() -> *mut u8 {
@@ -89,10 +146,8 @@ unsafe impl GlobalAlloc for HugePages {
             // SAFETY: the buffer has come from there.
             return unsafe { System.dealloc(buffer, layout) };
         }
-        let mut list = free_list();
-        // SAFETY: the page is mapped, aligned and no longer used.
-        unsafe { buffer.cast::<*mut u8>().write(list.0) };
-        list.0 = buffer;
+        // SAFETY: the layout shows that the buffer has come from `map`.
+        unsafe { free_list().push(buffer) };
     }
 
     #[inline]
@@ -134,7 +189,15 @@ mod tests {
         let again = std::hint::black_box(Vec::<u8>::with_capacity(HUGE_PAGE));
         assert_eq!(again.as_ptr(), page);
         drop(again);
-        release();
-        assert_eq!(take_free(), None);
+        prefault().unwrap();
+        let is_ready = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(5));
+            free_list().length == READY
+        };
+        assert!((0..4_000).any(is_ready));
+        for left in [READY, 0] {
+            release();
+            assert_eq!(free_list().length, left);
+        }
     }
 }

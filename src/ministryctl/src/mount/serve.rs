@@ -59,6 +59,7 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
         Err(error) => return Err(Failure::new(Kind::Usage, error)),
     }
     ministry_telemetry::allocator::limit_unused_memory()?;
+    ministry_telemetry::huge_pages::prefault()?;
     let runtime = process::runtime().thread_name("requests").build()?;
     let options = plan.mount_options(place);
     let serve = async {

@@ -1,9 +1,12 @@
 //! Packs the data of a large cache into buffers of one size, which an allocator can back with huge pages.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 /// The size of a huge page.
 pub(super) const SEGMENT_BYTES: usize = 2 << 20;
+/// Unused bytes at its start. On AMD processors, the kernel copies seven times as slowly if the target lies 16 bytes further
+/// into its page than the source, and large buffers from `malloc` begin 16 bytes into theirs.
+const SKEW: usize = 2048;
 
 /// The segment that is being filled.
 #[derive(Debug, Default)]
@@ -20,6 +23,8 @@ impl Segments {
             if self.rest.capacity() < block {
                 self.number += 1;
                 self.rest = BytesMut::with_capacity(SEGMENT_BYTES);
+                self.rest.resize(SKEW, 0);
+                self.rest.advance(SKEW);
             }
             let (part, later) = data.split_at(data.len().min(self.rest.capacity() / block * block));
             self.rest.extend_from_slice(part);
