@@ -82,10 +82,11 @@ pub use {data_path as data, whole_file as whole};
 
 pub use api::held_leases::{HeldLease, HeldLeases, LeaseCounts};
 pub use api::outer_cache::Coverage;
+pub use cache::data_cache::DataCacheUsage;
 pub use cache::outer_cache::OuterCache;
 pub use client::{Caching, Client, ClientConfig, ConnectError, DataSetup};
 pub use file_data::FileData;
-pub use locks::request::{LockRequest, WaitFor};
+pub use locks::request::{LockConflict, LockRequest, WaitFor};
 pub use ministry_transport::trace;
 pub use names::{Listing, NewMode, NewObject};
 pub use open::Hold;

@@ -2,6 +2,7 @@
 
 pub(crate) mod data_cache;
 pub(crate) mod outer_cache;
+mod path_estimate;
 pub(crate) mod read_ahead;
 pub(crate) mod read_lease;
 pub(crate) mod read_pacing;
