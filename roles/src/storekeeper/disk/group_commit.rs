@@ -96,6 +96,16 @@ impl<K: Copy + Ord, P: Default> GroupCommit<K, P> {
         Joined { ticket, must_run, ended }
     }
 
+    /// Joins only if no run is in progress or due. The caller must then call [`GroupCommit::run`].
+    pub fn join_idle(&self, key: K) -> Option<Joined> {
+        let is_busy = |of_key: &OfKey<P>| of_key.running.is_some() || of_key.is_wanted;
+        if self.runs.lock().keys.get(&key).is_some_and(is_busy) {
+            return None;
+        }
+        // If another caller comes in between, this costs at most one needless run.
+        Some(self.join(key, None)).filter(|joined| joined.must_run)
+    }
+
     /// Runs `work` for a key, repeatedly while callers need another run.
     pub async fn run<F>(&self, key: K, work: impl Fn(Arc<P>) -> F)
     where

@@ -9,6 +9,8 @@
 //! After a fatal error of the chunk store, no request gets a reply. The hook ends the process, and
 //! a restart finds out what is on the disk.
 
+pub mod synced_write;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -183,15 +185,11 @@ impl Local {
         let (inode, object) = (request.inode, request.object());
         let truncates = request.truncates.clone();
         match &request.action {
-            DataAction::Write { offset, chunk, chunk_bytes, checksums, .. } => {
-                let (offset, chunk, chunk_bytes) = (*offset, *chunk, *chunk_bytes);
-                let (checksums, payload) = (checksums.clone(), payload.clone());
-                let write = move |store: &ChunkStore| {
-                    store.write(object, offset, &payload, Some(&checksums), &truncates)?;
-                    store.allocated(object, chunk, chunk_bytes)
-                };
-                let allocated_bytes = self.run(&self.work, Some(inode), write).await?;
-                Ok(DataOutcome::Written { allocated_bytes })
+            DataAction::Write { .. } => {
+                let (request, payload) = (request.clone(), payload.clone());
+                let write =
+                    move |store: &ChunkStore| synced_write::write(store, &request, &payload);
+                self.run(&self.work, Some(inode), write).await
             }
             DataAction::WriteList { extents, chunk, chunk_bytes } => {
                 let (chunk, chunk_bytes) = (*chunk, *chunk_bytes);

@@ -19,6 +19,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::trace::{self, Stage};
@@ -29,6 +30,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::Replication;
 use super::forwarding::{Delivery, Missing, forward};
 use crate::storekeeper::disk::group_commit::{GroupCommit, Joined};
+use crate::storekeeper::disk::local::synced_write::QueuedWrite;
 
 /// How long a write waits for its sync. Meanwhile it keeps other requests away from its bytes.
 const WITH_WRITE_MAX: Duration = Duration::from_millis(200);
@@ -122,7 +124,7 @@ async fn sync_members(
     missing.expect(members.iter().copied());
     let until = Instant::now() + ANSWER_WITHIN;
     let shares = replication.backlogs.reserve(&members, 0, until).await?;
-    let nothing = bytes::Bytes::new();
+    let nothing = Bytes::new();
     let there = shares.iter().map(async |share| {
         let delivery = Delivery { replication, node: share.node(), since, number: 0 };
         forward(&delivery, share, request, &nothing, &missing).await
@@ -138,14 +140,34 @@ pub fn asks_for_sync(request: &DataRequest) -> bool {
     matches!(request.action, DataAction::Write { sync: true, .. })
 }
 
-/// Syncs the object of a write on the disk of this node, if the write asks for that. Returns whether it is synced. A
+/// Applies a change on the disk of this node, and syncs it if it asks for that. Also returns whether it is synced. A
 /// sync that is slow or fails is left to the sender's next request.
-pub async fn sync_with_write(replication: &Arc<Replication>, request: &DataRequest) -> bool {
-    if mutant!("write-is-not-synced") {
-        return asks_for_sync(request);
+pub async fn change_and_sync(
+    replication: &Arc<Replication>,
+    request: &DataRequest,
+    payload: &Bytes,
+) -> Result<(DataOutcome, bool), DataError> {
+    let (local, runs, object) = (&replication.local, &replication.syncs.of_disk, request.object());
+    if !asks_for_sync(request) || mutant!("write-is-not-synced") {
+        return Ok((local.change(request, payload).await?, asks_for_sync(request)));
     }
-    asks_for_sync(request)
-        && timeout(WITH_WRITE_MAX, sync_disk(replication, request)).await == Ok(Ok(()))
+    let first = (!mutant!("write-and-sync-are-two-calls")).then(|| runs.join_idle(object));
+    let Some(mut joined) = first.flatten() else {
+        // Concurrent writes share the next sync.
+        let outcome = local.change(request, payload).await?;
+        let synced = timeout(WITH_WRITE_MAX, sync_disk(replication, request)).await;
+        return Ok((outcome, synced == Ok(Ok(()))));
+    };
+    let (write, result) = QueuedWrite::new(request.clone(), payload.clone());
+    let (shared, queued) = (Arc::clone(replication), Arc::clone(&write));
+    replication.tasks.spawn(async move {
+        let work = |_| shared.local.write_and_sync(Arc::clone(&queued));
+        shared.syncs.of_disk.run(object, work).await;
+    });
+    let _waiting = trace::waiting(Stage::Disk);
+    let synced = timeout(WITH_WRITE_MAX, joined.ended()).await;
+    let (outcome, is_covered) = local.finish_write(&write, result).await?;
+    Ok((outcome, is_covered && synced == Ok(Ok(()))))
 }
 
 /// Syncs an object on the disk of this node.

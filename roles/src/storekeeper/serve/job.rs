@@ -29,7 +29,7 @@ use crate::storekeeper::recovery::{Recovery, catch_up, levelling, repair, takeov
 use crate::storekeeper::replication::forwarding::{Delivery, Missing, Share, forward};
 use crate::storekeeper::replication::loans::confirm;
 use crate::storekeeper::replication::range_locks::{Place, claim};
-use crate::storekeeper::replication::syncs::{asks_for_sync, flush, sync, sync_with_write};
+use crate::storekeeper::replication::syncs::{asks_for_sync, change_and_sync, flush, sync};
 use crate::storekeeper::replication::unfinished::record_of;
 use crate::storekeeper::replication::{Replication, effects};
 
@@ -351,11 +351,11 @@ async fn change_here(
     request: &DataRequest,
     payload: &Bytes,
 ) -> Result<(DataOutcome, bool), DataError> {
-    let outcome = replication.local.change(request, payload).await?;
+    let done = change_and_sync(replication, request, payload).await?;
     if let Some(change) = request.change {
         replication.effects.note(request.object(), change);
     }
-    Ok((outcome, sync_with_write(replication, request).await))
+    Ok(done)
 }
 
 /// Applies a change here and at the other members at the same time.

@@ -100,6 +100,39 @@ async fn a_write_counts_as_synced_only_if_every_member_has_synced_it() {
     }
 }
 
+/// It takes one thread for syncs. If there is none, it is made without its sync.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_synced_write_needs_only_one_disk_thread() {
+    const THREADS: usize = 16;
+    let cluster = Cluster::new(3);
+    let (client, inode) = (cluster.client(1), cluster.inode_in(3));
+    let gate = &cluster.gates[&cluster.members(0)[0]];
+    let is_slow = |inode: &InodeId| cluster.map.borrow().group_of(*inode, 0) == Some(PgId(0));
+    let slow: Vec<InodeId> = (2..).map(InodeId).filter(is_slow).take(THREADS).collect();
+    for (hang, data) in [(Hang::Syncs, bytes(2, 4096)), (Hang::Reads, bytes(3, 4096))] {
+        for other in &slow {
+            client.write(*other, 0, bytes(1, 4096), CHUNK, &[], soon()).await.unwrap();
+        }
+        gate.shut(".0000.data".to_owned(), hang);
+        let mut blocked = JoinSet::new();
+        for (other, client) in slow.iter().map(|other| (*other, client.clone())) {
+            blocked.spawn(async move {
+                client.sync(other, 0..1, &[], soon(), &Progress::default()).await.unwrap();
+                client.read(other, 0, 100, CHUNK, &[], soon()).await.unwrap();
+            });
+        }
+        while gate.waiting() < THREADS {
+            sleep(Duration::from_millis(1)).await;
+        }
+        let is_synced = client.write_and_sync(inode, 0, data.clone(), CHUNK, &[], soon()).await;
+        assert!(!is_synced.unwrap() || hang == Hang::Reads);
+        assert!(cluster.replicas(3, inode, 4096).iter().all(|replica| *replica == data));
+        gate.open();
+        blocked.join_all().await;
+        client.sync(inode, 0..1, &[], soon(), &Progress::default()).await.unwrap();
+    }
+}
+
 /// Advances the paused clock, which does not advance by itself while disk threads are blocked.
 async fn pass(seconds: u64) {
     for _ in 0..seconds * 4 {
