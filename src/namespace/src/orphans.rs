@@ -165,7 +165,11 @@ impl Work<'_> {
         let record = self.records().inode(inode)?;
         assert!(record.is_orphan(), "an inode with names is not removed");
         self.state.delete(self.keys.inode(inode));
-        self.state.delete(self.keys.content(inode));
+        if record.attributes.layout == Layout::Inline && record.attributes.size > 0 {
+            self.state.delete(self.keys.content(inode));
+        } else {
+            self.delete_if_present(self.keys.content(inode))?;
+        }
         self.delete_if_present(self.keys.orphan_wait(inode))?;
         self.take_xattrs(&record)?;
         self.forget_acls(&record);

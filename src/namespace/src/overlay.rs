@@ -10,12 +10,12 @@
 //! of the base fails, the whole overlay is discarded.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::ops::ControlFlow;
 
-use ministry_types::SessionId;
 use ministry_types::kv::{Batch, KvError, KvRead, Visit};
+use ministry_types::{SessionId, mutant};
 
 /// Records by key. `None` is a deleted record.
 type Records = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
@@ -25,7 +25,20 @@ pub struct Overlay<'a> {
     base: &'a dyn KvRead,
     changes: Changes,
     /// Cache of reads from the base, if enabled.
-    seen: Option<RefCell<Records>>,
+    seen: Option<RefCell<Seen>>,
+}
+
+/// Longer scans are not remembered.
+const REMEMBERED_RECORDS_MAX: usize = 4;
+
+type Pair = (Vec<u8>, Vec<u8>);
+
+/// What was read from the base.
+#[derive(Default)]
+struct Seen {
+    records: HashMap<Vec<u8>, Option<Vec<u8>>>,
+    /// All records of short ranges, such as that of the sessions. A scan seeks in each level of the store.
+    ranges: HashMap<Pair, Vec<Pair>>,
 }
 
 /// The changes of an overlay, without its base.
@@ -89,12 +102,34 @@ impl<'a> Overlay<'a> {
 
     fn look_up(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
         let Some(seen) = &self.seen else { return self.base.get(key) };
-        if let Some(value) = seen.borrow().get(key) {
+        if let Some(value) = seen.borrow().records.get(key) {
             return Ok(value.clone());
         }
         let value = self.base.get(key)?;
-        seen.borrow_mut().insert(key.to_vec(), value.clone());
+        seen.borrow_mut().records.insert(key.to_vec(), value.clone());
         Ok(value)
+    }
+
+    fn scan_base(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), KvError> {
+        let Some(seen) = &self.seen else { return self.base.scan(from, to, visit) };
+        let range = (from.to_vec(), to.to_vec());
+        // Cloned, because `visit` may read too.
+        let known = seen.borrow().ranges.get(&range).cloned();
+        if let Some(records) = known.filter(|_| !mutant!("short-scan-is-repeated")) {
+            let _end = records.iter().try_for_each(|(key, value)| visit(key, value));
+            return Ok(());
+        }
+        let mut all = Some(Vec::new());
+        self.base.scan(from, to, &mut |key, value| {
+            let step = visit(key, value);
+            all.take_if(|all| step.is_break() || all.len() == REMEMBERED_RECORDS_MAX);
+            if let Some(all) = &mut all {
+                all.push((key.to_vec(), value.to_vec()));
+            }
+            step
+        })?;
+        seen.borrow_mut().ranges.extend(all.map(|all| (range, all)));
+        Ok(())
     }
 
     /// Sets a record.
@@ -168,7 +203,7 @@ impl KvRead for Overlay<'_> {
         let bounds = (Bound::Included(from), Bound::Excluded(to));
         let mut changed = self.changes.records.range::<[u8], _>(bounds).peekable();
         let mut ended = false;
-        self.base.scan(from, to, &mut |key, value| {
+        self.scan_base(from, to, &mut |key, value| {
             while let Some((new_key, new_value)) =
                 changed.next_if(|(new_key, _)| new_key.as_slice() <= key)
             {
@@ -261,6 +296,15 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_short_range_is_scanned_until_it_was_seen_to_its_end() {
+        let base = BTreeMap::from([(vec![1], vec![]), (vec![2], vec![])]);
+        let recorder = crate::Recorder::new(&base);
+        let overlay = Overlay::remembering(&recorder);
+        assert_eq!([1, 9, 9, 1].map(|most| all(&overlay, 0, 9, most).len()), [1, 2, 2, 1]);
+        assert_eq!(recorder.into_records().ranges.len(), 2);
     }
 
     proptest! {

@@ -19,6 +19,8 @@
 //! memory ([`KvRead::limit_to_memory`]). If that is not enough, they repeat the read on a blocking
 //! thread.
 
+mod row_cache;
+
 use std::fmt;
 use std::mem::ManuallyDrop;
 use std::ops::ControlFlow;
@@ -32,6 +34,8 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, ErrorKind, FlushOptions,
     Options, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
 };
+
+use row_cache::{RowCache, Version};
 
 /// Size of a memtable in bytes. There are at most [`WRITE_BUFFERS`]. A node has only tens of
 /// mebibytes for its state, and a small memtable makes a short flush.
@@ -50,6 +54,7 @@ pub struct RocksKv {
 
 struct Store {
     db: DB,
+    rows: RowCache,
     folder: PathBuf,
 }
 
@@ -78,8 +83,21 @@ impl Store {
         }
     }
 
-    fn get(&self, key: &[u8], options: &ReadOptions) -> Result<Option<Vec<u8>>, ReadFailure> {
-        self.db.get_opt(key, options).map_err(|error| self.read_failed(&error))
+    fn get(&self, key: &[u8], view: Option<&View>) -> Result<Option<Vec<u8>>, ReadFailure> {
+        let version = view.map_or_else(|| self.rows.version(), |view| view.version);
+        if let Some(value) = self.rows.get(key, version) {
+            return Ok(value);
+        }
+        let options = view.map(View::options).unwrap_or_default();
+        let value = self.db.get_opt(key, &options).map_err(|error| self.read_failed(&error))?;
+        if view.is_none_or(|view| view.fills_cache) {
+            self.rows.fill(key, value.as_deref(), version);
+        }
+        Ok(value)
+    }
+
+    fn write(&self, batch: &Batch, options: &WriteOptions) -> Result<(), rocksdb::Error> {
+        self.rows.write(batch, || self.db.write_opt(write_batch(batch), options))
     }
 
     fn scan(
@@ -156,7 +174,9 @@ impl RocksKv {
         let db = DB::open(&options(cache_bytes), folder).map_err(|error| {
             KvError(format!("cannot open the state in {}: {error}", folder.text()))
         })?;
-        Ok(RocksKv { store: Arc::new(Store { db, folder: folder.to_owned() }) })
+        Ok(RocksKv {
+            store: Arc::new(Store { db, rows: RowCache::new(), folder: folder.to_owned() }),
+        })
     }
 
     /// Reads a whole state that is not open, and returns what is damaged. Errors of the operating system are no
@@ -187,7 +207,7 @@ impl fmt::Debug for RocksKv {
 
 impl KvRead for RocksKv {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        Ok(self.store.get(key, &ReadOptions::default())?)
+        Ok(self.store.get(key, None)?)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), KvError> {
@@ -214,7 +234,7 @@ impl Kv for RocksKv {
     fn write(&self, batch: Batch) -> Result<(), KvError> {
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        let written = self.store.db.write_opt(write_batch(&batch), &options);
+        let written = self.store.write(&batch, &options);
         written.map_err(|error| self.store.failed("write", &error))
     }
 
@@ -223,7 +243,7 @@ impl Kv for RocksKv {
         let mut options = WriteOptions::default();
         options.disable_wal(true);
         options.set_no_slowdown(true);
-        match self.store.db.write_opt(write_batch(batch), &options) {
+        match self.store.write(batch, &options) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == ErrorKind::Incomplete => Ok(false),
             Err(error) => Err(self.store.failed("write", &error)),
@@ -249,6 +269,8 @@ impl Kv for RocksKv {
 struct View {
     snapshot: ManuallyDrop<Snapshot<'static>>,
     store: Arc<Store>,
+    /// Taken before the snapshot.
+    version: Version,
     /// Whether reads add blocks to the cache.
     fills_cache: bool,
     limited_to_memory: AtomicBool,
@@ -257,6 +279,7 @@ struct View {
 
 impl View {
     fn new(store: Arc<Store>, fills_cache: bool) -> View {
+        let version = store.rows.version();
         let snapshot = store.db.snapshot();
         // SAFETY: the snapshot borrows `store.db`, which is behind the `Arc` in this value. So the
         // database does not move, and lives until `drop` below has dropped the snapshot. The
@@ -265,6 +288,7 @@ impl View {
         View {
             snapshot: ManuallyDrop::new(snapshot),
             store,
+            version,
             fills_cache,
             limited_to_memory: AtomicBool::new(false),
             needs_disk: AtomicBool::new(false),
@@ -298,7 +322,7 @@ impl Drop for View {
 
 impl KvRead for View {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.note(self.store.get(key, &self.options()))
+        self.note(self.store.get(key, Some(self)))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), KvError> {
@@ -378,6 +402,22 @@ mod tests {
         assert!(read < 32 << 10, "{read} bytes for one that is there and one that is not");
     }
 
+    #[test]
+    fn what_was_just_read_or_written_is_not_searched_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let kv = RocksKv::open(folder.path()).unwrap();
+        let mut counted = PerfContext::default();
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        counted.reset();
+        for number in 0..100 {
+            put(&kv, b"counter", &[number]);
+            assert_eq!(kv.view().get(b"counter").unwrap(), Some(vec![number]));
+            assert_eq!(kv.get(b"absent").unwrap(), None);
+        }
+        assert_eq!(counted.metric(PerfMetric::GetFromMemtableCount), 1);
+        set_perf_stats(PerfStatsLevel::Disable);
+    }
+
     fn step() -> impl Strategy<Value = Step> {
         let key = || proptest::collection::vec(0u8..4, 0..3);
         prop_oneof![
@@ -416,6 +456,9 @@ mod tests {
             }
             for (rocks, memory) in &views {
                 prop_assert_eq!(all(&**rocks), all(&**memory));
+                for key in [&[][..], &[1], &[1, 2]] {
+                    prop_assert_eq!(rocks.get(key).unwrap(), memory.get(key).unwrap());
+                }
             }
         }
     }
