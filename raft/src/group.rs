@@ -26,6 +26,7 @@ use crate::errors::{ProposeError, RaftError, ReadError};
 use crate::heartbeats::Heartbeats;
 use crate::monitor::LastPosition;
 use crate::network::Silent;
+use crate::pacing::Pacing;
 use crate::proposer::{Answer, OldestProposal, Proposal, Waiting};
 use crate::purge_pause::PurgePause;
 use crate::status::{GroupStatus, since_quorum, status};
@@ -67,6 +68,7 @@ pub(crate) struct Shared {
     pub oldest_proposal: OldestProposal,
     pub suspensions: Suspensions,
     pub silent: Arc<Silent>,
+    pub pacing: Arc<Pacing>,
     pub purge_pause: Arc<PurgePause>,
 }
 
@@ -251,6 +253,11 @@ impl Group {
     /// Returns for how long all calls of this node to a member have failed. `None`: it answers, or is not being called.
     pub fn member_silence(&self, member: NodeId) -> Option<Duration> {
         self.shared.silent.duration(member)
+    }
+
+    /// For the next second, sends entries to all members at once.
+    pub fn keep_members_current(&self) {
+        self.shared.pacing.suspend(Duration::from_secs(1));
     }
 
     /// Returns the voters: the old and the new set while they change.

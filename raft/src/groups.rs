@@ -28,6 +28,7 @@ use crate::log_store::RocksLog;
 use crate::log_store_memory::MemoryLog;
 use crate::monitor::{self, LastPosition};
 use crate::network::{Callers, RaftNetwork};
+use crate::pacing::Pacing;
 use crate::proposer::{self, OldestProposal};
 use crate::purge_pause::Transfer;
 use crate::refill::{self, Fetch, FetchedState, StateSource};
@@ -415,7 +416,7 @@ impl Inner {
     ) -> Result<Running, RaftError> {
         let settings = self.settings;
         let config = raft_config(&settings, kind)?;
-        let silent = Arc::default();
+        let (silent, pacing) = (Arc::default(), Arc::new(Pacing::new(kind)));
         let callers = Callers {
             node: self.node,
             group,
@@ -429,6 +430,7 @@ impl Inner {
             },
             transfers: Arc::clone(&self.transfers),
             silent: Arc::clone(&silent),
+            pacing: Arc::clone(&pacing),
             purge_pause: machine.purge_pause(),
         };
         let (unflushed, started) = (machine.unflushed(), machine.clone());
@@ -442,6 +444,7 @@ impl Inner {
         let raft = Raft::new(Peer(self.node), config, callers, log.clone(), machine);
         let raft = Runtime::scope(seed, raft).await;
         let raft = raft.map_err(|error| RaftError::Fatal(error.to_string()))?;
+        pacing.attach(&raft);
         // Returns once openraft has read its storage and published its metrics.
         let ready = raft.with_raft_state(|_| ()).await;
         ready.map_err(|error| RaftError::Fatal(error.to_string()))?;
@@ -490,6 +493,7 @@ impl Inner {
             purge_pause: started.purge_pause(),
             suspensions: Suspensions::new(),
             silent,
+            pacing,
         };
         Ok(Running {
             group: Group { shared: Arc::new(shared) },

@@ -43,6 +43,7 @@ mod log_store_memory;
 mod log_writer;
 mod monitor;
 mod network;
+mod pacing;
 mod proposer;
 mod purge_pause;
 mod refill;

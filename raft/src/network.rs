@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::{BoxStream, FuturesOrdered};
+use futures::stream::{self, BoxStream, FuturesOrdered};
 use futures::{Stream, StreamExt};
 use ministry_types::{GroupId, NodeId, format::SNAPSHOT_FORMAT, mutant};
 use ministry_wire::raft::{self as mirror, AppendOutcome, RaftReply, RaftRequest};
@@ -25,21 +25,20 @@ use openraft::alias::SnapshotOf;
 use openraft::errors::{
     ErrorSource, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
-use openraft::network::{
-    RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
-};
+use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
     TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, StorageError};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::commit_coalescing;
 use crate::config::Timings;
 use crate::convert;
 use crate::errors::NetworkError;
+use crate::pacing::Pacing;
 use crate::purge_pause::PurgePause;
 use crate::snapshot_window::Window;
 use crate::state_machine::Blocks;
@@ -100,6 +99,7 @@ pub(crate) struct Callers {
     pub transfers: Arc<AtomicU64>,
     /// Members that do not answer.
     pub silent: Arc<Silent>,
+    pub pacing: Arc<Pacing>,
     pub purge_pause: Arc<PurgePause>,
 }
 
@@ -114,6 +114,7 @@ pub(crate) struct Caller {
     commit_patience: Duration,
     transfers: Arc<AtomicU64>,
     silent: Arc<Silent>,
+    pacing: Arc<Pacing>,
     purge_pause: Arc<PurgePause>,
 }
 
@@ -131,6 +132,7 @@ impl RaftNetworkFactory<TypeConfig> for Callers {
             commit_patience: self.commit_patience,
             transfers: Arc::clone(&self.transfers),
             silent: Arc::clone(&self.silent),
+            pacing: Arc::clone(&self.pacing),
             purge_pause: Arc::clone(&self.purge_pause),
         }
     }
@@ -343,7 +345,20 @@ impl RaftNetworkV2<TypeConfig> for Caller {
             self.timings.call = self.timings.heartbeat;
         }
         let requests = commit_coalescing::coalesce(input, self.commit_patience);
-        stream_append_sequential(self, requests, option)
+        let replies = stream::unfold(Some((self, requests, option, None)), |state| async move {
+            let (caller, mut requests, option, turn) = state?;
+            // Before openraft builds the request, so that it has all entries until then.
+            if let Some(turn) = turn {
+                sleep_until(turn).await;
+            }
+            let request = requests.next().await?;
+            let (last, sent) = (request.entries.last().map(|entry| entry.log_id), Instant::now());
+            let reply = caller.append_entries(request, option.clone()).await;
+            let turn = last.and_then(|last| caller.pacing.next_turn(last, sent));
+            let next = matches!(reply, Ok(Ok(_))).then_some((caller, requests, option, turn));
+            Some((reply, next))
+        });
+        Box::pin(std::future::ready(Ok(replies.boxed())))
     }
 
     async fn vote(

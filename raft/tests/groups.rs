@@ -1,6 +1,8 @@
 //! Groups of several nodes in one process, with an in-memory network and log, on paused time.
 
 mod common;
+#[path = "groups/pacing.rs"]
+mod pacing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -29,6 +29,9 @@ const CLEANUPS_AT_ONCE: usize = 16;
 impl Minister {
     /// `is_idle`: the state and the map are those of the last round.
     pub(in crate::ministry) async fn round(&self, is_idle: bool) -> Result<(), Refusal> {
+        if self.has_unfit_successor() {
+            self.member.group.keep_members_current();
+        }
         self.end_silent_sessions().await?;
         if self.member.machine.digests.is_due(self.member.context.compare_every) {
             self.member.command(&Command::CompareStates { epoch: self.epoch }).await?;
@@ -39,6 +42,15 @@ impl Minister {
         self.measure_locks();
         follow_cluster(&self.member, self.epoch).await?;
         take_ranges(&self.member, self.epoch).await
+    }
+
+    /// Returns whether the president would avoid a member as minister. It has a choice only among equal logs.
+    fn has_unfit_successor(&self) -> bool {
+        let map = self.member.context.map.borrow();
+        let drains = |node| map.nodes.get(node).is_some_and(|node| node.draining);
+        map.ministries.get(&self.member.ministry).is_some_and(|entry| {
+            entry.diverged.is_some() || entry.joining.is_some() || entry.members.iter().any(drains)
+        })
     }
 
     async fn end_silent_sessions(&self) -> Result<(), Refusal> {
