@@ -45,6 +45,8 @@ pub(crate) enum Refused {
     Busy(Duration),
     /// A new minister first needs the unlogged writes of this client.
     ReclaimFirst(ReignId),
+    /// The change would have delayed its batch.
+    Unbatched,
 }
 
 /// Why the outcome is unknown.
@@ -70,6 +72,7 @@ impl Refused {
             Refused::WrongMinistry(_) => "wrong_ministry",
             Refused::UnknownSession => "unknown_session",
             Refused::Stale => "stale",
+            Refused::Unbatched => "unbatched",
             Refused::Busy(_) => "busy",
             Refused::ReclaimFirst(_) => "reclaim_first",
         }

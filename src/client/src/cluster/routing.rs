@@ -21,7 +21,7 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, MinistryCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Epoch, InodeId, LogIndex, MapVersion, MinistryId, NodeId, SessionId};
-use ministry_wire::minister::{MinistryClient, Refusal};
+use ministry_wire::minister::{ChangeReply, ChangeRequest, MinistryClient, Refusal};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngCore};
@@ -210,6 +210,30 @@ impl Ministries {
         }
     }
 
+    /// Makes one attempt of each change, all of one ministry, in one call.
+    pub async fn attempt_changes(&self, requests: Vec<ChangeRequest>) -> Vec<Attempt<ChangeReply>> {
+        let Some(ministry) = requests.first().map(|first| first.ministry) else {
+            return Vec::new();
+        };
+        let each = 0..requests.len();
+        let Some(route) = self.route(ministry) else {
+            return each.map(|_| Attempt::NotDone(Refused::NobodyKnown)).collect();
+        };
+        let call = self.attempt(ministry, |client, context| async move {
+            client.changes(context, requests).await.map(Ok)
+        });
+        let outcome = |reply| match reply {
+            Some(Ok(reply)) => Attempt::Done(reply),
+            Some(Err(refusal)) => self.refused(ministry, route, refusal),
+            None => Attempt::NotDone(Refused::Unbatched),
+        };
+        match call.await {
+            Attempt::Done(replies) => replies.into_iter().map(outcome).collect(),
+            Attempt::NotDone(refused) => each.map(|_| Attempt::NotDone(refused)).collect(),
+            Attempt::Unknown(doubt) => each.map(|_| Attempt::Unknown(doubt)).collect(),
+        }
+    }
+
     /// Returns whether a refusal means that the session with the ministry has ended, not only that
     /// the minister is unreachable.
     pub fn is_end(&self, ministry: MinistryId, refused: Refused) -> bool {
@@ -225,6 +249,7 @@ impl Ministries {
         let _waiting = trace::waiting(Stage::Retry);
         metrics::counter!("ministry_client_retries_total", "reason" => refused.word()).increment(1);
         match refused {
+            Refused::Unbatched => {}
             Refused::NotMinister { hint: true } if backoff.follow_hint() => {}
             Refused::UnknownSession if backoff.follow_hint() => {}
             Refused::Busy(retry_after) => {

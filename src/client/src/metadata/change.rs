@@ -272,8 +272,7 @@ impl Metadata {
         // A call has one trace.
         let mut is_batched = session.slots.in_use() >= BATCHED_FROM
             && operation.may_be_batched()
-            && trace::current().id.is_none()
-            && !mutant!("speed-batches");
+            && trace::current().id.is_none();
         loop {
             let request = ChangeRequest {
                 ministry,

@@ -61,6 +61,11 @@ impl Slots {
         })
     }
 
+    /// Returns the number of changes under way.
+    pub fn in_use(&self) -> usize {
+        SLOTS_PER_SESSION as usize - self.permits.available_permits()
+    }
+
     /// Waits until another query may start. Cancel-safe.
     pub async fn ask(&self) -> SemaphorePermit<'_> {
         self.questions.acquire().await.expect("the semaphore is never closed")
