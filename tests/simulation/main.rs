@@ -32,8 +32,8 @@ mod fsck;
 mod group_splits;
 mod handovers;
 mod history;
-mod large_directory;
 mod kernel;
+mod large_directory;
 mod lock_holder;
 mod locks;
 mod migrations;
@@ -476,6 +476,11 @@ fn young_files_reach_storage_only_beyond_their_limits() {
 #[test]
 fn a_young_file_survives_a_failover_and_moves_when_its_client_ends() {
     play(Scenario::YoungFailover);
+}
+
+#[test]
+fn content_that_a_sync_of_all_has_covered_survives_the_growth_of_its_file() {
+    play(Scenario::GrowthAfterSync);
 }
 
 #[test]

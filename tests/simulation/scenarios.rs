@@ -145,6 +145,8 @@ pub enum Scenario {
     YoungFiles,
     /// The minister fails with unlogged writes to a young file.
     YoungFailover,
+    /// Inline files grow after a sync of everything, and all nodes lose power.
+    GrowthAfterSync,
     /// A modelled load comes and goes. The president fails after its first split.
     Balancing,
     /// Clerks are asked for what only the minister or another client knows.
@@ -164,7 +166,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 54] = [
+    const ALL: [Scenario; 55] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -211,6 +213,7 @@ impl Scenario {
         Scenario::RemovalBurst,
         Scenario::YoungFiles,
         Scenario::YoungFailover,
+        Scenario::GrowthAfterSync,
         Scenario::Balancing,
         Scenario::Clerks,
         Scenario::ChangingClerks,
@@ -270,6 +273,7 @@ impl Scenario {
             Scenario::RemovalBurst => "removal-burst",
             Scenario::YoungFiles => "young-files",
             Scenario::YoungFailover => "young-failover",
+            Scenario::GrowthAfterSync => "growth-after-sync",
             Scenario::Balancing => "balancing",
             Scenario::Clerks => "clerks",
             Scenario::ChangingClerks => "changing-clerks",
@@ -338,6 +342,7 @@ impl Scenario {
             Scenario::RemovalBurst => removal_burst::play(run),
             Scenario::YoungFiles => young_files::limits(run),
             Scenario::YoungFailover => young_files::failover(run),
+            Scenario::GrowthAfterSync => young_files::growth_after_a_sync(run),
             Scenario::Balancing => balancing::play(run),
             Scenario::Clerks => clerks::play(run),
             Scenario::ChangingClerks => clerks::changes(run),

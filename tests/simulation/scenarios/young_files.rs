@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use ministry_client::{Caching, Client};
+use ministry_client::{Caching, Client, OpenFlags};
 use ministry_types::limits::{YOUNG_AGE_MAX, YOUNG_FILE_BYTES_MAX, YOUNG_FILES_MAX};
 use ministry_types::{FsError, InodeId, MinistryId};
 use tokio::time::sleep;
@@ -16,6 +16,8 @@ use crate::young_files::{Journal, RECORD, transaction};
 
 /// Time in which a young file expires and is moved out.
 const MOVED: Duration = YOUNG_AGE_MAX.saturating_add(Duration::from_secs(1));
+/// Several, because a disk that loses power can keep what was not synced.
+const GROWING_FILES: u8 = 16;
 
 async fn expect_inline(
     client: &Client,
@@ -112,4 +114,45 @@ pub fn failover(run: &mut Run) -> bool {
         Ok(())
     };
     has_failed && until_working(run, 0) && call(run, read).is_some() && recover(run)
+}
+
+/// A sync of everything covers a new inline file. It grows while it is still open, and all nodes lose power.
+pub fn growth_after_a_sync(run: &mut Run) -> bool {
+    if !run.come_up() {
+        return false;
+    }
+    let [has_grown, is_back] = [(); 2].map(|()| Signal::default());
+    let (grown, back) = (has_grown.clone(), is_back.clone());
+    start_with(run, "writer", Caching::Full, |client| async move {
+        let own = mkdir(&client, InodeId::ROOT, "own").await?;
+        let mut files = Vec::new();
+        for name in 0..GROWING_FILES {
+            let flags = OpenFlags::READ_WRITE;
+            let (_, file) =
+                client.create_and_open(&me(), own, &[b'a' + name], 0o644, flags, true).await?;
+            client.write(&file, 0, vec![1; RECORD].into()).await?;
+            files.push(file);
+        }
+        client.sync_all().await?;
+        for file in &files {
+            client.write(file, RECORD as u64, vec![2; RECORD].into()).await?;
+        }
+        client.flush_all().await?;
+        grown.set();
+        back.wait().await;
+        Ok(client)
+    });
+    let has_failed =
+        run.until("the files have grown", RECOVERS, |_| has_grown.is_set()) && kill(run, None);
+    is_back.set();
+    let read = |client: Client| async move {
+        let own = client.lookup(&me(), InodeId::ROOT, b"own").await?.inode;
+        for name in 0..GROWING_FILES {
+            if !client.get(&me(), own, &[b'a' + name]).await?.1.starts_with(&[1; RECORD]) {
+                trace::breach(format_args!("file {name} has lost synced content"));
+            }
+        }
+        Ok(())
+    };
+    has_failed && until_working(run, 0) && recover(run) && call(run, read).is_some()
 }

@@ -193,7 +193,7 @@ pub(crate) struct OpenFile {
     pub write_lock: WriteLock,
     /// Shared by the writes that rely on having the file alone between a read of storage and their end.
     pub merging: tokio::sync::RwLock<()>,
-    /// This client has created the file, and no `fsync` of it has begun here. `None`: neither is known.
+    /// This client has created the file, and no sync that covers it has begun here. `None`: neither is known.
     pub is_new: Mutex<Option<bool>>,
     /// The directory in which this client has created the file.
     pub created_in: OnceLock<InodeId>,
@@ -419,6 +419,14 @@ impl OpenTable {
             read_ahead,
             id,
         })
+    }
+
+    /// Records that a sync of all files begins. Their inline content may then leave the log only when storage has synced it.
+    pub fn begin_sync(&self) {
+        let files = Vec::from_iter(self.inner.lock().open.values().map(|of| Arc::clone(&of.file)));
+        for file in files {
+            *file.is_new.lock() = Some(false);
+        }
     }
 
     /// Returns the open files to report to a ministry.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
 use ministry_types::operations::{Operation, Outcome};
-use ministry_types::{Attributes, Caller, FsError, InodeId, Layout};
+use ministry_types::{Attributes, Caller, FsError, InodeId, Layout, mutant};
 use tokio::time::Instant;
 
 use crate::cluster::deadline::timed_with_progress;
@@ -52,6 +52,9 @@ impl Syncer {
     /// Without `to_disk`, storage may keep file data unsynced.
     pub async fn send_all(&self, to_disk: bool) -> Result<(), FsError> {
         let (sessions, progress) = (&self.metadata.sessions, &Progress::default());
+        if to_disk && !mutant!("file-stays-new-after-a-sync-of-all") {
+            sessions.files.open.begin_sync();
+        }
         self.behind.settle_all().await;
         let sync = |deadline| async move {
             let all = sessions.all();
