@@ -18,7 +18,7 @@ const ENTRIES_MAX: usize = 64;
 pub(crate) struct LockHistory {
     /// When a descriptor was last closed whose open file still had locks.
     closed: Mutex<Option<Instant>>,
-    /// The closes that ministers know of.
+    /// The closes that were sent to ministers.
     announced: Mutex<VecDeque<(InodeId, Instant)>>,
     refused: Mutex<VecDeque<(InodeId, LockRange, LockMode)>>,
 }
@@ -27,7 +27,11 @@ impl LockHistory {
     /// Records a close that has left locks. Returns whether the minister must be told.
     pub(crate) fn closed(&self, inode: InodeId, now: Instant) -> bool {
         *self.closed.lock() = Some(now);
-        !self.announced.lock().iter().any(|(of, at)| *of == inode && now < *at + CLOSING_FOR / 2)
+        !self.was_announced(inode, CLOSING_FOR / 2)
+    }
+
+    pub(crate) fn was_announced(&self, inode: InodeId, within: Duration) -> bool {
+        self.announced.lock().iter().any(|(of, at)| *of == inode && at.elapsed() < within)
     }
 
     pub(crate) fn announced(&self, inode: InodeId, sent: Instant) {

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use fuser::FileHandle as Number;
 use ministry_client::{LockConflict, LockRequest, WaitFor};
-use ministry_types::locks::{HeldLock, LockKind, LockMode, LockOwner, LockRange};
+use ministry_types::locks::{CLOSING_FOR, HeldLock, LockKind, LockMode, LockOwner, LockRange};
 use ministry_types::{Caller, FsError, InodeId};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::adapter::Adapter;
@@ -180,8 +180,8 @@ impl Adapter {
     /// for which the writer waits.
     fn may_be_closed(&self, request: &LockRequest, conflict: &LockConflict) -> bool {
         match conflict.held.pid {
-            // Only a holder on this mount has a process id.
-            0 => conflict.is_closing,
+            // A holder on another mount, or outside of our PID namespace.
+            0 => conflict.is_closing || self.lock_history.was_announced(request.inode, CLOSING_FOR),
             _ => request.owner.kind != LockKind::Posix || self.lock_history.has_closed_lately(),
         }
     }
@@ -190,8 +190,9 @@ impl Adapter {
     /// before it returns.
     pub(crate) async fn closed_with_locks(&self, inode: InodeId) {
         let now = Instant::now();
-        // Not an error of `close`: without the minister, the locks cannot be released either.
-        if self.lock_history.closed(inode, now) && self.client.announce_close(inode).await.is_ok() {
+        if self.lock_history.closed(inode, now) {
+            // A failure is no error of `close`: without the minister, the locks cannot be released either.
+            let _ = timeout(CLOSING_FOR / 2, self.client.announce_close(inode)).await;
             self.lock_history.announced(inode, now);
         }
     }

@@ -107,6 +107,7 @@ impl Asker<'_> {
                 Ok(Answer::Names(self.records.xattr_names(self.caller, *inode)?))
             }
             Query::Parent { inode } => self.parent(*inode),
+            Query::AnnounceClose { .. } => Ok(Answer::Done),
             Query::TestLock { inode, session, owner, range, mode } => {
                 let holder = Holder { session: *session, owner: *owner };
                 let span = Span { range: *range, mode: *mode };
