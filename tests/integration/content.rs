@@ -243,7 +243,7 @@ fn a_file_over_several_chunks_is_whole_at_their_borders() {
 
 #[test]
 fn a_long_stream_arrives_as_it_was_sent() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = crate::with_small_caches();
     let local = cluster.scratch().join("stream");
     std::fs::write(&local, tree::bytes(5, 100 * MIB as usize + 777)).unwrap();
     let there = cluster.mount(1).join("stream");

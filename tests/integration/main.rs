@@ -74,6 +74,16 @@ fn healthy(cluster: &mut ministry_tests::Cluster) {
     assert!(memory < MEMORY_MAX, "{} MiB of memory", memory >> 20);
 }
 
+/// Starts two mounts that stay within [`MEMORY_MAX`] however much they read. By default, caches grow with the machine.
+fn with_small_caches() -> ministry_tests::Cluster {
+    let plan = ministry_tests::Plan { mounts: 0, ..Default::default() };
+    let mut cluster = ministry_tests::Cluster::with(plan);
+    for _ in 0..2 {
+        cluster.add_mount_with("cache_size=64M");
+    }
+    cluster
+}
+
 /// Returns a path as text.
 fn text(path: &Path) -> &str {
     path.to_str().expect("the folders of tests have plain names")

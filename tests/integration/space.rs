@@ -231,11 +231,7 @@ fn data_and_holes_are_found_as_in_a_local_file() {
 
 #[test]
 fn a_copy_has_the_same_bytes_and_the_same_holes() {
-    let mut cluster = Cluster::with(ministry_tests::Plan { mounts: 0, ..Default::default() });
-    // By default the caches grow with the machine's memory, so the limit of `healthy` would not apply.
-    for _ in 0..2 {
-        cluster.add_mount_with("cache_size=64M");
-    }
+    let mut cluster = crate::with_small_caches();
     let source_path = cluster.mount(0).join("source");
     let source = create(&source_path);
     let length = 130 * MIB + 777;
