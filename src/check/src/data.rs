@@ -30,8 +30,9 @@ pub(crate) async fn verify(cluster: &mut Cluster, objects: Vec<ExpectedObject>) 
     let confirmed =
         suspects.into_iter().zip(files).filter_map(|((mut expected, replicas), file)| {
             if !mutant!("check-reads-a-file-once") {
-                expected.truncate_sequence =
-                    file.facts().filter(|of| of.links > 0)?.truncate_sequence;
+                let sequence = file.facts().filter(|of| of.links > 0)?.truncate_sequence;
+                expected.has_data &= sequence == expected.truncate_sequence;
+                expected.truncate_sequence = sequence;
             }
             compare(&expected, &replicas)
         });
@@ -47,7 +48,7 @@ pub(crate) async fn verify(cluster: &mut Cluster, objects: Vec<ExpectedObject>) 
 fn compare(expected: &ExpectedObject, replicas: &Replicas) -> Option<Damage> {
     let kind_at = |stored: &StoredObject| match *stored {
         StoredObject::Purged => Some(DamageKind::DataPurged),
-        StoredObject::Present(at) => {
+        StoredObject::Present(at) | StoredObject::Empty(at) => {
             (at > expected.truncate_sequence).then_some(DamageKind::DataTruncated)
         }
         StoredObject::Absent if !expected.has_data => None,
@@ -56,7 +57,12 @@ fn compare(expected: &ExpectedObject, replicas: &Replicas) -> Option<Damage> {
     let kind = replicas.values().filter_map(kind_at).min()?;
     let nodes = replicas.iter().filter(|(_, stored)| kind_at(stored) == Some(kind));
     let nodes = Vec::from_iter(nodes.map(|(node, _)| node.short()));
-    let is_lost = kind == DamageKind::ReplicaMissing && nodes.len() == replicas.len();
+    let has_copy = replicas.values().any(|stored| match stored {
+        StoredObject::Present(_) => true,
+        StoredObject::Empty(_) if mutant!("empty-object-counts-as-a-copy") => true,
+        _ => !expected.has_data && kind_at(stored).is_none(),
+    });
+    let is_lost = kind == DamageKind::ReplicaMissing && !has_copy;
     let kind = if is_lost { DamageKind::DataMissing } else { kind };
     Some(Damage::new(kind, expected.object.inode, format!("at node {}", nodes.join(", "))))
 }
@@ -116,4 +122,25 @@ async fn ask(
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use ministry_types::{InodeId, ShardId};
+
+    use super::*;
+
+    #[test]
+    fn an_empty_object_is_no_copy_of_missing_data() {
+        let object = ObjectId { inode: InodeId(2), shard: ShardId(0) };
+        let node = |byte| NodeId(std::array::from_fn(|_| byte));
+        let kind = |has_data, other| {
+            let replicas = [(node(1), StoredObject::Absent), (node(2), other)].into();
+            let expected = ExpectedObject { object, truncate_sequence: 1, has_data };
+            compare(&expected, &replicas).map(|damage| damage.kind)
+        };
+        assert_eq!(kind(true, StoredObject::Present(1)), Some(DamageKind::ReplicaMissing));
+        assert_eq!(kind(true, StoredObject::Empty(1)), Some(DamageKind::DataMissing));
+        assert_eq!(kind(false, StoredObject::Empty(1)), None);
+    }
 }

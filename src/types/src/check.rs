@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::inode_set::InodeSet;
 use crate::operations::Name;
+use crate::volumes::LabelFacts;
 use crate::{Epoch, FileKind, InodeId, ObjectId, PgId, Timestamp};
 
 /// Probes or objects in one request, and about the number of records in one page of a scan.
@@ -81,6 +82,8 @@ pub struct InodeFacts {
     pub is_locked: bool,
     /// It is a directory whose tree is being removed.
     pub is_detached: bool,
+    /// Its volume.
+    pub label: LabelFacts,
     /// Backlinks, as the probe has asked.
     pub backlinks: Vec<Link>,
     /// The entry of a [`Probe::Entry`], if it names the link's inode.
@@ -112,6 +115,8 @@ pub enum DamageKind {
     DataTruncated,
     /// Some in-sync replicas lack an object, or cannot open it.
     ReplicaMissing,
+    /// An inode is in another volume than its directory.
+    WrongVolume,
 }
 
 /// One defect.
@@ -141,7 +146,12 @@ impl Link {
         let linked = inode.facts().filter(|of| of.backlinks.contains(&self));
         let (kind, what) = match (entry, linked) {
             (None, None) => return None,
-            (Some((_, kind)), Some(of)) if *kind == of.kind => return None,
+            (Some((_, kind)), Some(of)) if *kind == of.kind => {
+                let around = directory.facts().filter(|directory| !directory.is_detached)?;
+                let detail = of.label.defect(self.inode, around.label)?;
+                let damage = Damage::new(DamageKind::WrongVolume, self.inode, detail);
+                return Some(Damage { link: Some(self), ..damage });
+            }
             (Some(_), Some(_)) => (DamageKind::BadRecord, "lists it as another kind"),
             // The removal of a tree drops the backlinks first.
             (Some(_), None) if directory.facts().is_some_and(|of| of.is_detached) => return None,
@@ -227,6 +237,8 @@ pub enum StoredObject {
     Purged,
     /// Files with this truncate mark.
     Present(u64),
+    /// The same without data. A member that catches up does not get such an object.
+    Empty(u64),
 }
 
 /// Asks a node for an object. It answers only if it is in sync under this epoch of the group.

@@ -162,6 +162,7 @@ impl Local {
         let describe =
             move |store: &ChunkStore| store.verify_length(object).and(store.describe(object));
         let probe = move |store: &ChunkStore| match describe(store) {
+            Ok(Some(found)) if found.end == 0 => Ok(StoredObject::Empty(found.truncate_sequence)),
             Ok(Some(found)) => Ok(StoredObject::Present(found.truncate_sequence)),
             Ok(None) => Ok(StoredObject::Absent),
             Err(ChunkError::Purged) => Ok(StoredObject::Purged),
