@@ -180,6 +180,7 @@ impl Node {
         let client_slices = Arc::new(TimeSlices::of_current_runtime());
         let load = Arc::new(NodeMeter::new(parts.cpu));
         let context = ReplicaContext {
+            cluster_log: log.clone(),
             max_level,
             me,
             incarnation: incarnation.0,
@@ -225,12 +226,14 @@ impl Node {
             usage,
             calls: Arc::clone(&calls),
             balancer: Arc::new(president::Balancer::new(parts.history, threads)),
+            volumes: Arc::new(president::VolumeManager::new(log.clone(), Arc::clone(&calls))),
         });
         let president = PresidentContext {
             log: log.clone(),
             calls: Arc::clone(&calls),
             failure_detector: Arc::clone(&status.failure_detector),
             balancer: Arc::clone(&status.balancer),
+            volumes: Arc::clone(&status.volumes),
             founding: parts.founding,
             recovery: parts.recovery,
         };

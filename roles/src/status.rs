@@ -15,7 +15,7 @@ use crate::cluster_log::ClusterLog;
 use crate::discovery::Discovery;
 use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
-use crate::president::{Balancer, View, group_members, storage_nodes};
+use crate::president::{Balancer, View, VolumeManager, group_members, storage_nodes};
 use crate::reporter::KnownUsage;
 
 /// The sources of the cluster's status.
@@ -23,6 +23,7 @@ pub struct StatusSource {
     pub log: ClusterLog,
     pub failure_detector: Arc<FailureDetector>,
     pub balancer: Arc<Balancer>,
+    pub volumes: Arc<VolumeManager>,
     pub calls: Arc<NodeCalls>,
     pub usage: KnownUsage,
     pub discovery: Arc<Discovery>,

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use ministry_namespace::{Covered, Namespace};
 use ministry_types::kv::KvRead;
 use ministry_types::routing::Routing;
+use ministry_types::volumes::VolumeId;
 use ministry_types::{FileKind, InodeId, MinistryId};
 
 use crate::world::{World, node_count};
@@ -17,6 +18,7 @@ use crate::world::{World, node_count};
 struct Object {
     kind: FileKind,
     links: usize,
+    volume: VolumeId,
     parents: Vec<InodeId>,
     children: Vec<(InodeId, FileKind)>,
 }
@@ -35,6 +37,15 @@ pub fn check(world: &World, map: &Routing) -> Result<(), Box<dyn Error>> {
         let object = objects.get(&inode).filter(|object| object.kind == kind);
         let object = object.ok_or_else(|| format!("a name leads to no {kind:?} {inode}"))?;
         for child in &object.children {
+            let root_of = map.volumes.get(VolumeId(child.0));
+            let expected = root_of.map_or(object.volume, |volume| volume.id);
+            if objects.get(&child.0).is_some_and(|of| of.volume != expected)
+                || root_of.is_some_and(|volume| volume.parent != Some(object.volume))
+            {
+                return Err(
+                    format!("inode {} of directory {inode} is in a wrong volume", child.0).into()
+                );
+            }
             let parents = named_in.entry(child.0).or_default();
             unvisited.extend(parents.is_empty().then_some(child));
             parents.push(inode);
@@ -77,10 +88,15 @@ fn read_all(world: &World, map: &Routing) -> Result<BTreeMap<InodeId, Object>, B
             return Err(format!("ministry {id} has records of {inode} without the inode").into());
         }
         for inode in inodes {
+            if rules.is_retained(state, inode)? && rules.is_in_trash(state, inode)? {
+                continue;
+            }
             let of = rules.attributes(state, inode)?.filter(|of| of.links > 0);
             let of = of.ok_or_else(|| format!("ministry {id} has not freed the orphan {inode}"))?;
             let (parents, children) = (rules.parents(state, inode)?, rules.children(state, inode)?);
-            let object = Object { kind: of.kind, links: of.links as usize, parents, children };
+            let volume = rules.volume_of(state, inode)?;
+            let object =
+                Object { volume, kind: of.kind, links: of.links as usize, parents, children };
             if objects.insert(inode, object).is_some() {
                 return Err(format!("two ministries have inode {inode}").into());
             }

@@ -459,6 +459,11 @@ fn an_open_orphan_survives_a_failover_and_holds_up_no_other() {
 }
 
 #[test]
+fn a_tree_comes_back_from_the_trash_through_failovers_and_migrations() {
+    play(Scenario::Trash);
+}
+
+#[test]
 fn failed_groups_delay_neither_other_purges_nor_the_end_of_a_session() {
     play(Scenario::BlockedPurge);
 }
@@ -466,6 +471,26 @@ fn failed_groups_delay_neither_other_purges_nor_the_end_of_a_session() {
 #[test]
 fn small_files_are_purged_right_after_a_burst_of_removals() {
     play(Scenario::RemovalBurst);
+}
+
+#[test]
+fn no_increment_is_lost_and_tokens_grow() {
+    play(Scenario::Contests);
+}
+
+#[test]
+fn a_version_shows_pending_writes() {
+    play(Scenario::PendingWrites);
+}
+
+#[test]
+fn ephemeral_files_last_as_long_as_their_owners() {
+    play(Scenario::EphemeralOwners);
+}
+
+#[test]
+fn one_writer_gets_exactly_its_quota_through_failovers_and_migrations() {
+    play(Scenario::Quotas);
 }
 
 #[test]
@@ -481,6 +506,11 @@ fn a_young_file_survives_a_failover_and_moves_when_its_client_ends() {
 #[test]
 fn content_that_a_sync_of_all_has_covered_survives_the_growth_of_its_file() {
     play(Scenario::GrowthAfterSync);
+}
+
+#[test]
+fn limited_clients_get_their_capabilities_through_failovers_and_migrations() {
+    play(Scenario::Capabilities);
 }
 
 #[test]
@@ -561,6 +591,21 @@ fn a_check_raises_no_false_alarm() {
 }
 
 #[test]
+fn a_watch_gets_each_change_once_and_in_order() {
+    play(Scenario::Watches);
+}
+
+#[test]
+fn a_mirror_follows_through_failovers_and_migrations() {
+    play(Scenario::Mirrors);
+}
+
+#[test]
+fn labels_of_volumes_follow_the_tree() {
+    play(Scenario::Volumes);
+}
+
+#[test]
 fn scattered_trees_merge_into_one_ministry() {
     play(Scenario::ManyMigrations);
 }
@@ -593,6 +638,11 @@ fn read_leases_are_renewed_ahead_and_end_before_a_change() {
 #[test]
 fn lookups_prefetch_the_idle_files_of_their_directory() {
     play(Scenario::Prefetch);
+}
+
+#[test]
+fn every_request_outside_a_grant_is_refused() {
+    play(Scenario::Grants);
 }
 
 #[test]

@@ -13,11 +13,13 @@ use ministry_types::government::Event;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::migration::{Migration, MigrationOptions};
 use ministry_types::pools::{PoolId, Replication};
+use ministry_types::volumes::Volumes;
 use ministry_types::{InodeId, LogIndex, MinistryId, NodeId};
 use ministry_wire::admin::{
     AdminClient, AdminError, MigrationGoal, MigrationRequest, Status, WantedClerks,
 };
 use ministry_wire::revival::REVIVAL_TIME_MAX;
+use ministry_wire::volumes::VolumeRequest;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -298,5 +300,22 @@ impl Operator {
     pub async fn finalize(&self) -> Option<FeatureLevel> {
         self.order_at_once(|admin, context| async move { admin.finalize_upgrade(context).await })
             .await
+    }
+
+    /// Repeats a request until it is carried out, and all ministries have the resulting table.
+    pub async fn change_volumes(&self, mut request: VolumeRequest) -> Arc<Volumes> {
+        loop {
+            let asked = &request;
+            let send = |admin: AdminClient, context| async move {
+                admin.volume(context, asked.clone()).await
+            };
+            match self.order_at_once(send).await.filter(|status| status.is_ordered) {
+                Some(_) if request != VolumeRequest::Await => request = VolumeRequest::Await,
+                Some(of) if of.lagging.is_empty() && of.table.relabelling.is_none() => {
+                    return of.table;
+                }
+                _ => sleep(AGAIN / 10).await,
+            }
+        }
     }
 }

@@ -206,6 +206,11 @@ impl Run {
         self.heal() && self.compare()
     }
 
+    /// Draws a number from the seed.
+    pub fn draw(&mut self, range: std::ops::Range<u64>) -> u64 {
+        self.rng.random_range(range)
+    }
+
     /// Returns the newest cluster map that a node has adopted.
     pub fn map(&self) -> &ClusterMap {
         &self.map

@@ -2,7 +2,10 @@
 
 mod balancing;
 mod batches;
+mod capabilities;
 mod clerks;
+mod coordination;
+mod grants;
 mod group_splits;
 mod healing;
 mod interrupted_append;
@@ -12,12 +15,14 @@ mod large_directories;
 mod late_writes;
 mod many_migrations;
 mod migrations;
+mod mirrors;
 mod new_minister;
 mod online_check;
 mod orphans;
 mod pauses;
 mod prefetch;
 mod programs;
+mod quotas;
 mod read_leases;
 mod recoveries;
 mod removal_burst;
@@ -27,7 +32,11 @@ mod silent_clients;
 mod slow_read;
 mod stray_orders;
 mod transactions;
+mod trash;
 mod upgrade;
+mod upheaval;
+mod volumes;
+mod watches;
 mod young_files;
 
 use std::collections::BTreeSet;
@@ -99,6 +108,8 @@ pub enum Scenario {
     ReadLeases,
     /// A client looks up many files, also beside writes and across a failover.
     Prefetch,
+    /// Limited clients send every kind of request, and work, while their volume fails over and migrates.
+    Grants,
     /// A kernel caches a directory while its lease is recalled or evicted, and while ministers change.
     KernelCaches,
     /// Clients append to one file, create in one directory, and read what another has just written.
@@ -119,6 +130,12 @@ pub enum Scenario {
     ManyMigrations,
     /// The name space is checked during transactions, truncations and migrations.
     OnlineCheck,
+    /// A tree is watched through failovers, a split and a merge.
+    Watches,
+    /// A mirror follows a busy tree through failovers, a split and a merge.
+    Mirrors,
+    /// A busy tree becomes a volume and is dissolved, during failovers and migrations.
+    Volumes,
     /// The reply to a change is lost. Its directory migrates before the client repeats it.
     LostReply,
     /// A directory migrates while a client fills it with numbers of its reservation.
@@ -137,16 +154,28 @@ pub enum Scenario {
     CutOffCache,
     /// The minister fails while clients check removed files. One of these is open.
     OrphanQueue,
+    /// A tree is removed and restored through failovers, a split and a merge.
+    Trash,
     /// Files are removed while some of their placement groups do not serve, and a client stops.
     BlockedPurge,
     /// A lone client removes many files.
     RemovalBurst,
+    /// Clients increment a counter and elect leaders, through failovers, a split and a merge.
+    Contests,
+    /// Conditional changes meet writes that are not logged yet.
+    PendingWrites,
+    /// Ephemeral files migrate, and their owners idle, leave or stop.
+    EphemeralOwners,
+    /// A client fills a small quota again and again, through failovers and migrations.
+    Quotas,
     /// Young files meet their limits, and then all nodes lose power.
     YoungFiles,
     /// The minister fails with unlogged writes to a young file.
     YoungFailover,
     /// Inline files grow after a sync of everything, and all nodes lose power.
     GrowthAfterSync,
+    /// Limited clients use file data through failovers and migrations.
+    Capabilities,
     /// A modelled load comes and goes. The president fails after its first split.
     Balancing,
     /// Clerks are asked for what only the minister or another client knows.
@@ -166,7 +195,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 55] = [
+    const ALL: [Scenario; 65] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -190,6 +219,7 @@ impl Scenario {
         Scenario::SlowRead,
         Scenario::ReadLeases,
         Scenario::Prefetch,
+        Scenario::Grants,
         Scenario::KernelCaches,
         Scenario::SharingCosts,
         Scenario::SharingFaults,
@@ -200,6 +230,9 @@ impl Scenario {
         Scenario::InterruptedMigrations,
         Scenario::ManyMigrations,
         Scenario::OnlineCheck,
+        Scenario::Watches,
+        Scenario::Mirrors,
+        Scenario::Volumes,
         Scenario::LostReply,
         Scenario::MigratingJournal,
         Scenario::MigratingOpenFile,
@@ -209,11 +242,17 @@ impl Scenario {
         Scenario::CancelledMerge,
         Scenario::CutOffCache,
         Scenario::OrphanQueue,
+        Scenario::Trash,
         Scenario::BlockedPurge,
         Scenario::RemovalBurst,
+        Scenario::Contests,
+        Scenario::PendingWrites,
+        Scenario::EphemeralOwners,
+        Scenario::Quotas,
         Scenario::YoungFiles,
         Scenario::YoungFailover,
         Scenario::GrowthAfterSync,
+        Scenario::Capabilities,
         Scenario::Balancing,
         Scenario::Clerks,
         Scenario::ChangingClerks,
@@ -250,6 +289,7 @@ impl Scenario {
             Scenario::SlowRead => "slow-read",
             Scenario::ReadLeases => "read-leases",
             Scenario::Prefetch => "prefetch",
+            Scenario::Grants => "grants",
             Scenario::KernelCaches => "kernel-caches",
             Scenario::SharingCosts => "sharing-costs",
             Scenario::SharingFaults => "sharing-faults",
@@ -260,6 +300,9 @@ impl Scenario {
             Scenario::InterruptedMigrations => "interrupted-migrations",
             Scenario::ManyMigrations => "many-migrations",
             Scenario::OnlineCheck => "online-check",
+            Scenario::Watches => "watches",
+            Scenario::Mirrors => "mirrors",
+            Scenario::Volumes => "volumes",
             Scenario::LostReply => "lost-reply",
             Scenario::MigratingJournal => "migrating-journal",
             Scenario::MigratingOpenFile => "migrating-open-file",
@@ -269,11 +312,17 @@ impl Scenario {
             Scenario::CancelledMerge => "cancelled-merge",
             Scenario::CutOffCache => "cut-off-cache",
             Scenario::OrphanQueue => "orphan-queue",
+            Scenario::Trash => "trash",
             Scenario::BlockedPurge => "blocked-purge",
             Scenario::RemovalBurst => "removal-burst",
+            Scenario::Contests => "contests",
+            Scenario::PendingWrites => "pending-writes",
+            Scenario::EphemeralOwners => "ephemeral-owners",
+            Scenario::Quotas => "quotas",
             Scenario::YoungFiles => "young-files",
             Scenario::YoungFailover => "young-failover",
             Scenario::GrowthAfterSync => "growth-after-sync",
+            Scenario::Capabilities => "capabilities",
             Scenario::Balancing => "balancing",
             Scenario::Clerks => "clerks",
             Scenario::ChangingClerks => "changing-clerks",
@@ -319,6 +368,7 @@ impl Scenario {
             Scenario::SlowRead => slow_read::play(run),
             Scenario::ReadLeases => read_leases::play(run),
             Scenario::Prefetch => prefetch::play(run),
+            Scenario::Grants => grants::play(run),
             Scenario::KernelCaches => kernel_caches::play(run),
             Scenario::SharingCosts => sharing::costs(run),
             Scenario::SharingFaults => sharing::faults(run),
@@ -329,6 +379,9 @@ impl Scenario {
             Scenario::InterruptedMigrations => interrupted_migrations::play(run, seed),
             Scenario::ManyMigrations => many_migrations::play(run, seed),
             Scenario::OnlineCheck => online_check::play(run, seed),
+            Scenario::Mirrors => mirrors::play(run, seed).is_some(),
+            Scenario::Watches => watches::play(run).is_some(),
+            Scenario::Volumes => volumes::play(run),
             Scenario::LostReply => migrations::lost_reply(run),
             Scenario::MigratingJournal => migrations::journal(run),
             Scenario::MigratingOpenFile => migrations::open_file(run),
@@ -338,11 +391,17 @@ impl Scenario {
             Scenario::CancelledMerge => migrations::cancelled_merge(run),
             Scenario::CutOffCache => migrations::cached_data(run),
             Scenario::OrphanQueue => orphans::queue(run),
+            Scenario::Trash => trash::play(run),
             Scenario::BlockedPurge => orphans::blocked_purge(run),
             Scenario::RemovalBurst => removal_burst::play(run),
+            Scenario::Contests => coordination::contests(run),
+            Scenario::PendingWrites => coordination::pending_writes(run),
+            Scenario::EphemeralOwners => coordination::owners(run),
+            Scenario::Quotas => quotas::play(run),
             Scenario::YoungFiles => young_files::limits(run),
             Scenario::YoungFailover => young_files::failover(run),
             Scenario::GrowthAfterSync => young_files::growth_after_a_sync(run),
+            Scenario::Capabilities => capabilities::play(run),
             Scenario::Balancing => balancing::play(run),
             Scenario::Clerks => clerks::play(run),
             Scenario::ChangingClerks => clerks::changes(run),

@@ -22,6 +22,7 @@ pub mod sandbox;
 pub mod sizes;
 pub mod stalls;
 pub mod tree;
+pub mod upheaval;
 pub mod wait;
 
 pub use cluster::{Cluster, Plan};

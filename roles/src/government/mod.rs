@@ -19,7 +19,8 @@ mod state;
 mod state_machine;
 
 pub use order::{
-    Enrolment, NewMigration, NewPool, Order, OrderReply, Proposal, Replacement, RevivalOrder,
+    Enrolment, GrantOrder, NewMigration, NewPool, Order, OrderReply, Proposal, Replacement,
+    RevivalOrder, VolumeOrder,
 };
-pub use state::{Government, Handover, JoinToken, Ministry, TokenState};
+pub use state::{Government, Grants, Handover, JoinToken, Ministry, TokenState};
 pub use state_machine::GovernmentMachine;

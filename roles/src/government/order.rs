@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ministry_types::balance::{BalanceOrder, Step};
 use ministry_types::format::{FeatureLevel, GOVERNMENT_FORMAT};
 use ministry_types::government::{Divergence, MinistryCondition, NodeCondition, NodeProfile};
+use ministry_types::grants::Grant;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::migration::{
     BatchNumber, Migration, MigrationKind, MigrationOptions, Remainder,
@@ -12,10 +13,15 @@ use ministry_types::migration::{
 use ministry_types::placement::GroupChange;
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::{
-    ClusterId, Epoch, Incarnation, InodeId, MapVersion, MinistryId, NodeId, PgId, Term, Timestamp,
+    ClientId, ClusterId, Epoch, Incarnation, InodeId, MapVersion, MinistryId, NodeId, PgId, Term,
+    Timestamp,
 };
 use ministry_wire::hello::{Role, Subject};
 use serde::{Deserialize, Serialize};
+
+pub use volume::VolumeOrder;
+
+mod volume;
 
 /// A change of the government.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -264,6 +270,33 @@ pub enum Order {
     },
     /// Revokes lost nodes, and lets what has no majority without them go on from one survivor.
     Revive(RevivalOrder),
+    /// Limits what a client may do.
+    Grant(GrantOrder),
+    /// Changes the table of volumes.
+    Volume(VolumeOrder),
+}
+
+/// An order about the grant of a client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GrantOrder {
+    /// As [`Order::Invite`], for a client that gets a grant when it is enrolled.
+    Invite {
+        /// Id of the token.
+        id: String,
+        /// SHA-256 of its secret.
+        secret_hash: Vec<u8>,
+        /// When it expires.
+        expires: Timestamp,
+        /// The grant.
+        grant: Grant,
+    },
+    /// Sets the grant of a client.
+    Set {
+        /// The client.
+        client: ClientId,
+        /// Its grant.
+        grant: Grant,
+    },
 }
 
 /// A revival. See `docs/design/revival.md`.
@@ -327,7 +360,8 @@ impl Order {
     pub fn word(&self) -> &'static str {
         match self {
             Order::Found { .. } => "found",
-            Order::Invite { .. } => "invite",
+            Order::Invite { .. } | Order::Grant(GrantOrder::Invite { .. }) => "invite",
+            Order::Grant(GrantOrder::Set { .. }) => "limit",
             Order::Enrol { .. } => "enrol",
             Order::Register { .. } | Order::RegisterNamed { .. } => "register",
             Order::SetNodeCondition { .. } => "node-condition",
@@ -352,6 +386,7 @@ impl Order {
             Order::SetShare { .. } => "share",
             Order::SetReplication { .. } => "pool",
             Order::Revive(_) => "revive",
+            Order::Volume(_) => "volume",
             Order::Retire { .. } => "retire",
             Order::SetLevel { .. } => "level",
             Order::PrepareLevel { .. } => "finalize",

@@ -1,6 +1,7 @@
 //! State of the government, and which of its modules carries out an order.
 
 mod balance;
+mod grants;
 mod groups;
 mod history;
 mod learners;
@@ -16,6 +17,7 @@ mod revival;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,11 +30,13 @@ use ministry_types::placement::PgMap;
 use ministry_types::pools::Pools;
 use ministry_types::revival::Revival;
 use ministry_types::upgrade::Upgrade;
+use ministry_types::volumes::Volumes;
 use ministry_types::{
     ClusterId, Epoch, Era, LogIndex, MapVersion, MinistryId, NodeId, PgId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::grants::Grants;
 pub use self::ministries::{Handover, Ministry};
 use self::nodes::Node;
 pub use self::tokens::{JoinToken, TokenState};
@@ -89,6 +93,10 @@ pub struct Government {
     upgrade: Upgrade,
     #[serde(skip)]
     revivals: BTreeMap<MinistryId, Revival>,
+    #[serde(skip)]
+    volumes: Arc<Volumes>,
+    #[serde(skip)]
+    pub(super) grants: Arc<Grants>,
 }
 
 impl Government {
@@ -210,7 +218,9 @@ impl Government {
             Order::SetLearners { ministry, learners } => {
                 reply(self.set_learners(*ministry, learners))
             }
+            Order::Grant(order) => self.order_grant(order, time),
             Order::Revive(order) => reply(self.revive(order)),
+            Order::Volume(order) => reply(self.change_volumes(order)),
             Order::PrepareLevel { level } => reply(self.prepare_level(*level)),
             Order::RegisterNamed { node, profile, name } => {
                 self.register_named(*node, profile, name)

@@ -7,6 +7,7 @@ use ministry_types::settings::RecoverySettings;
 
 use super::balance::Balancer;
 use super::failure_detector::FailureDetector;
+use super::volumes::VolumeManager;
 use crate::cluster_log::ClusterLog;
 use crate::node_calls::NodeCalls;
 
@@ -27,6 +28,7 @@ pub(crate) struct PresidentContext {
     pub calls: Arc<NodeCalls>,
     pub failure_detector: Arc<FailureDetector>,
     pub balancer: Arc<Balancer>,
+    pub volumes: Arc<VolumeManager>,
     /// Set if this node was started to found a cluster.
     pub founding: Option<Founding>,
     pub recovery: RecoverySettings,

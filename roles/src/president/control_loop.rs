@@ -198,6 +198,7 @@ impl President {
         self.reconciler.appointments(&government, &last_reports);
         self.reconciler.handovers(&government, &last_reports);
         self.reconciler.migrations(&government);
+        self.reconciler.volumes(&government);
         self.reconciler.replacements(&government, &last_reports);
     }
 }

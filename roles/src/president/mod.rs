@@ -47,6 +47,7 @@ mod tests;
 pub mod upgrade;
 pub mod vacancies;
 mod view;
+mod volumes;
 
 pub use balance::Balancer;
 pub use context::Founding;
@@ -54,3 +55,4 @@ pub(crate) use context::PresidentContext;
 pub(crate) use control_loop::run_when_elected;
 pub use plan::{plan, plan_data};
 pub use view::{Decision, LastReport, LastReports, Vacancy, View};
+pub use volumes::VolumeManager;

@@ -31,6 +31,7 @@ enum Subject {
     Appointment(MinistryId, Epoch),
     Handover(MinistryId),
     Migration(MapVersion),
+    Relabelling(MapVersion),
     Replacement(MinistryId),
 }
 
@@ -179,6 +180,14 @@ impl Reconciler {
         for migration in government.migrations().values() {
             let driver = batches::drive(Arc::clone(&self.node), migration.id);
             self.begin(Subject::Migration(migration.id), driver);
+        }
+    }
+
+    /// Drives the relabelling of a volume.
+    pub fn volumes(&mut self, government: &Government) {
+        if let Some(running) = government.volumes().relabelling {
+            let driver = Arc::clone(&self.node.volumes).relabel(running);
+            self.begin(Subject::Relabelling(running.since), driver);
         }
     }
 

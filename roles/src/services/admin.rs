@@ -12,11 +12,13 @@ use ministry_types::balance::{BalanceOrder, HistoryCursor, HistoryPage};
 use ministry_types::check::{ObjectProbe, Probe, Probed, ScanPage, ScanRequest, StoredObject};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::Event;
-use ministry_types::limits::{HISTORY_MAX, JOIN_TOKENS_MAX};
+use ministry_types::grants::Grant;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX, JOIN_TOKENS_MAX};
 use ministry_types::migration::Migration;
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::routing::EndedMigration;
+use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId, Timestamp,
 };
@@ -27,11 +29,12 @@ use ministry_wire::admin::{
 };
 use ministry_wire::levels::LevelReport;
 use ministry_wire::revival::RevivalPlan;
+use ministry_wire::volumes::{VolumeRequest, VolumeStatus};
 use tarpc::context::Context;
 
 use crate::activity::Activities;
 use crate::cluster_log::{ClusterLog, OrderError};
-use crate::government::{Order, OrderReply};
+use crate::government::{GrantOrder, Order, OrderReply};
 use crate::node_calls::NodeCalls;
 use crate::president::{View, learners, placement, retirement, upgrade};
 use crate::replicas::Replicas;
@@ -99,10 +102,32 @@ impl AdminService {
         }
     }
 
+    async fn invitations(
+        &self,
+        role: Role,
+        grant: Option<Grant>,
+        life: Duration,
+        count: u32,
+    ) -> Result<Vec<Invitation>, AdminError> {
+        self.check_president().await?;
+        if life.is_zero() || life > TOKEN_LIFE_MAX {
+            return Err(refused("the lifetime of a token must be more than 0 and at most 7 days"));
+        }
+        if count == 0 || count as usize > JOIN_TOKENS_MAX {
+            return Err(refused(format!("the number of tokens must be 1 to {JOIN_TOKENS_MAX}")));
+        }
+        let mut invitations = Vec::with_capacity(count as usize);
+        for _ in 0..count {
+            invitations.push(self.invitation(role, grant, life, "an operator asked for it").await?);
+        }
+        Ok(invitations)
+    }
+
     /// Creates a join token.
     async fn invitation(
         &self,
         role: Role,
+        grant: Option<Grant>,
         life: Duration,
         reason: &str,
     ) -> Result<Invitation, AdminError> {
@@ -111,7 +136,11 @@ impl AdminService {
         let expires = Timestamp(self.log.clock.now().0.saturating_add(nanoseconds));
         let token = JoinToken::create(authority.hash(), role, self.addresses()).map_err(refused)?;
         let (id, secret_hash) = (token.id.to_string(), token.secret_hash().to_vec());
-        self.order(Order::Invite { id, secret_hash, role, expires }, reason).await?;
+        let order = match grant {
+            Some(grant) => Order::Grant(GrantOrder::Invite { id, secret_hash, expires, grant }),
+            None => Order::Invite { id, secret_hash, role, expires },
+        };
+        self.order(order, reason).await?;
         Ok(Invitation { token: token.to_string(), expires })
     }
 
@@ -151,18 +180,7 @@ impl Admin for AdminService {
         life: Duration,
         count: u32,
     ) -> Result<Vec<Invitation>, AdminError> {
-        self.check_president().await?;
-        if life.is_zero() || life > TOKEN_LIFE_MAX {
-            return Err(refused("the lifetime of a token must be more than 0 and at most 7 days"));
-        }
-        if count == 0 || count as usize > JOIN_TOKENS_MAX {
-            return Err(refused(format!("the number of tokens must be 1 to {JOIN_TOKENS_MAX}")));
-        }
-        let mut invitations = Vec::with_capacity(count as usize);
-        for _ in 0..count {
-            invitations.push(self.invitation(role, life, "an operator asked for it").await?);
-        }
-        Ok(invitations)
+        self.invitations(role, None, life, count).await
     }
 
     async fn create_ministry(
@@ -219,7 +237,7 @@ impl Admin for AdminService {
     ) -> Result<Invitation, AdminError> {
         self.decide(|view| retirement::check(view, node)).await?;
         let reason = format!("node {} needs a new identity", node.short());
-        let invitation = self.invitation(Role::Node, REJOIN_TOKEN_LIFE, &reason).await?;
+        let invitation = self.invitation(Role::Node, None, REJOIN_TOKEN_LIFE, &reason).await?;
         self.order(Order::Retire { node }, &damage).await?;
         Ok(invitation)
     }
@@ -401,5 +419,45 @@ impl Admin for AdminService {
             return false;
         };
         Box::pin(minister.renew_marks(inode)).await.is_ok()
+    }
+
+    async fn invite_limited(
+        self,
+        _: Context,
+        grant: Grant,
+        life: Duration,
+        count: u32,
+    ) -> Result<Vec<Invitation>, AdminError> {
+        self.invitations(Role::Client, Some(grant), life, count).await
+    }
+
+    async fn set_grant(self, _: Context, client: ClientId, grant: Grant) -> Result<(), AdminError> {
+        self.check_president().await?;
+        // A node that lags would go by the certificate, which has all rights.
+        if self.log.government().grant(client).is_none() {
+            return Err(refused(format!("client {client} has not joined as a limited client")));
+        }
+        self.order(Order::Grant(GrantOrder::Set { client, grant }), "an operator asked for it")
+            .await
+            .map(drop)
+    }
+
+    async fn grants(self, _: Context) -> Result<BTreeMap<ClientId, Grant>, AdminError> {
+        self.check_president().await?;
+        self.log.group.linearize(ATTEMPT_TIMEOUT).await.map_err(|_| AdminError::NoPresident)?;
+        Ok(self.log.government().grants().map(|(client, issued)| (client, issued.grant)).collect())
+    }
+
+    async fn volume(self, _: Context, request: VolumeRequest) -> Result<VolumeStatus, AdminError> {
+        self.check_president().await?;
+        Box::pin(self.status.volumes.answer(request)).await
+    }
+
+    async fn volume_of(self, _: Context, inode: InodeId) -> Result<Option<VolumeId>, AdminError> {
+        self.check_president().await?;
+        match Box::pin(self.status.volumes.probe(inode)).await {
+            Probed::Absent => Err(refused(format!("inode {inode} was removed"))),
+            found => Ok(found.facts().map(|of| of.label.volume)),
+        }
     }
 }

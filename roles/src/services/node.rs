@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_types::check::{Probe, Probed};
+use ministry_types::feed::{Ascent, Publication};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::migration::Survey;
@@ -18,6 +19,8 @@ use ministry_wire::node::{
 };
 use ministry_wire::revival::{Holdings, NodeLogs};
 use ministry_wire::transactions::{TransactionReply, TransactionRequest};
+use ministry_wire::usage::UsageReport;
+use ministry_wire::volumes::{TaskReply, VolumeTask};
 use tarpc::context::Context;
 use tokio::time::Instant;
 
@@ -117,6 +120,21 @@ impl Node for NodeService {
         disconnect::at(&self.calls.peers, &map, &nodes, &clients).await
     }
 
+    async fn publish(self, _: Context, part: Publication) -> Result<u64, Refusal> {
+        let replica = self.replicas.get(MinistryId::ROOT).ok_or(Refusal::Unknown)?;
+        Box::pin(async { replica.await_minister().await?.publish(part).await }).await
+    }
+
+    async fn ascend(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        from: ministry_types::check::Link,
+    ) -> Result<Ascent, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        Box::pin(async { replica.await_minister().await?.ascend(from).await }).await
+    }
+
     async fn transact(
         self,
         _: Context,
@@ -129,6 +147,16 @@ impl Node for NodeService {
         let step =
             Box::pin(async { replica.await_minister().await?.transact(request, level).await });
         replica.meter().time(Work::Write, step).await
+    }
+
+    async fn volume_usage(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        is_exact: bool,
+    ) -> Result<UsageReport, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        Box::pin(async { replica.await_minister().await?.usage_report(is_exact).await }).await
     }
 
     async fn migrate(self, _: Context, request: BatchRequest) -> Result<BatchStatus, NodeRefusal> {
@@ -212,5 +240,15 @@ impl Node for NodeService {
         commits: bool,
     ) -> Result<Holdings, NodeRefusal> {
         Box::pin(self.reviver.holdings(ministry, commits)).await
+    }
+
+    async fn volume_task(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        task: VolumeTask,
+    ) -> Result<TaskReply, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        Box::pin(async { replica.await_minister().await?.volume_task(task).await }).await
     }
 }

@@ -2,8 +2,16 @@
 
 pub mod balance;
 pub mod check;
+pub mod feed;
+pub mod grants;
+pub mod hold;
+pub mod identity;
 pub mod migration;
+pub mod mirror;
 pub mod revive;
+pub mod trash;
+pub mod usage;
+pub mod volume;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -108,6 +116,19 @@ pub enum Command {
     Balance(BalanceArgs),
     /// Remove a directory with everything in it, at once.
     Rm(RemoveArgs),
+    /// Make a tree equal to another, between clusters and local folders.
+    Mirror(mirror::MirrorArgs),
+    /// Describe a tree with hashes, and compare trees by that.
+    #[command(subcommand)]
+    Manifest(mirror::ManifestCommand),
+    /// Keep removed files for a time, and restore them.
+    #[command(subcommand)]
+    Trash(trash::TrashCommand),
+    /// Manage volumes: the trees that have quotas, a trash or limited clients.
+    #[command(subcommand)]
+    Volume(volume::VolumeCommand),
+    /// Report the changes that any mount makes at a path, or run a program for each.
+    Watch(feed::FeedArgs),
     /// List the pools of file data, with their replicas and directories.
     Pools,
     /// Change a pool of file data.
@@ -131,6 +152,13 @@ pub enum Command {
     /// Connect Prometheus with the cluster.
     #[command(subcommand)]
     Monitoring(MonitoringCommand),
+    /// Run a command while it alone holds a file, as a leader or under a lock.
+    Hold(hold::HoldArgs),
+    /// Limit the bytes and files below directories.
+    #[command(subcommand)]
+    Quota(usage::QuotaCommand),
+    /// Show the bytes and files below a directory.
+    Du(usage::DuArgs),
     /// Verify names, link counts and backlinks, and that storage has the files.
     Check(check::CheckArgs),
     /// Verify stored file data, and repair damaged blocks.
@@ -260,6 +288,9 @@ pub struct CreateArgs {
     /// Failure domain of the node, for example rack1/host3 [default: the host name].
     #[arg(long, value_name = "LABEL", value_parser = label)]
     pub failure_domain: Option<String>,
+    /// Refuse a data folder that is not on dm-crypt (LUKS).
+    #[arg(long)]
+    pub require_encryption: bool,
     /// Share of the file data that the node stores, relative to other nodes; 0 stores none [default: by the size of its disk].
     #[arg(long, value_name = "N", value_parser = weight)]
     pub weight: Option<f64>,
@@ -275,6 +306,7 @@ pub struct CreateArgs {
 Examples:
   ministryctl invite --node
   ministryctl invite --client --for 1d --count 10
+  ministryctl invite --client --path /team --read-only --root-squash
   ministryctl invite --operator --data /var/lib/ministry")]
 pub struct InviteArgs {
     /// Role that the tokens admit.
@@ -290,6 +322,9 @@ pub struct InviteArgs {
     /// Use the credentials of the node with this data folder, if no operator has valid ones.
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
+    /// The limits of a client.
+    #[command(flatten)]
+    pub grant: grants::GrantArgs,
 }
 
 /// The role that a token admits; exactly one flag must be given.
@@ -320,6 +355,10 @@ pub enum ClientCommand {
     },
     /// Revoke the certificate of a client for ever. Its mounts end.
     Revoke(RevokeArgs),
+    /// List the limited clients with their grants.
+    List,
+    /// Replace the grant of a limited client. Limits that are not given again are lifted.
+    Limit(grants::LimitArgs),
 }
 
 /// `ministryctl client join`.

@@ -72,8 +72,16 @@ impl Namespace {
         state: &mut Overlay<'_>,
         command: &Command,
     ) -> Result<CommandReply, KvError> {
+        self.counting_usage(state, |state| self.dispatch(state, command))
+    }
+
+    fn dispatch(
+        &self,
+        state: &mut Overlay<'_>,
+        command: &Command,
+    ) -> Result<CommandReply, KvError> {
         if let Command::Traced { command, .. } = command {
-            return self.apply(state, command);
+            return self.dispatch(state, command);
         }
         let current = self.reign(state)?.map_or(Epoch(0), |(epoch, _)| epoch);
         if let Command::Reign { epoch, node, time } = command {
@@ -90,7 +98,7 @@ impl Namespace {
         if let Command::Settle { unlogged, then, .. } = command {
             self.settle(state, unlogged)?;
             return match then {
-                Some(command) => self.apply(state, command),
+                Some(command) => self.dispatch(state, command),
                 None => Ok(CommandReply::Done),
             };
         }
@@ -170,6 +178,7 @@ impl Namespace {
         };
         let settled = settle(carry_out(&mut work))?;
         if settled.is_ok() {
+            work.post_events()?;
             let changes = work.state.into_changes();
             state.take(changes);
         }
@@ -210,7 +219,8 @@ impl Namespace {
         change: &Change<'_>,
     ) -> Result<CommandReply, KvError> {
         let Change { session, slot, sequence, .. } = *change;
-        if let Some(reply) = self.known_reply(state, (session, slot, sequence))? {
+        let has_slot = !change.operation.is_sessionless();
+        if has_slot && let Some(reply) = self.known_reply(state, (session, slot, sequence))? {
             return Ok(reply);
         }
         let records = self.records(state);
@@ -223,7 +233,10 @@ impl Namespace {
         if self.is_misrouted(state, change.operation)?
             && records.level()? >= FeatureLevel::TRANSACTIONS
         {
-            return Ok(self.redirect(state, (session, slot, sequence)));
+            return Ok(match has_slot {
+                true => self.redirect(state, (session, slot, sequence)),
+                false => CommandReply::Retry,
+            });
         }
         let attempt = self.attempt(state, change.caller, change.stamp, |work| {
             let outcome = match change.has_room {
@@ -244,7 +257,9 @@ impl Namespace {
             // number.
             Err(Refused::Elsewhere(owner)) => return Ok(CommandReply::Elsewhere { owner }),
         };
-        self.keep_reply(state, session, slot, sequence, &reply);
+        if has_slot {
+            self.keep_reply(state, session, slot, sequence, &reply);
+        }
         Ok(CommandReply::Change(reply))
     }
 }
@@ -252,6 +267,10 @@ impl Namespace {
 impl Work<'_> {
     /// Applies all commands except reigns, changes and unlogged writes.
     fn administer(&mut self, command: &Command) -> Ruled<CommandReply> {
+        self.remote.is_copy = matches!(
+            command,
+            Command::Migration { .. } | Command::GiveAway { .. } | Command::Adopt { .. }
+        );
         match command {
             Command::Reign { .. }
             | Command::Change { .. }
@@ -266,12 +285,16 @@ impl Work<'_> {
                 unreachable!("`Namespace::apply` handles these")
             }
             Command::CompareStates { .. } => {}
+            Command::CountUsage { inodes, .. } => self.count_usage(*inodes)?,
+            Command::ExpireTrash { time, keys, .. } => self.expire_trash(keys, *time)?,
             Command::Migration { step, .. } => return self.migrate(step),
             Command::Removal { time, step, .. } => {
                 self.time = *time;
                 return self.take_apart(step);
             }
+            Command::Feed { step, .. } => self.feed(step)?,
             Command::Revival { step, .. } => self.revive(step)?,
+            Command::Volume { step, .. } => return self.change_volumes(step),
             Command::SetLevel { level, .. } => self.set_level(*level)?,
             Command::Found { time, .. } => self.found(*time)?,
             Command::AddRanges { ranges, .. } => self.add_ranges(ranges)?,
@@ -395,6 +418,7 @@ impl Work<'_> {
             | Operation::Link { .. }
             | Operation::CreateUnnamed { .. }
             | Operation::LinkUnnamed { .. }
+            | Operation::Trash(_)
             | Operation::Rename { .. } => true,
             _ => self.held(operation.routing_inode())? > before,
         };
@@ -420,10 +444,13 @@ impl Work<'_> {
             Operation::Create { parent, name, kind, permissions, umask, device, target } => {
                 let (kind, permissions) = (*kind, *permissions);
                 let (umask, device) = (*umask, *device);
-                self.create(*parent, name, &New { kind, permissions, umask, device, target })
+                let made =
+                    self.create(*parent, name, &New { kind, permissions, umask, device, target })?;
+                self.bind_if_ephemeral(session, *parent, name).map(|()| made)
             }
             Operation::Put { parent, name, permissions, umask, data } => {
-                self.put(*parent, name, (*permissions, *umask), data)
+                let made = self.put(*parent, name, (*permissions, *umask), data)?;
+                self.bind_if_ephemeral(session, *parent, name).map(|()| made)
             }
             Operation::Link { inode, parent, name } => self.link(*inode, *parent, name, false),
             Operation::CreateUnnamed { parent, permissions, umask } => {
@@ -432,9 +459,11 @@ impl Work<'_> {
             Operation::LinkUnnamed { inode, parent, name } => {
                 self.link(*inode, *parent, name, true)
             }
+            Operation::Coordination(of) => self.carry_out_if(session, of),
             Operation::Unlink { parent, name } => self.unlink(*parent, name),
             Operation::RemoveDirectory { parent, name } => self.remove_directory(*parent, name),
             Operation::RemoveTree { parent, name } => self.remove_tree(*parent, name),
+            Operation::Trash(change) => self.change_trash(change),
             Operation::Rename { parent, name, new_parent, new_name, mode } => {
                 let target = Target { parent: *new_parent, name: new_name, mode: *mode };
                 self.rename(*parent, name, &target)

@@ -93,6 +93,7 @@ impl Inspector<'_> {
             truncate_sequence: of.layout.truncate_sequence(),
             is_locked: self.locks.is_locked(inode) && !mutant!("check-ignores-transactions"),
             is_detached: record.is_detached(),
+            label: records.label_facts(inode)?,
             backlinks,
             entry: entry.map(|entry| (entry.name, entry.kind)),
         }))

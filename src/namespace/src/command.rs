@@ -22,13 +22,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::claims::Claim;
 use crate::unlogged::Unlogged;
+pub use feed::FeedStep;
 pub use migration::{MigrationStep, RemovalStep};
 pub use revival::{RevivalStep, Revived};
 pub use transaction::{Commit, CommitRecord, RequestKey, TransactionStep};
+pub use volume::VolumeStep;
 
+mod feed;
 mod migration;
 mod revival;
 mod transaction;
+mod volume;
 
 /// One entry of a ministry's log. Every variant except [`Command::Reign`] contains the epoch of the
 /// reign that proposed it, and has no effect in another reign.
@@ -297,6 +301,36 @@ pub enum Command {
         /// The claims that it loses afterwards.
         remove: Vec<Claim>,
     },
+    /// Changes the table of volumes, or labels.
+    Volume {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The step.
+        step: VolumeStep,
+    },
+    /// Deletes records of the trash, if they have expired.
+    ExpireTrash {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The minister's time.
+        time: Timestamp,
+        /// Keys without the keyspace.
+        keys: Vec<bytes::Bytes>,
+    },
+    /// Adds further inodes of the root volume to its usage.
+    CountUsage {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// Their number.
+        inodes: u32,
+    },
+    /// A step of the change feed.
+    Feed {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The step.
+        step: FeedStep,
+    },
 }
 
 impl Command {
@@ -335,7 +369,9 @@ impl Command {
         const MIGRATION: u8 = 22;
         const REMOVAL: u8 = 24;
         const RELEASE_ORPHANS: u8 = 26;
-        matches!(bytes.get(1), Some(&(MIGRATION | REMOVAL | RELEASE_ORPHANS)))
+        const COUNT_USAGE: u8 = 31;
+        const VOLUME: u8 = 29;
+        matches!(bytes.get(1), Some(&(MIGRATION | REMOVAL | RELEASE_ORPHANS | COUNT_USAGE | VOLUME)))
     }
 
     /// Returns the epoch of the reign that proposed it; for [`Command::Reign`] the epoch of the new
@@ -365,8 +401,12 @@ impl Command {
             | Command::Migration { epoch, .. }
             | Command::Redirect { epoch, .. }
             | Command::Removal { epoch, .. }
+            | Command::ExpireTrash { epoch, .. }
             | Command::Revival { epoch, .. }
+            | Command::Feed { epoch, .. }
+            | Command::Volume { epoch, .. }
             | Command::CompareStates { epoch }
+            | Command::CountUsage { epoch, .. }
             | Command::JournalAt { epoch, .. }
             | Command::ReleaseOrphans { epoch, .. }
             | Command::Journal { epoch, .. } => *epoch,

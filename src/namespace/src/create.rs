@@ -40,7 +40,7 @@ pub(crate) struct New<'a> {
 }
 
 /// Checks that a directory entry can have this name.
-pub(crate) fn check_name(name: &[u8]) -> Result<(), FsError> {
+pub fn check_name(name: &[u8]) -> Result<(), FsError> {
     if name.is_empty()
         || name == b"."
         || name == b".."
@@ -96,6 +96,7 @@ impl Work<'_> {
             permissions &= 0o755;
         }
         let inode = self.take_number(parent)?;
+        self.inherit_label(inode, parent)?;
         let is_directory = new.kind == FileKind::Directory;
         let size = new.target.len() as u64;
         let mut record = InodeRecord {
@@ -179,9 +180,12 @@ impl Work<'_> {
         if record.is_directory() {
             return Err(FsError::NotPermitted.into());
         }
+        self.records().check_permanent(&directory)?;
+        self.records().check_permanent(&record)?;
         if record.is_orphan() && !accepts_orphan {
             return Err(FsError::NotFound.into());
         }
+        self.records().check_joins(inode, parent)?;
         if record.is_orphan() && !self.remote.inodes.contains(&inode) {
             self.keep_orphan(inode)?;
         }
@@ -199,7 +203,7 @@ impl Work<'_> {
 
     /// Checks that the caller may add `name` to a directory, and that the name is free. The order
     /// of the checks is that of Linux: `EEXIST` needs only the permission to search.
-    fn check_new_name(&self, directory: &InodeRecord, name: &[u8]) -> Ruled<()> {
+    pub(crate) fn check_new_name(&self, directory: &InodeRecord, name: &[u8]) -> Ruled<()> {
         self.records().check(self.caller, directory, EXECUTE)?;
         check_name(name)?;
         if self.records().find(directory.attributes.inode, name)?.is_some()

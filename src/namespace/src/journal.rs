@@ -20,6 +20,7 @@ use bytes::Bytes;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::leases::{DIRSYNC_XATTR, OwnRecords};
 use ministry_types::operations::{JournalStep, Operation, Outcome};
+use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Caller, ChangeStamp, ClientId, Epoch, FileKind, FsError, InodeId, Layout, SessionId, Timestamp,
     mutant,
@@ -37,6 +38,7 @@ use crate::records::{
 };
 use crate::sessions::Turn;
 use crate::staging::stored_layout;
+use crate::volume_records::VolumeHeader;
 use crate::{CommandReply, Namespace, Scope};
 
 /// Number of inode numbers that a session reserves at a time: enough for the blocks of 4,096 directories.
@@ -81,6 +83,7 @@ impl Namespace {
         let record = SessionRecord { client: ClientId::default() };
         copy.put(self.keys.session(session), encode(&record));
         copy.put(self.keys.object_count(), encode(&OBJECTS_IN_COPY));
+        copy.put(self.keys.volume_header(), encode(&VolumeHeader::default()));
     }
 
     /// Adds inode numbers to a copy.
@@ -146,7 +149,9 @@ impl Namespace {
         let (mut done, mut error) = (0, None);
         let is_late = records.is_late(session)?;
         let table = self.transactions(state)?;
-        let has_locks = (!table.locks().is_empty() || self.frozen(state)?.is_some())
+        let has_locks = (!table.locks().is_empty()
+            || self.frozen(state)?.is_some()
+            || records.labelling()?.is_some())
             && !mutant!("journal-ignores-transaction-locks");
         for step in steps {
             // A link by number can lock a new file without a recall of its directory.
@@ -181,7 +186,7 @@ impl Namespace {
         session: SessionId,
         inode: InodeId,
     ) -> Result<Option<Vec<u8>>, KvError> {
-        if self.records(state).is_late(session)? {
+        if self.records(state).is_late(session)? || self.records(state).is_being_labelled(inode)? {
             return Ok(None);
         }
         let Some(record) = self.records(state).inode_here(inode)? else { return Ok(None) };
@@ -207,12 +212,17 @@ impl Namespace {
         let records = self.records(state);
         let record = records.inode_here(inode)?.filter(|record| !record.is_removed());
         let Some(record) = record else { return Ok(None) };
+        // Renames may have to wait, which a journal cannot.
+        if records.is_being_labelled(inode)? {
+            return Ok(None);
+        }
         if !record.is_directory() {
             return Ok(Some(record));
         }
         // All paths lead through the root, so a client that dies with it would delay everybody.
-        let is_possible =
-            inode != InodeId::ROOT && records.kept_xattr(&record, DIRSYNC_XATTR)?.is_none();
+        let is_possible = inode != InodeId::ROOT
+            && records.kept_xattr(&record, DIRSYNC_XATTR)?.is_none()
+            && !records.holds_ephemerals(&record)?;
         Ok(is_possible.then_some(record))
     }
 
@@ -242,6 +252,8 @@ impl Namespace {
                 })?;
             }
         }
+        let volume = Some(self.volume_of(state, inode)?).filter(|of| *of != VolumeId::ROOT);
+        records.extend(volume.map(|of| (keys.label(inode).into(), encode(&of).into())));
         records.push((keys.inode(inode).into(), encode(&record).into()));
         Ok(Some(OwnRecords { inode, is_directory: record.is_directory(), records, filter: None }))
     }
@@ -329,6 +341,7 @@ impl Namespace {
             keys.acl(inode, AclKind::Default),
             keys.orphan(inode),
             keys.orphan_wait(inode),
+            keys.label(inode),
             keys.awaited(session, inode),
             keys.truncated(inode),
             keys.purge(inode),
@@ -382,7 +395,9 @@ impl Work<'_> {
             Operation::WriteStored { inode, offset, length } => {
                 self.write_stored(session, inode, offset, length)
             }
-            Operation::RemoveTree { .. } => Err(FsError::Invalid.into()),
+            Operation::RemoveTree { .. } | Operation::Trash(_) | Operation::Coordination(_) => {
+                Err(FsError::Invalid.into())
+            }
             _ => self.carry_out(session, operation),
         }
     }

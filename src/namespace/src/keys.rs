@@ -16,6 +16,9 @@ use ministry_types::{ChunkNumber, Epoch, InodeId, SessionId};
 
 use crate::acl_attributes::AclKind;
 use crate::leases::Covered;
+pub(crate) use trash::TrashKey;
+
+mod trash;
 
 const APPLIED: u8 = 0x01;
 const REIGN: u8 = 0x02;
@@ -58,9 +61,28 @@ const LOCK_TOTAL: u8 = 0x34;
 const LATE: u8 = 0x38;
 const CLAIM: u8 = 0x3c;
 const REVIVED: u8 = 0x50;
+const EPHEMERAL: u8 = 0x60;
+const EPHEMERAL_INDEX: u8 = 0x61;
+const LAST_SEQUENCE: u8 = 0x62;
+const LABEL: u8 = 0x68;
+const VOLUME_HEADER: u8 = 0x69;
+const VOLUME_ROW: u8 = 0x6a;
+const OUTBOX_HEAD: u8 = 0x70;
+const OUTBOX: u8 = 0x71;
+const FEED_HEAD: u8 = 0x72;
+const FEED_PAGE: u8 = 0x73;
+const PUBLISHED: u8 = 0x74;
+const SHIPPED_EVENTS: u8 = 0x75;
+const TRASH: u8 = 0x80;
+const TRASH_BACKLINK: u8 = 0x81;
+const RETAINED: u8 = 0x82;
+const IN_TRASH: u8 = 0x83;
+const RESTORED: u8 = 0x84;
+const USAGE: u8 = 0x78;
+const USAGE_CURSOR: u8 = 0x79;
 
 /// The records that migrate with their inode, in the order of their keys.
-const MIGRATING: [u8; 10] = [
+const MIGRATING: [u8; 17] = [
     INODE,
     CONTENT,
     DENTRY,
@@ -71,6 +93,13 @@ const MIGRATING: [u8; 10] = [
     ACL_ACCESS,
     ACL_DEFAULT,
     XATTR,
+    EPHEMERAL,
+    LABEL,
+    TRASH,
+    TRASH_BACKLINK,
+    RETAINED,
+    IN_TRASH,
+    RESTORED,
 ];
 
 /// Bytes of the keyspace at the start of a key. The tag follows.
@@ -108,6 +137,24 @@ pub(crate) enum Subject {
     Content(InodeId),
     /// The allocated bytes of a chunk.
     Allocation(InodeId, ChunkNumber),
+}
+
+/// A record of an inode from which events are derived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Watched {
+    Inode,
+    /// The entry with this cookie.
+    Entry(u64),
+    /// An extended attribute or an access control list.
+    Attribute,
+    /// See [`Keys::shipped_events`].
+    Shipped,
+}
+
+impl Watched {
+    pub(crate) fn cookie(self) -> Option<u64> {
+        if let Watched::Entry(cookie) = self { Some(cookie) } else { None }
+    }
 }
 
 /// The keys of one keyspace.
@@ -153,7 +200,9 @@ impl Keys {
         let inode = InodeId(u64::from_be_bytes(*rest.first_chunk::<8>()?));
         match *tag {
             INODE => Some(Covered::Inode(inode)),
-            CONTENT | DENTRY | BACKLINK | ACL_ACCESS | ACL_DEFAULT | XATTR => {
+            // So that a transaction sends it to the owner.
+            SHIPPED_EVENTS => Some(Covered::Part(inode)),
+            CONTENT | DENTRY | BACKLINK | ACL_ACCESS | ACL_DEFAULT | XATTR | LABEL => {
                 Some(Covered::Part(inode))
             }
             _ => None,
@@ -198,6 +247,61 @@ impl Keys {
         [&self.keyspace.to_be_bytes(), portable].concat()
     }
 
+    /// The volume of an inode, unless that is the root volume.
+    pub(crate) fn label(self, inode: InodeId) -> Vec<u8> {
+        self.numbered(LABEL, inode.0)
+    }
+
+    pub(crate) fn volume_header(self) -> Vec<u8> {
+        self.key(VOLUME_HEADER, &[])
+    }
+
+    pub(crate) fn volume_row(self, root: InodeId) -> Vec<u8> {
+        self.numbered(VOLUME_ROW, root.0)
+    }
+
+    pub(crate) fn volume_rows(self) -> (Vec<u8>, Vec<u8>) {
+        self.tag_range(VOLUME_ROW)
+    }
+
+    /// Returns what a key means for the change feed.
+    pub(crate) fn watched(self, key: &[u8]) -> Option<(InodeId, Watched)> {
+        let what = match *key.get(KEYSPACE_BYTES)? {
+            INODE => Watched::Inode,
+            DENTRY => Watched::Entry(last_number(key)?),
+            ACL_ACCESS | ACL_DEFAULT | XATTR => Watched::Attribute,
+            SHIPPED_EVENTS => Watched::Shipped,
+            _ => return None,
+        };
+        Some((self.covered(key)?.inode(), what))
+    }
+
+    pub(crate) fn outbox_head(self) -> Vec<u8> {
+        self.key(OUTBOX_HEAD, &[])
+    }
+
+    pub(crate) fn outbox(self, offset: u64) -> Vec<u8> {
+        self.numbered(OUTBOX, offset)
+    }
+
+    pub(crate) fn feed_head(self) -> Vec<u8> {
+        self.key(FEED_HEAD, &[])
+    }
+
+    pub(crate) fn feed_page(self, last: u64) -> Vec<u8> {
+        self.numbered(FEED_PAGE, last)
+    }
+
+    /// How far the feed has the outbox of a ministry.
+    pub(crate) fn published(self, ministry: u64) -> Vec<u8> {
+        self.numbered(PUBLISHED, ministry)
+    }
+
+    /// The events of an inode in the result of a transaction. No state has this record.
+    pub(crate) fn shipped_events(self, inode: InodeId) -> Vec<u8> {
+        self.numbered(SHIPPED_EVENTS, inode.0)
+    }
+
     /// The last completed revival.
     pub(crate) fn revived(self) -> Vec<u8> {
         self.key(REVIVED, &[])
@@ -233,6 +337,51 @@ impl Keys {
 
     pub(crate) fn is_detached(key: &[u8]) -> bool {
         key.get(KEYSPACE_BYTES) == Some(&DETACHED)
+    }
+
+    /// The owner of an ephemeral dentry.
+    pub(crate) fn ephemeral(self, parent: InodeId, cookie: u64) -> Vec<u8> {
+        self.key(EPHEMERAL, &[&parent.0.to_be_bytes(), &cookie.to_be_bytes()])
+    }
+
+    pub(crate) fn is_ephemeral(key: &[u8]) -> bool {
+        key.get(KEYSPACE_BYTES) == Some(&EPHEMERAL)
+    }
+
+    /// The entry for a key of [`Keys::ephemeral`] in the index by owner.
+    pub(crate) fn indexed_ephemeral(self, key: &[u8], owner: &[u8]) -> Vec<u8> {
+        self.key(EPHEMERAL_INDEX, &[owner, &key[KEYSPACE_BYTES + 1..]])
+    }
+
+    /// Returns the owner from such an entry.
+    pub(crate) fn ephemeral_owner(key: &[u8]) -> &[u8] {
+        key.get(KEYSPACE_BYTES + 1..key.len().saturating_sub(16)).unwrap_or_default()
+    }
+
+    pub(crate) fn is_ephemeral_index(key: &[u8]) -> bool {
+        key.get(KEYSPACE_BYTES) == Some(&EPHEMERAL_INDEX)
+    }
+
+    pub(crate) fn ephemeral_index(self) -> (Vec<u8>, Vec<u8>) {
+        self.tag_range(EPHEMERAL_INDEX)
+    }
+
+    pub(crate) fn ephemerals_of(self, owner: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        (self.key(EPHEMERAL_INDEX, &[owner]), self.key(EPHEMERAL_INDEX, &[owner, &[0xff; 16]]))
+    }
+
+    /// The sequence of the newest ephemeral file that was created here.
+    pub(crate) fn last_sequence(self) -> Vec<u8> {
+        self.key(LAST_SEQUENCE, &[])
+    }
+
+    /// The sessions whose ids begin with these bytes.
+    pub(crate) fn sessions_of(self, instance: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        (self.key(SESSION, &[instance]), self.key(SESSION, &[instance, &[0xff; 16]]))
+    }
+
+    pub(crate) fn is_session(key: &[u8]) -> bool {
+        key.get(KEYSPACE_BYTES) == Some(&SESSION)
     }
 
     /// All transaction locks.
@@ -300,6 +449,16 @@ impl Keys {
         self.key(OBJECT_COUNT, &[])
     }
 
+    /// What the ministry has of the volume with this root.
+    pub(crate) fn usage(self, root: InodeId) -> Vec<u8> {
+        self.numbered(USAGE, root.0)
+    }
+
+    /// The first inode that does not count in the root volume yet.
+    pub(crate) fn usage_cursor(self) -> Vec<u8> {
+        self.key(USAGE_CURSOR, &[])
+    }
+
     pub(crate) fn slot(self, session: SessionId, slot: u32) -> Vec<u8> {
         self.key(SLOT, &[&session.0, &slot.to_be_bytes()])
     }
@@ -360,6 +519,14 @@ impl Keys {
     pub(crate) fn backlink(self, inode: InodeId, parent: InodeId, cookie: u64) -> Vec<u8> {
         let (inode, parent) = (inode.0.to_be_bytes(), parent.0.to_be_bytes());
         self.key(BACKLINK, &[&inode, &parent, &cookie.to_be_bytes()])
+    }
+
+    /// Returns the directory and the cookie of a dentry or a backlink.
+    pub(crate) fn entry_of(self, key: &[u8]) -> Option<(InodeId, u64)> {
+        let [DENTRY | BACKLINK, ..] = key.strip_prefix(&self.keyspace.to_be_bytes())? else {
+            return None;
+        };
+        Some((InodeId(number_before_last(key)?), last_number(key)?))
     }
 
     pub(crate) fn backlinks(self, inode: InodeId) -> (Vec<u8>, Vec<u8>) {
@@ -506,13 +673,26 @@ mod tests {
 
     #[test]
     fn each_kind_of_record_either_migrates_or_stays() {
-        let of_sessions =
-            [SESSION, SESSION_COUNT, SLOT, AWAITED, RESERVED, STAGED, ORPHAN, LATE, CLAIM];
+        let of_sessions = [
+            SESSION,
+            SESSION_COUNT,
+            SLOT,
+            AWAITED,
+            RESERVED,
+            STAGED,
+            ORPHAN,
+            LATE,
+            CLAIM,
+            EPHEMERAL_INDEX,
+            LAST_SEQUENCE,
+        ];
         let of_locks = [LOCKS, LOCKED, LOCK_COUNT, LOCK_WAIT, LOCK_TOTAL, TRANSACTIONS, COMMIT];
         let of_numbers = [RANGE, OWNED, GIVEN, ADOPTED, MIGRATION, REVIVED];
         let others =
             [APPLIED, REIGN, OBJECT_COUNT, LEVEL, PURGE, ORPHAN_QUEUE, QUEUED, ORPHAN_WAIT];
         let mut listed = [&MIGRATING[..], &of_sessions, &of_locks, &of_numbers, &others].concat();
+        listed.extend([VOLUME_HEADER, VOLUME_ROW]);
+        listed.extend([OUTBOX_HEAD, OUTBOX, FEED_HEAD, FEED_PAGE, PUBLISHED, SHIPPED_EVENTS]);
         listed.sort_unstable();
         let tag =
             |line: &str| u8::from_str_radix(line.split_once(": u8 = 0x")?.1.get(..2)?, 16).ok();

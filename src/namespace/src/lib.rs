@@ -17,6 +17,8 @@
 //! the state, `apply` the entry point. Each other module implements one subject.
 
 pub mod command;
+mod conditional;
+pub mod grants;
 pub mod leases;
 pub mod overlay;
 pub mod pending_work;
@@ -31,6 +33,9 @@ mod claim_records;
 mod claims;
 mod create;
 mod data;
+mod data_access;
+mod ephemeral;
+mod feed;
 mod frozen;
 mod journal;
 mod keys;
@@ -57,8 +62,13 @@ mod rename;
 mod revival;
 mod sessions;
 mod staging;
+mod totals;
 mod transactions;
 mod transfer;
+mod trash;
+mod usage;
+mod volume_records;
+mod volumes;
 mod xattrs;
 
 #[cfg(test)]
@@ -66,9 +76,12 @@ mod tests;
 
 pub use claims::Claim;
 pub use command::{
-    Command, CommandReply, Commit, CommitRecord, DecodeError, MigrationStep, RemovalStep,
-    RequestKey, RevivalStep, Revived, TransactionStep,
+    Command, CommandReply, Commit, CommitRecord, DecodeError, FeedStep, MigrationStep, RemovalStep,
+    RequestKey, RevivalStep, Revived, TransactionStep, VolumeStep,
 };
+pub use create::check_name;
+pub use ephemeral::ExpiredPage;
+pub use feed::{FeedFilter, FeedHead};
 pub use frozen::FrozenBatch;
 pub use journal::{Rehearsed, announcement};
 pub use leases::{Affected, Covered, Recorder};
@@ -80,7 +93,9 @@ pub use overlay::Overlay;
 pub use pending_work::{PendingPurge, PendingTruncate, Ranges};
 pub use query::QueryRefusal;
 pub use staging::StagedContent;
+pub use totals::{TotalsCache, TreeChange};
 pub use transactions::{Scope, TransactionLock, TransactionTable};
+pub use trash::TrashScan;
 pub use unlogged::{
     Replay, ReplayNumber, Retold, Unlogged, UnloggedResult, UnloggedView, WriteCommand,
     access_is_due,

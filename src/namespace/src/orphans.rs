@@ -60,6 +60,7 @@ impl Work<'_> {
 
     /// Stops waiting for an orphan that gets a name.
     pub(crate) fn keep_orphan(&mut self, inode: InodeId) -> Result<(), KvError> {
+        self.delete_if_present(self.keys.retained(inode))?;
         let key = self.keys.orphan_wait(inode);
         let Some(OrphanWait::Holders(holders)) = self.records().read(&key)? else {
             return self.forget_orphans(&(inode..InodeId(inode.0 + 1)));
@@ -94,7 +95,7 @@ impl Work<'_> {
         self.remove_object(inode)
     }
 
-    fn is_in_transaction(&self, inode: InodeId) -> Result<bool, KvError> {
+    pub(crate) fn is_in_transaction(&self, inode: InodeId) -> Result<bool, KvError> {
         let table = self.records().read::<TransactionTable>(&self.keys.transactions())?;
         Ok(table.is_some_and(|table| table.is_locked(inode))
             && !mutant!("locked-orphan-is-removed"))
@@ -153,17 +154,20 @@ impl Work<'_> {
     }
 
     /// Even the deletion of an absent record leaves a marker in the store, which scans have to pass.
-    fn delete_if_present(&mut self, key: Vec<u8>) -> Result<(), KvError> {
+    pub(crate) fn delete_if_present(&mut self, key: Vec<u8>) -> Result<(), KvError> {
         if self.records().state.get(&key)?.is_some() {
             self.state.delete(key);
         }
         Ok(())
     }
 
-    /// Removes an inode and all its records.
+    /// Removes an inode and all its records, unless the trash keeps it.
     fn remove_object(&mut self, inode: InodeId) -> Ruled<()> {
         let record = self.records().inode(inode)?;
         assert!(record.is_orphan(), "an inode with names is not removed");
+        if self.retain(&record)? {
+            return Ok(());
+        }
         self.state.delete(self.keys.inode(inode));
         if record.attributes.layout == Layout::Inline && record.attributes.size > 0 {
             self.state.delete(self.keys.content(inode));
@@ -175,6 +179,7 @@ impl Work<'_> {
         self.forget_acls(&record);
         self.remove_locks(inode)?;
         self.count_objects(-1)?;
+        self.forget_label(inode)?;
         if let Layout::Chunked { chunk_bytes, .. } = record.attributes.layout {
             self.delete_if_present(self.keys.truncated(inode))?;
             self.clear_allocations(inode)?;

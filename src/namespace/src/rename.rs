@@ -54,6 +54,8 @@ impl Work<'_> {
             return Ok(Outcome::Renamed { displaced: None, orphan: false });
         }
         self.check_move(&it, target.mode)?;
+        self.records().check_permanent(&it.from)?;
+        self.records().check_permanent(&it.to)?;
         match (&it.displaced, target.mode) {
             (Some(displaced), RenameMode::Exchange) => {
                 self.exchange(&it, displaced)?;
@@ -165,6 +167,7 @@ impl Work<'_> {
         // Moving a directory to another parent changes its `..`, which needs write permission.
         if it.from.attributes.inode != it.to.attributes.inode {
             self.check_may_turn(&it.source)?;
+            self.records().check_joins(it.source.found.inode, it.to.attributes.inode)?;
             if let (Some(displaced), RenameMode::Exchange) = (&it.displaced, mode) {
                 self.check_may_turn(displaced)?;
             }
@@ -196,6 +199,7 @@ impl Work<'_> {
         let (from, to) = (it.from.attributes.inode, it.to.attributes.inode);
         let mut orphan = false;
         if let Some(displaced) = displaced {
+            self.trash_name(to, &displaced.found)?;
             self.take_name(to, &displaced.found)?;
             orphan = self.drop_link(displaced.found.inode)?;
         }

@@ -13,6 +13,7 @@
 use bytes::Bytes;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::operations::Name;
+use ministry_types::volumes::VolumeId;
 use ministry_types::{FsError, InodeId, MinistryId, mutant};
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +65,10 @@ impl Work<'_> {
             return Err(FsError::Busy.into());
         }
         check_empty(&record)?;
+        // Its removed names would stay here, out of reach.
+        if self.records().trash_count(inode, 1)? > 0 {
+            return Err(FsError::NotEmpty.into());
+        }
         let dentry = self.records().dentry(directory.parent, directory.cookie)?;
         let name = match dentry {
             Some(dentry) => dentry.name,
@@ -81,7 +86,13 @@ impl Work<'_> {
         self.state.delete(self.keys.inode(inode));
         let xattrs = self.take_xattrs(&record)?;
         self.forget_acls(&record);
-        let record = encode(&TransferRecord { inode: record, xattrs, access, default, name });
+        let transfer = TransferRecord { inode: record, xattrs, access, default, name };
+        // The record is stored in old logs, so a label can only follow it.
+        let record = match self.records().volume_of(inode)? {
+            VolumeId::ROOT => encode(&transfer),
+            volume => encode(&(transfer, volume)),
+        };
+        self.forget_label(inode)?;
         self.count_objects(-1)?;
         self.set_owned(&InodeSet::of([inode]), false)?;
         self.write(key, &GivenRecord { to, generation, record: record.clone() });
@@ -90,7 +101,8 @@ impl Work<'_> {
 
     /// Takes over a directory from another ministry.
     pub(crate) fn adopt(&mut self, record: &[u8], generation: u64) -> Ruled<()> {
-        let mut transfer: TransferRecord = decode(record).map_err(|_| FsError::Damaged)?;
+        let decoded = decode(record).or_else(|_| decode(record).map(|of| (of, VolumeId::ROOT)));
+        let (mut transfer, volume): (TransferRecord, _) = decoded.map_err(|_| FsError::Damaged)?;
         let inode = transfer.inode.attributes.inode;
         if !transfer.inode.is_directory() || check_empty(&transfer.inode).is_err() {
             return Err(FsError::Damaged.into());
@@ -102,6 +114,7 @@ impl Work<'_> {
         }
         self.keep_acl(&mut transfer.inode, AclKind::Access, transfer.access);
         self.keep_acl(&mut transfer.inode, AclKind::Default, transfer.default);
+        self.relabel(inode, volume)?;
         self.write_inode(&transfer.inode);
         self.count_objects(1)?;
         self.set_owned(&InodeSet::of([inode]), true)?;

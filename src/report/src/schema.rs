@@ -5,18 +5,32 @@
 //! RFC 3339 in UTC, sizes bytes. An absent value is `null`, never missing.
 
 mod check;
+mod feed;
+mod grants;
+mod hold;
 mod migration;
+mod mirror;
 mod revival;
+mod trash;
 mod upgrade;
+mod usage;
+mod volumes;
 
 use ministry_types::text::printable_json;
 use serde::Serialize;
 
 use crate::text::short;
 pub use check::{CheckOut, DamageKindOut, DamageOut};
+pub use feed::{FeedOffOut, WatchEventOut};
+pub use grants::{GrantOut, GrantsOut};
+pub use hold::HeldOut;
 pub use migration::{ClerksOut, MigrationOut, MigrationState, PreviewOut, RemovedOut, StayedOut};
+pub use mirror::{DifferenceOut, MirrorOut};
 pub use revival::{LostNodeOut, RevivalOut, RevivalPlanOut, RevivedLogOut};
+pub use trash::{TrashEntryOut, TrashFailureOut, TrashOut, TrashPolicyOut};
 pub use upgrade::{MinistryLevelOut, MountLevelOut, NodeLevelOut, UpgradeOut, UpgradeState};
+pub use usage::{QuotaOut, QuotasOut, TotalsOut};
+pub use volumes::{VolumeOut, VolumesOut};
 
 /// Version of the schema, in the field `schema` of every document.
 pub const SCHEMA: u32 = 1;
@@ -719,6 +733,12 @@ mod tests {
         assert_eq!(schema(EventsOut { events: vec![event] }), below("events", event_fields));
         let token = TokenOut { token: String::new(), expires: String::new() };
         assert_eq!(schema(TokensOut { tokens: vec![token] }), below("tokens", "expires token"));
+        let grant_fields =
+            "all_squash client map_gids map_uids path read_only rights root_squash volume";
+        assert_eq!(
+            schema(GrantsOut { clients: vec![GrantOut::default()] }),
+            below("clients", grant_fields)
+        );
         let credentials = CredentialsOut {
             cluster: String::new(),
             role: String::new(),

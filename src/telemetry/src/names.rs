@@ -186,6 +186,8 @@ metrics_table! {
         "States of ministries that this node replaced, because they differed from those of the other members.";
     "ministry_minister_busy_total" Counter Count Stable []
         "Client requests that were rejected because this node had too many, or no CPU time.";
+    "ministry_minister_denied_total" Counter Count Stable []
+        "Requests of limited clients that their grants do not cover.";
     "ministry_minister_sessions_expired_total" Counter Count Stable []
         "Sessions that expired because their client sent no keep-alive.";
     "ministry_minister_writes_lost_total" Counter Count Stable []
@@ -240,8 +242,36 @@ metrics_table! {
         "Time for which the source did not serve the inodes of a batch.";
     "ministry_minister_frozen_batch_age_seconds" Gauge Seconds Stable ["ministry"]
         "How long the minister has seen its frozen batch; 0 without one, and at clerks.";
+    "ministry_minister_version_mismatches_total" Counter Count Stable []
+        "Conditional changes that were refused because the file had another version.";
+    "ministry_minister_ephemeral_files_expired_total" Counter Count Stable []
+        "Ephemeral files that were removed because their client had ended.";
+    "ministry_quota_used_bytes" Gauge Bytes Stable ["volume", "path"]
+        "Sizes of the files in a volume with a quota. The minister of ministry 1 has the values.";
+    "ministry_quota_limit_bytes" Gauge Bytes Stable ["volume", "path"]
+        "The limit of these sizes.";
+    "ministry_quota_used_files" Gauge Count Stable ["volume", "path"]
+        "Inodes in a volume with a quota.";
+    "ministry_quota_limit_files" Gauge Count Stable ["volume", "path"]
+        "The limit of these inodes.";
     "ministry_minister_tree_entries_removed_total" Counter Count Stable []
         "Entries that were removed in the background after 'ministryctl rm'.";
+    "ministry_minister_relabelled_inodes_total" Counter Count Stable []
+        "Inodes that have changed their volume, because one was created or removed.";
+    "ministry_minister_trash_names" Gauge Count Stable ["ministry"]
+        "Names in the trash at the minister's last scan; 0 at clerks.";
+    "ministry_minister_trash_bytes" Gauge Bytes Stable ["ministry"]
+        "Allocated bytes of the files that only the trash keeps, without replicas; 0 at clerks.";
+    "ministry_feed_events_total" Counter Count Stable []
+        "Entries that the ministers of this node have published in the change feed.";
+    "ministry_feed_deliveries_total" Counter Count Stable []
+        "Events that were sent to watches.";
+    "ministry_feed_gaps_total" Counter Count Stable []
+        "Watches that have failed because events were missing.";
+    "ministry_feed_bytes" Gauge Bytes Stable ["ministry"]
+        "Size of the change feed, at the members of ministry 1.";
+    "ministry_feed_outbox_bytes" Gauge Bytes Stable ["ministry"]
+        "Events that a ministry still keeps for the change feed. Up to 4 MiB of them are published already.";
     "ministry_minister_orphans_queued" Gauge Count Stable ["ministry"]
         "Removed files that not all mounts have checked yet; 0 at clerks.";
     "ministry_minister_orphans_released_total" Counter Count Stable []
@@ -328,8 +358,12 @@ metrics_table! {
         "Times that storage synced kept data with its write, so that an fsync needed no further request.";
     "ministry_client_data_cache_total" Counter Count Stable ["result"]
         "Reads of files in chunks that the client answered from its cache ('hit'), and others ('miss').";
+    "ministry_client_capabilities_total" Counter Count Stable []
+        "Capabilities for file data that a limited client has received from ministers.";
     "ministry_client_hedged_reads_total" Counter Count Stable []
         "Reads that were sent to a second replica, because the first one was slow.";
+    "ministry_client_quota_refusals_total" Counter Count Stable []
+        "Calls that have failed with EDQUOT.";
     "ministry_client_unwritten_bytes" Gauge Bytes Stable []
         "Written data that the client has not sent to storage yet, or that storage has not confirmed.";
     "ministry_client_lost_bytes_total" Counter Bytes Stable []
@@ -352,6 +386,10 @@ metrics_table! {
         "How long lock requests waited that were not granted at once.";
     "ministry_client_bytes_total" Counter Bytes Stable ["direction"]
         "File data that programs read and wrote.";
+    "ministry_mirror_bytes_total" Counter Bytes Stable ["kind"]
+        "File data that a mirror has 'read' from either side, 'sent' to its target, or 'reused' there.";
+    "ministry_mirror_complete_timestamp_seconds" Gauge Seconds Stable []
+        "Unix time up to which a mirror has copied all changes that it was told of. It advances at least every 10 s.";
     "ministry_fuse_operation_seconds" Histogram Seconds Stable ["operation"]
         "Duration of a kernel request, until it was answered.";
     "ministry_fuse_errors_total" Counter Count Stable ["operation", "cause"]

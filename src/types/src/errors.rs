@@ -51,8 +51,8 @@ errors! {
     FileTooLarge = EFBIG, "file too large";
     /// There is no disk space left.
     NoSpace = ENOSPC, "no space left";
-    /// The two names lie in different pools.
-    CrossMinistry = EXDEV, "the two names lie in different pools";
+    /// The two names lie in different pools or volumes.
+    CrossMinistry = EXDEV, "the two names lie in different pools or volumes";
     /// The directory is the root of a ministry, or is in use for another reason.
     Busy = EBUSY, "the directory is the root of a ministry";
     /// The extended attribute does not exist.

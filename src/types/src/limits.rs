@@ -396,6 +396,14 @@ pub const HISTORY_MAX: usize = 10_000;
 ///
 /// When met: `ministryctl invite` fails.
 pub const JOIN_TOKENS_MAX: usize = 1_000;
+/// Limited clients that are not revoked, with the open tokens for further ones.
+///
+/// When met: `ministryctl invite` fails for a limited client.
+pub const LIMITED_CLIENTS_MAX: usize = 16_384;
+/// How long storage nodes accept a capability.
+///
+/// When met: the client has asked the minister for a new one before.
+pub const CAPABILITY_LIFETIME: Duration = Duration::from_secs(15 * 60);
 
 /// Interval at which the president polls each node.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -443,3 +451,38 @@ const _: () = {
 ///
 /// When met: further changes across ministries wait; no error.
 pub const TRANSACTIONS_MAX: usize = 64;
+/// Volumes of a cluster, with the root volume.
+///
+/// When met: `ministryctl` refuses to create another one.
+pub const VOLUMES_MAX: usize = 2048;
+
+/// Bytes of the change feed of the cluster.
+///
+/// When met: the oldest events are dropped, and a watch that still needs them fails.
+pub const FEED_BYTES_MAX: usize = 256 << 20;
+/// Age from which on the change feed drops events.
+pub const FEED_RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// Bytes of the events that a ministry has yet to pass on to the change feed.
+///
+/// When met: changes go on without events, and all watches fail.
+pub const OUTBOX_BYTES_MAX: usize = 64 << 20;
+/// Bytes of all paths of one change in the change feed, with the permissions of their directories.
+///
+/// When met: the watches of the volume fail.
+pub const EVENT_BYTES_MAX: usize = 64 << 10;
+/// Watches of one client. Each keeps a request open.
+///
+/// When met: `Client::watch` fails as overloaded.
+pub const WATCHES_PER_CLIENT_MAX: usize = 256;
+/// Bytes of one line of a manifest.
+///
+/// When met: the manifest is refused as damaged.
+pub const MANIFEST_LINE_BYTES_MAX: usize = 1 << 20;
+/// Bytes of a path in a manifest or a mirror.
+///
+/// When met: the path is reported and left out. A manifest with it is refused as damaged.
+pub const MIRROR_PATH_BYTES_MAX: usize = 16 << 10;
+/// Names in such a path.
+///
+/// When met: the path is reported and left out. A manifest with it is refused as damaged.
+pub const MIRROR_DEPTH_MAX: usize = 1024;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +11,7 @@ use crate::format::FeatureLevel;
 use crate::government::ClusterMap;
 use crate::migration::{BatchNumber, Migration, Remainder};
 use crate::revival::Revival;
+use crate::volumes::Volumes;
 use crate::{InodeId, MinistryId, NodeId, Timestamp};
 
 /// The decisions of the cluster log that ministries act on, all of one version.
@@ -31,6 +33,8 @@ pub struct Routing {
     pub folder_level: FeatureLevel,
     /// The last revival that has concerned each ministry.
     pub revivals: BTreeMap<MinistryId, Revival>,
+    /// The table of volumes.
+    pub volumes: Arc<Volumes>,
 }
 
 /// Why a migration has ended.

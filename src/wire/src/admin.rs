@@ -12,10 +12,12 @@ use ministry_types::balance::{BalanceOrder, BalanceStatus, HistoryCursor, Histor
 use ministry_types::check::{ObjectProbe, Probe, Probed, ScanPage, ScanRequest, StoredObject};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, Event, NodeEntry};
+use ministry_types::grants::Grant;
 use ministry_types::migration::{Migration, MigrationOptions, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::routing::EndedMigration;
+use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, ClientId, HostNames, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId,
     Term, Timestamp,
@@ -26,6 +28,7 @@ use crate::levels::LevelReport;
 use crate::minister::FsUsage;
 use crate::node::NodeReport;
 use crate::revival::RevivalPlan;
+use crate::volumes::{VolumeRequest, VolumeStatus};
 
 /// The error of an administrator's request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -341,4 +344,18 @@ pub trait Admin {
     async fn revive(plan: RevivalPlan) -> Result<(), AdminError>;
     /// To a minister: makes a file usable whose newest truncate marks a revival has lost. Returns whether that is done.
     async fn renew_marks(inode: InodeId) -> bool;
+    /// As [`Admin::invite`], for clients with this grant.
+    async fn invite_limited(
+        grant: Grant,
+        life: Duration,
+        count: u32,
+    ) -> Result<Vec<Invitation>, AdminError>;
+    /// To the president: replaces the grant of a limited client.
+    async fn set_grant(client: ClientId, grant: Grant) -> Result<(), AdminError>;
+    /// To the president: returns the grants of the limited clients that are not revoked.
+    async fn grants() -> Result<BTreeMap<ClientId, Grant>, AdminError>;
+    /// Reads or changes the table of volumes.
+    async fn volume(request: VolumeRequest) -> Result<VolumeStatus, AdminError>;
+    /// Returns the innermost volume of an inode. `None`: its ministry does not answer now.
+    async fn volume_of(inode: InodeId) -> Result<Option<VolumeId>, AdminError>;
 }

@@ -76,6 +76,8 @@ pub struct ImportRequest {
     pub records: Vec<(Bytes, Bytes)>,
     /// The feature level of the source.
     pub level: FeatureLevel,
+    /// The version of its table of volumes.
+    pub volumes: MapVersion,
     /// No further part follows.
     pub is_last: bool,
 }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ministry_types::capabilities::Capability;
 use ministry_types::format::FeatureLevel;
 use ministry_types::leases::{LeasedRecords, OwnRecords, Prefetch};
 use ministry_types::locks::{LockKind, LockMode, LockProgress, LockRange};
@@ -16,14 +17,18 @@ use ministry_types::operations::{
     AccessTimes, Answer, JournalStep, Name, Operation, Outcome, Query,
 };
 use ministry_types::regions::Regions;
+use ministry_types::totals::Counted;
+use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Attributes, Caller, ChangeStamp, ClientId, Epoch, FsError, InodeId, LogIndex, MapVersion,
     MinistryId, NodeId, SessionId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::feed::{WatchReply, WatchRequest};
 pub use crate::map_update::MapUpdate;
 use crate::migration::MigrationNotice;
+use crate::usage::{QuotaReply, QuotaRequest, TotalsRequest};
 
 /// Identifies a change. A retry with the same id gets the first reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -79,6 +84,8 @@ pub struct CacheState {
 pub struct OwnDirectory {
     /// The record of the directory.
     pub record: Bytes,
+    /// Its volume.
+    pub volume: VolumeId,
     /// The minister's time.
     pub time: Timestamp,
 }
@@ -309,6 +316,7 @@ impl QueryRequest {
                 self.query,
                 Query::TestLock { .. }
                     | Query::AnnounceClose { .. }
+                    | Query::Trash(_)
                     | Query::Read { access: AccessTimes::Always, .. }
                     | Query::ReadLink { access: AccessTimes::Always, .. }
                     | Query::List { access: AccessTimes::Always, after: 0, .. }
@@ -381,6 +389,9 @@ pub enum Refusal {
         /// The reign of the minister.
         reign: ReignId,
     },
+    /// The client's grant does not cover the request, or its inode does not exist. The program gets this error.
+    #[error("not within the grant of this client: {0}")]
+    Denied(FsError),
 }
 
 /// Why a clerk does not answer a query. The client asks the minister.
@@ -539,6 +550,8 @@ pub struct KeepAliveReply {
     pub migration: Option<MigrationNotice>,
     /// The feature level of the ministry.
     pub level: FeatureLevel,
+    /// The client owns ephemeral files here, so it must keep the session.
+    pub has_ephemerals: bool,
 }
 
 /// A request for leases that the minister takes back.
@@ -763,4 +776,22 @@ pub trait Ministry {
     /// Returns `true` when the other busy clients hold their calls back, so that this one can get the directory or file
     /// for itself. `false`: it should send its changes to the minister.
     async fn tenure(request: TenureRequest) -> Result<bool, Refusal>;
+    /// Returns a capability for all that the caller's grant allows with the data of a file. A staged file may not exist
+    /// yet, and needs the session that has announced it.
+    async fn capability(
+        ministry: MinistryId,
+        session: Option<SessionId>,
+        inode: InodeId,
+    ) -> Result<Result<Capability, FsError>, Refusal>;
+    /// Returns the room in a volume. `None`: no quota applies.
+    async fn quota(request: QuotaRequest) -> Result<Option<QuotaReply>, Refusal>;
+    /// Sums trees, as far as this ministry can in one step.
+    async fn totals(request: TotalsRequest) -> Result<Counted, Refusal>;
+    /// To the owner of a directory: switches the change feed on for it. Returns the volume that has the setting.
+    async fn begin_watch(
+        ministry: MinistryId,
+        directory: InodeId,
+    ) -> Result<Result<ministry_types::volumes::VolumeId, FsError>, Refusal>;
+    /// To the root ministry: returns the next events of a watch.
+    async fn watch(request: WatchRequest) -> Result<WatchReply, Refusal>;
 }

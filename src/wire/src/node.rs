@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::check::{Probe, Probed};
+use ministry_types::feed::{Ascent, Publication};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
@@ -26,6 +27,8 @@ use crate::migration::{BatchRequest, BatchStatus, Children, ImportRequest, Surve
 use crate::minister::{FsUsage, Refusal};
 use crate::revival::{Holdings, NodeLogs};
 use crate::transactions::{TransactionReply, TransactionRequest};
+use crate::usage::UsageReport;
+use crate::volumes::{TaskReply, VolumeTask};
 
 /// Condition of a leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -421,4 +424,15 @@ pub trait Node {
     async fn logs() -> Result<NodeLogs, NodeRefusal>;
     /// For a revival: returns what a replica has. `commits`: it first applies its whole log, without a majority.
     async fn holdings(ministry: MinistryId, commits: bool) -> Result<Holdings, NodeRefusal>;
+    /// From the president to a minister: reads or changes labels.
+    async fn volume_task(ministry: MinistryId, task: VolumeTask) -> Result<TaskReply, Refusal>;
+    /// To a minister: returns what its ministry has of each volume. `is_exact`: with the unlogged writes.
+    async fn volume_usage(ministry: MinistryId, is_exact: bool) -> Result<UsageReport, Refusal>;
+    /// To the root ministry: appends events to the change feed. Returns how far their outbox is published.
+    async fn publish(part: Publication) -> Result<u64, Refusal>;
+    /// To the minister of an entry: returns the names that it has from there upwards.
+    async fn ascend(
+        ministry: MinistryId,
+        from: ministry_types::check::Link,
+    ) -> Result<Ascent, Refusal>;
 }

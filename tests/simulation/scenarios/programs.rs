@@ -9,8 +9,10 @@ use bytes::Bytes;
 use ministry_client::{Caching, Client, NewObject};
 use ministry_transport::{Security, Subject};
 use ministry_types::migration::Migration;
+use ministry_types::volumes::{VolumeId, VolumeSetting};
 use ministry_types::{FsError, InodeId, MinistryId};
 use ministry_wire::admin::MigrationGoal;
+use ministry_wire::volumes::VolumeRequest;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
@@ -213,6 +215,34 @@ pub fn begin_migration(run: &mut Run, goal: MigrationGoal) -> Option<Migration> 
     operate(run, |operator| async move { drop(operator.begin_migration(goal, 4).await) });
     run.until("a migration begins", ENDS, |run| !run.routing().migrations.is_empty());
     run.routing().migrations.values().next().cloned()
+}
+
+/// Runs until all ministries have the result of a request.
+pub fn change_volumes(run: &mut Run, request: VolumeRequest) -> bool {
+    let is_done = Signal::default();
+    let (signal, shared) = (is_done.clone(), run.shared.clone());
+    operate(run, move |operator| async move {
+        let version = operator.change_volumes(request).await.version;
+        while shared.with(|history| history.routing.version) < version {
+            sleep(Duration::from_millis(1)).await;
+        }
+        signal.set();
+    });
+    run.until("the volumes change", RECOVERS, |_| is_done.is_set())
+}
+
+/// Makes a directory the root of a volume.
+pub fn create_volume(run: &mut Run, directory: InodeId) -> Option<VolumeId> {
+    let request = VolumeRequest::Create(directory, format!("/{directory}"));
+    if change_volumes(run, request) && !run.routing().volumes.is_ready(VolumeId(directory)) {
+        trace::breach(format_args!("{directory} is no volume: {:?}", run.routing().volumes));
+    }
+    (!trace::is_broken()).then_some(VolumeId(directory))
+}
+
+/// Changes a setting of a volume.
+pub fn set_volume(run: &mut Run, volume: VolumeId, setting: VolumeSetting) -> bool {
+    change_volumes(run, VolumeRequest::Set(volume, setting))
 }
 
 /// Runs until no migration is left.

@@ -37,6 +37,7 @@ impl Government {
             Order::Invite { id, role, .. } => {
                 (format!("token {id}"), format!("a token for one {role:?} is made").to_lowercase())
             }
+            Order::Grant(order) => self.describe_grant(order),
             Order::Enrol { id, subject } => {
                 (format!("token {id}"), format!("{subject} is enrolled"))
             }
@@ -161,6 +162,7 @@ impl Government {
             Order::BeginMigration(new) => (format!("ministry {}", new.source), describe_begin(new)),
             Order::Balanced { order, .. } => self.describe(order)?,
             Order::Balance(order) => self.balance.describe(order),
+            Order::Volume(order) => self.describe_volumes(order),
             Order::CommitBatch { .. } | Order::AbortBatch { .. } => return None,
             Order::EndMigration { .. } | Order::RemoveMinistry { .. } => {
                 let ended = self.ended_migrations().next_back()?;

@@ -65,6 +65,7 @@ impl Government {
             learners: self.learners.clone(),
             last_ministry: self.last_ministry,
             revivals: self.revivals.clone(),
+            volumes: self.volumes.clone(),
             level: self.level,
             folder_level: self.folder_level(),
         }

@@ -27,6 +27,8 @@ const BALANCE: u8 = b'b';
 const HOST_NAMES: u8 = b'n';
 const REVIVALS: u8 = b'v';
 const UPGRADE: u8 = b'u';
+const VOLUMES: u8 = b't';
+const GRANTS: u8 = b'g';
 /// With the number of the group. All other records have the number 0.
 const GROUP: u8 = b'p';
 
@@ -49,6 +51,8 @@ impl Government {
             host_names: or_default(get(HOST_NAMES)?)?,
             revivals: or_default(get(REVIVALS)?)?,
             upgrade: or_default(get(UPGRADE)?)?,
+            volumes: or_default(get(VOLUMES)?)?,
+            grants: or_default(get(GRANTS)?)?,
             ..or_default(get(MAIN)?)?
         };
         if let Some(bytes) = get(OWNERSHIP)? {
@@ -113,6 +117,9 @@ impl Government {
             ),
             if_changed(LEARNERS, &self.learners, old.map(|old| &old.learners)),
             if_changed(REVIVALS, &self.revivals, old.map(|old| &old.revivals)),
+            if_changed(GRANTS, &self.grants, Some(&stored.grants)),
+            // Its version only grows, so the record exists from its first change on.
+            if_changed(VOLUMES, &self.volumes, Some(&stored.volumes)),
             if_changed(UPGRADE, &self.upgrade, old.map(|old| &old.upgrade)),
             if_changed(HOST_NAMES, &self.host_names, old.map(|old| &old.host_names)),
             if_changed(BALANCE, &self.balance, old.map(|old| &old.balance)),

@@ -3,9 +3,13 @@
 mod access;
 mod coordinator;
 mod digests;
+mod ephemeral_signals;
+mod grants;
 mod lock_waits;
 mod purge_floor;
 mod state_machine;
+mod tree_changes;
+mod tree_sums;
 mod write_history;
 
 use std::sync::Arc;
@@ -27,6 +31,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::clock::Clock;
+use crate::cluster_log::ClusterLog;
 use crate::disk_space::DiskSpace;
 use crate::load::{MinistryMeter, NodeMeter};
 use crate::storekeeper::Threads;
@@ -48,6 +53,8 @@ pub struct ReplicaContext {
     pub clock: Arc<dyn Clock>,
     /// The cluster map, as known on this node.
     pub map: watch::Receiver<Arc<Routing>>,
+    /// Knows the president.
+    pub cluster_log: ClusterLog,
     /// Connections to the storage nodes, for truncates and purges.
     pub data: Arc<DataStreams>,
     /// Connections for other calls to nodes.

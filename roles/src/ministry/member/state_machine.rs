@@ -7,14 +7,18 @@
 //!
 //! Data, reply slots, and the applied log position change in one batch.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ministry_namespace::{Command, FrozenBatch, Namespace, Overlay, TransactionTable};
+use ministry_namespace::{
+    Command, FeedHead, FrozenBatch, Namespace, Overlay, TotalsCache, TransactionTable, VolumeStep,
+};
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
 use ministry_types::format::{FeatureLevel, NAMESPACE_FORMAT};
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
 use ministry_types::transactions::{Completion, TransactionId};
+use ministry_types::volumes::Volumes;
 use ministry_types::{Epoch, InodeId, LogIndex, MinistryId, NodeId, mutant};
 use ministry_wire::trace::TraceId;
 use parking_lot::Mutex;
@@ -22,10 +26,15 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, watch};
 
 use super::digests::Digests;
+use super::ephemeral_signals::EphemeralSignals;
 use super::lock_waits::LockWaits;
 use super::purge_floor::PurgeFloor;
+use super::tree_changes::TreeChanges;
 use super::write_history::WriteHistory;
 use crate::snapshot::{self, kv_failed};
+
+/// Reads that one cached sum saves.
+const RUN_READS: usize = 1024;
 
 /// The state of one ministry on one node.
 pub struct NamespaceMachine {
@@ -37,8 +46,17 @@ pub struct NamespaceMachine {
     pub(in crate::ministry) transactions: watch::Sender<Arc<TransactionTable>>,
     /// The same for the frozen batch.
     pub(in crate::ministry) frozen: watch::Sender<Option<Arc<FrozenBatch>>>,
+    /// The same for the table of volumes.
+    pub(in crate::ministry) volumes: watch::Sender<Arc<Volumes>>,
+    /// The same for the offsets of the outbox.
+    pub(in crate::ministry) outbox: watch::Sender<Range<u64>>,
+    /// The same for the change feed.
+    pub(in crate::ministry) feed: watch::Sender<FeedHead>,
     /// Signals that a directory was detached, or has migrated here.
     pub(in crate::ministry) detached: Notify,
+    /// Signals a change of the trash.
+    pub(in crate::ministry) trash_changed: Notify,
+    pub(in crate::ministry) ephemerals: EphemeralSignals,
     /// Signals each change of the state.
     pub(in crate::ministry) changes: watch::Sender<()>,
     purge_floor: PurgeFloor,
@@ -48,6 +66,9 @@ pub struct NamespaceMachine {
     pub(in crate::ministry) digests: Digests,
     /// Which inodes the last entries have written.
     pub(in crate::ministry) history: WriteHistory,
+    /// Recursive totals, which lack `tree_changes`.
+    pub(in crate::ministry) totals: Arc<tokio::sync::Mutex<TotalsCache>>,
+    pub(in crate::ministry) tree_changes: TreeChanges,
 }
 
 fn encode_applied(applied: &Applied) -> Vec<u8> {
@@ -79,19 +100,27 @@ impl NamespaceMachine {
         kv: Arc<dyn Kv>,
         max_level: FeatureLevel,
     ) -> Result<NamespaceMachine, StateError> {
+        let namespace = Namespace::new(ministry.0, ministry).up_to(max_level);
         let machine = NamespaceMachine {
-            namespace: Namespace::new(ministry.0, ministry).up_to(max_level),
+            namespace,
             kv,
             applied: Mutex::default(),
             reign: watch::Sender::new(None),
             transactions: watch::Sender::default(),
             frozen: watch::Sender::default(),
+            volumes: watch::Sender::default(),
+            outbox: watch::Sender::default(),
+            feed: watch::Sender::default(),
             detached: Notify::new(),
+            trash_changed: Notify::new(),
+            ephemerals: EphemeralSignals::default(),
             changes: watch::Sender::default(),
             purge_floor: PurgeFloor::default(),
             lock_waits: LockWaits::default(),
             digests: Digests::default(),
             history: WriteHistory::default(),
+            totals: Arc::new(TotalsCache::new(namespace, RUN_READS).into()),
+            tree_changes: TreeChanges::default(),
         };
         machine.load()?;
         Ok(machine)
@@ -107,15 +136,45 @@ impl NamespaceMachine {
         *self.applied.lock() = applied;
         self.reign.send_replace(reign);
         self.lock_waits.wake_all();
+        self.tree_changes.stop();
+        if self.namespace.last_batch(self.reader()).map_err(kv_failed)? != Default::default() {
+            // The state does not say when, or with which files.
+            self.ephemerals.note_import();
+        }
         self.purge_floor.lower(InodeId(0));
         self.changes.send_replace(());
+        self.load_feed()?;
         self.load_frozen()?;
+        self.load_volumes()?;
         self.load_transactions()
+    }
+
+    fn load_feed(&self) -> Result<(), StateError> {
+        let outbox = self.namespace.outbox(self.reader()).map_err(kv_failed)?;
+        if *self.outbox.borrow() != outbox {
+            let ministry = self.namespace.ministry().to_string();
+            metrics::gauge!("ministry_feed_outbox_bytes", "ministry" => ministry)
+                .set((outbox.end - outbox.start) as f64);
+            self.outbox.send_replace(outbox);
+        }
+        let head = self.namespace.feed_head(self.reader()).map_err(kv_failed)?;
+        if *self.feed.borrow() != head {
+            metrics::gauge!("ministry_feed_bytes", "ministry" => MinistryId::ROOT.to_string())
+                .set(head.bytes as f64);
+            self.feed.send_replace(head);
+        }
+        Ok(())
     }
 
     fn load_frozen(&self) -> Result<(), StateError> {
         let batch = self.namespace.frozen(self.reader()).map_err(kv_failed)?;
         self.frozen.send_replace(batch.map(Arc::new));
+        Ok(())
+    }
+
+    fn load_volumes(&self) -> Result<(), StateError> {
+        let table = self.namespace.volumes(self.reader()).map_err(kv_failed)?;
+        self.volumes.send_replace(Arc::new(table));
         Ok(())
     }
 
@@ -277,6 +336,7 @@ impl NamespaceMachine {
         let mut replies = Vec::with_capacity(count);
         let (mut reigned, mut transacted, mut migrated) = (false, false, false);
         let mut traced = Vec::new();
+        let mut has_volumes = false;
         for committed in batch {
             match &committed.body {
                 Body::Blank => {}
@@ -293,6 +353,10 @@ impl NamespaceMachine {
                         reigned |= matches!(command, Command::Reign { .. });
                         transacted |= matches!(command.untraced(), Command::Transaction { .. });
                         migrated |= matches!(command.untraced(), Command::Migration { .. });
+                        has_volumes |= matches!(
+                            command.untraced(),
+                            Command::Volume { step: VolumeStep::Table(_), .. }
+                        );
                         if let Command::Traced { id, .. } = command {
                             traced.push((TraceId(id), committed.position.index));
                         }
@@ -308,20 +372,34 @@ impl NamespaceMachine {
             let batch = self.namespace.frozen(&overlay).map_err(kv_failed)?;
             self.frozen.send_replace(batch.map(Arc::new));
         }
+        let changes_feed = self.namespace.changes_feed(&overlay);
         let settled = overlay.settled().to_vec();
         let mut writes = overlay.into_batch();
+        let in_trees =
+            self.tree_changes.is_recording().then(|| self.namespace.tree_changes(state, &writes));
+        let in_trees = in_trees.transpose().map_err(kv_failed)?;
         self.history.record(&self.namespace, applied.position.unwrap_or_default().index, &writes);
         if mutant!("applied-index-is-in-another-batch") {
             self.kv.write(std::mem::take(&mut writes)).map_err(kv_failed)?;
         }
         writes.put(self.namespace.applied_key(), encode_applied(&applied));
+        let changes_trash = self.namespace.changes_trash(&writes);
         let detaches = self.namespace.detaches(&writes);
+        let imports = migrated && self.namespace.imports_ephemerals(&writes);
+        if imports {
+            self.ephemerals.note_import();
+        }
+        let may_expire = imports || self.namespace.ends_session(&writes);
         let lowest_purge = self.namespace.lowest_purge(&writes);
         if !write(writes).map_err(kv_failed)? {
             return Ok(None);
         }
         *self.applied.lock() = applied;
+        self.tree_changes.add(in_trees);
         self.lock_waits.settled(&settled);
+        if changes_trash {
+            self.trash_changed.notify_one();
+        }
         if let Some(inode) = lowest_purge {
             self.purge_floor.lower(inode);
         }
@@ -329,11 +407,20 @@ impl NamespaceMachine {
         for (trace, index) in traced {
             tracing::info!(%trace, ministry = %self.namespace.ministry(), %index, "applied");
         }
+        if changes_feed {
+            self.load_feed()?;
+        }
         if transacted {
             self.load_transactions()?;
         }
         if migrated {
             self.load_frozen()?;
+        }
+        if may_expire {
+            self.ephemerals.changed.notify_one();
+        }
+        if has_volumes {
+            self.load_volumes()?;
         }
         if detaches {
             self.detached.notify_one();

@@ -32,6 +32,9 @@ impl Minister {
         is_logging: Option<&AtomicBool>,
     ) -> Result<ChangeReply, Refusal> {
         self.serving_for(request.id.session, client)?;
+        if request.operation.is_sessionless() {
+            return Ok(self.logged_reply(self.linearize().await?, Err(FsError::NotPermitted)));
+        }
         let inode = request.operation.routing_inode();
         self.await_reports(&[inode]).await?;
         self.await_unblocked(&[inode]).await?;
@@ -51,6 +54,9 @@ impl Minister {
         if reply.result == Ok(Outcome::NotHere) {
             return Err(self.member.not_owner(inode));
         }
+        if reply.result == Ok(Outcome::Mismatch) {
+            metrics::counter!("ministry_minister_version_mismatches_total").increment(1);
+        }
         self.observe_reply(inode, is_creation, &mut reply);
         metrics::histogram!("ministry_minister_change_seconds", "operation" => word)
             .record(started.elapsed().as_secs_f64());
@@ -68,7 +74,7 @@ impl Minister {
     }
 
     /// Answers a change of an inode of another ministry. An earlier attempt may have made it here.
-    async fn redirect(&self, id: RequestId) -> Result<ChangeReply, Refusal> {
+    pub(super) async fn redirect(&self, id: RequestId) -> Result<ChangeReply, Refusal> {
         let request = (id.session, id.slot, id.sequence);
         match self.member.command(&Command::Redirect { epoch: self.epoch, request }).await? {
             (index, CommandReply::Change(result)) => Ok(self.logged_reply(index, result)),
@@ -76,7 +82,7 @@ impl Minister {
         }
     }
 
-    async fn change_locally(
+    pub(super) async fn change_locally(
         &self,
         request: ChangeRequest,
         is_logging: Option<&AtomicBool>,
@@ -96,6 +102,9 @@ impl Minister {
         }
         if let Operation::Lock { inode, .. } = request.operation {
             self.recall_locks(session, inode).await?;
+        }
+        if let Some(id) = request.operation.trashed() {
+            Box::pin(self.recall_from_creator(id.inode)).await?;
         }
         let growth = match request.grows_from {
             // Boxed, because the future of each change contains this one.
@@ -229,7 +238,10 @@ impl Minister {
         let namespace = *self.member.machine.namespace();
         let record = self.member.machine.read(|state| {
             namespace.unless_frozen(state, |state| {
-                namespace.new_directory(state, session, created.inode)
+                let volume = namespace.volume_of(state, created.inode)?;
+                Ok(namespace
+                    .new_directory(state, session, created.inode)?
+                    .map(|record| (record, volume)))
             })
         });
         let record = record.map_err(|error| self.member.unreadable(&error))?;
@@ -238,7 +250,7 @@ impl Minister {
                 && self.state.leases.give(session, created.inode, since)
         });
         let time = self.member.context.clock.now();
-        Ok(record.map(|record| OwnDirectory { record: record.into(), time }))
+        Ok(record.map(|(record, volume)| OwnDirectory { record: record.into(), volume, time }))
     }
 
     /// Repeats changes that a client has made in its own directories.
@@ -319,6 +331,7 @@ impl Minister {
             Handover::Give { inode, to, generation, .. } => {
                 Command::GiveAway { epoch: self.epoch, inode, to, generation }
             }
+            Handover::Take { .. } if !self.has_first_volumes() => return Err(not_serving),
             Handover::Take { record, generation, .. } => {
                 Command::Adopt { epoch: self.epoch, record, generation }
             }

@@ -4,6 +4,8 @@ mod cleanup;
 mod clerk_lag;
 mod clerk_reads;
 mod election;
+mod ephemerals;
+mod feed;
 mod load;
 mod membership;
 mod migration;
@@ -12,6 +14,9 @@ mod revival;
 mod stale_reads;
 mod tasks;
 mod transactions;
+mod trash;
+mod usage;
+mod volumes;
 
 use std::sync::Arc;
 

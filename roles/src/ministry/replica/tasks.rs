@@ -38,7 +38,13 @@ impl Replica {
             self.run_migrations(),
             self.finish_batches(),
             self.remove_trees(),
+            self.publish_events(),
+            self.keep_trash_expired(),
+            self.follow_volumes(),
+            self.expire_ephemerals(),
             self.run_cleanup(),
+            self.watch_quotas(),
+            self.invalidate_totals(),
             self.track_popularity(),
             digests
         );

@@ -49,6 +49,7 @@ async fn a_ministry_takes_the_level_of_another_before_its_records() {
             part: 0,
             records,
             is_last: true,
+            volumes: Default::default(),
             level: NEW,
         })
         .await

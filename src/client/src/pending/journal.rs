@@ -363,6 +363,7 @@ impl Journal {
         }
         let mut copy = Overlay::new(&inner.copy);
         self.rules.add_directory(&mut copy, directory, own.record.to_vec());
+        self.rules.add_label(&mut copy, directory, own.volume);
         let added = copy.into_batch().steps;
         inner.write(added);
         inner.directories.insert(directory);
@@ -436,6 +437,8 @@ impl Journal {
                         && inner.knows_names(&self.rules, &names, files).unwrap_or(false)
                 }
                 Operation::RemoveTree { .. }
+                | Operation::Trash(_)
+                | Operation::Coordination(_)
                 | Operation::Lock { .. }
                 | Operation::Unlock { .. }
                 | Operation::CancelLock { .. }

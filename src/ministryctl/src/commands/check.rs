@@ -103,6 +103,9 @@ fn explain(kind: DamageKind, count: u64) -> DamageKindOut {
             "link it again if you miss the name; empty it before you remove it, or its space stays used",
         ),
         DamageKind::Unreachable => ("unreachable", "an inode has lost its name", LOST),
+        DamageKind::WrongVolume => {
+            ("wrong_volume", "an inode is in another volume than its directory", REBUILD)
+        }
         DamageKind::Loop => ("loop", "directories contain each other", LOST),
         DamageKind::WrongCount => ("wrong_count", "a count of links or entries is wrong", COMPARE),
         DamageKind::BadRecord => ("bad_record", "a record is invalid", COMPARE),

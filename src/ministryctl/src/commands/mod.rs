@@ -3,14 +3,21 @@
 mod balance;
 mod check;
 mod clerks;
+mod connection;
+mod du;
 mod events;
+mod feed;
 mod generate;
+mod grants;
+mod hold;
 mod introduce;
 mod invite;
 mod join;
 mod leases;
+mod manifest;
 mod migration;
 mod ministry;
+mod mirror;
 mod monitoring;
 mod network;
 mod node;
@@ -19,6 +26,7 @@ mod paths;
 mod place;
 mod pool;
 mod profile;
+mod quota;
 mod remove;
 mod renew;
 mod rescue;
@@ -28,7 +36,10 @@ mod scrub;
 mod sync;
 mod target;
 mod top;
+mod trash;
+mod trees;
 mod upgrade;
+mod volume;
 mod watch;
 mod why;
 
@@ -53,6 +64,8 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Invite(args) => invite::run(&global, &args).await,
         Command::Client(ClientCommand::Join(args)) => join::client(&global, &args).await,
         Command::Operator(OperatorCommand::Join(args)) => join::operator(&global, &args).await,
+        Command::Client(ClientCommand::List) => grants::list(&global).await,
+        Command::Client(ClientCommand::Limit(args)) => grants::limit(&global, &args).await,
         Command::Client(ClientCommand::Renew { identity }) => {
             renew::run(&global, &identity, Role::Client).await
         }
@@ -79,7 +92,15 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
             MinistryCommand::Unpin(args) => balance::pin(&global, &args, false).await,
         },
         Command::Balance(args) => balance::run(&global, &args).await,
+        Command::Hold(args) => hold::run(&global, &args).await,
         Command::Rm(args) => remove::run(&global, &args).await,
+        Command::Volume(command) => volume::run(&global, &command).await,
+        Command::Trash(command) => trash::run(&global, &command).await,
+        Command::Quota(command) => quota::run(&global, &command).await,
+        Command::Du(args) => du::run(&global, &args).await,
+        Command::Watch(args) => feed::run(&global, &args).await,
+        Command::Mirror(args) => Box::pin(mirror::run(&global, &args)).await,
+        Command::Manifest(command) => Box::pin(manifest::run(&global, &command)).await,
         Command::Pools => pool::list(&global).await,
         Command::Pool(PoolCommand::Set(args)) => pool::set(&global, &args).await,
         Command::Pgs(args) => overview::pgs(&global, &args).await,

@@ -39,6 +39,7 @@ fn answer(prefix: &str, probe: Probe) -> Probed {
         truncate_sequence: 0,
         is_locked: false,
         is_detached: false,
+        label: Default::default(),
         backlinks,
         entry: entry.map(|name| (name.into_bytes(), FileKind::Regular)),
     })

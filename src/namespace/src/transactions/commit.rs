@@ -25,9 +25,15 @@ impl Namespace {
         let &Commit { id, request, rename_mutex, .. } = commit;
         let ((session, slot, sequence), records) = (request, self.records(state));
         // The repeated request takes the ordinary way, and gets its reply there.
-        if !records.has_session(session)?
-            || !matches!(records.turn(session, slot, sequence)?, Turn::New)
-        {
+        let has_slot = !commit.operation.is_sessionless();
+        let is_new = match has_slot {
+            true => {
+                records.has_session(session)?
+                    && matches!(records.turn(session, slot, sequence)?, Turn::New)
+            }
+            false => !self.is_unfinished(state, request)?,
+        };
+        if !is_new {
             return Ok(CommandReply::Retry);
         }
         let Some((result, writes)) = self.run_rule(state, epoch, commit)? else {
@@ -41,7 +47,9 @@ impl Namespace {
             table.unlock(|lock| lock.number == commit.lock)
         })?;
         self.after_unlock(state, &released, &PortableRecords::new())?;
-        self.keep_reply(state, session, slot, sequence, &result);
+        if has_slot {
+            self.keep_reply(state, session, slot, sequence, &result);
+        }
         Ok(CommandReply::Committed(result, record))
     }
 
@@ -72,13 +80,14 @@ impl Namespace {
         let needs_mutex = self.records(&joined).moves_directory(operation)?.is_some();
         if !self.affected(&joined, operation)?.inodes().into_iter().all(is_locked)
             || (needs_mutex && commit.rename_mutex.is_none())
+            || self.awaits_labels(&joined, operation)?
         {
             return Ok(None);
         }
         let (mut changed, stamp) =
             (Overlay::new(&joined), ChangeStamp { time: commit.time, epoch });
         let ruled = self.attempt(&mut changed, &commit.caller, stamp, |work| {
-            work.remote = Remote { inodes, ancestors: commit.ancestors.clone() };
+            work.remote = Remote { inodes, ancestors: commit.ancestors.clone(), is_copy: false };
             match commit.has_room {
                 true => work.carry_out(*session, operation),
                 false => work.carry_out_without_room(*session, operation),
@@ -112,9 +121,10 @@ impl Namespace {
                     continue;
                 }
             };
-            let owner = self.keys.covered(&key).and_then(|covered| {
-                others.iter().position(|other| other.set.inodes.contains(&covered.inode()))
-            });
+            let subject = self.keys.covered(&key).map(|covered| covered.inode());
+            let subject = subject.or_else(|| Some(Keys::trash_subject(&key)?.1));
+            let owner = subject
+                .and_then(|of| others.iter().position(|other| other.set.inodes.contains(&of)));
             match (owner, value) {
                 (Some(other), value) => {
                     completions[other].writes.push((Keys::portable(&key), value.map(Into::into)));

@@ -8,7 +8,7 @@ use ministry_types::{Caller, ChangeStamp, Epoch, FileKind, InodeId, Timestamp, m
 
 use super::table::TransactionLock;
 use crate::acl_attributes::AclKind;
-use crate::keys::{self, Keys};
+use crate::keys::{self, Keys, TrashKey};
 use crate::records::{InodeRecord, Ruled, Work, read_value};
 use crate::{CommandReply, Covered, Namespace, Overlay, Recorder};
 
@@ -53,7 +53,13 @@ impl Namespace {
     fn export(&self, state: &dyn KvRead, set: &LockSet) -> Result<PortableRecords, KvError> {
         let recorder = Recorder::new(state);
         let records = self.records(&recorder);
+        if self.records(state).volume_header()?.is_some() {
+            set.inodes.iter().try_for_each(|inode| records.label(*inode).map(drop))?;
+        }
         for inode in &set.inodes {
+            if let Some(record) = self.records(state).inode_here(*inode)? {
+                records.has_ephemeral_mark(&record)?;
+            }
             if records.inode_here(*inode)?.is_some_and(|of| of.acls.has(AclKind::Access)) {
                 recorder.get(&self.keys.acl(*inode, AclKind::Access))?;
             }
@@ -61,6 +67,14 @@ impl Namespace {
         for (directory, name) in &set.names {
             let range = records.same_hash(*directory, keys::first_cookie(name));
             records.each(&range, |_, _| Ok(ControlFlow::Continue(())))?;
+        }
+        if let Some(id) = set.trashed {
+            if set.inodes.contains(&id.directory) {
+                recorder.get(&self.keys.trash(id))?;
+            }
+            if set.inodes.contains(&id.inode) {
+                recorder.get(&self.keys.trash_backlink(id))?;
+            }
         }
         let read = recorder.into_records();
         let names = read.ranges.iter().flat_map(|range| range.records_from(&range.from));
@@ -97,6 +111,7 @@ impl Namespace {
         let stamp = ChangeStamp { time: Timestamp::default(), epoch: Epoch(0) };
         self.attempt(state, &Caller::root(), stamp, |work| {
             work.import(writes)?;
+            work.post_shipped_events()?;
             let mut inodes = released.iter().flat_map(|lock| &lock.set.inodes);
             inodes.try_for_each(|inode| work.remove_if_closed(*inode))
         })?
@@ -106,8 +121,15 @@ impl Namespace {
 
 impl Work<'_> {
     fn import(&mut self, writes: &PortableRecords) -> Ruled<()> {
+        let mut writes =
+            Vec::from_iter(writes.iter().map(|(key, value)| (self.keys.local(key), value)));
+        // An inode enters the trash before it loses its name, and leaves it after it has got one.
+        writes.sort_by_key(|(key, value)| value.is_none() || Keys::trash_subject(key).is_none());
         for (key, value) in writes {
-            let key = self.keys.local(key);
+            if let (Some((TrashKey::Backlink, inode)), None) = (Keys::trash_subject(&key), value) {
+                self.drop_trash_backlink(key, inode)?;
+                continue;
+            }
             match (self.keys.covered(&key), value) {
                 (Some(Covered::Inode(_)), Some(value)) => self.merge(read_value(&key, value)?)?,
                 (_, Some(value)) => self.state.put(key, value.to_vec()),

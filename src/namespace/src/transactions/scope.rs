@@ -14,7 +14,7 @@ use crate::{Affected, Namespace};
 pub enum Scope {
     /// Only this ministry.
     Local,
-    /// The end of a transaction that has locked one of its inodes, or of a frozen batch.
+    /// The end of a transaction that has locked one of its inodes, of a frozen batch, or of a labelling.
     Locked,
     /// A transaction.
     Remote,
@@ -58,6 +58,9 @@ impl Namespace {
         }
         if !operation.may_span_ministries() || !self.exists(state, routing)? {
             return unless_locked(&[routing]);
+        }
+        if self.awaits_labels(state, operation)? {
+            return Ok(Scope::Locked);
         }
         let mut inodes = self.affected(state, operation)?.inodes();
         for inode in &inodes {

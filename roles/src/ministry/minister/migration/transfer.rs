@@ -22,6 +22,7 @@ impl Minister {
         batch: BatchNumber,
         numbers: &InodeSet,
     ) -> Result<u64, Refusal> {
+        self.drain_before_export().await?;
         let (namespace, mut view) = (*self.member.machine.namespace(), self.member.machine.view());
         let (mut next, mut part, mut inodes) = (Some(Vec::new()), 0, 0);
         while let Some(from) = next {
@@ -32,6 +33,7 @@ impl Minister {
             let exported = exported.map_err(|error| self.member.unreadable(&error))?;
             let (numbers, records) = (numbers.clone(), exported.records);
             let is_last = exported.next.is_none();
+            let volumes = self.member.machine.volumes.borrow().version;
             let request = ImportRequest {
                 target,
                 batch,
@@ -40,6 +42,7 @@ impl Minister {
                 records,
                 is_last,
                 level: self.level()?,
+                volumes,
             };
             self.call_minister(target, |node, context| async move {
                 node.import(context, request).await
@@ -52,12 +55,13 @@ impl Minister {
 
     /// Logs a part of a batch for this ministry. Cancel safe: the source then has the batch aborted.
     pub(in crate::ministry) async fn import(&self, request: ImportRequest) -> Result<(), Refusal> {
-        let ImportRequest { batch, numbers, part, records, is_last, level, .. } = request;
+        let ImportRequest { batch, numbers, part, records, is_last, level, volumes, .. } = request;
         // The clients of the batch would wait for the reclaim.
         if !self.is_open() || self.member.context.disk.is_short() {
             return Err(busy());
         }
         self.reach_level(level).await?;
+        self.await_volumes(volumes).await?;
         if part == 0 {
             self.await_thaw().await?;
         }

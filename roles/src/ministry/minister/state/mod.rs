@@ -6,9 +6,11 @@ pub mod claims;
 pub mod cleanup_pacing;
 pub mod closing_locks;
 pub mod cursor;
+pub mod feed;
 pub mod leases;
 pub mod migration;
 pub mod orphan_checks;
+pub mod quotas;
 pub mod reclaim;
 pub mod referrals;
 pub mod removal_bursts;
@@ -19,6 +21,7 @@ pub mod writers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use ministry_namespace::Claim;
 use ministry_types::{ClientId, SessionId};
@@ -28,9 +31,11 @@ use append_turns::AppendTurns;
 use awaited_files::AwaitedFiles;
 use claims::ClaimTable;
 use closing_locks::ClosingLocks;
+use feed::FeedState;
 use leases::LeaseTable;
 use migration::MigrationState;
 use orphan_checks::OrphanChecks;
+use quotas::{Spenders, UsageTable};
 use reclaim::Reclaim;
 use referrals::Referrals;
 use removal_bursts::RemovalBursts;
@@ -66,6 +71,14 @@ pub(super) struct ReignState {
     pub closing_locks: ClosingLocks,
     /// Whether clients are removing many files.
     pub removals: RemovalBursts,
+    /// A version of the table of volumes that all ministries have logged.
+    pub confirmed_volumes: AtomicU64,
+    /// The usage of volumes. Locked while the ministries are asked.
+    pub usage: tokio::sync::Mutex<UsageTable>,
+    /// Who adds to volumes with quotas.
+    pub spenders: Spenders,
+    /// The outbox and the change feed.
+    pub feed: FeedState,
     /// The reign.
     pub reign: ReignId,
 }
@@ -88,9 +101,13 @@ impl ReignState {
             writers: Writers::default(),
             orphans: OrphanChecks::default(),
             removals: RemovalBursts::default(),
+            confirmed_volumes: AtomicU64::new(0),
             migration: MigrationState::default(),
+            feed: FeedState::default(),
             referrals: Referrals::default(),
             claims: ClaimTable::default(),
+            usage: UsageTable::default().into(),
+            spenders: Spenders::default(),
             closing_locks: ClosingLocks::new(tokio::time::Instant::now()),
             reclaim: Reclaim::new(reign, sessions, claims),
         }

@@ -37,10 +37,13 @@ impl Minister {
         loop {
             let table = tables.borrow_and_update().clone();
             let is_alone = || self.member.context.map.borrow().ministries.len() == 1;
-            if table.is_empty() && (!operation.may_span_ministries() || is_alone()) {
+            let is_unhindered =
+                || is_alone() && !self.member.machine.volumes.borrow().is_labelling();
+            if table.is_empty() && (!operation.may_span_ministries() || is_unhindered()) {
                 return Ok(false);
             }
             let mut batches = self.member.machine.frozen.subscribe();
+            let mut volumes = self.member.machine.volumes.subscribe();
             let scope =
                 self.read(|state| match namespace.replayed(state, session, slot, sequence)? {
                     None => namespace.scope(state, &table, operation),
@@ -56,6 +59,7 @@ impl Minister {
                 biased;
                 _ = tables.changed() => {}
                 _ = batches.changed() => {}
+                _ = volumes.changed() => {}
                 () = sleep_until(deadline) => return Err(busy()),
             }
         }

@@ -47,7 +47,11 @@ impl Bench {
         let Outcome::Attributes(of) = created else { panic!("{created:?}") };
         bench.directory = of.inode;
         let record = bench.rules.new_directory(&bench.kv, SESSION, of.inode).unwrap().unwrap();
-        let own = OwnDirectory { record: record.into(), time: Timestamp(1000) };
+        let own = OwnDirectory {
+            volume: Default::default(),
+            record: record.into(),
+            time: Timestamp(1000),
+        };
         bench.journal.adopt(of.inode, own, &bench.cache, 0);
         let reserved = bench.change(Operation::ReserveNumbers { inode: of.inode });
         let Outcome::Numbers { first, end } = reserved else { panic!("{reserved:?}") };
@@ -197,7 +201,11 @@ async fn after_a_doubt_nothing_is_answered_until_the_minister_has_the_changes() 
 fn a_directory_that_was_taken_back_before_it_arrived_is_not_adopted() {
     let bench = Bench::new();
     let record = bench.rules.new_directory(&bench.kv, SESSION, bench.directory).unwrap().unwrap();
-    let own = || OwnDirectory { record: record.clone().into(), time: Timestamp(1000) };
+    let own = || OwnDirectory {
+        volume: Default::default(),
+        record: record.clone().into(),
+        time: Timestamp(1000),
+    };
     let journal = Journal::new(MINISTRY, SESSION, true);
     let before = bench.cache.ask().1;
     bench.cache.recall(&[bench.directory]);

@@ -38,7 +38,11 @@ impl Replica {
     ) -> Option<OwnDirectory> {
         let Ok(Outcome::Attributes(of)) = result else { return None };
         let record = self.rules.new_directory(&self.state, session, of.inode).unwrap()?;
-        self.migration.gives_directories.then(|| OwnDirectory { record: record.into(), time })
+        self.migration.gives_directories.then(|| OwnDirectory {
+            volume: Default::default(),
+            record: record.into(),
+            time,
+        })
     }
 }
 

@@ -1,8 +1,13 @@
 //! Changes of names, and migrations, across ministries.
 
 mod cluster;
+mod coordination;
 mod equivalence;
+mod feed;
 mod migration;
 mod orphan_queue;
 mod remove_tree;
 mod steps;
+mod usage;
+mod trash;
+mod volumes;

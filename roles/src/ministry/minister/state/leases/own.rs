@@ -211,6 +211,12 @@ impl LeaseTable {
         self.inner.lock().owners(inode).find(|own| !own.is_file()).map(|own| own.session)
     }
 
+    /// Returns all such objects.
+    pub fn all_journaled(&self) -> Vec<InodeId> {
+        let inner = self.inner.lock();
+        inner.own.iter().filter(|(_, own)| !own.is_file()).map(|((inode, _), _)| *inode).collect()
+    }
+
     /// Takes such an object back, without waiting for its client.
     pub fn recall_journaled(&self, inode: InodeId) {
         self.inner.lock().recall_own(inode, Own::is_file);
@@ -347,6 +353,22 @@ impl LeaseTable {
     /// Records the files whose names a client had for itself in the last reign.
     pub fn keep_names(&self, session: SessionId, files: Vec<InodeId>) {
         self.keep(session, files, OwnKind::Name);
+    }
+
+    /// Records that a client may have a file in its journal, so that it can be recalled.
+    pub fn presume_name(&self, session: SessionId, file: InodeId) {
+        let mut inner = self.inner.lock();
+        inner.sessions.entry(session).or_default();
+        inner.own.entry((file, session)).or_insert_with(|| Own::new(session, OwnKind::Name));
+    }
+
+    /// Records that these inodes have left all journals.
+    pub fn forget_journaled(&self, inodes: &[InodeId]) {
+        for &inode in inodes {
+            if let Some(session) = self.journaled_by(inode) {
+                self.inner.lock().end_own(inode, session);
+            }
+        }
     }
 
     fn keep(&self, session: SessionId, inodes: impl IntoIterator<Item = InodeId>, kind: OwnKind) {

@@ -1,0 +1,25 @@
+//! The output of `volume`.
+
+use serde::Serialize;
+
+/// `volume list`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct VolumesOut {
+    /// The volumes, by their paths.
+    pub volumes: Vec<VolumeOut>,
+}
+
+/// `volume create` and `volume remove`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct VolumeOut {
+    /// The inode number of its root.
+    pub volume: u64,
+    /// Its present path.
+    pub path: String,
+    /// The volume around it.
+    pub parent: Option<u64>,
+    /// `ready`, `labelling`, `dissolving` or `removed`.
+    pub state: &'static str,
+    /// The kinds of its own settings: `quota`, `trash`, `feed`.
+    pub settings: Vec<&'static str>,
+}
