@@ -59,7 +59,7 @@ pub fn pass_with(cluster: &mut Cluster, path: &str, mut after: impl FnMut(&mut C
 }
 
 fn owner(cluster: &Cluster, path: &str) -> u64 {
-    let place = cluster.json(&["--timeout", "60s", "where", "--fs-path", path]);
+    let place = cluster.json(&["where", "--fs-path", path]);
     place["ministry"]["ministry"].as_u64().expect("a number")
 }
 

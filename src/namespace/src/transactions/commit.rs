@@ -93,7 +93,11 @@ impl Namespace {
                 false => work.carry_out_without_room(*session, operation),
             }
         })?;
+        let has_second =
+            operation.second_inode().map_or(Ok(false), |of| self.exists(&joined, of))?;
         let result = ruled.map_err(|refused| match refused {
+            // The border of a volume.
+            Refused::Fs(error) if has_second => error,
             // Its owner has no record of the inode either.
             Refused::Fs(FsError::CrossMinistry) | Refused::Elsewhere(_) => FsError::NotFound,
             Refused::Fs(error) => error,
