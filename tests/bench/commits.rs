@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use ministry_tests::{Cluster, Program, sandbox};
 use serde_json::Value;
 
-use crate::etcd::Etcd;
+use crate::etcd::{Etcd, VALUE};
 use crate::figures::Line;
 use crate::library::Library;
 use crate::profile::Processes;
@@ -24,6 +24,15 @@ fn rounds(sizes: &Sizes) -> [(&'static str, usize, usize); 3] {
     ]
 }
 
+/// The same for compare-and-swap. Each caller has a value of its own, so all comparisons hold.
+fn swap_rounds(sizes: &Sizes) -> [(&'static str, usize, usize); 3] {
+    [
+        ("library: compare and swap, by 1", 1, sizes.names / 2),
+        ("library: compare and swap, by 8", 8, sizes.names_by_eight / 2),
+        ("library: compare and swap, by 64", 64, sizes.library / 2),
+    ]
+}
+
 pub fn library(sizes: &Sizes, limit: Limit, record: &mut dyn FnMut(Line)) -> Result<Processes> {
     // With idle mounts, as in the benchmarks of releases.
     let mut cluster = Cluster::with_two_mounts();
@@ -32,6 +41,9 @@ pub fn library(sizes: &Sizes, limit: Limit, record: &mut dyn FnMut(Line)) -> Res
     for (name, callers, count) in rounds(sizes) {
         let side = library.creates(&format!("library-{callers}"), callers, count, limit)?;
         record(Line { name, unit: "file", side });
+    }
+    for (name, callers, count) in swap_rounds(sizes) {
+        record(Line { name, unit: "swap", side: library.swaps(callers, count, &VALUE, limit)? });
     }
     Ok(Processes::of_nodes(&mut cluster))
 }
@@ -63,6 +75,9 @@ pub fn etcd(sizes: &Sizes, record: &mut dyn FnMut(Line)) -> Result<()> {
         for name in on_mount.into_iter().chain([name]) {
             record(Line { name, unit: "file", side: side.clone() });
         }
+    }
+    for (name, callers, count) in swap_rounds(sizes) {
+        record(Line { name, unit: "swap", side: etcd.swaps(callers, count)? });
     }
     Ok(())
 }

@@ -8,18 +8,18 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use ministry_tests::ports::Ports;
 use ministry_tests::process::{Process, Spawner};
 use ministry_tests::{Program, wait};
 use serde_json::Value;
 
 use crate::figures::Side;
-use crate::grpc::Connection;
+use crate::grpc::{Connection, field, varint};
 
 const MEMBERS: usize = 3;
 /// The size that etcd's own benchmarks use.
-const VALUE: [u8; 256] = [b'e'; 256];
+pub const VALUE: [u8; 256] = [b'e'; 256];
 
 /// A running etcd.
 pub struct Etcd {
@@ -62,12 +62,29 @@ impl Etcd {
     /// Measures puts by several callers, each of which waits for its answer. All share one
     /// connection, which was faster for 64 callers than 2, 8 or 64 connections.
     pub fn puts(&self, callers: usize, count: usize) -> Result<Side> {
-        let mut connection = Connection::open(&self.leader)?;
+        let mut connection = Connection::open(&self.leader, "/etcdserverpb.KV/Put")?;
         // The setup of the connection is not measured.
-        connection.put("first-", 16, 1, &VALUE)?;
+        connection.call(16, 1, |_, round| put(&format!("first-{round:08}")))?;
         let began = Instant::now();
-        let times = connection.put("put-", count, callers, &VALUE)?;
-        Ok(Side::new(count as f64, began.elapsed(), &times))
+        let answers = connection.call(count, callers, |caller, round| {
+            put(&format!("put-{:08}", round * callers + caller))
+        })?;
+        let elapsed = began.elapsed();
+        Ok(Side::new(count as f64, elapsed, &Vec::from_iter(answers.iter().map(|(time, _)| *time))))
+    }
+
+    /// The same for transactions that put a key if it has the version that its caller knows.
+    pub fn swaps(&self, callers: usize, count: usize) -> Result<Side> {
+        let mut connection = Connection::open(&self.leader, "/etcdserverpb.KV/Txn")?;
+        let refused = connection.call(16, 1, |_, _| swap("absent", 1))?;
+        ensure!(!refused.iter().any(|(_, answer)| has_swapped(answer)), "etcd does not compare");
+        let began = Instant::now();
+        let answers = connection.call(count, callers, |caller, round| {
+            swap(&format!("swap-{callers}-{caller}"), round)
+        })?;
+        let elapsed = began.elapsed();
+        ensure!(answers.iter().all(|(_, answer)| has_swapped(answer)), "a comparison has failed");
+        Ok(Side::new(count as f64, elapsed, &Vec::from_iter(answers.iter().map(|(time, _)| *time))))
     }
 }
 
@@ -77,6 +94,23 @@ impl Drop for Etcd {
             member.kill();
         }
     }
+}
+
+/// Encodes a `PutRequest`.
+fn put(key: &str) -> Vec<u8> {
+    [field(1, key.as_bytes()), field(2, &VALUE)].concat()
+}
+
+/// Encodes a `TxnRequest`. By default, a `Compare` tests whether the number of puts so far equals its field 4.
+fn swap(key: &str, version: usize) -> Vec<u8> {
+    let compare = [field(3, key.as_bytes()), vec![4 << 3], varint(version)].concat();
+    [field(1, &compare), field(2, &field(2, &put(key)))].concat()
+}
+
+/// Returns `succeeded` of a `TxnResponse`, which follows a short header.
+fn has_swapped(answer: &[u8]) -> bool {
+    let rest = answer.get(1).and_then(|length| answer.get(2 + usize::from(*length)..));
+    rest.is_some_and(|rest| rest.starts_with(&[2 << 3, 1]))
 }
 
 /// Returns the client address of the leader when all members agree on it.

@@ -1,4 +1,4 @@
-//! A minimal gRPC client over HTTP/2 that puts keys into etcd at full speed.
+//! A minimal gRPC client over HTTP/2 that calls one method of etcd at full speed.
 //!
 //! The JSON gateway would add a second hop within etcd, and one `etcdctl` process per put would
 //! cost far more. One thread keeps a fixed number of calls pending on one connection, and sends the
@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! A put counts only if its stream has ended and contained an answer (gRPC sends no answer with an
+//! A call counts only if its stream has ended and contained an answer (gRPC sends no answer with an
 //! error). Anything unexpected aborts the measurement with an error.
 
 use std::collections::HashMap;
@@ -45,24 +45,45 @@ struct Frame {
 
 struct Call {
     began: Instant,
-    answered: bool,
+    caller: usize,
+    round: usize,
+    answer: Vec<u8>,
+}
+
+/// Encodes a number of Protocol Buffers.
+pub fn varint(mut number: usize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while number >= 0x80 {
+        bytes.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number as u8);
+    bytes
+}
+
+/// Encodes a field with bytes or a message.
+pub fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
+    [&[(number << 3) | 2][..], &varint(bytes.len()), bytes].concat()
 }
 
 /// A connection with its pending calls.
 pub struct Connection {
     stream: TcpStream,
     address: String,
+    method: &'static str,
     received: Vec<u8>,
     to_send: Vec<u8>,
     window: i64,
     next_stream: u32,
     calls: HashMap<u32, Call>,
-    times: Vec<Duration>,
+    /// Callers without a pending call, each with its number of calls so far.
+    idle: Vec<(usize, usize)>,
+    answers: Vec<(Duration, Vec<u8>)>,
 }
 
 impl Connection {
     /// Connects to the client address of a member.
-    pub fn open(address: &str) -> Result<Connection> {
+    pub fn open(address: &str, method: &'static str) -> Result<Connection> {
         let stream = TcpStream::connect(address).with_context(|| format!("etcd at {address}"))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(30)))?;
@@ -74,7 +95,9 @@ impl Connection {
             window: WINDOW,
             next_stream: 1,
             calls: HashMap::new(),
-            times: Vec::new(),
+            method,
+            idle: Vec::new(),
+            answers: Vec::new(),
         };
         connection.frame(SETTINGS, 0, 0, &[]);
         connection.frame(WINDOW_UPDATE, 0, 0, &WINDOW_GIVEN.to_be_bytes());
@@ -82,18 +105,21 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Puts `count` keys with this prefix, `under_way` in parallel. Returns the time of each.
-    pub fn put(
+    /// Makes `count` calls. `request` gets a caller and its number of calls so far. Returns each time and answer.
+    pub fn call(
         &mut self,
-        prefix: &str,
         count: usize,
-        under_way: usize,
-        value: &[u8],
-    ) -> Result<Vec<Duration>> {
+        callers: usize,
+        request: impl Fn(usize, usize) -> Vec<u8>,
+    ) -> Result<Vec<(Duration, Vec<u8>)>> {
+        self.idle = (0..callers).map(|caller| (caller, 0)).collect();
         let mut begun = 0;
-        while self.times.len() < count {
-            while begun < count && self.calls.len() < under_way && self.window > 2_048 {
-                self.begin_put(&format!("{prefix}{begun:08}"), value);
+        while self.answers.len() < count {
+            while begun < count
+                && self.window > 2_048
+                && let Some((caller, round)) = self.idle.pop()
+            {
+                self.begin(caller, round, &request(caller, round));
                 begun += 1;
             }
             self.send()?;
@@ -102,31 +128,21 @@ impl Connection {
                 self.take(frame)?;
             }
         }
-        Ok(std::mem::take(&mut self.times))
+        Ok(std::mem::take(&mut self.answers))
     }
 
-    fn begin_put(&mut self, key: &str, value: &[u8]) {
-        let mut message = Vec::with_capacity(value.len() + 64);
-        for (tag, bytes) in [(0x0a, key.as_bytes()), (0x12, value)] {
-            message.push(tag);
-            let mut length = bytes.len();
-            while length >= 0x80 {
-                message.push(length as u8 | 0x80);
-                length >>= 7;
-            }
-            message.push(length as u8);
-            message.extend(bytes);
-        }
+    fn begin(&mut self, caller: usize, round: usize, message: &[u8]) {
         let mut body = vec![0];
         body.extend((message.len() as u32).to_be_bytes());
-        body.extend(&message);
+        body.extend(message);
         let stream = self.next_stream;
         let headers = self.headers();
         self.frame(HEADERS, END_HEADERS, stream, &headers);
         self.frame(DATA, END_STREAM, stream, &body);
         self.window -= body.len() as i64;
         self.next_stream += 2;
-        self.calls.insert(stream, Call { began: Instant::now(), answered: false });
+        self.calls
+            .insert(stream, Call { began: Instant::now(), caller, round, answer: Vec::new() });
     }
 
     /// Returns the headers of a call. The first call sends them as text and adds them to the
@@ -141,7 +157,7 @@ impl Connection {
         // Indices 65 to 62, in this order, because the last added field has index 62. 0x40: a
         // literal name that is added to the table.
         let fields = [
-            (":path", "/etcdserverpb.KV/Put"),
+            (":path", self.method),
             (":authority", self.address.as_str()),
             ("content-type", "application/grpc"),
             ("te", "trailers"),
@@ -205,10 +221,13 @@ impl Connection {
             RST_STREAM | GOAWAY => bail!("etcd refused: {}", String::from_utf8_lossy(&body)),
             HEADERS | DATA => {
                 let call = self.calls.get_mut(&stream).context("an answer to nothing")?;
-                call.answered |= kind == DATA && body.len() > 5;
+                if kind == DATA {
+                    call.answer.extend(body);
+                }
                 if flags & END_STREAM != 0 {
-                    ensure!(call.answered, "etcd refused a put");
-                    self.times.push(call.began.elapsed());
+                    ensure!(call.answer.len() > 5, "etcd refused a call");
+                    self.answers.push((call.began.elapsed(), call.answer.split_off(5)));
+                    self.idle.push((call.caller, call.round + 1));
                     self.calls.remove(&stream);
                 }
             }

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use ministry_client::{BootClock, Caching, Client, ClientConfig, NewObject};
+use bytes::Bytes;
+use ministry_client::{BootClock, Caching, Client, ClientConfig, NewObject, Version};
 use ministry_transport::{Identity, Role, Security, TcpConnector};
 use ministry_types::{Caller, InodeId};
 use rand::SeedableRng;
@@ -68,6 +69,33 @@ impl Library {
         })
     }
 
+    /// Makes up to `count` conditional writes by parallel callers, each to its own file.
+    pub fn swaps(
+        &self,
+        callers: usize,
+        count: usize,
+        value: &'static [u8],
+        limit: Limit,
+    ) -> Result<Side> {
+        self.runtime.block_on(async {
+            let top = self.folder(InodeId::ROOT, &format!("swaps-{callers}")).await?;
+            let (root, mut work) = (Caller::root(), Vec::new());
+            for caller in 0..callers {
+                let file = self
+                    .client
+                    .put(&root, top, caller.to_string().as_bytes(), 0o644, Bytes::new())
+                    .await?;
+                let version = self.client.version(&root, file.inode).await?;
+                work.push(swap_all(self.client.clone(), version, value, count / callers, limit));
+            }
+            let (began, mut times) = (Instant::now(), Vec::with_capacity(count));
+            for task in Vec::from_iter(work.into_iter().map(tokio::spawn)) {
+                times.extend(task.await??);
+            }
+            Ok(Side::new(times.len() as f64, began.elapsed(), &times))
+        })
+    }
+
     async fn folder(&self, parent: InodeId, name: &str) -> Result<InodeId> {
         let new = NewObject::directory(0o755);
         let made = self.client.create(&Caller::root(), parent, name.as_bytes(), new).await;
@@ -79,6 +107,22 @@ impl Drop for Library {
     fn drop(&mut self) {
         self.runtime.block_on(self.client.shutdown());
     }
+}
+
+async fn swap_all(
+    client: Client,
+    mut version: Version,
+    value: &'static [u8],
+    count: usize,
+    limit: Limit,
+) -> Result<Vec<Duration>> {
+    let (first, mut times) = (Instant::now(), Vec::with_capacity(count));
+    while times.len() < count && first.elapsed() < limit.0 {
+        let began = Instant::now();
+        version = client.write_if(&Caller::root(), version, value.into()).await?;
+        times.push(began.elapsed());
+    }
+    Ok(times)
 }
 
 async fn create_all(

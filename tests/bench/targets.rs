@@ -44,10 +44,11 @@ type Scale = (&'static str, Ratio, &'static str);
 const GAIN: Scale = ("gain", |figure| figure.ratio(System::Against), AT_LEAST);
 const GAIN_WITH_ATTRIBUTES: Scale = ("gain with attributes", gain_with_attributes, AT_LEAST);
 const P50_GAIN: Scale = ("gain of p50", p50_gain, AT_LEAST);
+const TO_ETCD: Scale = ("of etcd", |figure| figure.ratio(System::Etcd), AT_LEAST);
 const P99: Scale = ("p99", |figure| figure.ministry().p99_ms, AT_MOST);
 
 /// Figure, scale, target value.
-const ALL: [(&str, Scale, f64); 19] = [
+const ALL: [(&str, Scale, f64); 21] = [
     ("sequential read, again", GAIN, 10.0),
     ("appends of two mounts at once", GAIN, 4.0),
     ("list 10,000, other mount", GAIN, 4.0),
@@ -67,6 +68,8 @@ const ALL: [(&str, Scale, f64); 19] = [
     ("SQLite, DELETE, 6 writers", GAIN, 2.0),
     ("SQLite, DELETE, two mounts", GAIN, 2.0),
     ("library: create, by 64", GAIN, 1.8),
+    ("library: compare and swap, by 1", TO_ETCD, 1.0),
+    ("library: compare and swap, by 64", TO_ETCD, 1.0),
 ];
 
 /// Returns the targets whose figures were measured.

@@ -47,6 +47,7 @@
 //! | `metadata/` | `Metadata`, `Names` | changes and queries, with their retries |
 //! | `io/` | `Reader`, `Writer` | file data: the `Route` of a write, and its `ChunkChange` |
 //! | `locks/` | `Locks` | advisory locks and their leases |
+//! | `watches/` | `FeedReader` | polls the change feed |
 //! | `api/` | [`Client`] | assembles the owners, and has the public calls |
 //!
 //! # Invariants
@@ -69,6 +70,7 @@ mod metadata;
 mod pending;
 mod sessions;
 mod storage;
+mod watches;
 
 pub use api::{client, names, open, read, regions, space, whole_file, write};
 pub use cluster::{progress, session_lease};
@@ -80,8 +82,12 @@ pub use storage::{data_path, file_data};
 #[doc(hidden)]
 pub use {data_path as data, whole_file as whole};
 
+pub use api::conditional::ConditionalError;
+pub use api::ephemeral::EphemeralFile;
 pub use api::held_leases::{HeldLease, HeldLeases, LeaseCounts};
 pub use api::outer_cache::Coverage;
+pub use api::trash::{TrashEntry, TrashEvent, TrashFilter};
+pub use api::watch::{Watch, WatchOptions};
 pub use cache::data_cache::DataCacheUsage;
 pub use cache::outer_cache::OuterCache;
 pub use client::{Caching, Client, ClientConfig, ConnectError, DataSetup};
@@ -93,10 +99,13 @@ pub use open::Hold;
 pub use open_files::{AccessRules, FileHandle, OpenFlags};
 pub use regions::Region;
 pub use session_lease::{BootClock, LeaseClock};
+pub use watches::{Cursor, WatchError};
 
 // The types of other crates that a program needs to connect and to call the client.
 pub use ministry_transport::{BoxedStream, Connector, Identity, Role, Security, TcpConnector};
 pub use ministry_types::address::{Address, InvalidAddress};
+pub use ministry_types::coordination::Version;
+pub use ministry_types::feed::{Event, EventKind, Gap};
 pub use ministry_types::government::{
     ClusterMap, Divergence, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
 };
@@ -107,7 +116,9 @@ pub use ministry_types::operations::{
 pub use ministry_types::ownership::OwnershipMap;
 pub use ministry_types::placement::{Absence, PgMap, PlacementGroup};
 pub use ministry_types::pools::{PoolId, Pools};
+pub use ministry_types::quota::{Quota, QuotaStatus, Usage};
 pub use ministry_types::regions::Regions;
+pub use ministry_types::totals::Totals;
 pub use ministry_types::{
     Attributes, Caller, Capabilities, ClientId, ClusterId, Epoch, Era, Errno, FileKind, FsError,
     Incarnation, InodeId, Layout, LogIndex, MapVersion, MinistryId, NodeId, PgId, SessionId,

@@ -23,6 +23,8 @@ pub(crate) enum MountFailure {
     BadHandle,
     /// Too many open files in this mount.
     TooManyOpen,
+    /// The target of a conditional replace has another version.
+    Mismatch,
 }
 
 impl From<FsError> for Failure {
@@ -44,6 +46,7 @@ impl Failure {
             Failure::Fs(error) => Errno::from_i32(error.errno().0),
             Failure::Mount(MountFailure::BadHandle) => Errno::EBADF,
             Failure::Mount(MountFailure::TooManyOpen) => Errno::ENFILE,
+            Failure::Mount(MountFailure::Mismatch) => Errno::from_i32(libc::ECANCELED),
         }
     }
 
@@ -58,7 +61,7 @@ impl Failure {
             )
             | Failure::Mount(MountFailure::TooManyOpen) => Level::WARN,
             Failure::Fs(FsError::Stale | FsError::NoSpace) => Level::DEBUG,
-            Failure::Fs(_) => Level::TRACE,
+            Failure::Fs(_) | Failure::Mount(MountFailure::Mismatch) => Level::TRACE,
         }
     }
 

@@ -26,6 +26,7 @@ use fuser::{
     ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
 use ministry_client::{NewMode, NewObject};
+use ministry_types::coordination::REPLACE_XATTR;
 use ministry_types::locks::{HeldLock, LockKind, LockRange};
 use ministry_types::operations::Entry;
 use ministry_types::{Caller, Capabilities, FileKind, FsError, InodeId, limits};
@@ -460,7 +461,7 @@ impl Filesystem for MinistryFilesystem {
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             let caller = who.caller();
-            if !caller.can(Capabilities::DAC_OVERRIDE) {
+            if !caller.can(Capabilities::DAC_OVERRIDE) || adapter.client.maps_ids() {
                 adapter.access(who, (inode, walk), libc::R_OK as u32).await?;
             }
             adapter.sync_before_open(call, flags).await?;
@@ -566,9 +567,16 @@ impl Filesystem for MinistryFilesystem {
             return reply.error(Errno::ENOSYS);
         }
         let call = self.call("statfs", req, ino);
-        let work = |adapter: Arc<Adapter>| async move { Ok(adapter.client.statfs().await?) };
-        self.serve(call, reply, work, |reply, usage| {
-            let room = convert::room(&usage);
+        let inode = self.inode(ino);
+        let work = move |adapter: Arc<Adapter>| async move {
+            let room = convert::room(&adapter.client.statfs().await?);
+            // `df` must also work for a removed directory, and while its ministry is down.
+            match tokio::time::timeout(limits::SESSION_TIMEOUT, adapter.client.quota(inode)).await {
+                Ok(Ok(Some(status))) => Ok(room.within(&status)),
+                _ => Ok(room),
+            }
+        };
+        self.serve(call, reply, work, |reply, room| {
             let (block, name) = (convert::STATFS_BLOCK_BYTES, limits::NAME_BYTES_MAX as u32);
             let (files, files_free) = (room.files, room.files_free);
             reply.statfs(
@@ -599,8 +607,11 @@ impl Filesystem for MinistryFilesystem {
         let value = Bytes::copy_from_slice(value);
         self.serve_empty(call, reply, move |adapter| async move {
             let mode = convert::xattr_mode(flags)?;
+            if name == REPLACE_XATTR {
+                return Box::pin(adapter.replace(&who.caller(), inode, &value)).await;
+            }
             adapter.timeouts.before_setxattr(inode, &name, &value).await;
-            adapter.client.setxattr(&who.caller(), inode, &name, value, mode).await
+            Ok(adapter.client.setxattr(&who.caller(), inode, &name, value, mode).await?)
         });
     }
 

@@ -57,6 +57,7 @@ mod path_walks;
 pub mod profile;
 mod removed;
 mod rename_races;
+mod replace;
 mod requester;
 mod service;
 mod special_files;

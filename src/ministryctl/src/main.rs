@@ -18,6 +18,7 @@ mod mount;
 mod render;
 mod renewal;
 mod table;
+mod watchdog;
 
 use std::process::ExitCode;
 
@@ -34,7 +35,11 @@ static ALLOCATOR: HugePages = HugePages;
 
 fn main() -> ExitCode {
     let mut words = std::env::args_os();
-    if let Some(helper) = words.next().as_deref().and_then(mount::Helper::called) {
+    let name = words.next();
+    if name.as_ref().is_some_and(|name| name == watchdog::process::NAME) {
+        return watchdog::process::main(words);
+    }
+    if let Some(helper) = name.as_deref().and_then(mount::Helper::called) {
         return helper.run(words.collect());
     }
     match parse().and_then(run) {

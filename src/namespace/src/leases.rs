@@ -19,6 +19,7 @@ use ministry_types::kv::{KvError, KvRead, Visit};
 use ministry_types::leases::LeasedRecords;
 use ministry_types::operations::{Name, Operation};
 use ministry_types::record_range::RangeBuilder;
+use ministry_types::trash::TrashChange;
 use ministry_types::{InodeId, mutant};
 
 use crate::Namespace;
@@ -54,10 +55,12 @@ impl Affected {
     /// Returns the names that an operation may change.
     pub fn names(operation: &Operation) -> Vec<(InodeId, Name)> {
         match operation {
+            Operation::Coordination(of) => Affected::names(&of.plain()),
             Operation::Create { parent, name, .. }
             | Operation::Put { parent, name, .. }
             | Operation::Link { parent, name, .. }
             | Operation::LinkUnnamed { parent, name, .. }
+            | Operation::Trash(TrashChange::Restore { parent, name, .. })
             | Operation::Unlink { parent, name }
             | Operation::RemoveDirectory { parent, name }
             | Operation::RemoveTree { parent, name } => vec![(*parent, name.clone())],
@@ -90,6 +93,7 @@ impl Namespace {
         let names = Affected::names(operation);
         let mut objects = Vec::new();
         match operation {
+            Operation::Coordination(of) => return self.affected(state, &of.plain()),
             Operation::Create { .. }
             | Operation::Put { .. }
             | Operation::Lock { .. }
@@ -103,6 +107,11 @@ impl Namespace {
             | Operation::ReserveNumbers { .. } => {}
             Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => {
                 objects.push(*inode)
+            }
+            Operation::Trash(change) => {
+                let id = change.id();
+                objects.push(id.inode);
+                objects.extend(names.iter().all(|(of, _)| *of != id.directory).then_some(id.directory));
             }
             Operation::Unlink { .. }
             | Operation::RemoveDirectory { .. }

@@ -39,6 +39,7 @@ impl Work<'_> {
         if child.record.is_none() {
             return Err(FsError::Busy.into());
         }
+        self.trash_name(parent, &child.found)?;
         self.take_name(parent, &child.found)?;
         let orphan = self.drop_link(child.found.inode)?;
         Ok(Outcome::Unlinked { inode: child.found.inode, orphan })
@@ -51,6 +52,7 @@ impl Work<'_> {
         self.check_may_remove(&directory, &child, true)?;
         let record = child.record.ok_or(FsError::Busy)?;
         check_empty(&record)?;
+        self.trash_name(parent, &child.found)?;
         self.take_name(parent, &child.found)?;
         self.drop_link(child.found.inode)?;
         Ok(Outcome::Done)
@@ -105,13 +107,18 @@ impl Work<'_> {
     pub(crate) fn take_dentry(&mut self, parent: InodeId, found: &Found) -> Ruled<()> {
         self.state.delete(self.keys.dentry(parent, found.cookie));
         let is_directory = found.kind == FileKind::Directory;
-        let rules = self.rules;
+        let (rules, mut has_xattrs) = (self.rules, false);
         self.edit_directory(parent, |record, directory, time| {
             assert!(directory.entries > 0, "the entry was counted");
             directory.entries -= 1;
             record.attributes.links -= u32::from(is_directory);
             record.touch_content(time, rules);
-        })
+            has_xattrs = record.xattr_bytes > 0;
+        })?;
+        if has_xattrs {
+            self.unbind_ephemeral(parent, found.cookie)?;
+        }
+        Ok(())
     }
 
     /// Decrements the link count. Returns whether the inode became an orphan.

@@ -14,6 +14,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use ministry_types::coordination::{EPHEMERAL_XATTR, SEQUENCE_XATTR, VIRTUAL_XATTR_PREFIX};
 use ministry_types::kv::KvError;
 use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::{XATTR_NAME_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
@@ -78,7 +79,7 @@ impl Records<'_> {
             return self.acl_xattr(inode, kind);
         }
         let record = self.inode(inode)?;
-        check_xattr(self, caller, &record, name, false)?;
+        if ![EPHEMERAL_XATTR, SEQUENCE_XATTR].contains(&name) { check_xattr(self, caller, &record, name, false)?; }
         Ok(self.kept_xattr(&record, name)?.ok_or(FsError::NoAttribute)?)
     }
 
@@ -109,12 +110,17 @@ impl Records<'_> {
         Ok(all)
     }
 
+    /// Returns whether an inode has an attribute that only root may read.
+    pub(crate) fn has_trusted_xattr(&self, record: &InodeRecord) -> Result<bool, KvError> {
+        Ok(self.kept_xattrs(record)?.iter().any(|(name, _)| name.starts_with(TRUSTED)))
+    }
+
     /// Returns the names of all attributes that the caller may see.
     pub(crate) fn xattr_names(&self, caller: &Caller, inode: InodeId) -> Ruled<Vec<Vec<u8>>> {
         let record = self.inode(inode)?;
         let names = self.kept_xattrs(&record)?.into_iter().map(|(name, _)| name);
         let acls = AclKind::ALL.into_iter().filter(|kind| record.acls.has(*kind));
-        Ok(names
+        Ok(names.filter(|name| !name.starts_with(VIRTUAL_XATTR_PREFIX))
             .filter(|name| caller.can(Capabilities::SYS_ADMIN) || !name.starts_with(TRUSTED))
             .chain(acls.map(|kind| kind.xattr_name().to_vec()))
             .collect())
@@ -160,6 +166,16 @@ impl Work<'_> {
         self.note_change(&mut record);
         self.write_inode(&record);
         Ok(Outcome::Done)
+    }
+
+    /// Sets or removes an attribute that only rules change. The caller writes the inode.
+    pub(crate) fn put_virtual_xattr(&mut self, record: &mut InodeRecord, name: &[u8], value: Option<Bytes>) -> Ruled<()> {
+        self.drop_xattr(record, name)?;
+        if let Some(value) = value {
+            record.xattr_bytes += bytes_of(name, &value);
+            self.write(self.keys.xattr(record.attributes.inode, name), &value);
+        }
+        if record.xattr_bytes as usize > XATTRS_BYTES_MAX { Err(FsError::NoSpace.into()) } else { Ok(()) }
     }
 
     /// Gives a new directory the [`DIRSYNC_XATTR`] of its parent. The caller writes the inode.

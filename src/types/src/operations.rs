@@ -13,11 +13,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Caller;
+use crate::coordination::Coordination;
 use crate::errors::FsError;
 use crate::ids::{InodeId, SessionId};
 use crate::inode::{Attributes, FileKind, Timestamp};
 use crate::layout::{ChunkNumber, SpaceChange, TruncateMark};
 use crate::locks::{HeldLock, LockLease, LockMode, LockOwner, LockRange, OwnedLock};
+use crate::trash::{TrashChange, TrashId, TrashPage, TrashQuery};
 
 /// A name in a directory: bytes without `/` and NUL, neither `.` nor `..`.
 pub type Name = Vec<u8>;
@@ -440,6 +442,10 @@ pub enum Operation {
         /// The new name.
         name: Name,
     },
+    /// A conditional change, or one about ephemeral files.
+    Coordination(Coordination),
+    /// Restores or purges a removed name. Returns [`Outcome::Done`].
+    Trash(TrashChange),
 }
 
 /// A change that a client has made itself, in a directory that only it uses. The ministry repeats it
@@ -551,6 +557,8 @@ pub enum Outcome {
     LocksLeased(LockLease),
     /// Nothing was done, because another ministry owned the inode. The client gets a refusal instead.
     NotHere,
+    /// Nothing was done, because the condition of a [`Coordination`] does not hold.
+    Mismatch,
 }
 
 /// The replicated result of one change.
@@ -674,6 +682,13 @@ pub enum Query {
         /// The file.
         inode: InodeId,
     },
+    /// Lists removed names. Returns [`Answer::Trash`].
+    Trash(TrashQuery),
+    /// Returns [`Answer::Volume`].
+    Volume {
+        /// The object.
+        inode: InodeId,
+    },
 }
 
 /// One entry of a listing.
@@ -749,6 +764,10 @@ pub enum Answer {
     },
     /// Replaces [`Answer::Lock`] after a recent [`Query::AnnounceClose`].
     ClosingLock(HeldLock),
+    /// Removed names.
+    Trash(TrashPage),
+    /// The volume of an object.
+    Volume(crate::volumes::VolumeId),
 }
 
 /// The result of a query.
@@ -757,6 +776,9 @@ pub type QueryResult = Result<Answer, FsError>;
 impl Operation {
     /// Returns whether it can need inodes of several ministries.
     pub fn may_span_ministries(&self) -> bool {
+        if let Operation::Coordination(of) = self {
+            return of.plain().may_span_ministries();
+        }
         matches!(
             self,
             Operation::Link { .. }
@@ -764,19 +786,21 @@ impl Operation {
                 | Operation::Unlink { .. }
                 | Operation::RemoveDirectory { .. }
                 | Operation::RemoveTree { .. }
+                | Operation::Trash(_)
                 | Operation::Rename { .. }
         )
     }
 
     /// Returns whether it can share a call with others: it takes effect only by the log, and waits for nothing after that.
     pub fn may_be_batched(&self) -> bool {
-        matches!(self, Operation::Create { .. } | Operation::Put { .. })
+        matches!(self, Operation::Create { .. } | Operation::Put { .. } | Operation::Coordination(_))
             || self.may_span_ministries()
     }
 
     /// Returns whether it waits while a transaction has locked one of its inodes.
     pub fn waits_for_transactions(&self) -> bool {
         match self {
+            Operation::Coordination(of) => of.plain().waits_for_transactions(),
             Operation::Create { .. }
             | Operation::CreateUnnamed { .. }
             | Operation::Put { .. }
@@ -790,6 +814,8 @@ impl Operation {
     /// Returns the inode that it names beside [`Operation::routing_inode`].
     pub fn second_inode(&self) -> Option<InodeId> {
         match self {
+            Operation::Trash(TrashChange::Restore { id, .. }) => Some(id.directory),
+            Operation::Coordination(of) => of.plain().second_inode(),
             Operation::Link { inode, .. }
             | Operation::LinkUnnamed { inode, .. }
             | Operation::Rename { new_parent: inode, .. } => Some(*inode),
@@ -797,8 +823,16 @@ impl Operation {
         }
     }
 
+    /// Returns the name that it takes out of the trash.
+    pub fn trashed(&self) -> Option<TrashId> {
+        if let Operation::Trash(change) = self { Some(change.id()) } else { None }
+    }
+
     /// Returns both parents of a rename, if they differ.
     pub fn moves_between(&self) -> Option<[InodeId; 2]> {
+        if let Operation::Coordination(of) = self {
+            return of.plain().moves_between();
+        }
         let Operation::Rename { parent, new_parent, .. } = *self else { return None };
         (parent != new_parent).then_some([parent, new_parent])
     }
@@ -806,6 +840,7 @@ impl Operation {
     /// Returns the inode whose owner executes the operation.
     pub fn routing_inode(&self) -> InodeId {
         match self {
+            Operation::Coordination(of) => of.plain().routing_inode(),
             Operation::Create { parent, .. }
             | Operation::Put { parent, .. }
             | Operation::Link { parent, .. }
@@ -815,6 +850,7 @@ impl Operation {
             | Operation::RemoveDirectory { parent, .. }
             | Operation::RemoveTree { parent, .. }
             | Operation::Rename { parent, .. } => *parent,
+            Operation::Trash(change) => change.routing_inode(),
             Operation::SetAttributes { inode, .. }
             | Operation::SetXattr { inode, .. }
             | Operation::RemoveXattr { inode, .. }
@@ -863,11 +899,13 @@ impl Operation {
     /// Moving and removing them does not count, nor do changes of files in chunks.
     pub fn may_add(&self) -> bool {
         match self {
+            Operation::Coordination(of) => of.plain().may_add(),
             Operation::Create { .. }
             | Operation::Put { .. }
             | Operation::Link { .. }
             | Operation::CreateUnnamed { .. }
             | Operation::LinkUnnamed { .. }
+            | Operation::Trash(TrashChange::Restore { .. })
             | Operation::SetXattr { .. }
             | Operation::WriteInline { .. }
             | Operation::Extend { .. } => true,
@@ -882,12 +920,14 @@ impl Operation {
     /// unlogged changes must be logged first.
     pub fn settles(&self) -> Option<InodeId> {
         match self {
+            Operation::Coordination(of) => of.expected().map(|of| of.inode()).or_else(|| of.plain().settles()).filter(|_| !crate::mutant!("comparison-misses-unlogged-writes")),
             Operation::Create { .. }
             | Operation::CreateUnnamed { .. }
             | Operation::Put { .. }
             | Operation::Unlink { .. }
             | Operation::RemoveDirectory { .. }
             | Operation::RemoveTree { .. }
+            | Operation::Trash(_)
             | Operation::Rename { .. }
             | Operation::Lock { .. }
             | Operation::Unlock { .. }
@@ -904,12 +944,15 @@ impl Operation {
     /// Returns the name of the operation in metrics and traces.
     pub fn word(&self) -> &'static str {
         match self {
+            Operation::Coordination(of) => of.word(),
             Operation::Create { .. } | Operation::CreateUnnamed { .. } => "create",
             Operation::Put { .. } => "put",
             Operation::Link { .. } | Operation::LinkUnnamed { .. } => "link",
             Operation::Unlink { .. } => "unlink",
             Operation::RemoveDirectory { .. } => "rmdir",
             Operation::RemoveTree { .. } => "remove_tree",
+            Operation::Trash(TrashChange::Restore { .. }) => "restore",
+            Operation::Trash(TrashChange::Purge(_)) => "purge",
             Operation::Rename { .. } => "rename",
             Operation::SetAttributes { .. } => "setattr",
             Operation::SetXattr { .. } => "setxattr",
@@ -942,6 +985,7 @@ impl Query {
     pub fn routing_inode(&self) -> InodeId {
         match self {
             Query::Lookup { parent, .. } | Query::Get { parent, .. } => *parent,
+            Query::Trash(query) => query.directory,
             Query::GetAttributes { inode }
             | Query::Read { inode, .. }
             | Query::Open { inode, .. }
@@ -952,6 +996,7 @@ impl Query {
             | Query::ListXattrs { inode }
             | Query::Parent { inode }
             | Query::AnnounceClose { inode }
+            | Query::Volume { inode }
             | Query::TestLock { inode, .. } => *inode,
         }
     }
@@ -972,6 +1017,8 @@ impl Query {
             Query::Parent { .. } => "parent",
             Query::TestLock { .. } => "test_lock",
             Query::AnnounceClose { .. } => "announce_close",
+            Query::Volume { .. } => "volume",
+            Query::Trash(_) => "list_trash",
         }
     }
 }

@@ -130,6 +130,7 @@ impl Minister {
         }
         Ok(KeepAliveReply {
             level: self.level()?,
+            has_ephemerals: self.read(|state| namespace.has_ephemerals(state, session))?,
             epoch: self.epoch,
             orphans,
             queued: OrphanPage::default(),

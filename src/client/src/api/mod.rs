@@ -1,7 +1,10 @@
 //! The public calls. Each checks its arguments, and passes them to the owner of the state.
 
 pub mod client;
+pub(crate) mod conditional;
 mod data_cache;
+pub(crate) mod ephemeral;
+mod grant;
 pub(crate) mod held_leases;
 mod leases;
 mod locks;
@@ -11,5 +14,9 @@ pub(crate) mod outer_cache;
 pub mod read;
 pub mod regions;
 pub mod space;
+pub(crate) mod trash;
+mod usage;
+mod virtual_attributes;
+pub(crate) mod watch;
 pub mod whole_file;
 pub mod write;

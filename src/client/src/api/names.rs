@@ -6,10 +6,13 @@
 //! [`ministry_types::limits::OPERATION_TIMEOUT`] fails with [`FsError::TimedOut`].
 
 use bytes::Bytes;
+use ministry_namespace::grants::show_xattr;
+use ministry_types::coordination::VIRTUAL_XATTR_PREFIX;
 use ministry_types::limits::LISTING_ENTRIES_MAX;
 use ministry_types::operations::{
     Answer, Name, Operation, Outcome, Query, RenameMode, SetAttributes, XattrMode,
 };
+use ministry_types::quota::Usage;
 use ministry_types::{Attributes, Caller, FsError, InodeId};
 
 use super::client::Client;
@@ -27,13 +30,17 @@ impl Client {
         parent: InodeId,
         name: &[u8],
     ) -> Result<Attributes, FsError> {
-        timed("lookup", |_| self.core.names.lookup(caller, parent, name)).await
+        timed("lookup", |_| self.core.names.lookup(caller, parent, name))
+            .await
+            .map(|of| self.shown(of))
     }
 
     /// Returns the attributes of an object.
     pub async fn getattr(&self, caller: &Caller, inode: InodeId) -> Result<Attributes, FsError> {
         self.core.writer.settle(inode).await;
-        timed("getattr", |_| self.core.metadata.attributes(caller, inode)).await
+        timed("getattr", |_| self.core.metadata.attributes(caller, inode))
+            .await
+            .map(|of| self.shown(of))
     }
 
     /// Sets attributes. A new size truncates or extends the file. With
@@ -45,7 +52,7 @@ impl Client {
         inode: InodeId,
         set: SetAttributes,
     ) -> Result<Attributes, FsError> {
-        self.core.writer.setattr(caller, inode, set).await
+        self.core.writer.setattr(caller, inode, set).await.map(|of| self.shown(of))
     }
 
     /// As [`Client::setattr`], through an open file. A new size counts as a write through it.
@@ -56,8 +63,8 @@ impl Client {
         set: SetAttributes,
     ) -> Result<Attributes, FsError> {
         match set.size {
-            Some(_) => self.core.writer.resize(caller, file, set).await,
-            None => self.core.writer.setattr(caller, file.inode(), set).await,
+            Some(_) => self.core.writer.resize(caller, file, set).await.map(|of| self.shown(of)),
+            None => self.setattr(caller, file.inode(), set).await,
         }
     }
 
@@ -69,7 +76,12 @@ impl Client {
         name: &[u8],
         new: NewObject,
     ) -> Result<Attributes, FsError> {
-        timed("create", |_| self.core.names.create(caller, parent, name, new)).await
+        timed("create", |_| async move {
+            let charge = self.core.metadata.charge_name(caller, (parent, name), 0).await?;
+            self.core.names.create(caller, parent, name, new, charge).await
+        })
+        .await
+        .map(|of| self.shown(of))
     }
 
     /// Creates a hard link to an object that is not a directory.
@@ -81,7 +93,9 @@ impl Client {
         name: &[u8],
     ) -> Result<Attributes, FsError> {
         self.core.writer.settle(inode).await;
-        timed("link", |_| self.core.names.link(caller, inode, parent, name)).await
+        timed("link", |_| self.core.names.link(caller, inode, parent, name))
+            .await
+            .map(|of| self.shown(of))
     }
 
     /// Removes a name of an object that is not a directory. Its open files stay usable.
@@ -143,6 +157,8 @@ impl Client {
         (new_parent, new_name): (InodeId, &[u8]),
         mode: RenameMode,
     ) -> Result<(), FsError> {
+        let whiteout = Usage::new(0, mode.leaves_whiteout().into());
+        let _charge = self.core.metadata.charge(parent, whiteout).await?;
         self.core.names.before_rename(caller, parent, name).await;
         let (name, new_name) = (name.to_vec(), new_name.to_vec());
         let operation = Operation::Rename { parent, name, new_parent, new_name, mode };
@@ -182,7 +198,14 @@ impl Client {
         let entries_max = max.clamp(1, LISTING_ENTRIES_MAX) as u32;
         let access = self.core.reader.access_rules().directories;
         let query = Query::List { inode: directory, after, entries_max, attributes, access };
-        timed("list", |_| self.core.names.list(caller, query)).await
+        let mut listing = timed("list", |_| self.core.names.list(caller, query)).await?;
+        let ids = self.core.metadata.grant().ids;
+        listing
+            .entries
+            .iter_mut()
+            .flat_map(|entry| &mut entry.attributes)
+            .for_each(|of| ids.show(of));
+        Ok(listing)
     }
 
     /// Returns the value of an extended attribute.
@@ -192,9 +215,21 @@ impl Client {
         inode: InodeId,
         name: &[u8],
     ) -> Result<Bytes, FsError> {
+        if name.starts_with(VIRTUAL_XATTR_PREFIX) {
+            return Box::pin(self.get_virtual(caller, inode, name)).await;
+        }
+        self.stored_xattr(caller, inode, name).await
+    }
+
+    pub(super) async fn stored_xattr(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        name: &[u8],
+    ) -> Result<Bytes, FsError> {
         let query = Query::GetXattr { inode, name: name.to_vec() };
         match timed("getxattr", |_| self.core.metadata.query(caller, query)).await? {
-            Answer::Value(value) => Ok(value),
+            Answer::Value(value) => show_xattr(&self.core.metadata.grant().ids, name, value),
             other => Err(unexpected("getxattr", &other)),
         }
     }
@@ -221,6 +256,9 @@ impl Client {
         value: Bytes,
         mode: XattrMode,
     ) -> Result<(), FsError> {
+        if name.starts_with(VIRTUAL_XATTR_PREFIX) {
+            return Box::pin(self.set_virtual(caller, inode, name, Some(&value))).await;
+        }
         // A write that came later would remove `security.capability`.
         self.core.writer.settle(inode).await;
         let operation = Operation::SetXattr { inode, name: name.to_vec(), value, mode };
@@ -237,6 +275,9 @@ impl Client {
         inode: InodeId,
         name: &[u8],
     ) -> Result<(), FsError> {
+        if name.starts_with(VIRTUAL_XATTR_PREFIX) {
+            return Box::pin(self.set_virtual(caller, inode, name, None)).await;
+        }
         let operation = Operation::RemoveXattr { inode, name: name.to_vec() };
         match timed("removexattr", |_| self.core.metadata.change(caller, operation)).await? {
             Outcome::Done => Ok(()),
@@ -271,6 +312,6 @@ impl Client {
 
     /// Resolves a path from the root, without following symbolic links.
     pub async fn resolve(&self, caller: &Caller, path: &[u8]) -> Result<Attributes, FsError> {
-        timed("resolve", |_| self.core.names.resolve(caller, path)).await
+        timed("resolve", |_| self.core.names.resolve(caller, path)).await.map(|of| self.shown(of))
     }
 }

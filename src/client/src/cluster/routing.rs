@@ -12,13 +12,16 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ministry_transport::trace::{self, Stage};
 use ministry_transport::{CallError, Peers, Service, Suspects, Target};
+use ministry_types::coordination::INSTANCE_BYTES;
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, MinistryCondition};
+use ministry_types::grants::{Grant, bind_session};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Epoch, InodeId, LogIndex, MapVersion, MinistryId, NodeId, SessionId};
 use ministry_wire::minister::{ChangeReply, ChangeRequest, MinistryClient, Refusal};
@@ -59,6 +62,10 @@ pub(crate) struct Ministries {
     peers: Peers,
     suspects: Arc<Suspects>,
     known: Mutex<BTreeMap<MinistryId, Known>>,
+    /// The start of its session ids, by which each ministry knows the owner of an ephemeral file.
+    instance: OnceLock<[u8; INSTANCE_BYTES]>,
+    /// Follows it, because a grant leaves too few random bytes.
+    sessions_drawn: AtomicU32,
     rng: Arc<Mutex<SmallRng>>,
 }
 
@@ -70,7 +77,16 @@ impl Ministries {
         rng: Arc<Mutex<SmallRng>>,
     ) -> Ministries {
         let clerks = Clerks::new(Arc::clone(&maps), peers.clone());
-        Ministries { maps, clerks, peers, suspects, known: Mutex::default(), rng }
+        Ministries {
+            maps,
+            clerks,
+            peers,
+            suspects,
+            known: Mutex::default(),
+            instance: OnceLock::new(),
+            sessions_drawn: AtomicU32::new(0),
+            rng,
+        }
     }
 
     /// Returns the highest feature level of this client.
@@ -78,11 +94,20 @@ impl Ministries {
         self.peers.dialer().level()
     }
 
-    /// Returns a random id for a new session.
+    /// Returns the id for a new session.
     pub fn draw_session_id(&self) -> SessionId {
         let mut id = SessionId::default();
         self.rng.lock().fill_bytes(&mut id.0);
-        id
+        let instance = self.instance.get_or_init(|| std::array::from_fn(|at| id.0[at]));
+        id.0[..INSTANCE_BYTES].copy_from_slice(instance);
+        let number = self.sessions_drawn.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+        id.0[INSTANCE_BYTES..][..number.len()].copy_from_slice(&number);
+        self.maps.grant().map_or(id, |issued| bind_session(id, issued.version))
+    }
+
+    /// Returns the rights of this client.
+    pub fn grant(&self) -> Grant {
+        self.maps.grant().map(|issued| issued.grant).unwrap_or_default()
     }
 
     /// Waits before a file-system call starts again.
@@ -354,6 +379,7 @@ impl Ministries {
             }
             Refusal::UnknownSession => Refused::UnknownSession,
             Refusal::StaleRequest => Refused::Stale,
+            Refusal::Denied(error) => Refused::Denied(error),
             Refusal::Busy { retry_after } => Refused::Busy(retry_after),
             Refusal::ReclaimFirst { reign } => Refused::ReclaimFirst(reign),
             Refusal::Unknown => return Attempt::Unknown(UnknownReason::Unresolved),

@@ -55,6 +55,7 @@ impl Metadata {
         operation: Operation,
         mut grows_from: Option<u64>,
     ) -> Result<(SessionId, Outcome), FsError> {
+        let (mapped, operation) = self.granted_change(caller, operation)?;
         let inode = operation.routing_inode();
         let mut backoff = Backoff::new();
         let (losses, mut asked) = (self.sessions.pending.losses.count(), BTreeSet::new());
@@ -82,7 +83,7 @@ impl Metadata {
                 asked.insert(other);
                 Box::pin(self.release_remote(other, &mut backoff)).await?;
             }
-            match self.change_here(&session, caller, &operation, &mut asked).await {
+            match self.change_here(&session, &mapped, &operation, &mut asked).await {
                 Here::Done(result) => return result.map(|outcome| self.done(&session, outcome)),
                 Here::Elsewhere => {}
                 _ => continue,
@@ -98,7 +99,7 @@ impl Metadata {
             if is_overtaken() {
                 return Err(FsError::Damaged);
             }
-            match self.change_once(caller, &operation, grows_from, &session, &mut backoff).await {
+            match self.change_once(&mapped, &operation, grows_from, &session, &mut backoff).await {
                 ChangeAttempt::Answered(result) => {
                     return result.map(|outcome| self.done(&session, outcome));
                 }
@@ -207,7 +208,7 @@ impl Metadata {
             }
             Here::Wait => journal.progress().await,
             Here::Page(page) => {
-                if !Box::pin(self.load_page(session, page)).await {
+                if !Box::pin(self.load_page(session, caller, page)).await {
                     asked.insert(page.directory);
                 }
             }
@@ -329,6 +330,9 @@ impl Metadata {
                     doubtful = true;
                     self.sessions.ministries.after_doubt(doubt, backoff).await;
                 }
+                Attempt::NotDone(Refused::Denied(error)) => {
+                    return ChangeAttempt::Answered(Err(error));
+                }
                 Attempt::NotDone(refused) => {
                     if refused == Refused::Stale {
                         tracing::error!(?id, "the replay slot has already seen a later change");
@@ -435,6 +439,7 @@ fn follows_all(operation: &Operation) -> bool {
     matches!(
         operation,
         Operation::Settle { .. }
+            | Operation::Coordination(_)
             | Operation::Rename { .. }
             | Operation::Link { .. }
             | Operation::LinkUnnamed { .. }

@@ -12,10 +12,14 @@
 //! reached one ministry goes to another only after the first has refused it.
 
 mod change;
+mod coordination;
+mod grant;
 pub(crate) mod names;
 mod order;
 mod pages;
 mod query;
+mod quotas;
+mod totals;
 mod turns;
 
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ministry_types::limits::KEEP_ALIVE_INTERVAL;
-use ministry_types::{InodeId, MinistryId};
+use ministry_types::{InodeId, MinistryId, mutant};
 use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, ReignId};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -198,6 +198,9 @@ impl Keeper {
     pub fn heard(&self, reply: &KeepAliveReply) {
         if let Some(session) = self.session.upgrade() {
             session.journal.allow_level(reply.level.min(self.ministries.max_level()));
+            if reply.has_ephemerals && !mutant!("idle-client-loses-its-ephemeral-files") {
+                session.note_use();
+            }
         }
         for orphan in &reply.orphans {
             self.open_files.orphaned(*orphan);

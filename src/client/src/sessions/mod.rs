@@ -12,6 +12,7 @@
 
 pub(crate) mod batcher;
 mod by_inode;
+pub(crate) mod capabilities;
 mod journal_sender;
 mod keeper;
 mod lingering;
@@ -119,6 +120,11 @@ impl Sessions {
     /// Returns whether the minister cannot have ended the session or its leases yet.
     pub fn is_reliable(&self, session: &Session) -> bool {
         self.leases.lasts(session.id)
+    }
+
+    /// Returns until when [`Sessions::is_reliable`] holds without a renewal.
+    pub fn lease_end(&self, session: SessionId) -> Duration {
+        self.leases.now() + self.leases.left(session)
     }
 
     /// Returns the sessions for which [`Sessions::is_reliable`] holds.

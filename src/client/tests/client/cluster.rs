@@ -16,6 +16,7 @@ use ministry_namespace::{Command, CommandReply, Namespace, Overlay, QueryRefusal
 use ministry_transport::{
     Incoming, PeerIdentity, Revocations, Security, Server, Service, Subject, serve,
 };
+use ministry_types::capabilities::Capability;
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::{
     ClusterMap, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
@@ -25,10 +26,12 @@ use ministry_types::kv::{Kv, MemoryKv};
 use ministry_types::limits::KEEP_ALIVE_INTERVAL;
 use ministry_types::locks::LockProgress;
 use ministry_types::operations::{Operation, Outcome, SetAttributes};
+use ministry_types::totals::Counted;
 use ministry_types::{
     Caller, ClientId, ClusterId, Epoch, FsError, InodeId, LogIndex, MapVersion, MinistryId, NodeId,
     SessionId, Timestamp,
 };
+use ministry_wire::feed::{WatchReply, WatchRequest};
 use ministry_wire::map_update::MapHistory;
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
@@ -37,6 +40,7 @@ use ministry_wire::minister::{
     RECLAIMED_WRITES, RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId,
     TenureRequest, UnloggedMark, WriteRightsReply, WriteRightsRequest,
 };
+use ministry_wire::usage::{QuotaReply, QuotaRequest, TotalsRequest};
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -605,6 +609,7 @@ impl Node {
             reign: ReignId { epoch: replica.epoch, incarnation: 0 },
             logged_until: 0,
             migration: replica.migration.notice,
+            has_ephemerals: false,
         }
     }
 
@@ -889,6 +894,16 @@ impl Ministry for Node {
         self.cluster.reply(Call::AppendTurn, Ok(turn.ok_or(FsError::Stale))).await
     }
 
+    async fn capability(
+        self,
+        _: Context,
+        _: MinistryId,
+        _: Option<SessionId>,
+        _: InodeId,
+    ) -> Result<Result<Capability, FsError>, Refusal> {
+        unreachable!("a full client needs no capability")
+    }
+
     async fn end_turn(
         self,
         _: Context,
@@ -964,6 +979,27 @@ impl Ministry for Node {
             lock_leases: Vec::new(),
             has_notice,
         })
+    }
+
+    async fn quota(self, _: Context, _: QuotaRequest) -> Result<Option<QuotaReply>, Refusal> {
+        unreachable!("the map has no quotas")
+    }
+
+    async fn totals(self, _: Context, _: TotalsRequest) -> Result<Counted, Refusal> {
+        unreachable!("no test asks for totals")
+    }
+
+    async fn begin_watch(
+        self,
+        _: Context,
+        _: MinistryId,
+        _: InodeId,
+    ) -> Result<Result<ministry_types::volumes::VolumeId, FsError>, Refusal> {
+        Ok(Err(FsError::NotSupported))
+    }
+
+    async fn watch(self, _: Context, _: WatchRequest) -> Result<WatchReply, Refusal> {
+        Err(Refusal::Denied(FsError::NotSupported))
     }
 
     async fn tenure(self, _: Context, _: TenureRequest) -> Result<bool, Refusal> {

@@ -116,8 +116,8 @@ impl KernelTimeouts {
         }
     }
 
-    /// The call holds the lock of the directory, so its names cannot be expired.
-    async fn outwait_names(&self, directory: InodeId) {
+    /// The call holds a lock that an expiry of the names could wait for.
+    pub(crate) async fn outwait_names(&self, directory: InodeId) {
         let until = (self.table.lock().grants.get(&(directory, Part::Names)))
             .and_then(|grant| grant.names.values().map(|name| name.until).max());
         outwait(until).await;

@@ -135,7 +135,8 @@ impl Work<'_> {
                 self.import_inode(read_value(&key, value)?);
                 inodes += 1;
             } else {
-                self.state.put(key, value.to_vec());
+                self.index_ephemeral(&key, value)?;
+self.state.put(key, value.to_vec());
             }
         }
         self.count_objects(inodes)?;
@@ -172,7 +173,12 @@ impl Work<'_> {
                 Ok(ControlFlow::Continue(()))
             })?;
         }
-        orphans.iter().try_for_each(|orphan| self.make_orphan(orphan))?;
+        for orphan in &orphans {
+            let (records, inode) = (self.records(), orphan.attributes.inode);
+            if !(records.is_retained(inode)? && records.is_in_trash(inode)?) {
+                self.make_orphan(orphan)?;
+            }
+        }
         Ok(true)
     }
 
@@ -182,7 +188,8 @@ impl Work<'_> {
             batch.numbers.intervals().iter().try_for_each(|of| self.forget_orphans(of))?;
         }
         let part = self.records().part(&batch.numbers, &batch.deleted_until)?;
-        for (key, _) in &part.records {
+        for (key, value) in &part.records {
+self.unindex_ephemeral(&self.keys.local(key), value);
             self.state.delete(self.keys.local(key));
         }
         self.count_objects(-(part.inodes as i64))?;
