@@ -156,6 +156,14 @@ groups:
         annotations:
           summary: 'The mount {{ $labels.instance }} could not store changes that it had accepted.'
           runbook_url: docs/operations/runbooks/mount-lost-data.md
+      - alert: MinistryQuotaAlmostFull
+        expr: 'max by (path) (ministry_quota_used_bytes / ministry_quota_limit_bytes > 0.9 or ministry_quota_used_files / ministry_quota_limit_files > 0.9)'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.path }} uses {{ $value | humanizePercentage }} of its quota.'
+          runbook_url: docs/operations/runbooks/quota-almost-full.md
       - alert: MinistryTransactionStuck
         expr: 'max by (ministry) (ministry_minister_transaction_lock_age_seconds) > 30'
         labels:

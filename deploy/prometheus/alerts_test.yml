@@ -377,6 +377,42 @@ tests:
             exp_annotations:
               summary: 'The mount a could not store changes that it had accepted.'
               runbook_url: docs/operations/runbooks/mount-lost-data.md
+  - name: MinistryQuotaAlmostFull
+    interval: 5m
+    input_series:
+      - series: 'ministry_quota_used_bytes{path="/team"}'
+        values: '90 95 95 10 NaN'
+      - series: 'ministry_quota_limit_bytes{path="/team"}'
+        values: '100x3 NaN'
+      - series: 'ministry_quota_used_files{path="/team"}'
+        values: '1 1 1 10 NaN'
+      - series: 'ministry_quota_limit_files{path="/team"}'
+        values: '10x3 NaN'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: MinistryQuotaAlmostFull
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MinistryQuotaAlmostFull
+        exp_alerts:
+          - exp_labels:
+              path: '/team'
+              severity: 'warning'
+            exp_annotations:
+              summary: '/team uses 95% of its quota.'
+              runbook_url: docs/operations/runbooks/quota-almost-full.md
+      - eval_time: 15m
+        alertname: MinistryQuotaAlmostFull
+        exp_alerts:
+          - exp_labels:
+              path: '/team'
+              severity: 'warning'
+            exp_annotations:
+              summary: '/team uses 100% of its quota.'
+              runbook_url: docs/operations/runbooks/quota-almost-full.md
+      - eval_time: 20m
+        alertname: MinistryQuotaAlmostFull
+        exp_alerts: []
   - name: MinistryTransactionStuck
     interval: 1m
     input_series:

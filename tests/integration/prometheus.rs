@@ -46,7 +46,8 @@ impl Prometheus {
     fn start(cluster: &Cluster, mount: &str) -> Prometheus {
         let (folder, address) = (cluster.scratch(), cluster.ports().spare(0));
         let settings = include_str!("../../deploy/prometheus/prometheus.yml").replace("5s", "1s");
-        let mounts = format!("  - job_name: mounts\n    static_configs: [targets: ['{mount}']]\n");
+        let targets = format!("'{mount}', '{}'", cluster.ports().spare(2));
+        let mounts = format!("  - job_name: mounts\n    static_configs: [targets: [{targets}]]\n");
         fs::write(folder.join("prometheus.yml"), settings + &mounts).unwrap();
         let rules = ALERTS.lines().filter(|line| !line.trim().starts_with("for: "));
         let shorter =
@@ -161,7 +162,10 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     work(&cluster);
     fs::remove_file(cluster.mount(0).join("file")).unwrap();
     work(&cluster);
-    prometheus.wait_for("sum(up) == 4");
+    let spawner = Spawner::new();
+    let _mirror = start_a_mirror(&cluster, &spawner);
+    prometheus.wait_for("sum(up) == 5");
+    prometheus.wait_for("time() - ministry_mirror_complete_timestamp_seconds < 60");
     let node = cluster.id(0)[..8].to_owned();
     queries(&node, false).for_each(|query| prometheus.wait_for(&query));
     for record in RECORDS.lines().filter_map(|line| line.trim().strip_prefix("- record: ")) {
@@ -190,6 +194,10 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
         stranger.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
         let _refusal = stranger.read(&mut [0; 64]);
     });
+    cluster.ctl(&["quota", "set", "/", "--bytes", "1", "--files", "1"]).ok();
+    prometheus.fires(&["QuotaAlmostFull"], || {});
+    cluster.ctl(&["quota", "set", "/", "--bytes", "1T", "--files", "1G"]).ok();
+    prometheus.ends("QuotaAlmostFull");
     fill_a_disk(&cluster, &mut prometheus);
     slow_a_disk(&mut cluster, &mut prometheus);
     lose_a_write(&mut cluster, &mut prometheus);
@@ -216,6 +224,15 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     let all = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ministry"));
     let others: BTreeSet<&str> = all.filter(|name| !prometheus.fired.contains(name)).collect();
     assert_eq!(others, BTreeSet::new());
+}
+
+/// Between local folders, so that no fault concerns it.
+fn start_a_mirror(cluster: &Cluster, spawner: &Spawner) -> Process {
+    fs::create_dir(cluster.scratch().join("source")).unwrap();
+    let mut command = Command::new(binaries().join("ministryctl"));
+    command.args(["mirror", "source", "target", "--follow", "--metrics"]);
+    command.arg(cluster.ports().spare(2)).current_dir(cluster.scratch());
+    spawner.start(command, &cluster.top().join("log/mirror.log"))
 }
 
 fn falsify_a_state(cluster: &mut Cluster, prometheus: &mut Prometheus) {

@@ -20,7 +20,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::order::{DecodeError, decode, encode};
-use super::state::Government;
+use super::state::{Government, Grants};
 use crate::snapshot::{self, check_level, kv_failed};
 
 /// Key prefix of the cluster log's records. Ministries use their own number, which is never 0.
@@ -60,6 +60,7 @@ pub struct GovernmentMachine {
     events: Mutex<VecDeque<u64>>,
     map: watch::Sender<Arc<ClusterMap>>,
     routing: watch::Sender<Arc<Routing>>,
+    grants: watch::Sender<Arc<Grants>>,
     map_history: RwLock<MapHistory>,
     max_level: FeatureLevel,
 }
@@ -83,6 +84,7 @@ impl GovernmentMachine {
             events: Mutex::default(),
             map: watch::Sender::new(Arc::default()),
             routing: watch::Sender::new(Arc::default()),
+            grants: watch::Sender::new(Arc::default()),
             map_history: RwLock::default(),
         };
         machine.load()?;
@@ -104,7 +106,9 @@ impl GovernmentMachine {
             })
             .map_err(kv_failed)?;
         let routing = state.routing();
-        *self.map_history.write() = MapHistory::new(state.map(), state.host_names());
+        let mut history = MapHistory::new(state.map(), state.host_names());
+        history.quotas = state.volumes().quotas_version();
+        *self.map_history.write() = history;
         *self.state.write() = Arc::new(state);
         *self.applied.lock() = applied;
         *self.events.lock() = events;
@@ -114,6 +118,10 @@ impl GovernmentMachine {
 
     /// The routing comes first, so that it is never older than the map.
     fn publish(&self, routing: Routing) {
+        let grants = &self.government().grants;
+        if *self.grants.borrow() != *grants {
+            self.grants.send_replace(Arc::clone(grants));
+        }
         let map = Arc::new(routing.map.clone());
         self.routing.send_replace(Arc::new(routing));
         self.map.send_replace(map);
@@ -152,6 +160,11 @@ impl GovernmentMachine {
     /// Subscribes to the cluster map with what only nodes need.
     pub fn routing(&self) -> watch::Receiver<Arc<Routing>> {
         self.routing.subscribe()
+    }
+
+    /// Subscribes to the grants of clients.
+    pub fn grants(&self) -> watch::Receiver<Arc<Grants>> {
+        self.grants.subscribe()
     }
 
     /// Returns the index of the last applied order.
@@ -206,7 +219,9 @@ impl StateMachine for GovernmentMachine {
                         let (answer, event) =
                             state.apply_logged(committed.position.index, &bytes)?;
                         check_level(state.level, self.max_level)?;
-                        self.map_history.write().push(state.map(), state.host_names());
+                        let mut history = self.map_history.write();
+                        history.push(state.map(), state.host_names());
+                        history.quotas = state.volumes().quotas_version();
                         if let Some(event) = event {
                             events.push_back(event.index);
                             writes.put(event_key(event.index), encode(&event));

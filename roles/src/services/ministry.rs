@@ -9,11 +9,16 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ministry_transport::{PeerIdentity, TimeSlices};
+use ministry_types::capabilities::{Capability, IssuedGrant};
 use ministry_types::limits::{ATTEMPT_TIMEOUT, BATCH_CHANGES_MAX, OPERATION_TIMEOUT};
 use ministry_types::locks::LockProgress;
+use ministry_types::operations::Operation;
+use ministry_types::totals::Counted;
+use ministry_types::trash::TrashChange;
 use ministry_types::{
     ClientId, Epoch, FsError, InodeId, MapVersion, MinistryId, NodeId, SessionId, mutant,
 };
+use ministry_wire::feed::{WatchReply, WatchRequest};
 use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
     AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
@@ -22,6 +27,7 @@ use ministry_wire::minister::{
     RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, TenureRequest,
     WriteRightsReply, WriteRightsRequest,
 };
+use ministry_wire::usage::{QuotaReply, QuotaRequest, TotalsRequest};
 use tarpc::context::Context;
 use tokio::task::unconstrained;
 use tokio::time::timeout;
@@ -52,11 +58,13 @@ pub(super) struct MinistryService {
     pub shared: Arc<Ministries>,
     pub peer: PeerIdentity,
     pub activity: Arc<Activity>,
+    /// `None`: the peer has all rights. The connection ends when this changes.
+    pub grant: Option<IssuedGrant>,
 }
 
 impl MinistryService {
     /// Returns the owner of the caller's sessions, which belong to its certificate.
-    fn client(&self) -> ClientId {
+    pub fn client(&self) -> ClientId {
         match self.peer.subject {
             Subject::Client(id) | Subject::Operator(id) => id,
             Subject::Node(id) => {
@@ -66,6 +74,17 @@ impl MinistryService {
                 client
             }
         }
+    }
+
+    /// Returns the changes of the map, with a grant that is no older. That of the connection can be.
+    async fn map_since(&self, known: MapVersion) -> Option<MapUpdate> {
+        let mut update = self.shared.log.map_since(known)?;
+        if let Subject::Client(client) = self.peer.subject {
+            // The update is ahead while orders are applied.
+            self.shared.log.map().wait_for(|map| map.version >= update.version).await.ok()?;
+            update.grant = self.shared.log.government().grant(client);
+        }
+        Some(update)
     }
 
     fn find(&self, ministry: MinistryId) -> Result<Arc<Replica>, Refusal> {
@@ -82,7 +101,7 @@ impl MinistryService {
     }
 
     /// Returns the minister of a ministry. Waits a moment if this node is about to become that.
-    async fn minister(&self, ministry: MinistryId) -> Result<Arc<Minister>, Refusal> {
+    pub async fn minister(&self, ministry: MinistryId) -> Result<Arc<Minister>, Refusal> {
         self.find(ministry)?.await_minister().await
     }
 
@@ -116,6 +135,11 @@ impl MinistryService {
     ) -> Result<ChangeReply, Refusal> {
         let operation = request.operation.word();
         let served = Box::pin(async {
+            if matches!(request.operation, Operation::Trash(TrashChange::Purge(_)))
+                && matches!(self.peer.subject, Subject::Client(_))
+            {
+                return Err(Refusal::Denied(FsError::NotPermitted));
+            }
             let cost = Cost::of_change(&request.operation);
             let (minister, _room) = self
                 .admit(
@@ -178,7 +202,7 @@ impl Ministry for MinistryService {
         let mut map = self.shared.log.map();
         let newer = map.wait_for(|map| map.version > known);
         timeout(wait.min(OPERATION_TIMEOUT), newer).await.ok()?.ok()?;
-        self.shared.log.map_since(known)
+        self.map_since(known).await
     }
 
     async fn confirm_map(
@@ -191,7 +215,7 @@ impl Ministry for MinistryService {
             tracing::debug!(%error, "cannot confirm the cluster map");
             NotPresident
         })?;
-        Ok(self.shared.log.map_since(known))
+        Ok(self.map_since(known).await)
     }
 
     async fn report_unreached(self, _: Context, nodes: BTreeSet<NodeId>) {
@@ -345,6 +369,38 @@ impl Ministry for MinistryService {
         self.minister(request.ministry).await?.recalls(request, self.client()).await
     }
 
+    async fn quota(self, _: Context, request: QuotaRequest) -> Result<Option<QuotaReply>, Refusal> {
+        let served = Box::pin(async {
+            let session = (request.ministry, request.session);
+            let (minister, _room) = self.admit(session, InodeId::ROOT, Cost::QUOTA).await?;
+            minister.quota(request, self.client()).await
+        });
+        counted("quota", |_| false, served).await
+    }
+
+    async fn totals(self, _: Context, request: TotalsRequest) -> Result<Counted, Refusal> {
+        let served = Box::pin(async {
+            let session = (request.ministry, request.session);
+            let (minister, _room) = self.admit(session, InodeId::ROOT, Cost::TOTALS).await?;
+            minister.totals(request, self.client()).await
+        });
+        counted("totals", |_| false, served).await
+    }
+
+    async fn begin_watch(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        directory: InodeId,
+    ) -> Result<Result<ministry_types::volumes::VolumeId, FsError>, Refusal> {
+        Box::pin(self.minister(ministry).await?.begin_watch(directory)).await
+    }
+
+    async fn watch(self, _: Context, request: WatchRequest) -> Result<WatchReply, Refusal> {
+        let root = self.grant.map_or(InodeId::ROOT, |issued| issued.grant.root());
+        Box::pin(self.minister(MinistryId::ROOT).await?.watch(request, root)).await
+    }
+
     async fn tenure(self, _: Context, request: TenureRequest) -> Result<bool, Refusal> {
         self.minister(request.ministry).await?.tenure(request, self.client()).await
     }
@@ -373,5 +429,24 @@ impl Ministry for MinistryService {
         request: AwaitLockRequest,
     ) -> Result<Vec<LockProgress>, Refusal> {
         self.minister(request.ministry).await?.await_lock(request, self.client()).await
+    }
+
+    async fn capability(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        session: Option<SessionId>,
+        inode: InodeId,
+    ) -> Result<Result<Capability, FsError>, Refusal> {
+        let Some(issued) = self.grant else { return Ok(Err(FsError::Invalid)) };
+        // Without admission: requests that were admitted can wait for the caller's data.
+        let served = Box::pin(async {
+            let minister = self.minister(ministry).await?;
+            let access =
+                minister.data_access((self.client(), session), &issued.grant, inode).await?;
+            let key = self.shared.log.capability_key(self.client(), issued);
+            Ok(access.map(|access| key.sign(inode, access)))
+        });
+        counted("capability", Result::is_err, served).await
     }
 }

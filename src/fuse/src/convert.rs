@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use fuser::{FileAttr, FileType, INodeNo, RenameFlags, TimeOrNow};
 use ministry_client::NewMode;
 use ministry_types::operations::{RenameMode, SetAttributes, SetTime, XattrMode};
+use ministry_types::quota::QuotaStatus;
 use ministry_types::{Attributes, FileKind, FsError, InodeId, SpaceChange, Timestamp};
 use ministry_wire::minister::FsUsage;
 
@@ -229,6 +230,23 @@ pub(crate) struct Room {
     pub(crate) available: u64,
     pub(crate) files: u64,
     pub(crate) files_free: u64,
+}
+
+impl Room {
+    /// Shows the limits that apply to a volume instead. Without one of its own, its size is what it can reach.
+    pub(crate) fn within(mut self, &QuotaStatus { quota, used, room, .. }: &QuotaStatus) -> Room {
+        let block = u64::from(STATFS_BLOCK_BYTES);
+        if room.bytes < u64::MAX {
+            self.blocks = quota.bytes.unwrap_or(used.bytes + room.bytes).div_ceil(block);
+            self.free = self.blocks.saturating_sub(used.bytes.div_ceil(block));
+            self.available = self.available.min(self.free).min(room.bytes / block);
+        }
+        if room.files < u64::MAX {
+            // The reply has no field for the used files.
+            (self.files, self.files_free) = (used.files + room.files, room.files);
+        }
+        self
+    }
 }
 
 /// Converts the space usage. Inode numbers do not run out, so the number of free files depends on

@@ -107,7 +107,12 @@ impl Asker<'_> {
                 Ok(Answer::Names(self.records.xattr_names(self.caller, *inode)?))
             }
             Query::Parent { inode } => self.parent(*inode),
+            Query::Volume { inode } => {
+                self.records.inode(*inode)?;
+                Ok(Answer::Volume(self.records.label(*inode)?))
+            }
             Query::AnnounceClose { .. } => Ok(Answer::Done),
+            Query::Trash(query) => self.records.list_trash(self.caller, query).map(Answer::Trash),
             Query::TestLock { inode, session, owner, range, mode } => {
                 let holder = Holder { session: *session, owner: *owner };
                 let span = Span { range: *range, mode: *mode };

@@ -62,6 +62,14 @@ pub fn size(text: &str, unit: u64) -> Result<u64, String> {
         .ok_or_else(|| "write a size such as 512K, 64M or 1G".to_owned())
 }
 
+/// Parses a number such as `100`, `500K` or `1.5M`. Units are powers of 1,000.
+pub fn number(text: &str) -> Result<u64, String> {
+    let parser = parse_size::Config::new().with_byte_suffix(parse_size::ByteSuffix::Deny);
+    unambiguous(text)
+        .and_then(|text| parser.parse_size(text).ok())
+        .ok_or_else(|| "write a number such as 100, 500K or 10M".to_owned())
+}
+
 /// Parses a size that is a whole number of `unit`, and returns that number.
 pub fn size_in(text: &str, unit: u64) -> Result<u32, String> {
     count(size(text, unit)?.into(), unit.into(), format_args!("{}K", unit / KIB))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ministry_types::capabilities::IssuedGrant;
 use ministry_types::government::{ClusterMap, MinistryEntry, NodeEntry};
 use ministry_types::ownership::OwnershipMap;
 use ministry_types::placement::PlacementGroup;
@@ -23,6 +24,10 @@ pub struct MapUpdate {
     pub ownership: OwnershipMap,
     /// Era of the cluster.
     pub era: Era,
+    /// The grant of the client that has asked, if it is limited.
+    pub grant: Option<IssuedGrant>,
+    /// The version of the volumes, or 0 if none has a quota.
+    pub quotas: u64,
     initial_nodes: u32,
     /// The following fields have all entries.
     is_complete: bool,
@@ -84,12 +89,14 @@ pub struct MapHistory {
     /// Clients with an older version get all entries.
     first: MapVersion,
     changed: BTreeMap<Entry, MapVersion>,
+    /// [`MapUpdate::quotas`] of the newest map.
+    pub quotas: u64,
 }
 
 impl MapHistory {
     /// Begins with a map whose past is unknown.
     pub fn new(map: ClusterMap, host_names: HostNames) -> MapHistory {
-        MapHistory { first: map.version, map, host_names, changed: BTreeMap::new() }
+        MapHistory { first: map.version, map, host_names, changed: BTreeMap::new(), quotas: 0 }
     }
 
     /// Adds the next version. None may be left out: a client could know a change that a later one undoes.
@@ -136,6 +143,8 @@ impl MapHistory {
             version: map.version,
             ownership: map.ownership.changes_since(known),
             era: map.era,
+            quotas: self.quotas,
+            grant: None,
             initial_nodes: map.initial_nodes,
             is_complete,
             nodes: select(&map.nodes, |id| is_due(Entry::Node(id))),

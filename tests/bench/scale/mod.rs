@@ -10,13 +10,16 @@ mod failover;
 mod files;
 mod latency;
 mod memory;
+mod mirror;
 mod orphans;
 mod plot;
 mod quotas;
 mod rig;
 mod spread;
 mod throughput;
+mod totals;
 mod validation;
+mod watchers;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -56,7 +59,10 @@ const PARTS: &[(&str, Part)] = &[
     ("failover", failover::run),
     ("files", files::run),
     ("memory", memory::run),
+    ("mirror", mirror::run),
     ("crowd", crowd::run),
+    ("watchers", watchers::run),
+    ("totals", totals::run),
 ];
 
 /// Runs the parts whose name contains a word of `only`, or all if it is empty.

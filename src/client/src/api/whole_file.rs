@@ -47,12 +47,16 @@ impl Client {
                 umask,
                 data: data.clone(),
             };
-            let put = timed("put", |_| self.core.metadata.change(caller, operation));
+            let (metadata, bytes) = (&self.core.metadata, data.len() as u64);
+            let put = timed("put", |_| async move {
+                let _charge = metadata.charge_name(caller, (parent, name), bytes).await?;
+                metadata.change(caller, operation).await
+            });
             match put.await {
                 Ok(Outcome::Attributes(attributes)) => {
                     // In an own directory, it is not in the log yet.
                     self.fsync_directory(parent).await?;
-                    return Ok(self.core.metadata.learned(attributes));
+                    return Ok(self.shown(self.core.metadata.learned(attributes)));
                 }
                 Ok(other) => return Err(unexpected("put", &other)),
                 Err(FsError::Exists) => {}
@@ -80,7 +84,7 @@ impl Client {
             let query = Query::Get { parent, name: name.to_vec() };
             let inode = match timed("get", |_| self.core.metadata.query(caller, query)).await? {
                 Answer::Content { attributes, inline: Some(content) } => {
-                    return Ok((self.core.metadata.learned(attributes), content));
+                    return Ok((self.shown(self.core.metadata.learned(attributes)), content));
                 }
                 Answer::Content { attributes, inline: None } => attributes.inode,
                 Answer::Entry { inode, .. } => inode,

@@ -21,6 +21,7 @@ use futures::stream::FuturesUnordered;
 use ministry_transport::{
     CallError, ConnectError, Peers, Revocations, RevokedIds, Service, Target,
 };
+use ministry_types::capabilities::IssuedGrant;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Address, HostNames, MapVersion, mutant};
@@ -51,7 +52,9 @@ pub(crate) struct MapCache {
     /// Where to ask besides the nodes of the map.
     seeds: Mutex<Vec<Address>>,
     reassignments: AtomicU64,
+    quotas: AtomicU64,
     host_names: Mutex<HostNames>,
+    grant: Mutex<Option<IssuedGrant>>,
 }
 
 impl MapCache {
@@ -64,6 +67,8 @@ impl MapCache {
         revocations: Revocations,
     ) -> MapCache {
         let (mut first, mut host_names) = Default::default();
+        let grant = Mutex::new(update.grant);
+        let quotas = AtomicU64::new(update.quotas);
         update.apply(&mut first, &mut host_names);
         peers.dialer().book().follow(&first, &host_names);
         revocations.set(revoked(&first));
@@ -77,12 +82,19 @@ impl MapCache {
             order: OnceLock::new(),
             seeds: Mutex::new(seeds),
             reassignments: AtomicU64::new(0),
+            quotas,
             host_names: Mutex::new(host_names),
+            grant,
         }
     }
 
     pub fn newest(&self) -> Arc<ClusterMap> {
         Arc::clone(&self.newest.borrow())
+    }
+
+    /// Returns the grant of this client, if it is limited.
+    pub fn grant(&self) -> Option<IssuedGrant> {
+        *self.grant.lock()
     }
 
     pub fn set_seeds(&self, seeds: Vec<Address>) {
@@ -108,6 +120,11 @@ impl MapCache {
     /// Returns a number that grows before a map shows another owner of any inode.
     pub fn reassignments(&self) -> u64 {
         self.reassignments.load(Ordering::Relaxed)
+    }
+
+    /// Returns [`MapUpdate::quotas`].
+    pub fn quotas(&self) -> u64 {
+        self.quotas.load(Ordering::Relaxed)
     }
 
     /// Returns a receiver of every newer map.
@@ -173,6 +190,8 @@ impl MapCache {
                 let has_changes =
                     !map.ownership.intervals().is_empty() && !mutant!("read-beside-a-move-counts");
                 self.reassignments.fetch_add(has_changes.into(), Ordering::Relaxed);
+                *self.grant.lock() = map.grant;
+                self.quotas.store(map.quotas, Ordering::Relaxed);
                 let mut host_names = self.host_names.lock();
                 map.apply(Arc::make_mut(newest), &mut host_names);
                 self.peers.dialer().book().follow(newest, &host_names);

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ministry_types::operations::{Answer, Operation, Outcome, Query};
+use ministry_types::quota::Usage;
 use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId};
 use tokio::time::Instant;
 
@@ -51,7 +52,7 @@ impl Opener<'_> {
         if flags.truncate && attributes.kind == FileKind::Regular {
             self.writer.truncate_at_open(caller, inode, deadline).await?;
         }
-        Ok(handle(opened, caller, flags))
+        Ok(self.handle(opened, caller, flags))
     }
 
     /// Begins to open a file that this client has reported as a closed orphan, if it has got its first name since.
@@ -80,6 +81,7 @@ impl Opener<'_> {
         NewMode { permissions, umask }: NewMode,
         flags: OpenFlags,
     ) -> Result<(Attributes, FileHandle), FsError> {
+        let _charge = self.metadata.charge(parent, Usage::new(0, 1)).await?;
         let _creation = self.open_files.begin_creation();
         let operation = Operation::CreateUnnamed { parent, permissions, umask };
         let (attributes, handle) = match self.metadata.change(caller, operation).await? {
@@ -104,8 +106,10 @@ impl Opener<'_> {
         let mut backoff = Backoff::new();
         loop {
             let new = NewObject { umask, ..NewObject::file(permissions) };
+            let charge = self.metadata.charge_name(caller, (parent, name), 0).await;
             let _creation = self.open_files.begin_creation();
-            let error = match self.names.create(caller, parent, name, new).await {
+            let created = async { self.names.create(caller, parent, name, new, charge?).await };
+            let error = match created.await {
                 Ok(attributes) => {
                     let (attributes, handle) = self.opened_new(caller, attributes, flags)?;
                     handle.file().created_in.get_or_init(|| parent);
@@ -149,13 +153,14 @@ impl Opener<'_> {
         flags: OpenFlags,
     ) -> Result<(Attributes, FileHandle), FsError> {
         let opened = self.open_files.begin(attributes.inode)?;
-        let handle = handle(opened, caller, flags);
+        let handle = self.handle(opened, caller, flags);
         handle.file().learn(&attributes);
         handle.file().is_new.lock().get_or_insert(true);
         Ok((attributes, handle))
     }
-}
 
-fn handle(opened: Opened, caller: &Caller, flags: OpenFlags) -> FileHandle {
-    FileHandle { opened: std::sync::Arc::new(opened), caller: caller.clone(), flags }
+    fn handle(&self, opened: Opened, caller: &Caller, flags: OpenFlags) -> FileHandle {
+        let ids = self.metadata.grant().ids;
+        FileHandle { ids, opened: std::sync::Arc::new(opened), caller: caller.clone(), flags }
+    }
 }

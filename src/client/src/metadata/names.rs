@@ -11,6 +11,7 @@ use ministry_wire::minister::{LeasesRequest, ObjectLeases};
 
 use super::{Metadata, unexpected};
 use crate::cluster::retry::Backoff;
+use crate::pending::allowances::Charge;
 use crate::pending::write_behind::WriteBehind;
 
 /// Maximum number of concurrent attribute queries for one listing.
@@ -132,13 +133,17 @@ impl Names {
         parent: InodeId,
         name: &[u8],
         new: NewObject,
+        charge: Charge,
     ) -> Result<Attributes, FsError> {
         let NewObject { kind, permissions, umask, device, target } = new;
         let name = name.to_vec();
         let operation =
             Operation::Create { parent, name, kind, permissions, umask, device, target };
         match self.metadata.change(caller, operation).await? {
-            Outcome::Attributes(attributes) => Ok(self.metadata.learned(attributes)),
+            Outcome::Attributes(attributes) => {
+                self.metadata.sessions.pending.allowances.created(charge, attributes.inode);
+                Ok(self.metadata.learned(attributes))
+            }
             other => Err(unexpected("create", &other)),
         }
     }
@@ -183,12 +188,13 @@ impl Names {
     /// Answers a [`Query::List`].
     pub async fn list(&self, caller: &Caller, query: Query) -> Result<Listing, FsError> {
         let attributes = matches!(query, Query::List { attributes: true, .. });
+        let root = Some(self.metadata.grant().root()).filter(|root| *root == query.routing_inode());
         let unwritten = self.behind.unwritten();
         let (entries, end, parent) = match self.metadata.query(caller, query).await? {
             Answer::Listing { entries, end, parent } => (entries, end, parent),
             other => return Err(unexpected("list", &other)),
         };
-        let mut listing = Listing { entries, end, parent };
+        let mut listing = Listing { entries, end, parent: root.unwrap_or(parent) };
         if attributes {
             for entry in &mut listing.entries {
                 if unwritten.contains(&entry.inode) || self.behind.has(entry.inode) {
@@ -226,6 +232,9 @@ impl Names {
         caller: &Caller,
         inode: InodeId,
     ) -> Result<(InodeId, Name), FsError> {
+        if inode == self.metadata.grant().root() {
+            return Ok((inode, Name::new()));
+        }
         let mut backoff = Backoff::new();
         loop {
             let (parent, cookie) =
@@ -255,13 +264,13 @@ impl Names {
         self.metadata.query(caller, Query::Access { inode, mask: SEARCH }).await?;
         let (after, access) = (cookie.saturating_sub(1), AccessTimes::Never);
         let query = Query::List { inode, after, entries_max: 1, attributes: false, access };
-        Ok(self.list(&Caller::root(), query).await?.entries.pop())
+        Ok(self.list(&self.metadata.lister(caller), query).await?.entries.pop())
     }
 
     pub async fn path_of(&self, caller: &Caller, inode: InodeId) -> Result<Vec<u8>, FsError> {
         let mut steps = Vec::new();
         let mut at = inode;
-        while at != InodeId::ROOT {
+        while at != self.metadata.grant().root() {
             if steps.len() == PATH_STEPS_MAX {
                 return Err(FsError::NameTooLong);
             }
@@ -276,14 +285,14 @@ impl Names {
     }
 
     pub async fn resolve(&self, caller: &Caller, path: &[u8]) -> Result<Attributes, FsError> {
-        let mut at = None;
+        let (root, mut at) = (self.metadata.grant().root(), None);
         for step in path.split(|byte| *byte == b'/').filter(|step| !step.is_empty()) {
-            let directory = at.as_ref().map_or(InodeId::ROOT, |found: &Attributes| found.inode);
+            let directory = at.as_ref().map_or(root, |found: &Attributes| found.inode);
             at = Some(self.lookup(caller, directory, step).await?);
         }
         match at {
             Some(attributes) => Ok(attributes),
-            None => self.metadata.attributes(caller, InodeId::ROOT).await,
+            None => self.metadata.attributes(caller, root).await,
         }
     }
 
@@ -311,11 +320,14 @@ impl Names {
             let request = LeasesRequest { ministry, session: session.id, inode, name };
             let attempt =
                 self.metadata.sessions.ministries.attempt(ministry, |client, context| async move {
-                    client.leases(context, request).await
+                    Ok(client.leases(context, request).await?.map(|of| of.ok_or(FsError::NotFound)))
                 });
-            let answer = self.metadata.answer_or_wait(&session, attempt.await, &mut backoff).await;
+            let answer = self
+                .metadata
+                .answer_or_wait(&session, attempt.await.or_denial(), &mut backoff)
+                .await;
             if let Some(found) = answer {
-                return found.ok_or(FsError::NotFound);
+                return found;
             }
         }
     }

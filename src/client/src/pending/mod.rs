@@ -3,6 +3,7 @@
 //! Nothing here sends a message. A journal and write rights belong to one session and end with it.
 //! [`Pending`] has the rest.
 
+pub(crate) mod allowances;
 mod change_times;
 pub mod journal;
 pub(crate) mod losses;
@@ -31,6 +32,7 @@ pub(crate) struct Pending {
     pub times: ChangeTimes,
     /// Inline files that this client must move out.
     pub young: YoungFiles,
+    pub allowances: allowances::Allowances,
 }
 
 impl Pending {
@@ -42,6 +44,7 @@ impl Pending {
             losses: JournalLosses::default(),
             times: ChangeTimes::default(),
             young: YoungFiles::default(),
+            allowances: Default::default(),
         }
     }
 }

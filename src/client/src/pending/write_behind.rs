@@ -295,6 +295,12 @@ impl WriteBehind {
         let _either = tokio::time::timeout(DELAY, self.progress.notified()).await;
     }
 
+    /// Returns the size of a file with the data that storage does not have, if there is any.
+    pub fn size(&self, inode: InodeId) -> Option<u64> {
+        let inner = self.inner.lock();
+        inner.files.get(&inode).filter(|file| file.written < file.newest).map(|file| file.size)
+    }
+
     /// Returns whether there is data of a file that storage does not have.
     pub fn has(&self, inode: InodeId) -> bool {
         self.is_on

@@ -46,6 +46,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_types::limits::{FILE_BYTES_MAX, INLINE_BYTES_MAX};
 use ministry_types::operations::SetAttributes;
+use ministry_types::quota;
 use ministry_types::{Attributes, Caller, FsError, InodeId, SpaceChange};
 use tokio::time::Instant;
 
@@ -68,6 +69,7 @@ use crate::cluster::usage::Usage;
 use crate::files::lock_book::{LockBook, LockScope};
 use crate::files::open_files::FileHandle;
 use crate::metadata::Metadata;
+use crate::pending::allowances::Charge;
 use crate::pending::write_behind::WriteBehind;
 use crate::pending::write_rights::needed;
 use crate::storage::file_data::{FileData, Place};
@@ -150,6 +152,11 @@ impl Writer {
             return Err(FsError::FileTooLarge);
         }
         let (bytes, is_placed) = (needed(offset, written), offset.is_some() && !within);
+        let _charge = match offset {
+            None => self.metadata.charge(handle.inode(), quota::Usage::new(written, 0)).await?,
+            Some(_) if within => Charge::default(),
+            Some(offset) => self.metadata.charge_size(handle.inode(), offset + written).await?,
+        };
         if is_placed {
             handle.file().pattern.lock().note(&bytes);
             self.young.admit(handle.file(), bytes.end);
@@ -256,6 +263,7 @@ impl Writer {
         inode: InodeId,
         set: SetAttributes,
     ) -> Result<Attributes, FsError> {
+        let _charge = self.metadata.charge_size(inode, set.size.unwrap_or(0)).await?;
         let _pause = self.behind.pause(inode).await;
         timed("setattr", |deadline| self.direct.set_attributes(caller, inode, set, deadline)).await
     }
@@ -267,6 +275,7 @@ impl Writer {
         file: &FileHandle,
         set: SetAttributes,
     ) -> Result<Attributes, FsError> {
+        let _charge = self.metadata.charge_size(file.inode(), set.size.unwrap_or(0)).await?;
         let _pause = self.behind.pause(file.inode()).await;
         let cut = |deadline| {
             let cut = self.direct.set_attributes(caller, file.inode(), set, deadline);
@@ -296,6 +305,8 @@ impl Writer {
         keep_size: bool,
     ) -> Result<(), FsError> {
         let (caller, locks) = (&handle.caller, handle.locks());
+        let size = if keep_size { 0 } else { bytes.end };
+        let _charge = self.metadata.charge_size(handle.inode(), size).await?;
         let work = async |deadline| {
             let _turn = handle.file().write_lock.whole().await;
             let change = Change { caller, bytes, change, keep_size, locks, deadline };
@@ -347,6 +358,7 @@ impl Writer {
                 let bytes = reader.read(source, from, length as usize).await?;
                 return self.write(target, Some(to), bytes, false).await;
             }
+            let _charge = self.metadata.charge_size(target.inode(), to + length).await?;
             let _pause = self.behind.pause(target.inode()).await;
             let _turn = target.file().write_lock.whole().await;
             // Only outdated attributes have no chunks here.

@@ -29,7 +29,7 @@ impl Journal {
             return first;
         }
         let read = match query {
-            Query::GetAttributes { .. } | Query::Access { .. } => None,
+            Query::GetAttributes { .. } | Query::Access { .. } | Query::Volume { .. } => None,
             Query::Get { parent, name } => {
                 self.rules.find(&inner.copy, *parent, name).ok().flatten().map(|(_, file)| file)
             }
@@ -41,7 +41,7 @@ impl Journal {
             return Here::GiveBack(vec![file]);
         }
         let is_known = match query {
-            Query::TestLock { .. } | Query::AnnounceClose { .. } => false,
+            Query::TestLock { .. } | Query::AnnounceClose { .. } | Query::Trash(_) => false,
             Query::Parent { .. } => {
                 let parents = self.rules.parents(&inner.copy, inode).unwrap_or_default();
                 parents.first().is_some_and(|parent| inner.here.contains(parent))

@@ -1,0 +1,62 @@
+//! Sums a tree in steps. Each minister counts what it can, and returns the rest.
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use ministry_types::totals::{Counted, PARTS_AT_ONCE, Totals, TreePart};
+use ministry_types::{FsError, InodeId};
+use ministry_wire::usage::TotalsRequest;
+
+use super::Metadata;
+use crate::cluster::deadline::timed;
+use crate::cluster::retry::{Attempt, Backoff, Refused};
+
+impl Metadata {
+    /// Returns the totals of an object and all below it. `progress` gets them after each step.
+    pub async fn totals(
+        &self,
+        inode: InodeId,
+        progress: &(dyn Fn(Totals) + Sync),
+    ) -> Result<Totals, FsError> {
+        self.send_pending().await;
+        let (mut totals, mut stack) = (Totals::default(), vec![TreePart { inode, from: None }]);
+        while !stack.is_empty() {
+            let mut by_owner = BTreeMap::<_, Vec<TreePart>>::new();
+            for part in stack.drain(stack.len().saturating_sub(PARTS_AT_ONCE)..).rev() {
+                by_owner.entry(self.sessions.ministries.owner(part.inode)).or_default().push(part);
+            }
+            let steps = try_join_all(by_owner.into_values().map(|parts| self.count(parts)));
+            for counted in timed("totals", |_| steps).await? {
+                totals += counted.totals;
+                // Depth first, which keeps the stack small.
+                stack.extend(counted.rest.into_iter().rev());
+            }
+            progress(totals);
+        }
+        Ok(totals)
+    }
+
+    /// Asks the owner of the first part until it has counted something.
+    async fn count(&self, parts: Vec<TreePart>) -> Result<Counted, FsError> {
+        let mut backoff = Backoff::new();
+        loop {
+            let session = self.sessions.session_of(parts[0].inode, &mut backoff).await?;
+            let ministry = session.ministry;
+            let request = TotalsRequest { ministry, session: session.id, parts: parts.clone() };
+            let attempt =
+                self.sessions.ministries.attempt(ministry, |client, context| async move {
+                    client.totals(context, request).await
+                });
+            let attempt = attempt.await;
+            if let Attempt::NotDone(Refused::Denied(error)) = attempt {
+                return Err(error);
+            }
+            match self.answer_or_wait(&session, attempt, &mut backoff).await {
+                // They are migrating.
+                Some(counted) if counted.rest == parts => self.wait(&mut backoff).await,
+                Some(counted) => return Ok(counted),
+                None => {}
+            }
+        }
+    }
+}
