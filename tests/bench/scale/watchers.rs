@@ -1,4 +1,4 @@
-//! How long an event takes to reach one of many watchers.
+//! How long an event takes to reach one of many watchers, and what the change feed costs a writer.
 
 use std::time::{Duration, Instant};
 
@@ -18,9 +18,28 @@ pub fn run(scale: &Scale) -> Result<Vec<Value>> {
     let (watchers, changes) = if scale.quick { (20, 10) } else { (1000, 100) };
     let rig = Rig::for_latency()?;
     Ok(vec![
+        cost(&rig, 30 * changes, "off")?,
         measure(&rig, watchers, watchers, 2, Duration::from_millis(5))?,
         measure(&rig, watchers, 1, changes, Duration::from_millis(100))?,
+        cost(&rig, 30 * changes, "on")?,
     ])
+}
+
+/// Creates files one after the other, each with its own commit.
+fn cost(rig: &Rig, files: usize, feed: &str) -> Result<Value> {
+    let client = rig.client(Caching::None)?;
+    let directory = rig.runtime.block_on(mkdir(&client, InodeId::ROOT, feed))?;
+    let (cpu, began) = (rig.nodes_cpu_seconds()?, Instant::now());
+    for number in 0..files {
+        rig.runtime.block_on(touch(&client, directory, &number.to_string()))?;
+    }
+    let row = json!({
+        "case": format!("one writer, change feed {feed}"),
+        "calls_per_second": files as f64 / began.elapsed().as_secs_f64(),
+        "nodes_cpu_seconds": rig.nodes_cpu_seconds()? - cpu,
+    });
+    rig.runtime.block_on(client.shutdown());
+    Ok(row)
 }
 
 /// Makes `rounds` changes in each directory. Times count from the beginning of the call, so they include its commit.
