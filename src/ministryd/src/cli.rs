@@ -131,6 +131,9 @@ pub struct SettingFlags {
     /// Cores that count as full load for the balancer; not enforced [default: its cores or quota].
     #[arg(long, value_name = "CORES")]
     pub cpu_budget: Option<f64>,
+    /// Refuse a data folder that is not on dm-crypt (LUKS).
+    #[arg(long)]
+    pub require_encryption: bool,
     /// Log file [default: standard error].
     #[arg(long, value_name = "FILE")]
     pub log_file: Option<PathBuf>,
@@ -156,6 +159,7 @@ impl SettingFlags {
         settings.metrics = self.metrics.clone().or(settings.metrics.take());
         settings.prometheus = self.prometheus.clone().or(settings.prometheus.take());
         settings.cpu_budget = self.cpu_budget.or(settings.cpu_budget);
+        settings.require_encryption |= self.require_encryption;
         if self.log_file.is_some() {
             settings.log_file.clone_from(&self.log_file);
         }

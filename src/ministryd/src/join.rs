@@ -49,7 +49,7 @@ pub async fn join(args: &JoinArgs) -> Result<(), Failure> {
     let token: JoinToken = args.token.parse().map_err(|error: TokenError| Failure::usage(error))?;
     let mut settings = NodeSettings::default();
     args.settings.apply(&mut settings);
-    settings::check(&settings)?;
+    settings::check(&settings, &args.data)?;
     let profile = profile(&settings, None).await?;
     let folder = NewFolder::begin(&args.data)?;
     // Saved before it is certified, so that a retry with the same token uses the same key.

@@ -31,13 +31,16 @@ pub fn load(
         }
     };
     flags.apply(&mut settings);
-    check(&settings)?;
+    check(&settings, data)?;
     Ok(settings)
 }
 
-/// Checks rules that the types cannot express.
-pub fn check(settings: &NodeSettings) -> Result<(), Failure> {
+/// Checks rules that the types cannot express, and what the settings require of the data folder.
+pub fn check(settings: &NodeSettings, data: &Path) -> Result<(), Failure> {
     settings.check().map_err(Failure::usage)?;
+    if settings.require_encryption {
+        ministry_telemetry::encryption::require(data).map_err(Failure::usage)?;
+    }
     ministry_telemetry::logging::check_filter(&settings.log).map_err(Failure::usage)
 }
 
@@ -106,10 +109,10 @@ mod tests {
     fn every_setting_is_documented() {
         let all = parse(&uncommented()).unwrap();
         let names: Vec<String> = toml::Table::try_from(&all).unwrap().keys().cloned().collect();
-        assert_eq!(names.len(), 16, "a new setting belongs into the documented file: {names:?}");
+        assert_eq!(names.len(), 17, "a new setting belongs into the documented file: {names:?}");
         all.check().unwrap();
         let absent = toml::Table::try_from(NodeSettings::default()).unwrap().len();
-        assert_eq!(absent, 10, "settings with a default stand without '#'");
+        assert_eq!(absent, 11, "settings with a default stand without '#'");
     }
 
     #[test]

@@ -13,6 +13,7 @@
 pub mod allocator;
 pub mod cpu;
 pub mod dashboards;
+pub mod encryption;
 pub mod http;
 pub mod huge_pages;
 pub mod logging;

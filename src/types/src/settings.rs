@@ -225,6 +225,8 @@ pub struct NodeSettings {
     pub state_cache_mib: u32,
     /// Whether a busy minister on this node sends clients to its clerks.
     pub clerk_reads: bool,
+    /// Whether the node refuses a data folder that is not on dm-crypt.
+    pub require_encryption: bool,
     /// Pause between two updates of the folder `files`; 0: there is no such folder.
     pub link_files_every: Seconds,
     /// Log filter, unless `MINISTRY_LOG` is set.
@@ -251,6 +253,7 @@ impl Default for NodeSettings {
             leased_inodes_max: crate::limits::LEASED_INODES_MAX,
             state_cache_mib: 0,
             clerk_reads: true,
+            require_encryption: false,
             link_files_every: Seconds(600),
             log: "info".to_owned(),
             log_file: None,

@@ -30,6 +30,10 @@ pub fn create(global: &Global, args: &CreateArgs) -> Result<(), Failure> {
         )
         .into());
     }
+    if settings.require_encryption {
+        ministry_telemetry::encryption::require(&args.data)
+            .map_err(|error| Failure::new(Kind::Usage, error))?;
+    }
     // Check this before anything is written.
     make_empty_folder(&args.data)?;
     let now = now_seconds();
@@ -70,6 +74,7 @@ fn settings(args: &CreateArgs) -> NodeSettings {
         metrics: args.metrics.clone(),
         failure_domain: args.failure_domain.clone().unwrap_or(default.failure_domain.clone()),
         storage_weight: args.weight,
+        require_encryption: args.require_encryption,
         ..default
     }
 }
