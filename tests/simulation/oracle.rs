@@ -82,7 +82,16 @@ pub fn check_change(old: &Attributes, new: &Attributes) {
     }
     ORACLE.with_borrow_mut(|oracle| {
         oracle.counts.changes += 1;
-        for (host, _) in oracle.clients.iter().filter(|(_, held)| held.on(old.inode).has_records) {
+        for (host, held) in oracle.clients.iter().filter(|(_, held)| held.on(old.inode).has_records)
+        {
+            // A `chmod` that only adds rights is logged after its client has cached the result.
+            let is_own_change = held.ahead_of_log(old.inode).is_some_and(|cached| {
+                let permissions = cached.permissions & new.permissions;
+                cached.ctime >= new.ctime && !is_visible(&Attributes { permissions, ..cached }, new)
+            });
+            if is_own_change {
+                continue;
+            }
             trace::breach(format_args!("{host} has a stale lease: {old:?} has become {new:?}"));
         }
     });

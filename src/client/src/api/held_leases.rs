@@ -10,8 +10,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use ministry_types::InodeId;
+use ministry_types::operations::{Answer, Query};
 use ministry_types::regions::Regions;
+use ministry_types::{Attributes, Caller, InodeId};
 
 use super::client::Client;
 use crate::metadata::Metadata;
@@ -76,6 +77,18 @@ impl HeldLeases {
             writes,
             writes_later,
             is_own: session.journal.changes(inode),
+        }
+    }
+
+    /// Returns the cached attributes of an object to which this client has made changes that may be unlogged.
+    #[doc(hidden)]
+    pub fn ahead_of_log(&self, inode: InodeId) -> Option<Attributes> {
+        let sessions = &self.metadata.upgrade()?.sessions;
+        let (session, query) = (sessions.open_session_of(inode)?, Query::GetAttributes { inode });
+        let has_unlogged = sessions.pending.unlogged.files().contains(&inode);
+        match session.cache.answer(&Caller::root(), &query, |_| false)? {
+            Ok(Answer::Attributes(attributes)) if has_unlogged => Some(attributes),
+            _ => None,
         }
     }
 
