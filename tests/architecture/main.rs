@@ -68,6 +68,7 @@ fn dependencies_point_in_one_direction() {
             &["types", "wire", "transport", "namespace", "storage", "raft", "telemetry", "balance"],
         ),
         ("client", &["types", "wire", "transport", "namespace", "telemetry"]),
+        ("mirror", &["types", "client"]),
         ("fuse", &["types", "wire", "client", "telemetry"]),
         (
             "ministryd",
@@ -96,6 +97,7 @@ fn dependencies_point_in_one_direction() {
                 "report",
                 "balance",
                 "check",
+                "mirror",
             ],
         ),
     ]);

@@ -35,6 +35,8 @@ use crate::failure::{Failure, Kind};
 use crate::mount::plan::Plan;
 
 pub use helper::Helper;
+pub use serve::mounting_user;
+pub use source::Source;
 pub use unmount::run as umount;
 
 const OPTIONS: &str = "\

@@ -80,7 +80,8 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
         }
         tasks.spawn(renewal::keep_fresh(security, folder.clone(), client.clone()));
         tasks.spawn(addresses::keep(client.clone(), folder, seeds));
-        let options = MountOptions { root, ..options };
+        let read_only = options.read_only || client.is_read_only();
+        let options = MountOptions { root, read_only, ..options };
         let mut presence = None;
         let result = mount_and_wait(&client, options, reporting, &mut presence).await;
         // `umount` waits for the lock, so that no server waits for this client afterwards.
@@ -142,7 +143,7 @@ async fn connect(
 }
 
 /// Returns the identity of the user who mounts, for permission checks by the minister.
-fn mounting_user() -> Caller {
+pub fn mounting_user() -> Caller {
     let uid = rustix::process::geteuid();
     if uid.is_root() {
         return Caller::root();

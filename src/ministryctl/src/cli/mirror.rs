@@ -1,0 +1,98 @@
+//! The arguments of `manifest` and `mirror`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use ministry_types::{Address, units};
+
+/// `mirror`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A tree is a local folder, CLUSTER:/PATH as for 'mount', or :/PATH with the operator's credentials.
+TARGET must be new, empty, or a mirror of SOURCE. What SOURCE lacks is removed from it. An interrupted
+run can be repeated. Exits with 1 if a path was left out.
+
+Examples:
+  ministryctl mirror /srv/old :/imported
+  ministryctl mirror home:/team /backup/team --follow --max-delete 10000
+  ministryctl mirror home:/data far:/data --manifest data.jsonl --from /mnt/usb/data")]
+pub struct MirrorArgs {
+    /// The tree to copy.
+    pub source: PathBuf,
+    /// The tree that becomes equal to it.
+    pub target: PathBuf,
+    /// Keep running, and copy each change.
+    #[arg(long, conflicts_with = "manifest")]
+    pub follow: bool,
+    /// With --follow, also pass over the whole tree this often [default: 1d].
+    #[arg(long, value_name = "TIME", requires = "follow", value_parser = units::timeout)]
+    pub rescan: Option<Duration>,
+    /// Copy what this manifest describes, and verify each block against it.
+    #[arg(long, value_name = "FILE")]
+    pub manifest: Option<PathBuf>,
+    /// Another tree with files of the manifest; can be repeated.
+    #[arg(long, value_name = "TREE", requires = "manifest")]
+    pub from: Vec<PathBuf>,
+    /// Fail rather than delete more files than this; with --follow, between two rescans.
+    #[arg(long, value_name = "COUNT")]
+    pub max_delete: Option<u64>,
+    /// Read all files on both sides, whatever their times say.
+    #[arg(long)]
+    pub checksum: bool,
+    /// Use a TARGET that is no mirror of SOURCE. Everything in it is replaced or removed.
+    #[arg(long)]
+    pub adopt: bool,
+    /// Folder with a client's credentials for SOURCE.
+    #[arg(long, value_name = "DIR")]
+    pub source_identity: Option<PathBuf>,
+    /// Folder with a client's credentials for TARGET.
+    #[arg(long, value_name = "DIR")]
+    pub target_identity: Option<PathBuf>,
+    /// Serve /metrics at HOST:PORT.
+    #[arg(long, value_name = "ADDR", requires = "follow")]
+    pub metrics: Option<Address>,
+}
+
+/// `manifest`.
+#[derive(Debug, Subcommand)]
+pub enum ManifestCommand {
+    /// Write the names, attributes and hashes of a tree to a file.
+    #[command(after_help = "Example:\n  ministryctl manifest create :/team --output team.jsonl")]
+    Create {
+        #[command(flatten)]
+        tree: TreeArgs,
+        /// The file to write. It is replaced at the end.
+        #[arg(long, short, value_name = "FILE")]
+        output: PathBuf,
+        /// An earlier manifest of this tree, so that only changed files are read.
+        #[arg(long, value_name = "FILE")]
+        previous: Option<PathBuf>,
+    },
+    /// List the differences between two manifests. Exits with 1 if there are any.
+    #[command(after_help = "Example:\n  ministryctl manifest diff monday.jsonl tuesday.jsonl")]
+    Diff {
+        /// The earlier manifest.
+        old: PathBuf,
+        /// The later manifest.
+        new: PathBuf,
+    },
+    /// Read all of a tree, and list its differences from a manifest. Exits with 1 if there are any.
+    #[command(after_help = "Example:\n  ministryctl manifest verify team.jsonl /backup/team")]
+    Verify {
+        /// The manifest.
+        manifest: PathBuf,
+        #[command(flatten)]
+        tree: TreeArgs,
+    },
+}
+
+/// The tree of a manifest.
+#[derive(Debug, Args)]
+pub struct TreeArgs {
+    /// A local folder, CLUSTER:/PATH as for 'mount', or :/PATH with the operator's credentials.
+    pub tree: PathBuf,
+    /// Folder with a client's credentials for TREE.
+    #[arg(long, value_name = "DIR")]
+    pub identity: Option<PathBuf>,
+}

@@ -1,0 +1,122 @@
+//! `mirror`: makes one tree equal to another.
+
+use std::sync::Arc;
+
+use ministry_mirror::manifest::Manifest;
+use ministry_mirror::{Mirror, Source};
+use ministry_report::schema::{self, MirrorOut};
+use ministry_report::text::{bytes, counted};
+use ministry_telemetry::http::{Health, PageServer};
+use ministry_telemetry::{allocator, process, recorder};
+use ministry_transport::{TcpConnector, resolve};
+use ministry_types::Address;
+use ministry_types::text::{PathText, printable};
+use tokio::task::JoinSet;
+
+use super::trees::{Trees, attend, in_cluster, interrupted, require_all, summarize};
+use super::{place, print, print_text};
+use crate::cli::Global;
+use crate::cli::mirror::MirrorArgs;
+use crate::failure::{Failure, Kind};
+
+/// `mirror`.
+pub async fn run(global: &Global, args: &MirrorArgs) -> Result<(), Failure> {
+    if args.follow
+        && in_cluster(&args.source).is_none()
+        && let Ok(inside) = place::inside(&args.source)
+    {
+        let text = "a mount does not report the changes of other machines: follow CLUSTER:";
+        return Err(Failure::text(Kind::Usage, format!("{text}{}", inside.text())));
+    }
+    allocator::limit_unused_memory()?;
+    let (mut trees, mut tasks) = (Trees::new(global), JoinSet::new());
+    if let Some(address) = &args.metrics {
+        serve_metrics(&mut tasks, address, args.target.text()).await?;
+    }
+    let result = mirror(global, args, &mut trees).await;
+    trees.close().await;
+    result
+}
+
+async fn mirror(global: &Global, args: &MirrorArgs, trees: &mut Trees<'_>) -> Result<(), Failure> {
+    let manifest = args.manifest.as_deref().map(Manifest::open).transpose()?;
+    let omitted = manifest.as_ref().map_or(0, |manifest| manifest.omitted);
+    let source = source(args, manifest, trees).await?;
+    let target = trees.target(&args.target, args.target_identity.as_deref(), &source).await?;
+    let mut mirror = Mirror::new(source, target);
+    let options = &mut mirror.options;
+    (options.adopt, options.checksum, options.max_delete) =
+        (args.adopt, args.checksum, args.max_delete);
+    options.rescan = args.rescan.unwrap_or(options.rescan);
+    if args.follow {
+        let mut report = |summary| {
+            let out = summarize(&summary);
+            let json = schema::json_line(&out).ok().filter(|_| global.json);
+            let _the_backup_matters_more = print_text(&json.map_or(page(&out), |json| json + "\n"));
+        };
+        return attend(&mirror.tally, Box::pin(mirror.follow(&mut report))).await.map(drop);
+    }
+    let summary = attend(&mirror.tally, Box::pin(mirror.run())).await?.ok_or_else(interrupted)?;
+    print(global, &summarize(&summary), page)?;
+    require_all(summary.failed, ", and removals may have been put off: repeat the command")?;
+    require_all(omitted, " of the manifest, so nothing was removed")
+}
+
+async fn source(
+    args: &MirrorArgs,
+    manifest: Option<Manifest>,
+    trees: &mut Trees<'_>,
+) -> Result<Source, Failure> {
+    let first = trees.source(&args.source, args.source_identity.as_deref()).await;
+    let Some(manifest) = manifest else { return Ok(Source::tree(first?)) };
+    let (mut all, mut reached) = (vec![(&args.source, first)], Vec::new());
+    for other in &args.from {
+        all.push((other, trees.source(other, None).await));
+    }
+    let has_any = all.iter().any(|(_, tree)| tree.is_ok());
+    for (name, tree) in all {
+        match tree {
+            Err(failure) if has_any && failure.kind == Kind::Unreachable => {
+                eprintln!("ministryctl: going on without {}: {failure}", printable(&name.text()));
+            }
+            tree => reached.push(tree?),
+        }
+    }
+    Ok(Source::manifest(manifest, reached))
+}
+
+fn page(out: &MirrorOut) -> String {
+    let MirrorOut { updated, removed, .. } = out;
+    let entries = counted(out.entries, "entry", "entries");
+    let [read, sent, reused] = [out.read_bytes, out.sent_bytes, out.reused_bytes].map(bytes);
+    format!(
+        "{entries}: {updated} updated, {removed} removed; read {read}, sent {sent}, reused {reused}\n"
+    )
+}
+
+async fn serve_metrics(
+    tasks: &mut JoinSet<()>,
+    address: &Address,
+    target: String,
+) -> Result<(), Failure> {
+    let address = resolve::local(&TcpConnector, address).await?;
+    let metrics = recorder::install(recorder::Process::Mount)?;
+    let health = Arc::new(move || Health {
+        healthy: true,
+        node: target.clone(),
+        role: "mirror".to_owned(),
+        president: None,
+        ministries: Vec::new(),
+        reason: None,
+    });
+    let server = PageServer::bind(address, metrics.clone(), health).await;
+    let server = server.map_err(|error| Failure::new(Kind::Usage, error))?;
+    tasks.spawn(recorder::run_upkeep(metrics));
+    tasks.spawn(process::run_sampler());
+    tasks.spawn(async move {
+        if let Err(error) = server.run(std::future::pending()).await {
+            eprintln!("ministryctl: the metrics server has stopped: {error}");
+        }
+    });
+    Ok(())
+}

@@ -1,0 +1,211 @@
+//! What `manifest` and `mirror` share: opening trees, progress, and the summary.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{LocalBoxFuture, join_all};
+use ministry_client::{AccessRules, AccessTimes, Caching, Caller, Client};
+use ministry_mirror::{ClusterTree, Error, LocalTree, Source, Summary, Tally, Tree, create_target};
+use ministry_report::schema::MirrorOut;
+use ministry_report::text::counted;
+use ministry_telemetry::progress::Progress;
+use ministry_types::text::{PathText, printable};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
+
+use super::connection::{Connection, connect_with};
+use crate::cli::Global;
+use crate::cli::identity::IdentityArgs;
+use crate::failure::{Failure, Kind};
+use crate::mount;
+
+/// The size of each client's caches. Everything is used only once.
+const CACHE_BYTES: usize = 16 << 20;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The connections of a command.
+pub struct Trees<'a> {
+    global: &'a Global,
+    connections: Vec<Connection>,
+}
+
+/// A tree that an argument names. It need not exist.
+struct Location {
+    cluster: Option<(Client, Caller, String)>,
+    path: PathBuf,
+}
+
+impl Location {
+    async fn open(&self, path: &Path) -> io::Result<Arc<dyn Tree>> {
+        Ok(match self.cluster.clone() {
+            Some((client, caller, name)) => {
+                Arc::new(ClusterTree::new(client, caller, &name, path).await?)
+            }
+            None if path.as_os_str().is_empty() => Arc::new(LocalTree::new(".".as_ref())?),
+            None => Arc::new(LocalTree::new(path)?),
+        })
+    }
+}
+
+/// Splits an argument whose first name ends with a colon into that name and the path in the cluster.
+pub fn in_cluster(argument: &Path) -> Option<(&str, PathBuf)> {
+    let mut parts = argument.as_os_str().as_bytes().splitn(2, |byte| *byte == b'/');
+    let cluster = str::from_utf8(parts.next()?).ok()?.strip_suffix(':')?;
+    let path = Path::new("/").join(OsStr::from_bytes(parts.next().unwrap_or_default()));
+    Some((cluster, path.components().collect()))
+}
+
+impl<'a> Trees<'a> {
+    pub fn new(global: &'a Global) -> Trees<'a> {
+        Trees { global, connections: Vec::new() }
+    }
+
+    pub async fn source(
+        &mut self,
+        argument: &Path,
+        identity: Option<&Path>,
+    ) -> Result<Arc<dyn Tree>, Failure> {
+        let location = self.locate(argument, identity, Caching::Read).await?;
+        location.open(&location.path).await.map_err(cannot_open(argument))
+    }
+
+    /// Creates the last directory of the path if it is missing.
+    pub async fn target(
+        &mut self,
+        argument: &Path,
+        identity: Option<&Path>,
+        source: &Source,
+    ) -> Result<Arc<dyn Tree>, Failure> {
+        let location = self.locate(argument, identity, Caching::Full).await?;
+        let path = &location.path;
+        if location.open(path).await.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+            && let Some((parent, name)) = path.parent().zip(path.file_name())
+        {
+            let parent = location.open(parent).await.map_err(cannot_open(argument))?;
+            create_target(source, &*parent, name.as_ref()).await.map_err(explain)?;
+        }
+        location.open(path).await.map_err(cannot_open(argument))
+    }
+
+    async fn locate(
+        &mut self,
+        argument: &Path,
+        identity: Option<&Path>,
+        cache: Caching,
+    ) -> Result<Location, Failure> {
+        let Some((cluster, path)) = in_cluster(argument) else {
+            // `home:team` is more likely a slip than a local folder.
+            let has_colon =
+                argument.iter().next().is_some_and(|name| name.as_bytes().contains(&b':'));
+            if has_colon || identity.is_some() {
+                let text = "write CLUSTER:/PATH or :/PATH for a cluster, or ./PATH without credentials for a folder";
+                return Err(Failure::text(Kind::Usage, format!("{}: {text}", argument.text())));
+            }
+            return Ok(Location { cluster: None, path: argument.to_owned() });
+        };
+        let (mut global, mut identity) = (self.global.clone(), identity.map(Path::to_owned));
+        if !cluster.is_empty() {
+            let source = mount::Source::parse(&format!("{cluster}:"))?;
+            identity.get_or_insert_with(|| source.credentials());
+            global.address = source.nodes().to_vec();
+        }
+        let caller = if identity.is_some() { mount::mounting_user() } else { Caller::root() };
+        let connection = connect_with(&global, &IdentityArgs { identity }, cache).await?;
+        let client = connection.client.clone();
+        self.connections.push(connection);
+        client.set_cache_size(CACHE_BYTES);
+        client.set_access_rules(AccessRules {
+            files: AccessTimes::Never,
+            directories: AccessTimes::Never,
+        });
+        Ok(Location { cluster: Some((client, caller, cluster.to_owned())), path })
+    }
+
+    /// Ends the sessions, so that nobody waits for their leases and locks.
+    pub async fn close(self) {
+        let all = join_all(self.connections.iter().map(|one| one.client.shutdown()));
+        let _or_they_expire = timeout(self.global.timeout(), all).await;
+    }
+}
+
+fn cannot_open(argument: &Path) -> impl FnOnce(io::Error) -> Failure {
+    |error| explain(Error::Io(argument.text(), PathBuf::new(), error))
+}
+
+pub fn explain(error: Error) -> Failure {
+    let kind = match error {
+        _ if error.is_outage() => Kind::Unreachable,
+        Error::Overlap => Kind::Usage,
+        _ => Kind::Failed,
+    };
+    Failure::new(kind, error)
+}
+
+/// Shows progress while the tally counts. `None`: a signal has ended the work.
+pub async fn attend<T>(
+    tally: &Tally,
+    mut work: LocalBoxFuture<'_, Result<T, Error>>,
+) -> Result<Option<T>, Failure> {
+    let (mut terminate, mut interrupt) =
+        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let (mut progress, mut shown) = (None, 0);
+    loop {
+        tokio::select! {
+            result = &mut work => return result.map(Some).map_err(explain),
+            _ = terminate.recv() => return Ok(None),
+            _ = interrupt.recv() => return Ok(None),
+            () = sleep(PROGRESS_INTERVAL) => {}
+        }
+        let (entries, expected, read) = tally.with(|of| (of.entries, of.expected, of.read_bytes));
+        if std::mem::replace(&mut shown, entries) > entries {
+            // A round of `--follow` has ended.
+            progress = None;
+        } else if entries + read > 0 {
+            let progress = progress.get_or_insert_with(|| Progress::begin(""));
+            let done = if entries < expected { entries } else { 0 };
+            progress.set(
+                done,
+                expected,
+                format!("{entries} entries; read {}", progress.bytes(read)),
+            );
+        }
+    }
+}
+
+pub fn interrupted() -> Failure {
+    Failure::text(Kind::Failed, "interrupted: the command can be repeated")
+}
+
+/// Converts a summary, and prints its problems on standard error.
+pub fn summarize(summary: &Summary) -> MirrorOut {
+    let &Summary {
+        entries, updated, removed, read_bytes, sent_bytes, reused_bytes, failed, ..
+    } = summary;
+    let problems = Vec::from_iter(summary.problems.iter().map(ToString::to_string));
+    problems.iter().for_each(|problem| eprintln!("ministryctl: {}", printable(problem)));
+    MirrorOut { entries, updated, removed, read_bytes, sent_bytes, reused_bytes, failed, problems }
+}
+
+/// Fails if paths were left out.
+pub fn require_all(left_out: u64, consequence: &str) -> Result<(), Failure> {
+    let text = format!("{} left out{consequence}", counted(left_out, "path was", "paths were"));
+    if left_out == 0 { Ok(()) } else { Err(Failure::text(Kind::Failed, text)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_colon_before_the_first_slash_names_a_cluster() {
+        let split = |text: &'static str| in_cluster(text.as_ref());
+        assert_eq!(split("home:/a//b/"), Some(("home", "/a/b".into())));
+        assert_eq!(split("[::1]:7400:/a:/b"), Some(("[::1]:7400", "/a:/b".into())));
+        assert_eq!(split(":"), Some(("", "/".into())));
+        assert_eq!(["/a:/b", "./home:/a", "home"].map(split), [None, None, None]);
+    }
+}

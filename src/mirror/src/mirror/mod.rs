@@ -1,0 +1,21 @@
+//! Makes a target equal to a source.
+//!
+//! # Invariants
+//!
+//! * A name in the target always has a whole version of its file, because data is synced before it gets that name.
+//! * The index is only a hint. A record counts while both sides have the attributes that it names.
+//! * A file of the target is the copy of one inode of the source, so two names are linked on both sides or on neither.
+
+mod attributes;
+mod copy;
+mod follow;
+mod index;
+mod pass;
+mod removal;
+mod run;
+mod source;
+mod target;
+
+pub use run::{Mirror, Options};
+pub use source::Source;
+pub use target::create_target;

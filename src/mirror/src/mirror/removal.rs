@@ -1,0 +1,155 @@
+//! Removes from the target what the source no longer has.
+
+use std::path::{Path, PathBuf};
+
+use super::index::Record;
+use super::source::Source;
+use super::target::{Target, is_temporary};
+use crate::entry::{Entry, Stat, parent, top};
+use crate::error::{Error, Locate, Result};
+use crate::path_list::PathList;
+use crate::tally::Tally;
+use crate::trees::Setting;
+use crate::walk::Walk;
+
+/// Number of changed directories that are synced together.
+const SYNCED_AT_ONCE: usize = 1024;
+
+pub struct Remover<'a> {
+    pub source: &'a Source,
+    pub tally: &'a Tally,
+    /// How many files may be deleted, and how many were.
+    pub limit: Option<u64>,
+    pub deleted: u64,
+}
+
+impl Remover<'_> {
+    /// Removes the subtrees that the source still lacks, or none if they exceed the limit.
+    pub async fn remove_all(&mut self, target: &mut Target<'_>, mut paths: PathList) -> Result<()> {
+        let mut absent = PathList::default();
+        while let Some(path) = paths.pop() {
+            if let Some(live) = self.source.live()
+                && live.stat(path).await?.is_some()
+            {
+                continue;
+            }
+            self.deleted += self.count(target, path).await?;
+            absent.push(path);
+        }
+        self.check_limit()?;
+        let mut changed = Vec::new();
+        while let Some(directory) = absent.get(0).map(|first| parent(first).to_owned()) {
+            target.check_lock().await?;
+            let before = target.tree.stat(&directory).await?.filter(Stat::is_directory);
+            let mut restore = Vec::new();
+            if let Some(before) = before {
+                restore.push(Setting::Mtime(before.mtime));
+                restore.extend(make_writable(target, &directory, &before).await?);
+            }
+            while absent.get(0).is_some_and(|next| parent(next) == directory)
+                && let Some(path) = absent.pop()
+            {
+                self.remove_tree(target, path).await.or_else(|error| self.tally.note(error))?;
+            }
+            if !restore.is_empty() {
+                target.tree.set(&directory, restore).await.at(target.tree.name(), &directory)?;
+                changed.push(directory);
+            }
+            if changed.len() >= SYNCED_AT_ONCE {
+                target.save(std::mem::take(&mut changed)).await?;
+            }
+        }
+        target.save(changed).await
+    }
+
+    /// Frees a name for another kind of object. The caller sets the times of its directory.
+    pub async fn make_room(&mut self, target: &mut Target<'_>, path: &Path) -> Result<()> {
+        self.deleted += self.count(target, path).await?;
+        self.check_limit()?;
+        target.check_lock().await?;
+        self.remove_tree(target, path).await
+    }
+
+    fn check_limit(&self) -> Result<()> {
+        match self.limit {
+            Some(limit) if self.deleted > limit => Err(Error::TooManyDeletions(self.deleted)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Counts the files of a subtree that were not merely moved. Fails if it contains a source.
+    async fn count(&self, target: &Target<'_>, path: &Path) -> Result<u64> {
+        let (mut walk, mut count) = (Walk::new(target.tree, path), 0);
+        while let Some(Entry { path, stat, .. }) = walk.next().await? {
+            if !stat.is_directory() {
+                let newest = newest_copy(target, &path)?;
+                let is_moved = stat.links > 1 && newest.is_some_and(|(newest, _)| newest != path);
+                count += u64::from(!is_moved && !is_temporary(&path));
+            } else {
+                refuse_source(self.source, &stat).await?;
+            }
+        }
+        Ok(count)
+    }
+
+    async fn remove_tree(&self, target: &mut Target<'_>, path: &Path) -> Result<()> {
+        let (mut walk, mut open) = (Walk::new(target.tree, path), Vec::<Entry>::new());
+        loop {
+            let next = walk.next().await?;
+            let is_done = |done: &mut Entry| {
+                next.as_ref().is_none_or(|next| !next.path.starts_with(&done.path))
+            };
+            while let Some(done) = open.pop_if(is_done) {
+                remove(target, &done).await?;
+                self.tally.with(|summary| summary.removed += 1);
+            }
+            let Some(next) = next else { return Ok(()) };
+            make_writable(target, &next.path, &next.stat).await?;
+            open.push(next);
+        }
+    }
+}
+
+/// Fails if a directory of the target is a source. Their paths do not show that if one side is a mount.
+pub async fn refuse_source(source: &Source, directory: &Stat) -> Result<()> {
+    for tree in source.trees() {
+        if tree.identity().ancestry[0].1 == directory.id.inode
+            && tree.stat(top()).await?.is_some_and(|top| top.is_alias_of(directory))
+        {
+            return Err(Error::Overlap);
+        }
+    }
+    Ok(())
+}
+
+/// Lets the owner change a directory. Returns what undoes that.
+async fn make_writable(target: &Target<'_>, path: &Path, stat: &Stat) -> Result<Option<Setting>> {
+    if target.is_root() || !stat.is_directory() || stat.mode & 0o700 == 0o700 {
+        return Ok(None);
+    }
+    target
+        .tree
+        .set(path, vec![Setting::Mode(stat.mode | 0o700)])
+        .await
+        .at(target.tree.name(), path)?;
+    Ok(Some(Setting::Mode(stat.mode)))
+}
+
+/// Returns the newest copy of the object of which `path` is a copy.
+fn newest_copy(target: &Target<'_>, path: &Path) -> Result<Option<(PathBuf, Record)>> {
+    let record = target.index.get(path)?;
+    record.and_then(|record| target.index.copies(record.source.id).next()).transpose()
+}
+
+async fn remove(target: &mut Target<'_>, Entry { path, stat, .. }: &Entry) -> Result<()> {
+    let newest = newest_copy(target, path)?;
+    target.tree.remove(path).await.at(target.tree.name(), path)?;
+    target.index.set(path, None)?;
+    // A moved file has a new `ctime` now, which would make the next run read it.
+    if let Some((moved, record)) = newest.filter(|(at, record)| at != path && record.copy == *stat)
+        && let Some(copy) = target.tree.stat(&moved).await?.filter(|copy| copy.id == stat.id)
+    {
+        target.index.set(&moved, Some(Record { copy, ..record }))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! A mirror, and one run of it.
+
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+
+use super::pass::{Leftovers, Pass, Scope};
+use super::removal::Remover;
+use super::source::Source;
+use super::target::{self, Target};
+use crate::content::ATTEMPTS;
+use crate::error::Result;
+use crate::tally::{Summary, Tally};
+use crate::trees::{File, Tree};
+
+/// The options of a [`Mirror`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Options {
+    /// Uses a target that has other content, or is the mirror of another source.
+    pub adopt: bool,
+    /// Passes over the whole tree read all files on both sides, whatever their times say.
+    pub checksum: bool,
+    /// How many files a run may delete. Without it, only an empty source is refused.
+    pub max_delete: Option<u64>,
+    /// The interval at which a mirror that follows passes over the whole tree, and begins to count deletions again.
+    pub rescan: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            adopt: false,
+            checksum: false,
+            max_delete: None,
+            rescan: Duration::from_hours(24),
+        }
+    }
+}
+
+/// Makes a target equal to a source.
+///
+/// # Cancel safety
+///
+/// A run can be dropped at any time, and repeated. A target in a cluster then stays locked until its client ends.
+#[non_exhaustive]
+pub struct Mirror {
+    pub(super) source: Source,
+    pub(super) target: Arc<dyn Tree>,
+    /// The options.
+    pub options: Options,
+    /// The progress.
+    pub tally: Tally,
+}
+
+impl Mirror {
+    /// Returns a mirror with the default options.
+    pub fn new(source: Source, target: Arc<dyn Tree>) -> Mirror {
+        Mirror { source, target, options: Options::default(), tally: Tally::default() }
+    }
+
+    /// Passes over the whole tree once. The summary has the paths that failed; all others are durable.
+    pub async fn run(&self) -> Result<Summary> {
+        let marker = self.lock().await?;
+        let result = async { Run::open(self, &*marker).await?.first_pass().await }.boxed().await;
+        let _or_with_the_session = marker.unlock().await;
+        let summary = self.tally.take();
+        result.map(|_| summary)
+    }
+
+    pub(super) async fn lock(&self) -> Result<Box<dyn File>> {
+        target::lock(&self.source, &*self.target, self.options.adopt).await
+    }
+}
+
+/// A mirror while it has the lock.
+pub struct Run<'a> {
+    pub mirror: &'a Mirror,
+    pub target: Target<'a>,
+    pub remover: Remover<'a>,
+}
+
+impl<'a> Run<'a> {
+    pub async fn open(mirror: &'a Mirror, marker: &'a dyn File) -> Result<Run<'a>> {
+        let Mirror { source, target, options, tally } = mirror;
+        let target = Target::open(source, &**target, marker, options.adopt).await?;
+        let remover = Remover { source, tally, limit: options.max_delete, deleted: 0 };
+        Ok(Run { mirror, target, remover })
+    }
+
+    /// Copies the whole tree, and removes the surplus if nothing has failed.
+    pub async fn first_pass(&mut self) -> Result<Leftovers> {
+        let Mirror { source: Source { manifest, .. }, options, tally, .. } = self.mirror;
+        let expected = manifest.as_ref().map_or(self.target.index.records(), |of| of.entries);
+        tally.with(|summary| summary.expected = expected);
+        let mut left = self.copy(Scope::whole()).await?;
+        if left.failed.is_empty() && manifest.as_ref().is_none_or(|of| of.omitted == 0) {
+            // An empty source is more likely a missing mount than a wish.
+            let is_empty = tally.with(|summary| summary.entries <= 1);
+            self.remover.limit = options.max_delete.or(is_empty.then_some(0));
+            self.remover.remove_all(&mut self.target, take(&mut left.surplus)).boxed().await?;
+            self.remover.limit = options.max_delete;
+        }
+        Ok(left)
+    }
+
+    /// Copies a scope, and then again what has changed while it was read.
+    pub async fn copy(&mut self, scope: Scope) -> Result<Leftovers> {
+        let checksum = self.mirror.options.checksum && scope.is_whole();
+        let mut left = Leftovers { changed: scope, ..Leftovers::default() };
+        for attempt in 1..=ATTEMPTS {
+            let scope = take(&mut left.changed);
+            if scope.is_empty() {
+                break;
+            }
+            let mut pass = Pass::new(&mut self.target, &mut self.remover, &mut left);
+            (pass.checksum, pass.is_last) = (checksum, attempt == ATTEMPTS);
+            pass.run(scope).boxed().await?;
+        }
+        Ok(left)
+    }
+}

@@ -1,0 +1,217 @@
+//! A target that this run has claimed, with the files in its state folder.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::attributes::settings;
+use super::index::Index;
+use super::source::Source;
+use crate::entry::{BLOCK_BYTES, Entry, STATE_FOLDER, Stat, as_bytes, parent, top};
+use crate::error::{Error, Locate, Result, is_absent, located};
+use crate::trees::{File, New, Open, Tree};
+
+/// Names the source, and carries the lock.
+const MARKER: &str = ".ministry-mirror/source";
+/// The marker's first line, with the format of the state.
+const FORMAT: &str = "ministry mirror 1\n";
+const INDEX: &str = ".ministry-mirror/index";
+const NEW_INDEX: &str = ".ministry-mirror/index.new";
+/// Each run creates it anew.
+const PROBE: &str = ".ministry-mirror/run";
+const TEMPORARY: &str = ".ministry-mirror-";
+
+/// Creates the directory for a new mirror in `parent`, unless that lies in the source.
+pub async fn create_target(source: &Source, parent: &dyn Tree, name: &Path) -> Result<()> {
+    if source.trees().iter().any(|tree| tree.contains(parent)) {
+        return Err(Error::Overlap);
+    }
+    ensure_directory(parent, name).await
+}
+
+async fn ensure_directory(tree: &dyn Tree, path: &Path) -> Result<()> {
+    match tree.create(path, New::Directory).await {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        other => other.at(tree.name(), path),
+    }
+}
+
+async fn open_or_create(tree: &dyn Tree, path: &str) -> io::Result<Box<dyn File>> {
+    match tree.open(path.as_ref(), Open::Create).await {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            tree.open(path.as_ref(), Open::Write).await
+        }
+        other => other,
+    }
+}
+
+async fn recreate(tree: &dyn Tree, path: &str) -> io::Result<Box<dyn File>> {
+    match tree.remove(path.as_ref()).await {
+        Err(error) if !is_absent(&error) => Err(error),
+        _ => tree.open(path.as_ref(), Open::Create).await,
+    }
+}
+
+/// Explains a failure within the state folder.
+fn state_error(tree: &dyn Tree) -> impl Fn(io::Error) -> Error + Copy {
+    move |error| match is_absent(&error) {
+        true => foreign_state(tree),
+        false => Error::Io(tree.name().to_owned(), STATE_FOLDER.into(), error),
+    }
+}
+
+fn foreign_state(tree: &dyn Tree) -> Error {
+    Error::ForeignState(located(tree.name(), STATE_FOLDER.as_ref()))
+}
+
+/// Returns whether a path may be in a target although the source lacks it.
+pub fn is_reserved(path: &Path) -> bool {
+    path == Path::new(STATE_FOLDER) || path == Path::new("lost+found")
+}
+
+pub fn is_temporary(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| as_bytes(name.as_ref()).starts_with(TEMPORARY.as_bytes()))
+}
+
+/// Locks a target, and returns its marker. Creates nothing in a foreign one.
+pub async fn lock(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<Box<dyn File>> {
+    let (name, failed) = (tree.name(), state_error(tree));
+    if source.trees().iter().any(|other| other.contains(tree) || tree.contains(&**other)) {
+        return Err(Error::Overlap);
+    }
+    if !adopt && tree.stat(MARKER.as_ref()).await?.is_none_or(|marker| marker.size == 0) {
+        let mut names = tree.list(top()).await.at(name, top())?;
+        while let Some(found) = names.pop() {
+            if !is_reserved(found) {
+                return Err(Error::Foreign(format!("{name} is neither empty nor a mirror")));
+            }
+        }
+    }
+    ensure_directory(tree, STATE_FOLDER.as_ref()).await?;
+    let marker = open_or_create(tree, MARKER).await.map_err(failed)?;
+    match marker.try_lock().await.map_err(failed)? {
+        true => Ok(marker),
+        false => Err(Error::Busy(name.to_owned())),
+    }
+}
+
+pub struct Target<'a> {
+    pub tree: &'a dyn Tree,
+    pub index: Index,
+    /// Its owner is the user that this run has in the target. Its time makes temporary names unique.
+    pub probe: Stat,
+    marker: &'a dyn File,
+    stored: Box<dyn File>,
+    stored_bytes: u64,
+    temporaries: AtomicU64,
+}
+
+impl<'a> Target<'a> {
+    /// Checks that a locked target belongs to the source, and loads its index.
+    pub async fn open(
+        source: &Source,
+        tree: &'a dyn Tree,
+        marker: &'a dyn File,
+        adopt: bool,
+    ) -> Result<Target<'a>> {
+        let failed = state_error(tree);
+        let probe = recreate(tree, PROBE).await.map_err(failed)?.stat().await.map_err(failed)?;
+        // The owner of the top could have put a folder of their own there.
+        if tree.stat(STATE_FOLDER.as_ref()).await?.is_none_or(|folder| folder.uid != probe.uid) {
+            return Err(foreign_state(tree));
+        }
+        mark(tree, marker, source.origin(), adopt).await?;
+        let (stored, mut index) =
+            (open_or_create(tree, INDEX).await.map_err(failed)?, Index::new()?);
+        let size = stored.stat().await.map_err(failed)?.size;
+        while index.end() < size {
+            let part = index.end()..size.min(index.end() + BLOCK_BYTES);
+            index.append(&stored.read(part).await.map_err(failed)?)?;
+        }
+        index.replay().await?;
+        let stored_bytes = index.end();
+        if stored_bytes < size {
+            stored.resize(stored_bytes).await.map_err(failed)?;
+        }
+        Ok(Target { tree, index, probe, marker, stored, stored_bytes, temporaries: 0.into() })
+    }
+
+    /// Returns whether this run may set owners, and write to any directory.
+    pub fn is_root(&self) -> bool {
+        self.probe.uid == 0
+    }
+
+    /// Returns an unused name beside `path`. Another directory could lie in another volume or ministry.
+    pub fn temporary(&self, path: &Path) -> PathBuf {
+        let number = self.temporaries.fetch_add(1, Ordering::Relaxed);
+        parent(path).join(format!("{TEMPORARY}{:x}-{number}", self.probe.ctime.0))
+    }
+
+    /// Gives an object the attributes of `wanted`. Returns whether any differed.
+    pub async fn adjust(&self, path: &Path, wanted: &Entry) -> io::Result<bool> {
+        let settings = settings(&self.tree.describe(path).await?, wanted, self.is_root());
+        if settings.is_empty() {
+            return Ok(false);
+        }
+        self.tree.set(path, settings).await.map(|()| true)
+    }
+
+    /// Fails if another run may have begun.
+    pub async fn check_lock(&self) -> Result<()> {
+        self.marker.read(0..1).await.map(drop).map_err(Error::LockLost)
+    }
+
+    pub async fn sync(&self, paths: &[PathBuf]) -> Result<()> {
+        let synced = self.tree.sync(paths).await;
+        // An expired session explains lost writes, and a new run can repeat them.
+        self.check_lock().await?;
+        synced.at(self.tree.name(), top())
+    }
+
+    /// Stores the new records, and syncs them with the objects that they describe.
+    pub async fn save(&mut self, mut changed: Vec<PathBuf>) -> Result<()> {
+        if self.stored_bytes == self.index.end() {
+            return Ok(());
+        }
+        self.check_lock().await?;
+        let (failed, is_new) = (state_error(self.tree), self.index.compact().await?);
+        if is_new {
+            self.stored = recreate(self.tree, NEW_INDEX).await.map_err(failed)?;
+            self.stored_bytes = 0;
+        }
+        while self.stored_bytes < self.index.end() {
+            let end = self.index.end().min(self.stored_bytes + BLOCK_BYTES);
+            let part = self.index.read(self.stored_bytes..end)?;
+            self.stored.write(self.stored_bytes, part.into()).await.map_err(failed)?;
+            self.stored_bytes = end;
+        }
+        changed.push(if is_new { NEW_INDEX } else { INDEX }.into());
+        self.sync(&changed).await?;
+        if is_new {
+            self.tree.rename(NEW_INDEX.as_ref(), INDEX.as_ref()).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes the source into the marker, unless that names another one.
+async fn mark(tree: &dyn Tree, marker: &dyn File, origin: &str, adopt: bool) -> Result<()> {
+    let (failed, wanted) = (state_error(tree), format!("{FORMAT}{origin}\n"));
+    let size = marker.stat().await.map_err(failed)?.size;
+    let found = marker.read(0..size.min(BLOCK_BYTES)).await.map_err(failed)?;
+    match String::from_utf8_lossy(&found).strip_prefix(FORMAT) {
+        _ if found == wanted => return Ok(()),
+        None if size > 0 => return Err(foreign_state(tree)),
+        Some(other) if !adopt => {
+            return Err(Error::Foreign(format!(
+                "{} is a mirror of {}",
+                tree.name(),
+                other.trim_end()
+            )));
+        }
+        _ => {}
+    }
+    marker.resize(0).await.map_err(failed)?;
+    marker.write(0, wanted.into()).await.map_err(failed)?;
+    tree.sync(&[MARKER, STATE_FOLDER, ""].map(PathBuf::from)).await.map_err(failed)
+}

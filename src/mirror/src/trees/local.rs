@@ -1,0 +1,293 @@
+//! A folder of this machine. Each call runs on a blocking thread, so that a slow disk lets no session expire.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use ministry_types::limits::XATTR_VALUE_BYTES_MAX;
+use ministry_types::text::PathText;
+use ministry_types::{FileKind, mutant};
+use parking_lot::Mutex;
+use rustix::fs::{self as sys, AtFlags, Gid, Mode, OFlags, ResolveFlags, Timespec, Uid};
+use rustix::io::Errno;
+
+use super::inotify::Watcher;
+use super::local_file::{LocalFile, blocking, stat_of};
+use super::tree::{Call, Changes, File, Identity, New, Open, Setting, Tree};
+use crate::entry::{Entry, Stat, as_path, names, parent};
+use crate::error::is_absent;
+use crate::path_list::PathList;
+
+/// Number of names that always fit into `PATH_MAX`.
+const NAMES_PER_CALL: usize = 15;
+/// Number of objects above which one sync of their file system is cheaper than one for each.
+const SINGLE_SYNCS: usize = 64;
+
+/// A local folder.
+#[derive(Debug)]
+pub struct LocalTree {
+    identity: Identity,
+    top: Arc<Top>,
+}
+
+#[derive(Debug)]
+struct Top {
+    folder: OwnedFd,
+    device: u64,
+    watcher: Mutex<Weak<Watcher>>,
+}
+
+impl LocalTree {
+    /// Opens a folder. Only this path may contain symbolic links.
+    pub fn new(path: &Path) -> io::Result<LocalTree> {
+        let real = path.canonicalize()?;
+        let folder = sys::open(&real, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        // Otherwise every file would seem to have vanished.
+        fs::metadata(by_number(&folder)).map_err(|_| io::Error::other("/proc is not mounted"))?;
+        let above = real.ancestors().map(fs::metadata).collect::<io::Result<Vec<_>>>()?;
+        let ancestry = above.iter().map(|of| (of.dev().to_string(), of.ino())).collect();
+        Ok(LocalTree {
+            identity: Identity { name: path.text(), origin: real.text(), ancestry },
+            top: Arc::new(Top { folder, device: above[0].dev(), watcher: Mutex::default() }),
+        })
+    }
+
+    fn call<T: Send + 'static>(
+        &self,
+        path: &Path,
+        work: impl FnOnce(&Top, &Path) -> io::Result<T> + Send + 'static,
+    ) -> Call<'static, T> {
+        let (top, path) = (Arc::clone(&self.top), path.to_owned());
+        blocking(Box::new(move || work(&top, &path)))
+    }
+}
+
+/// Returns a path for calls that refuse an `O_PATH` descriptor. It leads to that very object, even to a symbolic link.
+fn by_number(object: &impl AsRawFd) -> PathBuf {
+    format!("/proc/self/fd/{}", object.as_raw_fd()).into()
+}
+
+impl Top {
+    /// Opens an object with `O_PATH`. The kernel refuses symbolic links on the way, also those that appear meanwhile.
+    fn find(&self, path: &Path) -> io::Result<fs::File> {
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let resolve = match mutant!("mirror-follows-symbolic-links") {
+            true => ResolveFlags::empty(),
+            false => ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS,
+        };
+        let mut found = None;
+        for part in names(path).map_err(io::Error::other)?.chunks(NAMES_PER_CALL) {
+            let from = found.as_ref().unwrap_or(&self.folder);
+            found = Some(sys::openat2(from, part.join(&b'/'), flags, Mode::empty(), resolve)?);
+        }
+        found.map_or_else(|| self.folder.try_clone(), Ok).map(fs::File::from)
+    }
+
+    /// Returns the directory of a path, and the name in it.
+    fn place<'a>(&self, path: &'a Path) -> io::Result<(fs::File, &'a [u8])> {
+        let name = names(path).map_err(io::Error::other)?.pop().ok_or(Errno::INVAL)?;
+        Ok((self.find(parent(path))?, name))
+    }
+
+    fn stat(&self, path: &Path) -> io::Result<Option<Stat>> {
+        match self.find(path).and_then(|object| stat_of(&object, self.device)) {
+            Ok(removed) if removed.is_directory() && removed.links == 0 => Ok(None),
+            Err(error) if is_absent(&error) => Ok(None),
+            other => other.map(Some),
+        }
+    }
+
+    fn describe(&self, path: &Path) -> io::Result<Entry> {
+        let object = self.find(path)?;
+        let mut entry = Entry::bare(path.to_owned(), stat_of(&object, self.device)?);
+        if entry.stat.kind == FileKind::Symlink {
+            entry.target = sys::readlinkat(&object, "", Vec::new())?.into_bytes();
+        }
+        let link = by_number(&object);
+        // Most objects have none, and need no large buffers.
+        if let Ok(0) | Err(Errno::OPNOTSUPP) = sys::listxattr_query(&link) {
+            return Ok(entry);
+        }
+        let [mut list, mut value] = [(); 2].map(|()| vec![0_u8; XATTR_VALUE_BYTES_MAX]);
+        let length = sys::listxattr(&link, &mut list[..])?;
+        for name in list[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+            match sys::getxattr(&link, name, &mut value[..]) {
+                Err(Errno::NODATA) => {}
+                length => drop(entry.xattrs.insert(name.to_vec(), value[..length?].to_vec())),
+            }
+        }
+        Ok(entry)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<PathList> {
+        let directory = reopen(&self.find(path)?, OFlags::DIRECTORY)?;
+        if let Some(watcher) = self.watcher.lock().upgrade() {
+            watcher.add(&by_number(&directory), stat_of(&directory, self.device)?.id)?;
+        }
+        let mut list = PathList::default();
+        for entry in sys::Dir::new(directory)? {
+            match entry?.file_name().to_bytes() {
+                b"." | b".." => {}
+                name => list.push(as_path(name)),
+            }
+        }
+        Ok(list.sorted())
+    }
+
+    fn open(&self, path: &Path, how: Open) -> io::Result<fs::File> {
+        if how == Open::Create {
+            let (directory, name) = self.place(path)?;
+            let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+            return Ok(sys::openat(directory, name, flags, Mode::RUSR | Mode::WUSR)?.into());
+        }
+        // Opening a FIFO or a device could wait, or have effects.
+        let object = self.find(path)?;
+        if !object.metadata()?.is_file() {
+            return Err(Errno::STALE.into());
+        }
+        reopen(&object, if how == Open::Read { OFlags::RDONLY } else { OFlags::RDWR })
+    }
+
+    fn create(&self, path: &Path, new: New) -> io::Result<()> {
+        let (directory, name) = self.place(path)?;
+        Ok(match new {
+            New::Directory => sys::mkdirat(directory, name, Mode::RWXU),
+            New::Symlink(target) => sys::symlinkat(target, directory, name),
+            New::Node(kind, rdev) => {
+                let kind = sys::FileType::from_raw_mode(kind.mode_bits());
+                sys::mknodat(directory, name, kind, Mode::RUSR | Mode::WUSR, rdev)
+            }
+        }?)
+    }
+
+    fn set(&self, path: &Path, settings: Vec<Setting>) -> io::Result<()> {
+        let object = self.find(path)?;
+        let link = by_number(&object);
+        Ok(settings.into_iter().try_for_each(|setting| match setting {
+            Setting::Owner(u32::MAX, _) | Setting::Owner(_, u32::MAX) => Err(Errno::INVAL),
+            Setting::Owner(uid, gid) => {
+                sys::chown(&link, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
+            }
+            Setting::Xattr(name, Some(value)) => {
+                sys::setxattr(&link, name, &value, sys::XattrFlags::empty())
+            }
+            Setting::Xattr(name, None) => sys::removexattr(&link, name),
+            Setting::Mode(mode) => sys::chmod(&link, Mode::from_raw_mode(mode)),
+            Setting::Mtime(time) => {
+                let (tv_sec, tv_nsec) = (time.seconds(), time.nanoseconds().into());
+                let times = sys::Timestamps {
+                    last_access: Timespec { tv_sec: 0, tv_nsec: sys::UTIME_OMIT },
+                    last_modification: Timespec { tv_sec, tv_nsec },
+                };
+                sys::utimensat(sys::CWD, &link, &times, AtFlags::empty())
+            }
+        })?)
+    }
+
+    fn sync(&self, paths: &[PathBuf]) -> io::Result<()> {
+        let mut synced = BTreeSet::new();
+        for path in paths {
+            let object = match self.find(path) {
+                Err(error) if is_absent(&error) => continue,
+                found => found?,
+            };
+            let of = object.metadata()?;
+            if synced.contains(&of.dev()) || !(of.is_file() || of.is_dir()) {
+                continue;
+            }
+            // `syncfs` does not reach FUSE.
+            let is_fuse =
+                || sys::fstatfs(&object).is_ok_and(|of| of.f_type == libc::FUSE_SUPER_MAGIC);
+            match reopen(&object, OFlags::RDONLY) {
+                Ok(file) if paths.len() <= SINGLE_SYNCS || is_fuse() => file.sync_all()?,
+                Ok(file) => {
+                    sys::syncfs(file)?;
+                    synced.insert(of.dev());
+                }
+                // Its own mode forbids reading.
+                Err(_) => sys::syncfs(&self.folder)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Opens an `O_PATH` descriptor for use. Only an owner may keep the access time.
+fn reopen(object: &fs::File, flags: OFlags) -> io::Result<fs::File> {
+    let open = |flags| sys::open(by_number(object), flags | OFlags::CLOEXEC, Mode::empty());
+    Ok(open(flags | OFlags::NOATIME).or_else(|_| open(flags))?.into())
+}
+
+impl Tree for LocalTree {
+    fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    fn stat_all<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, Vec<io::Result<Option<Stat>>>> {
+        let (top, paths) = (Arc::clone(&self.top), paths.to_vec());
+        blocking(Box::new(move || Ok(paths.iter().map(|path| top.stat(path)).collect())))
+    }
+
+    fn describe<'a>(&'a self, path: &'a Path) -> Call<'a, Entry> {
+        self.call(path, Top::describe)
+    }
+
+    fn list<'a>(&'a self, path: &'a Path) -> Call<'a, PathList> {
+        self.call(path, Top::list)
+    }
+
+    fn open<'a>(&'a self, path: &'a Path, how: Open) -> Call<'a, Box<dyn File>> {
+        self.call(path, move |top, path| Ok(LocalFile::boxed(top.open(path, how)?, top.device)))
+    }
+
+    fn create<'a>(&'a self, path: &'a Path, new: New) -> Call<'a, ()> {
+        self.call(path, |top, path| top.create(path, new))
+    }
+
+    fn set<'a>(&'a self, path: &'a Path, settings: Vec<Setting>) -> Call<'a, ()> {
+        self.call(path, |top, path| top.set(path, settings))
+    }
+
+    fn link<'a>(&'a self, from: &'a Path, to: &'a Path) -> Call<'a, ()> {
+        let to = to.to_owned();
+        self.call(from, move |top, from| {
+            let (from, to) = (top.place(from)?, top.place(&to)?);
+            Ok(sys::linkat(from.0, from.1, to.0, to.1, AtFlags::empty())?)
+        })
+    }
+
+    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> Call<'a, ()> {
+        let to = to.to_owned();
+        self.call(from, move |top, from| {
+            let (from, to) = (top.place(from)?, top.place(&to)?);
+            Ok(sys::renameat(from.0, from.1, to.0, to.1)?)
+        })
+    }
+
+    fn remove<'a>(&'a self, path: &'a Path) -> Call<'a, ()> {
+        self.call(path, |top, path| {
+            let (directory, name) = top.place(path)?;
+            match sys::unlinkat(&directory, name, AtFlags::empty()) {
+                Err(Errno::ISDIR) => Ok(sys::unlinkat(&directory, name, AtFlags::REMOVEDIR)?),
+                other => Ok(other?),
+            }
+        })
+    }
+
+    fn sync<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, ()> {
+        let (top, paths) = (Arc::clone(&self.top), paths.to_vec());
+        blocking(Box::new(move || top.sync(&paths)))
+    }
+
+    fn watch(&self) -> Call<'_, Changes> {
+        Box::pin(async {
+            let watcher = Arc::new(Watcher::new()?);
+            *self.top.watcher.lock() = Arc::downgrade(&watcher);
+            Ok(watcher.changes())
+        })
+    }
+}

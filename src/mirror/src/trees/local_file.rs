@@ -1,0 +1,129 @@
+//! An open file of this machine.
+
+use std::any::Any;
+use std::fs::{self, TryLockError};
+use std::io::{self, Read, Seek};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use ministry_types::{FileKind, Timestamp};
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
+
+use super::tree::{Call, File};
+use crate::entry::{Id, Stat};
+
+/// Two ticks of the kernel's slowest clock. Before Linux 6.13, changes within a tick share their `ctime`.
+const CLOCK_TICKS: Duration = Duration::from_millis(20);
+
+pub struct LocalFile {
+    file: Arc<fs::File>,
+    top_device: u64,
+}
+
+/// The box keeps tokio's task code from being compiled for each caller.
+pub fn blocking<T: Send + 'static>(
+    work: Box<dyn FnOnce() -> io::Result<T> + Send>,
+) -> Call<'static, T> {
+    Box::pin(async { tokio::task::spawn_blocking(work).await? })
+}
+
+pub fn stat_of(object: &fs::File, top_device: u64) -> io::Result<Stat> {
+    let of = object.metadata()?;
+    Ok(Stat {
+        id: Id { device: if of.dev() == top_device { 0 } else { of.dev() }, inode: of.ino() },
+        kind: FileKind::from_mode(of.mode()).ok_or(Errno::OPNOTSUPP)?,
+        mode: of.mode() & 0o7777,
+        uid: of.uid(),
+        gid: of.gid(),
+        links: of.nlink() as u32,
+        size: if of.is_file() { of.len() } else { 0 },
+        rdev: of.rdev(),
+        mtime: Timestamp::new(of.mtime(), of.mtime_nsec() as u32),
+        ctime: Timestamp::new(of.ctime(), of.ctime_nsec() as u32),
+    })
+}
+
+impl LocalFile {
+    pub fn boxed(file: fs::File, top_device: u64) -> Box<dyn File> {
+        Box::new(LocalFile { file: Arc::new(file), top_device })
+    }
+
+    fn call<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&fs::File) -> io::Result<T> + Send + 'static,
+    ) -> Call<'static, T> {
+        let file = Arc::clone(&self.file);
+        blocking(Box::new(move || work(&file)))
+    }
+}
+
+impl File for LocalFile {
+    fn stat(&self) -> Call<'_, Stat> {
+        let top_device = self.top_device;
+        self.call(move |file| {
+            let stat = stat_of(file, top_device)?;
+            if let Ok(age) = (UNIX_EPOCH + Duration::from_nanos(stat.ctime.0 as u64)).elapsed() {
+                std::thread::sleep(CLOCK_TICKS.saturating_sub(age));
+            }
+            Ok(stat)
+        })
+    }
+
+    fn data(&self, offset: u64) -> Call<'_, Option<Range<u64>>> {
+        self.call(move |file| {
+            let start = seek(file, SeekFrom::Data(offset));
+            match start.and_then(|start| Ok(start..seek(file, SeekFrom::Hole(start))?)) {
+                Err(Errno::NXIO) => Ok(None),
+                range => Ok(Some(range?)),
+            }
+        })
+    }
+
+    fn read(&self, range: Range<u64>) -> Call<'_, Bytes> {
+        // Allocated here, because the arena of each blocking thread would keep freed blocks.
+        let mut data = vec![0; (range.end - range.start) as usize];
+        self.call(move |file| file.read_exact_at(&mut data, range.start).map(|()| data.into()))
+    }
+
+    fn write(&self, offset: u64, data: Bytes) -> Call<'_, ()> {
+        self.call(move |file| file.write_all_at(&data, offset))
+    }
+
+    fn copy<'a>(&'a self, from: &'a dyn File, range: Range<u64>) -> Call<'a, ()> {
+        let from = (from as &dyn Any).downcast_ref::<LocalFile>().map(|of| Arc::clone(&of.file));
+        self.call(move |mut file| {
+            let (mut from, length) = (&*from.ok_or(Errno::XDEV)?, range.end - range.start);
+            from.seek(io::SeekFrom::Start(range.start))?;
+            file.seek(io::SeekFrom::Start(range.start))?;
+            // Uses `copy_file_range` where it works, which shares the blocks on XFS and btrfs.
+            match io::copy(&mut from.take(length), &mut file)? == length {
+                true => Ok(()),
+                false => Err(io::ErrorKind::UnexpectedEof.into()),
+            }
+        })
+    }
+
+    fn resize(&self, size: u64) -> Call<'_, ()> {
+        self.call(move |file| file.set_len(size))
+    }
+
+    fn flush(&self) -> Call<'_, ()> {
+        // The kernel keeps the errors of writes for the next sync.
+        Box::pin(async { Ok(()) })
+    }
+
+    fn try_lock(&self) -> Call<'_, bool> {
+        self.call(|file| match file.try_lock() {
+            Err(TryLockError::Error(error)) => Err(error),
+            other => Ok(other.is_ok()),
+        })
+    }
+
+    fn unlock(&self) -> Call<'_, ()> {
+        self.call(fs::File::unlock)
+    }
+}

@@ -1,0 +1,11 @@
+//! The two kinds of trees, behind one trait.
+
+mod cluster;
+mod inotify;
+mod local;
+mod local_file;
+mod tree;
+
+pub use cluster::ClusterTree;
+pub use local::LocalTree;
+pub use tree::{Call, Change, Changes, File, Identity, New, Open, Setting, Tree};

@@ -1,0 +1,150 @@
+//! What manifests and mirrors need of a file system.
+
+use std::any::Any;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use ministry_types::{FileKind, Timestamp};
+
+use crate::entry::{Entry, Id, Stat};
+use crate::error::{Locate, Result};
+use crate::path_list::PathList;
+
+/// A call in progress.
+pub type Call<'a, T> = BoxFuture<'a, io::Result<T>>;
+
+/// The changes of a tree. After [`Change::Unknown`], all further ones are reported again.
+pub type Changes = BoxStream<'static, io::Result<Change>>;
+
+/// Says where to look. It names inodes, because a path may be outdated when it arrives.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Change {
+    /// A name in a directory was created, removed or replaced, or its file has changed.
+    Name(Id, PathBuf),
+    /// The content or the attributes of an object have changed.
+    Object(Id),
+    /// Changes were lost.
+    Unknown,
+}
+
+/// Which tree this is.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Identity {
+    /// The name for messages.
+    pub name: String,
+    /// The name by which a target remembers its source.
+    pub origin: String,
+    /// The top and the directories above it, each as its file system and inode number.
+    pub ancestry: Vec<(String, u64)>,
+}
+
+/// How a regular file is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Open {
+    /// For reading.
+    Read,
+    /// For reading and writing.
+    Write,
+    /// As a new file that only its owner may use.
+    Create,
+}
+
+/// A new object other than a regular file. Only its owner may use it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum New {
+    /// A directory.
+    Directory,
+    /// A symbolic link with its target.
+    Symlink(Vec<u8>),
+    /// A FIFO, a socket, or a device with its number.
+    Node(FileKind, u64),
+}
+
+/// One change of attributes.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Setting {
+    /// User and group.
+    Owner(u32, u32),
+    /// An extended attribute, or its removal.
+    Xattr(Vec<u8>, Option<Vec<u8>>),
+    /// The permissions.
+    Mode(u32),
+    /// The time of the last change of content.
+    Mtime(Timestamp),
+}
+
+/// A directory with everything below it. No call follows a symbolic link, or accepts a path that leaves the tree.
+pub trait Tree: Send + Sync {
+    /// Says which tree this is.
+    fn identity(&self) -> &Identity;
+    /// Returns the attributes at each path, or `None` if nothing is there.
+    fn stat_all<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, Vec<io::Result<Option<Stat>>>>;
+    /// Returns everything but the blocks.
+    fn describe<'a>(&'a self, path: &'a Path) -> Call<'a, Entry>;
+    /// Returns the sorted names of a directory.
+    fn list<'a>(&'a self, path: &'a Path) -> Call<'a, PathList>;
+    /// Opens a regular file. Another kind of object gives `ESTALE`.
+    fn open<'a>(&'a self, path: &'a Path, how: Open) -> Call<'a, Box<dyn File>>;
+    /// Creates an object.
+    fn create<'a>(&'a self, path: &'a Path, new: New) -> Call<'a, ()>;
+    /// Changes attributes, in this order.
+    fn set<'a>(&'a self, path: &'a Path, settings: Vec<Setting>) -> Call<'a, ()>;
+    /// Creates a hard link.
+    fn link<'a>(&'a self, from: &'a Path, to: &'a Path) -> Call<'a, ()>;
+    /// Renames an object, which may replace another.
+    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> Call<'a, ()>;
+    /// Removes a name, also that of an empty directory.
+    fn remove<'a>(&'a self, path: &'a Path) -> Call<'a, ()>;
+    /// Makes at least these objects durable.
+    fn sync<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, ()>;
+    /// Reports changes from now on, at least in each directory that is listed afterwards.
+    fn watch(&self) -> Call<'_, Changes>;
+}
+
+impl dyn Tree + '_ {
+    /// Returns the name for messages.
+    pub fn name(&self) -> &str {
+        &self.identity().name
+    }
+
+    pub(crate) async fn stat(&self, path: &Path) -> Result<Option<Stat>> {
+        let all = self.stat_all(&[path.to_owned()]).await;
+        all.and_then(|mut all| all.remove(0)).at(self.name(), path)
+    }
+
+    /// Returns whether the other tree is this one, or a part of it.
+    pub(crate) fn contains(&self, other: &dyn Tree) -> bool {
+        other.identity().ancestry.contains(&self.identity().ancestry[0])
+    }
+}
+
+/// An open regular file.
+pub trait File: Any + Send + Sync {
+    /// Returns the attributes. Each later change makes them differ.
+    fn stat(&self) -> Call<'_, Stat>;
+    /// Returns the first range at or after `offset` that is no hole.
+    fn data(&self, offset: u64) -> Call<'_, Option<Range<u64>>>;
+    /// Reads all of a range.
+    fn read(&self, range: Range<u64>) -> Call<'_, Bytes>;
+    /// Writes all of `data`.
+    fn write(&self, offset: u64, data: Bytes) -> Call<'_, ()>;
+    /// Copies a range from a file of the same tree to the same place, without fetching it.
+    fn copy<'a>(&'a self, from: &'a dyn File, range: Range<u64>) -> Call<'a, ()>;
+    /// Sets the size.
+    fn resize(&self, size: u64) -> Call<'_, ()>;
+    /// Reports failed writes.
+    fn flush(&self) -> Call<'_, ()>;
+    /// Takes an exclusive `flock`, unless a living process has one. Reads fail once it is lost.
+    fn try_lock(&self) -> Call<'_, bool>;
+    /// Releases that lock.
+    fn unlock(&self) -> Call<'_, ()>;
+}
