@@ -9,16 +9,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_raft::{Group, ProposeError};
 use ministry_transport::{Revocations, RevokedIds};
+use ministry_types::capabilities::IssuedGrant;
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::routing::Routing;
-use ministry_types::{Address, MapVersion, NodeId};
+use ministry_types::{Address, ClientId, MapVersion, NodeId};
 use ministry_wire::minister::MapUpdate;
 use ministry_wire::node::NodeRefusal;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::capabilities::CapabilityKey;
 use crate::clock::Clock;
 use crate::government::{Government, GovernmentMachine, Order, OrderReply, Proposal};
 
@@ -54,6 +56,16 @@ impl ClusterLog {
     /// Returns the government, as far as this node has applied the log.
     pub fn government(&self) -> Arc<Government> {
         self.machine.government()
+    }
+
+    /// Returns the key for the capabilities of a limited client.
+    pub fn capability_key(&self, client: ClientId, grant: IssuedGrant) -> CapabilityKey {
+        CapabilityKey::new(
+            self.government().authority(),
+            client,
+            grant.version,
+            Arc::clone(&self.clock),
+        )
     }
 
     /// Subscribes to the cluster map.

@@ -16,6 +16,7 @@
 //! pure functions. Clock, randomness, disk and network are passed in ([`node::Parts`]).
 
 pub mod activity;
+pub mod capabilities;
 mod client_reports;
 pub mod clock;
 mod cluster_log;

@@ -250,8 +250,19 @@ impl Cluster {
 
     /// Creates credentials for a new client and returns their folder.
     pub fn new_client(&self, name: &str) -> PathBuf {
+        self.new_client_with(name, &[])
+    }
+
+    /// Adds a mount of a new client, with further flags of `ministryctl invite`.
+    pub fn add_limited_mount(&mut self, limits: &[&str]) -> usize {
+        self.new_client_with(&format!("client-{}", self.mounts.len()), limits);
+        self.add_mount()
+    }
+
+    /// As [`Cluster::new_client`], with further flags of `ministryctl invite`.
+    pub fn new_client_with(&self, name: &str, limits: &[&str]) -> PathBuf {
         let identity = self.top.join("clients").join(name);
-        let token = self.ctl(&["--timeout", "60s", "invite", "--client"]).ok();
+        let token = self.ctl(&["--timeout", "60s", "invite", "--client"]).args(limits).ok();
         self.ctl(&["client", "join", token.trim(), "--identity"]).arg(&identity).ok();
         identity
     }

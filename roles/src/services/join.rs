@@ -16,6 +16,8 @@ pub(super) struct JoinService {
     pub log: ClusterLog,
     /// The caller, if it has shown a certificate.
     pub caller: Option<Subject>,
+    /// Whether that caller has a grant.
+    pub is_limited: bool,
 }
 
 fn bad_request(reason: impl ToString) -> JoinError {
@@ -50,6 +52,7 @@ impl Join for JoinService {
         check_revocation(&government, caller)?;
         let authority = Authority::from_pem(government.authority()).map_err(bad_request)?;
         let now = u64::try_from(self.log.clock.now().seconds()).unwrap_or(0);
+        let authority = authority.marking_as_limited(self.is_limited);
         authority.renew(&signing_request, caller, now).map_err(bad_request)
     }
 }
@@ -83,10 +86,12 @@ impl JoinService {
         }
         let authority = Authority::from_pem(government.authority()).map_err(bad_request)?;
         let seconds = u64::try_from(now.seconds()).unwrap_or(0);
-        let signed = authority
-            .sign_request(&request.signing_request, request.role, seconds, CERTIFICATE_LIFETIME)
-            .map_err(bad_request)?;
-        let subject = signed.subject;
+        let sign = |authority: &Authority| {
+            authority
+                .sign_request(&request.signing_request, request.role, seconds, CERTIFICATE_LIFETIME)
+                .map_err(bad_request)
+        };
+        let subject = sign(&authority)?.subject;
         let reason = match (&request.role, &request.profile) {
             (Role::Node, Some(profile)) => format!("it showed the token from {}", profile.address),
             _ => "it showed the token".to_owned(),
@@ -105,12 +110,18 @@ impl JoinService {
             Ok(other) => return Err(unavailable(format!("unexpected reply {other:?}"))),
             Err(error) => return Err(unavailable(error.to_string())),
         }
+        // Only now is it known: the grant comes from this token, or from an earlier one.
+        let enrolled = log.government();
+        check_revocation(&enrolled, subject)?;
+        let authority = authority.marking_as_limited(
+            matches!(subject, Subject::Client(id) if enrolled.grant(id).is_some()),
+        );
         let nodes = government.nodes().filter_map(|(node, ..)| {
             Some(NodeAddress { node, address: government.address(node)? })
         });
         Ok(Enrolled {
             level: government.folder_level(),
-            certificate: signed.pem,
+            certificate: sign(&authority)?.pem,
             authority: authority.certificate_pem(),
             cluster: government.cluster(),
             subject,

@@ -6,6 +6,7 @@
 mod admin;
 mod admission;
 mod client_versions;
+mod gate;
 mod join;
 mod ministry;
 mod node;
@@ -17,15 +18,16 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_raft::Groups;
 use ministry_transport::server::{Handler, Incoming};
-use ministry_transport::{Service, TimeSlices, serve, serve_in_slices};
+use ministry_transport::{PeerIdentity, Role, Service, TimeSlices, serve, serve_in_slices};
+use ministry_types::capabilities::IssuedGrant;
 use ministry_wire::admin::Admin as _;
 use ministry_wire::join::Join as _;
-use ministry_wire::minister::Ministry as _;
 use ministry_wire::node::Node as _;
 use ministry_wire::raft::RaftRpc as _;
 use tarpc::server::Serve;
 
 use crate::activity::Activities;
+use crate::government::Grants;
 use crate::node_calls::NodeCalls;
 use crate::revival::Reviver;
 use crate::status::StatusSource;
@@ -73,13 +75,21 @@ impl ServiceRouter {
     }
 
     /// Returns the task that serves a connection. `None`: the service is only for nodes.
-    fn route(&self, incoming: Incoming) -> Option<BoxFuture<'static, ()>> {
+    fn route(
+        &self,
+        incoming: Incoming,
+        grant: Option<IssuedGrant>,
+    ) -> Option<BoxFuture<'static, ()>> {
         let log = self.status.log.clone();
         Some(match incoming.service {
             Service::Join => {
                 let caller = incoming.peer.map(|peer| peer.subject);
-                serve(incoming.stream, join::JoinService { log, caller }.serve(), Serve::serve)
-                    .boxed()
+                serve(
+                    incoming.stream,
+                    join::JoinService { log, caller, is_limited: grant.is_some() }.serve(),
+                    Serve::serve,
+                )
+                .boxed()
             }
             Service::Raft => {
                 let from = incoming.known_peer().node()?;
@@ -105,12 +115,13 @@ impl ServiceRouter {
                 let activity = self.activities.of(peer, incoming.address);
                 let service = ministry::MinistryService {
                     shared: Arc::clone(&self.ministries),
+                    grant,
                     peer,
                     activity,
                 };
                 let slices = Arc::clone(&self.ministries.slices);
                 let listed = self.versions.add(&incoming);
-                serve_in_slices(incoming.stream, service.serve(), Serve::serve, slices)
+                serve_in_slices(incoming.stream, service, gate::serve, slices)
                     .map(|()| drop(listed))
                     .boxed()
             }
@@ -132,14 +143,41 @@ impl ServiceRouter {
                 let activity = self.activities.of(peer, incoming.address);
                 let storekeeper = Arc::clone(&self.storekeeper);
                 let meter = Arc::clone(&self.calls.reporter.meter);
-                async move { meter.time_data(storekeeper.serve(peer, activity, incoming.stream)).await }.boxed()
+                let key = peer
+                    .client()
+                    .zip(grant)
+                    .map(|(client, grant)| log.capability_key(client, grant));
+                let stream = incoming.stream;
+                Box::pin(async move {
+                    meter.time_data(storekeeper.serve(peer, key, activity, stream)).await
+                })
             }
         })
     }
 }
 
 impl Handler for ServiceRouter {
+    fn knows_grant(&self, client: &PeerIdentity) -> bool {
+        self.status.log.machine.grants().borrow().of(client.subject).is_some()
+    }
+
     fn handle(&self, incoming: Incoming) -> BoxFuture<'static, ()> {
-        self.route(incoming).unwrap_or_else(|| std::future::ready(()).boxed())
+        let (mut grants, peer) = (self.status.log.machine.grants(), incoming.peer);
+        let grant_in = move |grants: &Grants| grants.of(peer?.subject);
+        let grant = grant_in(&grants.borrow());
+        let is_unknown = incoming.is_limited && grant.is_none();
+        let served = if is_unknown { None } else { self.route(incoming, grant) };
+        let served = served.unwrap_or_else(|| std::future::ready(()).boxed());
+        // A key with an unmarked certificate gets a grant too, if it uses a token that has one.
+        if peer.is_none_or(|peer| peer.role() != Role::Client) {
+            return served;
+        }
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = grants.wait_for(|grants| grant_in(grants) != grant) => {}
+                () = served => {}
+            }
+        })
     }
 }

@@ -75,6 +75,7 @@ use ministry_wire::node::StorageReport;
 use tokio::sync::watch;
 
 use crate::activity::Activity;
+use crate::capabilities::CapabilityKey;
 use crate::clock::Clock;
 use disk::local::Local;
 pub use disk::local::{FatalHook, Threads};
@@ -161,8 +162,14 @@ impl Storekeeper {
     /// # Cancel safety
     ///
     /// Dropping the future closes the connection. Changes that have begun continue.
-    pub async fn serve(&self, peer: PeerIdentity, activity: Arc<Activity>, stream: BoxedStream) {
-        let serving = connection::serve(&self.serving, peer, activity, stream);
+    pub async fn serve(
+        &self,
+        peer: PeerIdentity,
+        key: Option<CapabilityKey>,
+        activity: Arc<Activity>,
+        stream: BoxedStream,
+    ) {
+        let serving = connection::serve(&self.serving, peer, key, activity, stream);
         tokio::select! {
             () = serving => {}
             () = self.tasks.cancelled() => {}

@@ -419,6 +419,7 @@ async fn forwarded_requests_are_taken_from_the_master_of_the_group_only() {
     let request = DataRequest {
         trace: None,
         user: 0,
+        capabilities: Vec::new(),
         id: 0,
         source: DataSource::default(),
         pg: PgId(0),

@@ -99,6 +99,7 @@ pub struct Authority {
     key: KeyPair,
     certificate: CertificateDer<'static>,
     ends_at: u64,
+    marks_as_limited: bool,
 }
 
 impl fmt::Debug for Authority {
@@ -122,7 +123,13 @@ impl Authority {
         let ends_at = now.saturating_add(AUTHORITY_LIFETIME.as_secs());
         set_validity(&mut params, &key, now, ends_at);
         let certificate = params.self_signed(&key)?.der().clone();
-        Ok(Authority { cluster, key, certificate, ends_at })
+        Ok(Authority { cluster, key, certificate, ends_at, marks_as_limited: false })
+    }
+
+    /// Sets whether it signs certificates of limited clients: see [`name::is_limited`].
+    #[must_use]
+    pub fn marking_as_limited(self, marks_as_limited: bool) -> Authority {
+        Authority { marks_as_limited, ..self }
     }
 
     /// Returns the id of its cluster.
@@ -159,7 +166,13 @@ impl Authority {
         }
         let cluster = name::parse_cluster_uri(&name::uri_of(&parsed)?)?;
         let ends_at = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
-        Ok(Authority { cluster, key, certificate: certificate.clone(), ends_at })
+        Ok(Authority {
+            cluster,
+            key,
+            certificate: certificate.clone(),
+            ends_at,
+            marks_as_limited: false,
+        })
     }
 
     /// Signs a certificate for the key in a signing request (PEM). The request's signature proves
@@ -208,6 +221,9 @@ impl Authority {
         let subject = name::subject_of_key(role, &key.subject_public_key_info());
         let peer = PeerIdentity { cluster: self.cluster, subject };
         let mut params = params(&subject.to_string());
+        if self.marks_as_limited {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, name::LIMITED_UNIT);
+        }
         params.subject_alt_names = vec![uri_name(name::uri(&peer))?];
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;

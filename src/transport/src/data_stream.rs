@@ -18,6 +18,7 @@
 //! [`DataStreamError::Unreachable`]. The tasks of a connection end with it, and all connections end
 //! with the [`DataStreams`].
 
+pub mod capabilities;
 mod change_slots;
 mod connection;
 pub mod frames;

@@ -271,6 +271,11 @@ impl Identity {
         self.peer
     }
 
+    /// Returns whether this is a client that has joined with a grant.
+    pub fn is_limited(&self) -> bool {
+        name::is_limited(&self.certificate)
+    }
+
     /// Returns the node id; `None` for a client or an operator.
     pub fn node(&self) -> Option<NodeId> {
         self.peer.node()

@@ -24,6 +24,9 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 /// identified by their keys, not by host names.
 pub const NODE_SERVER_NAME: &str = "node.ministry";
 
+/// The organizational unit in the certificate of a client that has a grant.
+pub(crate) const LIMITED_UNIT: &str = "limited";
+
 /// Scheme of the URI.
 const SCHEME: &str = "spiffe://";
 
@@ -148,6 +151,13 @@ pub fn identify(certificate: &[u8]) -> Result<PeerIdentity, IdentityError> {
         return Err(IdentityError::KeyMismatch { named: peer.subject, actual });
     }
     Ok(peer)
+}
+
+/// Returns whether a certificate is valid only together with a grant in the cluster log.
+pub fn is_limited(certificate: &[u8]) -> bool {
+    let Ok(certificate) = parse(certificate) else { return true };
+    let mut units = certificate.subject().iter_organizational_unit();
+    units.any(|unit| unit.as_slice() == LIMITED_UNIT.as_bytes())
 }
 
 /// Parses a certificate that must fill `der` completely.

@@ -153,7 +153,7 @@ impl Security {
     /// Makes the server's part of the handshake. Without a certificate the peer is `None`.
     pub(crate) async fn accept(&self, stream: BoxedStream) -> Accepted {
         let Kind::Tls(material) = &self.kind else {
-            return Accepted::Secure { stream, peer: Ok(None) };
+            return Accepted::Secure { stream, peer: Ok(None), is_limited: false };
         };
         let server = material.load().server.clone();
         let Some(server) = server else {
@@ -166,7 +166,8 @@ impl Security {
                 let certificates = tls.get_ref().1.peer_certificates();
                 let holder = certificates.and_then(|chain| chain.first());
                 let peer = holder.map(|certificate| name::identify(certificate)).transpose();
-                Accepted::Secure { stream: Box::new(tls), peer }
+                let is_limited = holder.is_some_and(|certificate| name::is_limited(certificate));
+                Accepted::Secure { stream: Box::new(tls), peer, is_limited }
             }
             Err((error, stream)) => {
                 let silent = error.kind() == io::ErrorKind::UnexpectedEof;
@@ -195,7 +196,11 @@ impl Security {
 /// The result of the handshake with a caller.
 pub(crate) enum Accepted {
     /// TLS is established (or a simulation needs none). The certificate may still be invalid.
-    Secure { stream: BoxedStream, peer: Result<Option<PeerIdentity>, IdentityError> },
+    Secure {
+        stream: BoxedStream,
+        peer: Result<Option<PeerIdentity>, IdentityError>,
+        is_limited: bool,
+    },
     /// The handshake failed. The stream is returned so that the peer can read the last alert.
     /// `silent`: the peer closed the connection without sending anything, as port scans and health
     /// checks do.

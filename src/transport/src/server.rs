@@ -51,6 +51,8 @@ const LINGER_BYTES_MAX: usize = 64 << 10;
 pub struct Incoming {
     /// The peer; `None` only at the Join service.
     pub peer: Option<PeerIdentity>,
+    /// Whether its certificate is valid only together with a grant.
+    pub is_limited: bool,
     /// The requested service.
     pub service: Service,
     /// Address of the peer.
@@ -84,6 +86,11 @@ pub trait Handler: Send + Sync + 'static {
     /// Returns whether the service is available now. Called before the caller is accepted.
     fn admit(&self, _door: Service, _peer: Option<&PeerIdentity>) -> Result<(), Refusal> {
         Ok(())
+    }
+
+    /// Returns whether the grant of a limited client is known here. Otherwise the client is rejected.
+    fn knows_grant(&self, _client: &PeerIdentity) -> bool {
+        false
     }
 
     /// Handles a connection until it ends, in its own task. The task is dropped when the server is
@@ -249,8 +256,8 @@ impl Shared {
         stream: BoxedStream,
         address: SocketAddr,
     ) -> Result<(Incoming, Option<ConnectionPermit>), Rejected> {
-        let (mut stream, certified) = match self.security.accept(stream).await {
-            Accepted::Secure { stream, peer } => (stream, peer),
+        let (mut stream, certified, is_limited) = match self.security.accept(stream).await {
+            Accepted::Secure { stream, peer, is_limited } => (stream, peer, is_limited),
             Accepted::Failed { stream, reason, silent } => {
                 close_gently(stream).await;
                 return Err(Rejected { service: None, kind: "tls", reason, silent });
@@ -266,7 +273,7 @@ impl Shared {
             return Err(refuse(stream, Some(service), mismatch(versions, hello.versions)).await);
         };
         let checked = match certified {
-            Ok(certified) => self.check(&hello, certified),
+            Ok(certified) => self.check(&hello, certified, is_limited),
             Err(error) => Err(Refusal::new(RefusalKind::BadCertificate, error.to_string())),
         };
         let admitted = checked.and_then(|peer| {
@@ -288,7 +295,16 @@ impl Shared {
         let Hello { level, software, .. } = hello;
         match hello::write_reply(&mut stream, &welcome).await {
             Ok(()) => Ok((
-                Incoming { peer, service, address, stream, wire_version, level, software },
+                Incoming {
+                    peer,
+                    is_limited,
+                    service,
+                    address,
+                    stream,
+                    wire_version,
+                    level,
+                    software,
+                },
                 permit,
             )),
             Err(error) => Err(broken(Some(service), &error)),
@@ -300,6 +316,7 @@ impl Shared {
         &self,
         hello: &Hello,
         certified: Option<PeerIdentity>,
+        is_limited: bool,
     ) -> Result<Option<PeerIdentity>, Refusal> {
         // An unproven claim is used only in simulations.
         let peer = if self.security.is_plain() { hello.claimed } else { certified };
@@ -353,6 +370,16 @@ impl Shared {
                     format!(
                         "a {} may not use service '{service}': it needs a certificate of another role",
                         peer.role()
+                    ),
+                ));
+            }
+            Some(peer) if is_limited && !self.handler.knows_grant(&peer) => {
+                return Err(Refusal::new(
+                    RefusalKind::NotServed,
+                    format!(
+                        "this node does not know the grant of {} yet; if `ministryctl client list` \
+                         lacks it too, join again with a new token",
+                        peer.subject
                     ),
                 ));
             }

@@ -18,6 +18,7 @@
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
+use ministry_types::capabilities::Capability;
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX, DATA_STREAMS_PER_PEER};
 use ministry_types::{
     ChunkNumber, Epoch, Incarnation, InodeId, MapVersion, NodeId, ObjectId, PgId, ShardId,
@@ -95,6 +96,8 @@ pub struct DataRequest {
     pub trace: Option<TraceId>,
     /// The user for whom `ministryctl top` counts the bytes; the sending end sets it. It gives no rights.
     pub user: u32,
+    /// From a limited client: one for each of [`DataRequest::needs`], in that order. They are not forwarded.
+    pub capabilities: Vec<Capability>,
     /// The action.
     pub action: DataAction,
 }
@@ -114,6 +117,7 @@ impl DataRequest {
             forwarded: None,
             trace: None,
             user: 0,
+            capabilities: Vec::new(),
             action,
         }
     }
@@ -622,6 +626,9 @@ pub enum DataError {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
+    /// The sender is a limited client, and its capabilities do not allow the request.
+    #[error("{0}")]
+    Denied(String),
 }
 
 impl DataError {
@@ -639,6 +646,7 @@ impl DataError {
             DataError::Disk(_) => "disk",
             DataError::Busy => "busy",
             DataError::Invalid(_) => "invalid",
+            DataError::Denied(_) => "denied",
         }
     }
 }
@@ -804,6 +812,7 @@ mod tests {
             forwarded: None,
             trace: None,
             user: 0,
+            capabilities: Vec::new(),
             action,
         };
         Frame { header, payload }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::mem::discriminant;
 
-use ministry_roles::government::{Government, Order, OrderReply, Proposal};
+use ministry_roles::government::{Government, GrantOrder, Order, OrderReply, Proposal};
 use ministry_types::format::FEATURE_LEVEL;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::PLACEMENT_GROUPS;
@@ -63,6 +63,10 @@ fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
             // Otherwise too few nodes are left for migrations.
             order.lost.retain(|lost| *lost == node(3));
             order.owners.clear();
+        }
+        Order::Grant(GrantOrder::Invite { grant, .. } | GrantOrder::Set { grant, .. }) => {
+            grant.volume = Default::default();
+            grant.ids = grant.validate().map_or_else(|_| Default::default(), |()| grant.ids);
         }
         Order::PrepareLevel { level } => level.0 += 1,
         Order::Balanced { order, .. } => {

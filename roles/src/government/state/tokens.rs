@@ -64,6 +64,7 @@ impl Government {
             Some(token) => match &token.state {
                 TokenState::Open => {
                     token.state = TokenState::Used(subject);
+                    self.issue_grant(id, subject);
                     Enrolment::Accepted
                 }
                 // A retry with the same key: the reply to the first attempt was lost.

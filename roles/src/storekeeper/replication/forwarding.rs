@@ -380,6 +380,7 @@ fn is_passing(error: &DataError) -> bool {
         | DataError::Damaged { .. }
         | DataError::NoSpace
         | DataError::Disk(_)
+        | DataError::Denied(_)
         | DataError::Invalid(_) => false,
     }
 }

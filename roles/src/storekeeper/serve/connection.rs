@@ -30,6 +30,7 @@ use super::memory::Memory;
 use super::senders::Caller;
 use super::validation::{Role, check_role, validate_request};
 use crate::activity::Activity;
+use crate::capabilities::CapabilityKey;
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::range_locks::{Place, claim};
 
@@ -42,10 +43,11 @@ const IDLE_MAX: Duration = Duration::from_secs(15 * 60);
 
 type Reader = FrameReader<ReadHalf<BoxedStream>>;
 
-/// Serves requests until the connection ends or breaks.
+/// Serves requests until the connection ends or breaks. With a key, they need capabilities.
 pub async fn serve(
     serving: &Arc<Serving>,
     peer: PeerIdentity,
+    key: Option<CapabilityKey>,
     activity: Arc<Activity>,
     stream: BoxedStream,
 ) {
@@ -57,7 +59,7 @@ pub async fn serve(
         biased;
         () = closer.cancelled() => Ok(()),
         result = send_answers(writer, outgoing) => result,
-        result = take_requests(serving, caller, FrameReader::new(reader), queue) => result,
+        result = take_requests(serving, caller, key, FrameReader::new(reader), queue) => result,
     };
     if let Err(error) = result {
         tracing::debug!(%peer, %error, "data connection closed");
@@ -67,6 +69,7 @@ pub async fn serve(
 async fn take_requests(
     serving: &Arc<Serving>,
     caller: Arc<Caller>,
+    key: Option<CapabilityKey>,
     mut reader: Reader,
     queue: mpsc::Sender<Outgoing>,
 ) -> Result<(), FrameError> {
@@ -77,10 +80,14 @@ async fn take_requests(
         let permit = Arc::clone(&slots).acquire_owned().await.expect("the slots stay open");
         let mut answer = Answer::new(queue.clone(), Arc::clone(&reads), permit);
         let arrival = in_time(arrive(&serving.memory, &caller, &mut reader, lengths)).await?;
-        let Arrival { request, payload: Some((payload, room)) } = arrival else {
+        let Arrival { mut request, payload: Some((payload, room)) } = arrival else {
             answer.refuse(&arrival.request, DataError::Busy);
             continue;
         };
+        if let Some(Err(error)) = key.as_ref().map(|key| key.check(&mut request)) {
+            answer.refuse(&request, error);
+            continue;
+        }
         if !begin(serving, &caller, request, payload, answer, room) {
             // A newer connection has replaced this one.
             return Ok(());

@@ -125,6 +125,7 @@ fn as_error(failure: DataFailure) -> DataError {
         DataFailure::NoSpace => DataError::NoSpace,
         DataFailure::TimedOut(text) => DataError::Waiting(text),
         DataFailure::Invalid(text) => DataError::Invalid(text),
+        DataFailure::Denied(text) => DataError::Denied(text),
         failure @ DataFailure::Damaged(_) => DataError::Disk(failure.to_string()),
     }
 }

@@ -137,7 +137,9 @@ impl Network {
         let ends = self.connect_ends(near_pipe, far_pipe, latency);
         self.pipes.lock().push(Pipe { from: peer.node(), to, ends });
         let serving =
-            tokio::spawn(async move { keeper.serve(peer, Arc::default(), Box::new(far)).await });
+            tokio::spawn(
+                async move { keeper.serve(peer, None, Arc::default(), Box::new(far)).await },
+            );
         self.tasks.lock().push(serving);
         Ok(Box::new(near))
     }
@@ -147,7 +149,9 @@ impl Network {
         let keeper = Arc::clone(&self.nodes.lock()[&to]);
         let (near, far) = tokio::io::duplex(64 << 10);
         let serving =
-            tokio::spawn(async move { keeper.serve(peer, Arc::default(), Box::new(far)).await });
+            tokio::spawn(
+                async move { keeper.serve(peer, None, Arc::default(), Box::new(far)).await },
+            );
         self.tasks.lock().push(serving);
         near
     }

@@ -200,6 +200,7 @@ fn read_of(inode: InodeId, id: u64) -> DataRequest {
     DataRequest {
         trace: None,
         user: 0,
+        capabilities: Vec::new(),
         id,
         source: DataSource { incarnation: 99, lane: 0, generation: 1 },
         pg: PgId(0),

@@ -16,13 +16,13 @@ use ministry_transport::data_stream::DataStreams;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::{Connector, Dialer, Peers, Revocations, Security, Service, Suspects};
 use ministry_types::government::ClusterMap;
-use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, WATCHES_PER_CLIENT_MAX};
 use ministry_types::{Address, FsError, InodeId, MapVersion};
 use ministry_wire::minister::{FsUsage, MapUpdate, MinistryClient};
 use parking_lot::Mutex;
 use rand::RngCore;
 use rand::rngs::SmallRng;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster::deadline::timed;
@@ -39,6 +39,7 @@ use crate::locks::Locks;
 use crate::metadata::Metadata;
 use crate::metadata::names::Names;
 use crate::sessions::Sessions;
+use crate::sessions::capabilities::CapabilityFetcher;
 use crate::sessions::supervisor::Supervisor;
 use crate::storage::data_path::DataPath;
 use crate::storage::file_data::FileData;
@@ -74,13 +75,15 @@ pub struct DataSetup {
     pub incarnation: u64,
     open_files: Arc<OpenTable>,
     suspects: Arc<Suspects>,
+    capabilities: Arc<CapabilityFetcher>,
 }
 
 impl DataSetup {
     /// Builds the production data path: streams to the masters of the placement groups.
     pub fn path(self) -> DataPath {
         let streams = DataStreams::new(self.dialer, self.incarnation);
-        let router = DataRouter::new(Arc::new(streams), self.map, self.map_wanted);
+        let router = DataRouter::new(Arc::new(streams), self.map, self.map_wanted)
+            .with_capabilities(self.capabilities);
         DataPath::for_open_files(router.reporting_to(self.suspects), self.open_files)
     }
 }
@@ -117,6 +120,8 @@ pub(super) struct ClientInner {
     pub reader: Arc<Reader>,
     pub locks: Locks,
     pub writer: Writer,
+    /// A permit for each watch.
+    pub watches: Arc<Semaphore>,
     usage: Arc<Usage>,
     _supervisor: AbortOnDropHandle<()>,
     // Declared last, so that they end after all other users of the map.
@@ -141,6 +146,7 @@ impl ClientInner {
             metadata,
             usage,
             _supervisor: AbortOnDropHandle::new(tokio::spawn(supervisor.run())),
+            watches: Arc::new(Semaphore::new(WATCHES_PER_CLIENT_MAX)),
             _map_tasks: map_tasks,
         }
     }
@@ -211,7 +217,9 @@ impl Client {
         let maps = Arc::new(MapCache::new(first, seeds, peers.clone(), revocations));
         let open_files = Arc::new(OpenTable::default());
         let suspects = Arc::new(Suspects::default());
+        let capabilities = Arc::new(CapabilityFetcher::default());
         let data = data(DataSetup {
+            capabilities: Arc::clone(&capabilities),
             suspects: Arc::clone(&suspects),
             open_files: Arc::clone(&open_files),
             dialer: Arc::clone(peers.dialer()),
@@ -233,6 +241,7 @@ impl Client {
         let ministries = Arc::new(Ministries::new(maps, peers.clone(), suspects, rng));
         let usage = Arc::new(Usage::new(Arc::clone(&ministries), peers));
         let sessions = Sessions::new(ministries, Arc::clone(&data), open_files, clock, cache);
+        capabilities.attach(&sessions);
         Ok(Client { core: Arc::new(ClientInner::assemble(sessions, data, usage, tasks)) })
     }
 

@@ -382,8 +382,17 @@ impl DataPath {
     ) -> Result<(), DataFailure> {
         let sync = |scope| async move {
             let synced = match scope {
-                Scope::Object(object) => self.sync_object(object, &[], deadline, progress).await,
-                Scope::Group(range) => self.sync_group(range, deadline, progress).await,
+                Scope::Object(object) => {
+                    match self.sync_object(object, &[], deadline, progress).await {
+                        // The file was written before its permissions changed.
+                        Err(DataFailure::Denied(_)) => {
+                            self.sync_group(self.router.range_of(object), scope, deadline, progress)
+                                .await
+                        }
+                        other => other,
+                    }
+                }
+                Scope::Group(range) => self.sync_group(range, scope, deadline, progress).await,
             };
             match synced {
                 Err(DataFailure::Purged) => self.unsynced.lock().forget(scope),
@@ -416,10 +425,11 @@ impl DataPath {
         until_synced(ask, deadline, progress).await.map(drop)
     }
 
-    /// Syncs all objects of a group, or of the groups into which it has split.
+    /// Syncs all objects of a group, or of the groups into which it has split. Records that for `scope`.
     async fn sync_group(
         &self,
         whole: GroupRange,
+        scope: Scope,
         deadline: Instant,
         progress: &Progress,
     ) -> Result<(), DataFailure> {
@@ -441,7 +451,7 @@ impl DataPath {
             }
             progress.note();
         }
-        self.unsynced.lock().synced(Scope::Group(whole), verifier, covered);
+        self.unsynced.lock().synced(scope, verifier, covered);
         Ok(())
     }
 

@@ -4,14 +4,19 @@ use ministry_report::schema::{TokenOut, TokensOut};
 use ministry_report::status as report;
 use ministry_wire::admin::InviteRole;
 
-use super::print;
+use super::{grants, print};
 use crate::access::{Access, Repeat};
+use crate::cli::grants::GrantArgs;
 use crate::cli::{Global, InviteArgs};
 use crate::credentials::Credentials;
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 
 /// `invite`.
 pub async fn run(global: &Global, args: &InviteArgs) -> Result<(), Failure> {
+    let is_limited = args.grant != GrantArgs::default();
+    if is_limited && !args.role.client {
+        return Err(Failure::text(Kind::Usage, "only a client can be limited: use --client"));
+    }
     let mut access = match &args.data {
         Some(data) => Access::with(global, Credentials::of_node(data, &global.address)?)?,
         None => Access::open(global)?,
@@ -21,11 +26,18 @@ pub async fn run(global: &Global, args: &InviteArgs) -> Result<(), Failure> {
         (_, true) => InviteRole::Client,
         _ => InviteRole::Operator,
     };
+    let grant = match is_limited {
+        true => Some(grants::prepare(global, &mut access, &args.grant).await?),
+        false => None,
+    };
     let (life, count) = (args.life, args.count);
     // Repeating is safe: a token that was never delivered expires.
     let invitations = access
         .change(Repeat::Harmless, |client, context| async move {
-            client.invite(context, role, life, count).await
+            match grant {
+                Some(grant) => client.invite_limited(context, grant, life, count).await,
+                None => client.invite(context, role, life, count).await,
+            }
         })
         .await?;
     let tokens = invitations

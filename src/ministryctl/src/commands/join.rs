@@ -76,9 +76,10 @@ async fn join(global: &Global, token: &str, folder: &Path, role: Role) -> Result
         folder: folder.text(),
         admin_folder: None,
     };
+    let limited = if joined.identity.is_limited() { "limited " } else { "" };
     print(global, &out, |out| {
         format!(
-            "joined cluster {} as {} {}: {}\n",
+            "joined cluster {} as {limited}{} {}: {}\n",
             out.cluster,
             out.role,
             out.identity,

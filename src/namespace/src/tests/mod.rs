@@ -5,6 +5,8 @@ mod against_model;
 mod check;
 mod claims;
 mod contents;
+mod data_access;
+mod grants;
 mod level;
 mod listing;
 mod lists;

@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! A repeated change has no second effect ([`ChangeId`]). When the caller has
+//! A repeated change has no second effect ([`ministry_wire::data::ChangeId`]). When the caller has
 //! its reply or error, no earlier copy of the request takes effect any more; [`DataStreams`] and
 //! the receiver ensure this. So consecutive requests of a caller are executed in their order.
 //!
@@ -28,10 +28,11 @@ use ministry_types::{
     ChunkNumber, Epoch, FsError, GroupRange, InodeId, NodeId, ObjectId, PgId, ShardId,
     TruncateMark, mutant,
 };
-use ministry_wire::data::{ChangeId, DataAction, DataError, DataOutcome, DataRequest, checksums};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, checksums};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::capabilities::{Capabilities, CapabilitySource, Unavailable};
 use super::change_slots::ChangeSlot;
 use super::read_times::{ReadTimes, Reading};
 use super::{ANSWER_WITHIN, DataStreamError, DataStreams};
@@ -50,6 +51,10 @@ const FORMER_MASTER_TIMEOUT: Duration = Duration::from_millis(100);
 const SUSPECT_MASTER_AFTER: Duration = Duration::from_secs(1);
 /// Replies to a read that do not match their checksums before it fails. Network errors are rarer.
 const DAMAGED_ANSWERS_MAX: u32 = 8;
+
+/// Denials after which a request is sent again with new capabilities. A minister can learn of a changed grant a moment
+/// after storage.
+const DENIALS_MAX: u32 = 8;
 
 /// The reason why a data request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -75,6 +80,9 @@ pub enum DataFailure {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
+    /// The grant of this client does not allow it.
+    #[error("{0}")]
+    Denied(String),
 }
 
 impl DataFailure {
@@ -95,6 +103,7 @@ impl DataFailure {
             DataFailure::NoSpace => FsError::NoSpace,
             DataFailure::TimedOut(_) => FsError::TimedOut,
             DataFailure::Invalid(_) => FsError::Invalid,
+            DataFailure::Denied(_) => FsError::PermissionDenied,
         }
     }
 }
@@ -146,6 +155,7 @@ pub struct DataRouter {
     map_wanted: Arc<Notify>,
     read_times: Arc<ReadTimes>,
     suspects: Arc<Suspects>,
+    capabilities: Option<Arc<Capabilities>>,
 }
 
 /// The error of an attempt that can be retried.
@@ -182,6 +192,7 @@ impl DataRouter {
             map_wanted,
             read_times: Arc::default(),
             suspects: Arc::default(),
+            capabilities: None,
         }
     }
 
@@ -189,6 +200,45 @@ impl DataRouter {
     #[must_use]
     pub fn reporting_to(self, suspects: Arc<Suspects>) -> DataRouter {
         DataRouter { suspects, ..self }
+    }
+
+    /// Makes the router present capabilities from `source`, if storage demands them.
+    #[must_use]
+    pub fn with_capabilities(self, source: Arc<dyn CapabilitySource>) -> DataRouter {
+        DataRouter { capabilities: Some(Arc::new(Capabilities::new(source))), ..self }
+    }
+
+    /// Returns the objects that are in one group with this one.
+    pub fn range_of(&self, object: ObjectId) -> GroupRange {
+        let map = self.map.borrow();
+        map.pools.range(map.pools.group_of(object))
+    }
+
+    /// Returns a question as it is sent, with its capabilities. Each attempt fills in the group.
+    async fn prepare(
+        &self,
+        question: &DataQuestion,
+        deadline: Instant,
+    ) -> Result<DataRequest, DataFailure> {
+        let mut request = DataRequest {
+            truncates: question.truncates.clone(),
+            ..DataRequest::new(PgId(0), question.object(), Epoch(0), question.action.clone())
+        };
+        let Some(capabilities) = self.capabilities.as_ref().filter(|all| all.are_needed()) else {
+            return Ok(request);
+        };
+        // Boxed, because the future of each request contains this one.
+        match Box::pin(timeout_at(deadline, capabilities.present(&mut request))).await {
+            Ok(Ok(())) => Ok(request),
+            Ok(Err(Unavailable::Truncated { current })) => {
+                Err(DataFailure::StaleTruncate { current })
+            }
+            Ok(Err(Unavailable::Refused(FsError::Stale))) => Err(DataFailure::Purged),
+            Ok(Err(Unavailable::Refused(error))) => {
+                Err(DataFailure::Denied(format!("the minister gives no capability: {error}")))
+            }
+            Err(_) => Err(DataFailure::TimedOut("no minister has given a capability".to_owned())),
+        }
     }
 
     /// Returns the shard of a chunk. Waits until there are placement groups.
@@ -253,12 +303,13 @@ impl DataRouter {
         let hash = unsplit.map_or_else(|| question.object().split_hash(), |range| range.first);
         let mut map = self.map.clone();
         let mut failures = 0;
-        let mut damaged = 0;
+        let (mut damaged, mut denials) = (0, 0);
         let last_try = if question.action.is_change() { LAST_TRY } else { Duration::ZERO };
         let slot = question.action.needs_id().then(|| self.streams.changes.take()).flatten();
         let change = slot.as_ref().map(ChangeSlot::id);
         let mut tried = None;
         loop {
+            let request = self.prepare(question, deadline).await?;
             let current = Arc::clone(&map.borrow_and_update());
             let pg = current.pools.ranges().group_at(question.shard, hash);
             let range = current.pools.range(pg);
@@ -273,7 +324,7 @@ impl DataRouter {
                 failures = 0;
             }
             let passing = match self
-                .try_once(&current, pg, question, change, payload, deadline)
+                .try_once(&current, DataRequest { pg, change, ..request }, payload, deadline)
                 .await
             {
                 Ok(Ok((outcome, bytes))) => match verify(question, &outcome, &bytes) {
@@ -290,6 +341,11 @@ impl DataRouter {
                         TransientError::later(reason)
                     }
                 },
+                Ok(Err(DataFailure::Denied(reason))) if denials < DENIALS_MAX => {
+                    denials += 1;
+                    self.note_denial(question);
+                    TransientError::later(reason)
+                }
                 Ok(Err(failure)) => return Err(failure),
                 Err(passing) => passing,
             };
@@ -319,6 +375,12 @@ impl DataRouter {
         }
     }
 
+    fn note_denial(&self, question: &DataQuestion) {
+        if let Some(capabilities) = &self.capabilities {
+            capabilities.denied(question.inode, &question.action);
+        }
+    }
+
     /// Sends a read to the in-sync member that is likely to answer first, and to a second one if that is slow (Dean
     /// and Barroso, "The Tail at Scale", 2013). After a failure, continues as [`DataRouter::ask`].
     ///
@@ -328,20 +390,21 @@ impl DataRouter {
         question: &DataQuestion,
         deadline: Instant,
     ) -> Result<Bytes, DataFailure> {
-        match timeout_at(deadline, self.read_hedged(question)).await {
+        let request = self.prepare(question, deadline).await?;
+        match timeout_at(deadline, self.read_hedged(question, &request)).await {
             Ok(Some(bytes)) => Ok(bytes),
             _ => Ok(self.ask(question, &Bytes::new(), deadline).await?.payload),
         }
     }
 
-    async fn read_hedged(&self, question: &DataQuestion) -> Option<Bytes> {
+    async fn read_hedged(&self, question: &DataQuestion, request: &DataRequest) -> Option<Bytes> {
         let map = Arc::clone(&self.map.borrow());
         let pg = map.pools.group_of(question.object());
         let group = map.pgs.get(pg)?;
         let members = || [group.master].into_iter().chain(group.in_sync.keys().copied());
         let first = self.read_times.begin(members())?;
         let (asked, patience) = (first.node, first.patience);
-        let mut first = std::pin::pin!(self.read_member(&map, question, first));
+        let mut first = std::pin::pin!(self.read_member(&map, question, request, first));
         if let Ok(answer) = timeout(patience, &mut first).await {
             return answer;
         }
@@ -350,7 +413,7 @@ impl DataRouter {
         tokio::select! {
             biased;
             answer = first => answer,
-            answer = self.read_member(&map, question, second) => answer,
+            answer = self.read_member(&map, question, request, second) => answer,
             () = self.replaced(pg, group) => None,
         }
     }
@@ -359,6 +422,7 @@ impl DataRouter {
         &self,
         map: &ClusterMap,
         question: &DataQuestion,
+        request: &DataRequest,
         reading: Reading<'_>,
     ) -> Option<Bytes> {
         let DataAction::Read { offset, length } = question.action else { return None };
@@ -369,10 +433,7 @@ impl DataRouter {
         } else {
             DataAction::ReadReplica { offset, length }
         };
-        let request = DataRequest {
-            truncates: question.truncates.clone(),
-            ..DataRequest::new(pg, question.object(), group.epoch, action)
-        };
+        let request = DataRequest { pg, epoch: group.epoch, action, ..request.clone() };
         let answer =
             self.streams.request(node, map.address(node)?, request, Bytes::new(), LAST_TRY).await;
         let bytes = answer.ok().and_then(|(reply, bytes)| {
@@ -406,23 +467,18 @@ impl DataRouter {
     async fn try_once(
         &self,
         map: &ClusterMap,
-        pg: PgId,
-        question: &DataQuestion,
-        change: Option<ChangeId>,
+        mut request: DataRequest,
         payload: &Bytes,
         deadline: Instant,
     ) -> Try {
+        let pg = request.pg;
         let Some(group) = map.pgs.get(pg) else {
             return Err(TransientError::with_map("the placement group is not known"));
         };
         let Some((master, address)) = master_of(map, group) else {
             return Err(TransientError::with_map("the master of the placement group is not known"));
         };
-        let request = DataRequest {
-            truncates: question.truncates.clone(),
-            change,
-            ..DataRequest::new(pg, question.object(), group.epoch, question.action.clone())
-        };
+        request.epoch = group.epoch;
         let patience = deadline.saturating_duration_since(Instant::now());
         let asked = self.streams.request(master, address, request, payload.clone(), patience);
         let asked = tokio::select! {
@@ -478,6 +534,7 @@ fn judge(error: DataError) -> Result<DataFailure, TransientError> {
         }
         DataError::NoSpace => Ok(DataFailure::NoSpace),
         DataError::Invalid(text) => Ok(DataFailure::Invalid(text)),
+        DataError::Denied(text) => Ok(DataFailure::Denied(text)),
     }
 }
 

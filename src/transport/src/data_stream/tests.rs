@@ -102,6 +102,7 @@ fn request(inode: u64, action: DataAction) -> DataRequest {
     DataRequest {
         trace: None,
         user: 0,
+        capabilities: Vec::new(),
         id: 0,
         source: DataSource::default(),
         pg: PgId(0),

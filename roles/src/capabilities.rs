@@ -1,0 +1,194 @@
+//! Signs the capabilities of a limited client, and checks its data requests. See `docs/design/capabilities.md`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_types::capabilities::{Capability, DataAccess};
+use ministry_types::limits::CAPABILITY_LIFETIME;
+use ministry_types::{ClientId, InodeId, MapVersion, Timestamp, mutant};
+use ministry_wire::data::{DataError, DataRequest};
+use ministry_wire::data_needs::DataNeed;
+use ring::hmac;
+
+use crate::clock::Clock;
+
+/// How far this node's clock may be ahead of the minister's. A denial loses kept data, so this allows even for a wrong
+/// time zone.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(26 * 3600);
+
+/// The cluster's key, for the capabilities of one client under one version of its grant.
+pub struct CapabilityKey {
+    key: hmac::Key,
+    client: ClientId,
+    grant_version: MapVersion,
+    clock: Arc<dyn Clock>,
+}
+
+fn denied(reason: &str) -> DataError {
+    DataError::Denied(reason.to_owned())
+}
+
+impl CapabilityKey {
+    /// Derives the key from the text with the authority's private key, which all nodes have.
+    pub fn new(
+        authority: &str,
+        client: ClientId,
+        grant_version: MapVersion,
+        clock: Arc<dyn Clock>,
+    ) -> CapabilityKey {
+        let purpose = hmac::Key::new(hmac::HMAC_SHA256, b"ministry capabilities");
+        let key =
+            hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&purpose, authority.as_bytes()).as_ref());
+        CapabilityKey { key, client, grant_version, clock }
+    }
+
+    /// Returns a new capability.
+    pub fn sign(&self, inode: InodeId, access: DataAccess) -> Capability {
+        let expires =
+            Timestamp(self.clock.now().0.saturating_add(CAPABILITY_LIFETIME.as_nanos() as i64));
+        let mut capability =
+            Capability { inode, access, grant_version: self.grant_version, expires, tag: [0; 32] };
+        let tag = hmac::sign(&self.key, &self.signed_bytes(&capability));
+        capability.tag.copy_from_slice(tag.as_ref());
+        capability
+    }
+
+    fn signed_bytes(&self, capability: &Capability) -> Vec<u8> {
+        let Capability { inode, access, grant_version, expires, tag: _ } = capability;
+        postcard::to_stdvec(&(self.client, inode, access, grant_version, expires))
+            .expect("numbers encode")
+    }
+
+    /// Takes the capabilities out of a request, and fails unless they allow it.
+    pub fn check(&self, request: &mut DataRequest) -> Result<(), DataError> {
+        let capabilities = std::mem::take(&mut request.capabilities);
+        let needs = request.needs().ok_or_else(|| denied("only nodes can send this request"))?;
+        if needs.len() != capabilities.len() {
+            return Err(denied("a limited client needs a capability for each file"));
+        }
+        let checked = if mutant!("source-of-a-copy-is-not-checked") { 1 } else { needs.len() };
+        needs.iter().zip(&capabilities).take(checked).try_for_each(|(need, capability)| {
+            self.verify(capability)?;
+            check_access(capability, need)
+        })
+    }
+
+    fn verify(&self, capability: &Capability) -> Result<(), DataError> {
+        if hmac::verify(&self.key, &self.signed_bytes(capability), &capability.tag).is_err() {
+            Err(denied("the capability was not signed for this client"))
+        } else if capability.grant_version > self.grant_version {
+            Err(DataError::Waiting("this node does not know the changed grant yet".to_owned()))
+        } else if capability.grant_version < self.grant_version
+            && !mutant!("capability-outlasts-its-grant")
+        {
+            Err(denied("the grant has changed"))
+        } else if self.clock.now().0.saturating_sub(capability.expires.0)
+            >= CLOCK_TOLERANCE.as_nanos() as i64
+        {
+            Err(denied("the capability has expired: check the clocks of the nodes"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+fn check_access(capability: &Capability, need: &DataNeed<'_>) -> Result<(), DataError> {
+    match &capability.access {
+        _ if capability.inode != need.inode => Err(denied("the capability is for another file")),
+        DataAccess::Read { .. } if need.is_write => {
+            Err(denied("the capability is only for reading"))
+        }
+        DataAccess::Read { truncates }
+            if truncates != need.truncates && !mutant!("reader-chooses-its-marks") =>
+        {
+            Err(denied("the capability has other truncate marks"))
+        }
+        DataAccess::Read { .. } | DataAccess::Write => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ministry_types::{Epoch, ObjectId, PgId, TruncateMark};
+    use ministry_wire::data::{CopySource, DataAction};
+
+    use super::*;
+
+    struct Minute(i64);
+
+    impl Clock for Minute {
+        fn now(&self) -> Timestamp {
+            Timestamp::new(self.0 * 60, 0)
+        }
+    }
+
+    fn key(authority: &str, client: u8, version: u64, minute: i64) -> CapabilityKey {
+        CapabilityKey::new(
+            authority,
+            ClientId([client; 16]),
+            MapVersion(version),
+            Arc::new(Minute(minute)),
+        )
+    }
+
+    fn read(key: &CapabilityKey, capability: &Capability) -> &'static str {
+        let object = ObjectId { inode: capability.inode, ..ObjectId::default() };
+        let mut request =
+            DataRequest::new(PgId(0), object, Epoch(1), DataAction::Read { offset: 0, length: 1 });
+        if let DataAccess::Read { truncates } = &capability.access {
+            request.truncates.clone_from(truncates);
+        }
+        request.capabilities.push(capability.clone());
+        key.check(&mut request).map_or_else(|error| error.word(), |()| "accepted")
+    }
+
+    #[test]
+    fn a_capability_is_for_one_cluster_client_and_grant_and_expires() {
+        let signed = key("ours", 1, 5, 0).sign(InodeId(7), DataAccess::Write);
+        assert_eq!(read(&key("ours", 1, 5, 26 * 60 + 14), &signed), "accepted");
+        assert_eq!(read(&key("ours", 1, 5, 26 * 60 + 15), &signed), "denied");
+        assert_eq!(read(&key("theirs", 1, 5, 0), &signed), "denied");
+        assert_eq!(read(&key("ours", 2, 5, 0), &signed), "denied");
+        assert_eq!(read(&key("ours", 1, 6, 0), &signed), "denied");
+        assert_eq!(read(&key("ours", 1, 4, 0), &signed), "waiting");
+    }
+
+    #[test]
+    fn each_field_of_a_capability_is_signed() {
+        let key = key("ours", 1, 5, 0);
+        let at = |size| DataAccess::Read { truncates: vec![TruncateMark { sequence: 1, size }] };
+        let signed = || key.sign(InodeId(7), at(9));
+        assert_eq!(read(&key, &signed()), "accepted");
+        for changed in [
+            Capability { inode: InodeId(8), ..signed() },
+            Capability { access: DataAccess::Write, ..signed() },
+            Capability { access: at(0), ..signed() },
+            Capability { grant_version: MapVersion(6), ..signed() },
+            Capability { expires: Timestamp(i64::MAX), ..signed() },
+        ] {
+            assert_eq!(read(&key, &changed), "denied", "{changed:?}");
+        }
+    }
+
+    #[test]
+    fn a_copy_needs_a_capability_with_the_marks_of_its_source() {
+        let key = key("ours", 1, 5, 0);
+        let copy = |inode, truncates| {
+            let source = CopySource { inode, offset: 0, chunk_bytes: 4096, truncates };
+            let action =
+                DataAction::Copy { offset: 0, length: 1, chunk: 0, chunk_bytes: 4096, source };
+            let target = ObjectId { inode: InodeId(7), ..ObjectId::default() };
+            let capabilities = vec![
+                key.sign(target.inode, DataAccess::Write),
+                key.sign(InodeId(8), DataAccess::Read { truncates: Vec::new() }),
+            ];
+            key.check(&mut DataRequest {
+                capabilities,
+                ..DataRequest::new(PgId(0), target, Epoch(1), action)
+            })
+        };
+        assert_eq!(copy(InodeId(8), Vec::new()), Ok(()));
+        assert!(copy(InodeId(9), Vec::new()).is_err());
+        assert!(copy(InodeId(8), vec![TruncateMark { sequence: 1, size: 0 }]).is_err());
+    }
+}

@@ -1,0 +1,58 @@
+//! Asks ministers for the capabilities that the data path of a limited client needs.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use futures::future::BoxFuture;
+use ministry_transport::data_stream::capabilities::CapabilitySource;
+use ministry_types::capabilities::Capability;
+use ministry_types::{FsError, InodeId, mutant};
+
+use super::Sessions;
+use crate::cluster::retry::{Attempt, Backoff, Refused};
+
+/// The way from the data path to the sessions, which are created after it.
+#[derive(Debug, Default)]
+pub(crate) struct CapabilityFetcher(OnceLock<Weak<Sessions>>);
+
+impl CapabilityFetcher {
+    pub fn attach(&self, sessions: &Arc<Sessions>) {
+        self.0.get_or_init(|| Arc::downgrade(sessions));
+    }
+}
+
+impl CapabilitySource for CapabilityFetcher {
+    fn fetch(&self, inode: InodeId) -> BoxFuture<'_, Result<Capability, FsError>> {
+        Box::pin(async move {
+            let sessions = self.0.get().and_then(Weak::upgrade).ok_or(FsError::TimedOut)?;
+            let own = sessions.open_session_of(inode).filter(|session| session.journal.has(inode));
+            match (ask(&sessions, inode).await, own) {
+                // The log may lack the file. Not flushed at first, because the journal waits for staged files.
+                (Err(_), Some(session)) if !mutant!("capability-ignores-the-journal") => {
+                    session.journal.flush().await;
+                    ask(&sessions, inode).await
+                }
+                (answer, _) => answer,
+            }
+        })
+    }
+}
+
+/// Opens no session and makes no report, because both can wait for the data that needs the capability.
+async fn ask(sessions: &Sessions, inode: InodeId) -> Result<Capability, FsError> {
+    let (ministries, mut backoff) = (&sessions.ministries, Backoff::new());
+    loop {
+        let Some(ministry) = ministries.owner(inode) else {
+            ministries.after_refusal(Refused::NobodyKnown, &mut backoff).await;
+            continue;
+        };
+        let session = sessions.find(ministry).map(|session| session.id);
+        let attempt = ministries.attempt(ministry, |client, context| async move {
+            client.capability(context, ministry, session, inode).await
+        });
+        match attempt.await {
+            Attempt::Done(answer) => return answer,
+            Attempt::NotDone(refused) => ministries.after_refusal(refused, &mut backoff).await,
+            Attempt::Unknown(doubt) => ministries.after_doubt(doubt, &mut backoff).await,
+        }
+    }
+}

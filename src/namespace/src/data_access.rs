@@ -1,0 +1,37 @@
+//! Decides which capability a limited client gets for the data of a file.
+
+use ministry_types::capabilities::DataAccess;
+use ministry_types::grants::Grant;
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::{ClientId, FsError, InodeId, Layout, SessionId};
+
+use crate::Namespace;
+use crate::records::SessionRecord;
+
+impl Namespace {
+    /// Returns all that a grant allows with a file, whose number this ministry must own.
+    pub fn data_access(
+        &self,
+        state: &dyn KvRead,
+        (client, session): (ClientId, Option<SessionId>),
+        grant: &Grant,
+        inode: InodeId,
+    ) -> Result<Result<DataAccess, FsError>, KvError> {
+        let records = self.records(state);
+        let Some(record) = records.inode_here(inode)? else {
+            let Some(session) = session.filter(|_| !grant.read_only) else {
+                return Ok(Err(FsError::Stale));
+            };
+            let owner = records.read::<SessionRecord>(&self.keys.session(session))?;
+            let is_staged = owner.is_some_and(|owner| owner.client == client)
+                && state.get(&self.keys.staged(session, inode))?.is_some();
+            return Ok(is_staged.then_some(DataAccess::Write).ok_or(FsError::Stale));
+        };
+        Ok(match (self.data_rights(state, grant, inode)?, record.attributes.layout) {
+            ((false, _), _) | (_, Layout::None) => Err(FsError::PermissionDenied),
+            ((_, true), _) => Ok(DataAccess::Write),
+            (_, Layout::Chunked { truncates, .. }) => Ok(DataAccess::Read { truncates }),
+            (_, Layout::Inline) => Ok(DataAccess::Read { truncates: Vec::new() }),
+        })
+    }
+}

@@ -1,0 +1,128 @@
+//! Fetches and keeps the capabilities of a limited client, and adds them to its data requests.
+//!
+//! It does nothing until storage has denied a request, which never happens to a full client.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use ministry_types::capabilities::{Capability, DataAccess};
+use ministry_types::limits::CAPABILITY_LIFETIME;
+use ministry_types::{FsError, InodeId, TruncateMark, mutant};
+use ministry_wire::data::{DataAction, DataRequest};
+use ministry_wire::data_needs::DataNeed;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Age from which a capability is replaced. The rest of its lifetime covers the difference between clocks.
+const RENEWAL_AGE: Duration = Duration::from_secs(CAPABILITY_LIFETIME.as_secs() / 3 * 2);
+
+/// Files in each of the two generations of the cache.
+const GENERATION_FILES: usize = 8192;
+
+/// Asks ministers for capabilities.
+pub trait CapabilitySource: std::fmt::Debug + Send + Sync {
+    /// Retries until the minister of the file answers.
+    fn fetch(&self, inode: InodeId) -> BoxFuture<'_, Result<Capability, FsError>>;
+}
+
+/// Why a request gets no capability.
+#[derive(Debug)]
+pub(super) enum Unavailable {
+    Refused(FsError),
+    /// The file has another newest truncate mark than the request.
+    Truncated {
+        current: u64,
+    },
+}
+
+/// The capability for one file, and when it was requested. Locked during a fetch, which concurrent requests share.
+type Slot = Arc<tokio::sync::Mutex<Option<(Capability, Instant)>>>;
+
+#[derive(Debug)]
+pub(super) struct Capabilities {
+    source: Arc<dyn CapabilitySource>,
+    are_needed: AtomicBool,
+    /// The files that were used lately, and those before.
+    generations: Mutex<[BTreeMap<InodeId, Slot>; 2]>,
+}
+
+fn newest(marks: &[TruncateMark]) -> u64 {
+    marks.last().map_or(0, |mark| mark.sequence)
+}
+
+impl Capabilities {
+    pub fn new(source: Arc<dyn CapabilitySource>) -> Capabilities {
+        Capabilities { source, are_needed: AtomicBool::new(false), generations: Mutex::default() }
+    }
+
+    pub fn are_needed(&self) -> bool {
+        self.are_needed.load(Ordering::Relaxed)
+    }
+
+    /// Notes that storage has denied an action on a file. The next attempt gets new capabilities.
+    pub fn denied(&self, inode: InodeId, action: &DataAction) {
+        self.are_needed.store(true, Ordering::Relaxed);
+        for generation in self.generations.lock().iter_mut() {
+            generation.remove(&inode);
+            if let DataAction::Copy { source, .. } = action {
+                generation.remove(&source.inode);
+            }
+        }
+    }
+
+    /// Adds the capabilities that a request needs. Cancel safe.
+    pub async fn present(&self, request: &mut DataRequest) -> Result<(), Unavailable> {
+        // A sync returns no data, so it is right under any layout.
+        let is_sync = matches!(request.action, DataAction::Sync { .. });
+        let mut presented = Vec::new();
+        for need in request.needs().unwrap_or_default() {
+            let capability = self.get(&need).await.map_err(Unavailable::Refused)?;
+            if let DataAccess::Read { truncates } = &capability.access {
+                if need.is_write {
+                    return Err(Unavailable::Refused(FsError::PermissionDenied));
+                }
+                if newest(truncates) != newest(need.truncates) && !is_sync {
+                    return Err(Unavailable::Truncated { current: newest(truncates) });
+                }
+                // The two lists differ by marks that storage has confirmed.
+                need.truncates.clone_from(truncates);
+            }
+            presented.push(capability);
+        }
+        request.capabilities = presented;
+        Ok(())
+    }
+
+    async fn get(&self, need: &DataNeed<'_>) -> Result<Capability, FsError> {
+        let is_enough = |capability: &Capability| match &capability.access {
+            DataAccess::Write => true,
+            DataAccess::Read { .. } if mutant!("capability-outlasts-a-truncation") => true,
+            DataAccess::Read { truncates } => {
+                !need.is_write && newest(truncates) == newest(need.truncates)
+            }
+        };
+        let mut slot = self.slot(need.inode).lock_owned().await;
+        if let Some((held, since)) = &*slot
+            && since.elapsed() < RENEWAL_AGE
+            && is_enough(held)
+        {
+            return Ok(held.clone());
+        }
+        let since = Instant::now();
+        let capability = self.source.fetch(need.inode).await?;
+        metrics::counter!("ministry_client_capabilities_total").increment(1);
+        *slot = Some((capability.clone(), since));
+        Ok(capability)
+    }
+
+    fn slot(&self, inode: InodeId) -> Slot {
+        let [recent, older] = &mut *self.generations.lock();
+        if recent.len() >= GENERATION_FILES {
+            *older = std::mem::take(recent);
+        }
+        Arc::clone(recent.entry(inode).or_insert_with(|| older.remove(&inode).unwrap_or_default()))
+    }
+}

@@ -1,0 +1,45 @@
+//! What a limited client shows to storage nodes. See `docs/design/capabilities.md`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::fencing::MapVersion;
+use crate::grants::Grant;
+use crate::ids::InodeId;
+use crate::inode::Timestamp;
+use crate::layout::TruncateMark;
+
+/// The grant of a client, as the cluster log has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuedGrant {
+    /// The version of the map at its last change.
+    pub version: MapVersion,
+    /// The rights.
+    pub grant: Grant,
+}
+
+/// What a client may do with the data of a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataAccess {
+    /// Read, search and sync it.
+    Read {
+        /// Its requests must have exactly these marks, because storage carries them out.
+        truncates: Vec<TruncateMark>,
+    },
+    /// Also change it, with any marks.
+    Write,
+}
+
+/// A minister's statement that a client may use the data of a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Capability {
+    /// The file.
+    pub inode: InodeId,
+    /// What is allowed.
+    pub access: DataAccess,
+    /// See [`IssuedGrant::version`].
+    pub grant_version: MapVersion,
+    /// When it ends, by the minister's clock.
+    pub expires: Timestamp,
+    /// HMAC-SHA-256 of the client's id and the other fields.
+    pub tag: [u8; 32],
+}
