@@ -104,12 +104,13 @@ fn a_watcher_that_is_killed_and_resumed_misses_nothing() {
         scope(|scope| {
             let writers = [(&a, "a"), (&b, "b")]
                 .map(|(mount, name)| scope.spawn(move || write(mount, name, count, is_over)));
-            while !writers.iter().all(|writer| writer.is_finished()) {
+            let is_written = || writers.iter().all(|writer| writer.is_finished());
+            while !is_written() {
                 let (before, mut watcher) =
                     (fs::metadata(&log).map_or(0, |of| of.len()), start_watcher());
-                // Killed during its lookup, it would leave a session that delays the migrations.
+                // Killed during its lookup, it would leave a session that delays the others.
                 wait::until_true(MINUTE, "the watcher reports", || {
-                    fs::metadata(&log).unwrap().len() > before || is_over.load(Relaxed)
+                    fs::metadata(&log).unwrap().len() > before || is_written()
                 });
                 sleep(LIFE);
                 watcher.kill();
