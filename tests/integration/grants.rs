@@ -37,6 +37,10 @@ user touch named; owner "$team/named" 5:6
 fails_with permitted chown 0 anonymous
 fails_with permitted rm -f named
 fails_with permitted mknod node c 1 3
+install -m 666 /dev/null "$team/open"; exec 3>> open; echo allowed >&3
+chmod 644 "$team/open"
+fails_with denied bash -c 'echo late >&3'
+exec 3>&-; [ "$(cat open)" = allowed ]; rm "$team/open"
 
 cd "$mapped"
 owner home 0:0; owner secret 65534:65534
@@ -64,7 +68,7 @@ for lines in 10 3000 60000; do seq $lines > new/$lines; done
 chown -R 5:6 new; name=$(mktemp -u XXXXXXXX); mv new "$name"
 seq 60000 | cmp - "$reader/home/$name/60000"
 fails_with denied cat "$squashed/secret"
-sleep 0.2
+sleep 0.5
 "#;
 
 const RESULT: &str = r#"

@@ -30,5 +30,5 @@ mod minister;
 mod replica;
 
 pub use member::{NamespaceMachine, ReplicaContext};
-pub(crate) use minister::Minister;
+pub(crate) use minister::{GrantCheck, Minister};
 pub use replica::Replica;

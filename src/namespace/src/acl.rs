@@ -55,7 +55,7 @@ pub(crate) struct AclEntry {
 /// A valid list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Acl {
-    entries: Vec<AclEntry>,
+    pub(crate) entries: Vec<AclEntry>,
 }
 
 fn little_u16(bytes: &[u8], at: usize) -> Option<u16> {

@@ -35,7 +35,7 @@ pub(crate) const PERMISSION_BITS: u32 = 0o7777;
 /// it does not for the owner, nor if the group digit (the mask) is 0. The mode bits then give the
 /// same result, except that users named in the list count as others.
 pub(crate) fn asks_acl(caller: &Caller, of: &Attributes) -> bool {
-    !caller.can(Capabilities::DAC_OVERRIDE)
+    !caller.can_over(Capabilities::DAC_OVERRIDE, of)
         && caller.uid != of.uid
         && of.permissions & GROUP_BITS != 0
 }
@@ -50,9 +50,9 @@ pub(crate) fn check(
 ) -> Result<(), FsError> {
     debug_assert!(mask <= READ | WRITE | EXECUTE);
     let reading = if of.kind == FileKind::Directory { READ | EXECUTE } else { READ };
-    let allowed = if caller.can(Capabilities::DAC_OVERRIDE) {
+    let allowed = if caller.can_over(Capabilities::DAC_OVERRIDE, of) {
         mask & EXECUTE == 0 || of.kind == FileKind::Directory || of.permissions & ANY_EXECUTE != 0
-    } else if mask & !reading == 0 && caller.can(Capabilities::DAC_READ_SEARCH) {
+    } else if mask & !reading == 0 && caller.can_over(Capabilities::DAC_READ_SEARCH, of) {
         true
     } else if let Some(acl) = acl.filter(|_| asks_acl(caller, of)) {
         !caller.has_unknown_groups() && acl.lets(caller, of, mask)
@@ -73,12 +73,12 @@ pub(crate) fn check(
 
 /// Returns whether the caller is the owner, or counts as such.
 pub(crate) fn owns(caller: &Caller, of: &Attributes) -> bool {
-    caller.can(Capabilities::FOWNER) || caller.uid == of.uid
+    caller.can_over(Capabilities::FOWNER, of) || caller.uid == of.uid
 }
 
 /// Returns whether the caller may set the set-group-ID bit on an inode of group `gid`.
 pub(crate) fn in_group(caller: &Caller, gid: u32) -> bool {
-    caller.can(Capabilities::FSETID) || caller.in_group(gid)
+    caller.can_over_group(Capabilities::FSETID, gid) || caller.in_group(gid)
 }
 
 /// Checks the sticky bit: with it, only the owner of the inode or of the directory may remove a
@@ -96,7 +96,7 @@ pub(crate) fn check_sticky(
 /// Returns the mode after a write or a truncation. A program that another user has changed must not
 /// run with the permissions of its owner.
 pub(crate) fn after_write(caller: &Caller, of: &Attributes) -> u32 {
-    if caller.can(Capabilities::FSETID) || of.kind != FileKind::Regular {
+    if caller.can_over(Capabilities::FSETID, of) || of.kind != FileKind::Regular {
         return of.permissions;
     }
     without_set_ids(caller, of)

@@ -1,10 +1,23 @@
 //! The user on whose behalf a request is made.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
+
+use crate::inode::Attributes;
 
 /// Surrounds the capabilities at the end of [`Caller::groups`], because the stored form of a caller cannot grow. It is no
 /// valid group.
 const MARK: u32 = u32::MAX;
+/// This bit beside the capabilities says that the four numbers before them are [`Owners`].
+const SCOPED: u32 = 1 << 30;
+
+/// The users and groups to whose files the capabilities of a caller are limited, as in a user namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Owners {
+    pub uids: Range<u32>,
+    pub gids: Range<u32>,
+}
 
 /// A set of those Linux capabilities that concern files. See capabilities(7).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +99,7 @@ impl Caller {
 
     /// Returns whether `gid` is the process's own or a supplementary group.
     pub fn in_group(&self, gid: u32) -> bool {
-        self.gid == gid || self.split().0.contains(&gid)
+        self.gid == gid || self.further_groups().contains(&gid)
     }
 
     /// Returns the same caller with exactly these capabilities. Set the other fields first.
@@ -99,9 +112,18 @@ impl Caller {
         self
     }
 
-    /// Returns the capabilities.
+    /// As [`Caller::with_capabilities`], but they count only for the files of these owners.
+    pub(crate) fn with_capabilities_over(mut self, capabilities: Capabilities, owners: &Owners) -> Caller {
+        let Owners { uids, gids } = owners;
+        self.groups.truncate(self.further_groups().len());
+        self.groups.extend([uids.start, uids.end, gids.start, gids.end]);
+        self.groups.extend([MARK, capabilities.0 | SCOPED, MARK]);
+        self
+    }
+
+    /// Returns the capabilities that count for all files.
     pub fn capabilities(&self) -> Capabilities {
-        self.split().1
+        self.capabilities_if(|_| false)
     }
 
     /// Returns whether the caller has all of these capabilities.
@@ -109,11 +131,41 @@ impl Caller {
         needed.without(self.capabilities()) == Capabilities::NONE
     }
 
-    fn split(&self) -> (&[u32], Capabilities) {
+    /// As [`Caller::can`], for one object.
+    #[doc(hidden)]
+    pub fn can_over(&self, needed: Capabilities, of: &Attributes) -> bool {
+        let has = self.capabilities_if(|over| over.uids.contains(&of.uid) && over.gids.contains(&of.gid));
+        needed.without(has) == Capabilities::NONE
+    }
+
+    /// As [`Caller::can`], for one group.
+    #[doc(hidden)]
+    pub fn can_over_group(&self, needed: Capabilities, gid: u32) -> bool {
+        needed.without(self.capabilities_if(|over| over.gids.contains(&gid))) == Capabilities::NONE
+    }
+
+    pub(crate) fn further_groups(&self) -> &[u32] {
+        self.split().0
+    }
+
+    pub(crate) fn owners(&self) -> Option<Owners> {
+        self.split().2
+    }
+
+    fn capabilities_if(&self, covers: impl Fn(Owners) -> bool) -> Capabilities {
+        let (_, capabilities, owners) = self.split();
+        if owners.is_none_or(covers) { capabilities } else { Capabilities::NONE }
+    }
+
+    fn split(&self) -> (&[u32], Capabilities, Option<Owners>) {
         match self.groups.as_slice() {
-            [groups @ .., MARK, mask, MARK] => (groups, Capabilities(*mask)),
-            groups if self.is_root() => (groups, Capabilities::ALL),
-            groups => (groups, Capabilities::NONE),
+            &[ref groups @ .., uid, uid_end, gid, gid_end, MARK, mask, MARK] if mask & SCOPED != 0 => {
+                let owners = Owners { uids: uid..uid_end, gids: gid..gid_end };
+                (groups, Capabilities(mask & !SCOPED), Some(owners))
+            }
+            [groups @ .., MARK, mask, MARK] => (groups, Capabilities(*mask), None),
+            groups if self.is_root() => (groups, Capabilities::ALL, None),
+            groups => (groups, Capabilities::NONE, None),
         }
     }
 }

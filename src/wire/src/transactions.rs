@@ -2,6 +2,7 @@
 //! Each can be repeated.
 
 use ministry_types::transactions::{Completion, DetachedEntry, LockSet, Prepared, TransactionId};
+use ministry_types::volumes::VolumeId;
 use ministry_types::{FileKind, InodeId};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,8 @@ pub enum TransactionRequest {
     Inquire(TransactionId),
     /// Outside of a transaction: the objects of these entries lose their links.
     DropLinks(Vec<DetachedEntry>),
+    /// Before the transaction of a limited client. Returns [`TransactionReply::Within`].
+    IsWithin(InodeId, VolumeId),
 }
 
 /// The reply to a [`TransactionRequest`].
@@ -44,4 +47,6 @@ pub enum TransactionReply {
     Ancestors(Vec<InodeId>),
     /// The transaction is running, or its result is still to be sent.
     Pending,
+    /// Whether the inode is in the volume or a nested one. `None`: it does not exist.
+    Within(Option<bool>),
 }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use ministry_types::ClientId;
+use ministry_namespace::grants::Needs;
+use ministry_types::grants::Grant;
+use ministry_types::{ClientId, SessionId};
 use ministry_wire::minister::{ClerkRefusal, QueryReply, QueryRequest};
 
 use super::Replica;
@@ -21,6 +23,16 @@ impl Replica {
         };
         counter.increment(1);
         reply
+    }
+
+    /// Returns whether a grant covers a query, as far as this member has applied the log.
+    pub(crate) fn is_granted(&self, by: (&Grant, SessionId), needs: &Needs) -> bool {
+        self.member.is_granted(by, needs.inode, needs.need)
+    }
+
+    /// Limits what comes with the answer to such a query.
+    pub(crate) fn confine(&self, grant: &Grant, request: &mut QueryRequest) {
+        self.member.confine(grant, request);
     }
 
     /// Has the answers validated by the minister, until it is dropped.

@@ -48,7 +48,8 @@ impl Client {
         let (opener, mode) = (self.core.opener(), mode.into());
         let create =
             |deadline| opener.create(caller, (parent, name), mode, flags, exclusive, deadline);
-        timed("create_and_open", create).await
+        let (attributes, file) = timed("create_and_open", create).await?;
+        Ok((self.shown(attributes), file))
     }
 
     /// Creates a regular file without a name and opens it, as `O_TMPFILE` does. It inherits from `parent`. It is removed when
@@ -61,7 +62,8 @@ impl Client {
         flags: OpenFlags,
     ) -> Result<(Attributes, FileHandle), FsError> {
         let (opener, mode) = (self.core.opener(), mode.into());
-        timed("create_unnamed", |_| opener.create_unnamed(caller, parent, mode, flags)).await
+        let (attributes, file) = timed("create_unnamed", |_| opener.create_unnamed(caller, parent, mode, flags)).await?;
+        Ok((self.shown(attributes), file))
     }
 
     /// Reports lost writes, as `close(2)` does for one descriptor. Waits until storage has all data, but not until

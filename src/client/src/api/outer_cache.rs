@@ -31,7 +31,7 @@ impl Client {
 
     /// Returns the newest attributes that this client has seen of an open file.
     pub fn known(&self, inode: InodeId) -> Option<Attributes> {
-        self.core.sessions.files.open.find(inode)?.known()
+        self.core.sessions.files.open.find(inode)?.known().map(|of| self.shown(of))
     }
 
     /// Returns for how long no other client can change a leased object before [`OuterCache::recall`] has ended, even if
@@ -52,7 +52,7 @@ impl Client {
             return None;
         }
         match session.peek(&Query::GetAttributes { inode })? {
-            Ok(Answer::Attributes(of)) if of.links > 0 => Some((of, left)),
+            Ok(Answer::Attributes(of)) if of.links > 0 => Some((self.shown(of), left)),
             _ => None,
         }
     }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ministry_types::MapVersion;
+use ministry_types::{FsError, MapVersion};
 use ministry_wire::minister::ReignId;
 use parking_lot::Mutex;
 use rand::Rng;
@@ -47,6 +47,8 @@ pub(crate) enum Refused {
     ReclaimFirst(ReignId),
     /// The change would have delayed its batch.
     Unbatched,
+    /// The grant does not cover the request, so a retry is useless.
+    Denied(FsError),
 }
 
 /// Why the outcome is unknown.
@@ -62,6 +64,16 @@ pub(crate) enum UnknownReason {
     Unresolved,
 }
 
+impl<T> Attempt<Result<T, FsError>> {
+    /// Makes a denial the answer.
+    pub fn or_denial(self) -> Self {
+        match self {
+            Attempt::NotDone(Refused::Denied(error)) => Attempt::Done(Err(error)),
+            other => other,
+        }
+    }
+}
+
 impl Refused {
     /// Returns the label for the retry metric.
     pub fn word(self) -> &'static str {
@@ -72,6 +84,7 @@ impl Refused {
             Refused::WrongMinistry(_) => "wrong_ministry",
             Refused::UnknownSession => "unknown_session",
             Refused::Stale => "stale",
+            Refused::Denied(_) => "denied",
             Refused::Unbatched => "unbatched",
             Refused::Busy(_) => "busy",
             Refused::ReclaimFirst(_) => "reclaim_first",

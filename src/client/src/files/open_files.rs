@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use ministry_types::grants::IdMap;
 use ministry_types::limits::{OPEN_FILES_MAX, REPORTED_OPEN_FILES_MAX};
 use ministry_types::operations::AccessTimes;
 use ministry_types::ownership::{OwnershipMap, Point};
@@ -100,6 +101,7 @@ pub struct AccessRules {
 /// An open file. Clones refer to the same one, which is closed with the last of them.
 #[derive(Debug, Clone)]
 pub struct FileHandle {
+    pub(crate) ids: IdMap,
     pub(crate) opened: Arc<Opened>,
     pub(crate) caller: Caller,
     pub(crate) flags: OpenFlags,
@@ -139,7 +141,9 @@ impl FileHandle {
 
     /// Returns the newest attributes of the file that any reply contained.
     pub fn known(&self) -> Option<Attributes> {
-        self.file().known()
+        let mut known = self.file().known()?;
+        self.ids.show(&mut known);
+        Some(known)
     }
 
     /// Returns whether a write may have to clear set-id bits, as far as this client knows.

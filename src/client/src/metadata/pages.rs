@@ -8,14 +8,14 @@ use ministry_types::operations::{AccessTimes, Answer, Entry, Query};
 use ministry_wire::minister::QueryRequest;
 
 use super::Metadata;
-use crate::cluster::retry::Backoff;
+use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::pending::journal::Page;
 use crate::sessions::session::Session;
 
 impl Metadata {
     /// Adds a page to the journal, or gives its directory back. Returns whether it has got the page. Cancel safe.
-    pub(super) async fn load_page(&self, session: &Arc<Session>, page: &Page) -> bool {
-        let Some(entries) = self.list_page(session, page).await else {
+    pub(super) async fn load_page(&self, session: &Arc<Session>, caller: &Caller, page: &Page) -> bool {
+        let Some(entries) = self.list_page(session, caller, page).await else {
             // If the session has ended, so have the changes. The caller uses the next one.
             let _given =
                 session.give_back(&self.sessions.ministries, &[page.directory]).await.is_ok();
@@ -26,7 +26,7 @@ impl Metadata {
     }
 
     /// Returns a listing that covers a page. `None`: the directory is gone, or its names were chosen to overfill the page.
-    async fn list_page(&self, session: &Arc<Session>, page: &Page) -> Option<Vec<Entry>> {
+    async fn list_page(&self, session: &Arc<Session>, caller: &Caller, page: &Page) -> Option<Vec<Entry>> {
         let (ministries, ministry) = (&self.sessions.ministries, session.ministry);
         let (mut found, mut backoff) = (Vec::new(), Backoff::new());
         let (inode, mut after) = (page.directory, page.cookies.start.saturating_sub(1));
@@ -39,7 +39,7 @@ impl Metadata {
                 ministry,
                 session: session.id,
                 // The copy decides what each caller may see.
-                caller: Caller::root(),
+                caller: self.lister(caller),
                 seen: ministries.seen(ministry),
                 query: Query::List { inode, after, entries_max, attributes: false, access },
                 cache: None,
@@ -49,7 +49,11 @@ impl Metadata {
             let attempt = ministries.attempt(ministry, |client, context| async move {
                 client.query(context, request).await
             });
-            let Some(reply) = self.answer_or_wait(session, attempt.await, &mut backoff).await
+            let attempt = attempt.await;
+            if let Attempt::NotDone(Refused::Denied(_)) = attempt {
+                break;
+            }
+            let Some(reply) = self.answer_or_wait(session, attempt, &mut backoff).await
             else {
                 continue;
             };

@@ -32,7 +32,8 @@ impl Metadata {
         let mut backoff = Backoff::new();
         loop {
             let session = self.sessions.session_of(inode, &mut backoff).await?;
-            let query = query(session.id);
+            let (caller, query) = self.granted_query(caller, query(session.id))?;
+            let caller = &*caller;
             let departures = session.journal.departures();
             match self.query_here(&session, caller, &query).await {
                 Here::Done(answer) => return answer.map(|answer| (session.id, answer)),
@@ -94,7 +95,7 @@ impl Metadata {
                 let _given =
                     Box::pin(session.give_back(&self.sessions.ministries, inodes)).await.is_ok();
             }
-            Here::Page(page) => drop(Box::pin(self.load_page(session, page)).await),
+            Here::Page(page) => drop(Box::pin(self.load_page(session, caller, page)).await),
             Here::Flush => drop(journal.flush().await),
             Here::Wait => journal.progress().await,
         }
@@ -108,7 +109,8 @@ impl Metadata {
         caller: &Caller,
         query: &Query,
     ) -> Option<Result<Answer, FsError>> {
-        if !session.cache.is_on() || matches!(query, Query::AnnounceClose { .. }) {
+        if !session.cache.is_on() || matches!(query, Query::AnnounceClose { .. } | Query::Trash(_))
+        {
             return None;
         }
         let (number, lease) = (session.cache.number(), &session.read_lease);
@@ -183,7 +185,7 @@ impl Metadata {
                 self.late_data.fetch_add(1, Ordering::Relaxed);
                 match other {
                     Attempt::Unknown(doubt) => Attempt::Unknown(doubt),
-                    Attempt::NotDone(refused) => Attempt::NotDone(refused),
+                    Attempt::NotDone(refused) => Attempt::NotDone(refused).or_denial(),
                     Attempt::Done(_) => unreachable!("it is handled above"),
                 }
             }

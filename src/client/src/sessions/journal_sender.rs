@@ -84,6 +84,10 @@ impl JournalSender {
                         sessions.lost(&here);
                         return None;
                     }
+                    if let Refused::Denied(error) = refused {
+                        sessions.lose_journal(&here, &format!("the grant forbids a change: {error}"));
+                        return Some(());
+                    }
                     if let Refused::ReclaimFirst(reign) = refused {
                         sessions.reclaim_if_due(&here, reign).await;
                     }

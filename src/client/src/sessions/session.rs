@@ -149,6 +149,7 @@ impl Session {
                 Ok(Some(_)) => break,
                 Ok(None) => tokio::time::sleep(CONFIRMATION_DELAY).await,
                 Err(refused) if ministries.is_end(self.ministry, refused) => return Err(refused),
+                Err(denied @ Refused::Denied(_)) => return Err(denied),
                 // The keeper tells a new minister what it needs.
                 Err(refused) => ministries.after_refusal(refused, &mut backoff).await,
             }

@@ -3,6 +3,7 @@
 use ministry_namespace::{CommandReply, RemovalStep, TransactionStep};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::transactions::{Completion, LockSet, TransactionId};
+use ministry_types::volumes::VolumeId;
 use ministry_types::{InodeId, LogIndex};
 use ministry_wire::minister::Refusal;
 use ministry_wire::transactions::{TransactionReply, TransactionRequest};
@@ -24,6 +25,9 @@ impl Minister {
         self.linearize().await?;
         match request {
             TransactionRequest::Resolve(set) => {
+                if let Some(id) = set.trashed.filter(|id| set.inodes.contains(&id.inode)) {
+                    Box::pin(self.recall_from_creator(id.inode)).await?;
+                }
                 drop(self.recall_set(&set, false).await?);
                 let namespace = self.member.machine.namespace();
                 self.read(|state| namespace.resolve(state, &set)).map(TransactionReply::Found)
@@ -39,6 +43,7 @@ impl Minister {
                 Ok(TransactionReply::Done)
             }
             TransactionRequest::Inquire(id) => self.inquire(id).await,
+            TransactionRequest::IsWithin(inode, volume) => self.is_within(inode, volume),
             TransactionRequest::DropLinks(entries) => {
                 self.log_removal(RemovalStep::DropLinks(entries)).await?;
                 Ok(TransactionReply::Done)
@@ -54,11 +59,25 @@ impl Minister {
         self.await_locks(|table| table.is_free(&set)).await?;
         match self.log_change(&set, TransactionStep::Prepare(id, set.clone())).await? {
             (_, CommandReply::Prepared(prepared)) => {
+                self.drain_outbox().await?;
                 let has_room = !self.member.context.disk.is_short();
                 Ok(TransactionReply::Prepared { prepared, has_room })
             }
             _ => Err(busy()),
         }
+    }
+
+    fn is_within(&self, inode: InodeId, volume: VolumeId) -> Result<TransactionReply, Refusal> {
+        let namespace = self.member.machine.namespace();
+        let found = self.read(|state| {
+            namespace.unless_frozen(state, |state| {
+                let is_within = namespace.is_within(state, inode, volume)?;
+                let reply =
+                    TransactionReply::Within(namespace.exists(state, inode)?.then_some(is_within));
+                Ok((!namespace.is_remote(state, inode)?).then_some(reply))
+            })
+        });
+        found?.flatten().ok_or_else(busy)
     }
 
     fn local_ancestors(&self, directory: InodeId) -> Result<TransactionReply, Refusal> {

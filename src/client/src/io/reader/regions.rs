@@ -57,10 +57,10 @@ impl Reader {
             return None;
         }
         let _place = session.slots.ask().await;
+        let caller = self.metadata.grant().ids.caller(&handle.caller);
         // If the minister grants no lease, it answers as usual.
         let ask = self.metadata.ask(
-            &session,
-            &handle.caller,
+            &session, &caller,
             Query::Read { inode, access },
             Some(bytes.clone()),
         );

@@ -20,7 +20,7 @@ use ministry_wire::data::CopySource;
 use ministry_wire::minister::ReignId;
 
 use crate::cache::data_cache::CacheChange;
-use crate::cluster::retry::Backoff;
+use crate::cluster::retry::{Backoff, Refused};
 use crate::files::lock_book::LockScope;
 use crate::files::reports::{Report, Reports};
 use crate::metadata::{Metadata, unexpected};
@@ -104,7 +104,7 @@ impl Chunks {
             if let Some(first) = self.guard(&session, place.inode, bytes.clone()) {
                 break first;
             }
-            self.request_write_right(&session, place.inode, &mut backoff).await;
+            self.request_write_right(&session, place.inode, &mut backoff).await?;
         };
         if first.session.write_rights.is_outdated(place.inode, place.truncate_sequence()) {
             return Ok(None);
@@ -121,7 +121,7 @@ impl Chunks {
             session.write_rights.end(inode, true);
             return;
         }
-        self.request_write_right(&session, inode, &mut backoff).await;
+        let _asked = self.request_write_right(&session, inode, &mut backoff).await.is_ok();
     }
 
     /// Returns `None` if the session lacks the right to these bytes.
@@ -150,7 +150,7 @@ impl Chunks {
         session: &Arc<Session>,
         inode: InodeId,
         backoff: &mut Backoff,
-    ) {
+    ) -> Result<(), FsError> {
         let alone = self.sessions.writes_behind();
         match session
             .request_write_rights(&self.sessions.ministries, vec![inode], alone, backoff)
@@ -163,8 +163,10 @@ impl Chunks {
                     self.metadata.wait(backoff).await;
                 }
             }
+            Err(Refused::Denied(error)) => return Err(error),
             Err(refused) => self.sessions.after_refusal(session, refused, backoff).await,
         }
+        Ok(())
     }
 }
 

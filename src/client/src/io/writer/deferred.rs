@@ -67,10 +67,11 @@ impl DeferredWriter {
             session.journal.follow(time);
         }
         let stage = || {
+            let caller = self.sessions.ministries.grant().ids.caller(&handle.caller);
             // Locked during the change: an `fsync` that begins later finds the staged file.
             let is_new = file.is_new.lock();
             let is_allowed = *is_new == Some(true) && self.sessions.is_reliable(&session);
-            is_allowed.then(|| session.journal.stage(&handle.caller, file.inode, offset, data))
+            is_allowed.then(|| session.journal.stage(&caller, file.inode, offset, data))
         };
         let began = Instant::now();
         loop {

@@ -13,7 +13,7 @@ use super::chunk_change::Chunks;
 use super::direct::DirectWriter;
 use super::flush::Flush;
 use crate::cluster::deadline::timed;
-use crate::cluster::retry::Backoff;
+use crate::cluster::retry::{Backoff, Refused};
 use crate::files::lock_book::LockScope;
 use crate::files::open_files::FileHandle;
 use crate::files::term::Term;
@@ -119,6 +119,9 @@ impl Flusher {
                 let asked = session
                     .request_write_rights(&self.sessions.ministries, files, true, &mut backoff)
                     .await;
+                if let Err(Refused::Denied(error)) = asked {
+                    return Err(error);
+                }
                 let ownership = asked.ok().flatten().unwrap_or(Ownership::Shared);
                 if ownership != Ownership::Shared {
                     self.behind.resume(inode, present);

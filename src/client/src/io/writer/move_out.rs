@@ -144,6 +144,7 @@ impl Mover {
         let sessions = &self.metadata.sessions;
         let file = sessions.files.open.find(operation.routing_inode())?;
         let session = sessions.open_session_of(file.inode)?;
+        let caller = &self.metadata.grant().ids.caller(caller);
         // Locked during the change: an `fsync` that begins later finds the chunk and syncs it.
         let is_new = file.is_new.lock();
         let is_allowed = *is_new == Some(true) && sessions.is_reliable(&session);
