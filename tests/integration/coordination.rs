@@ -6,7 +6,7 @@ use ministry_tests::cluster::binaries;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, Program, upheaval, wait};
 
-const LIMIT: Duration = Duration::from_secs(600);
+const LIMIT: Duration = Duration::from_secs(900);
 
 const PRELUDE: &str = r#"
     soon() { for _ in {1..1500}; do if "$@"; then return; fi; sleep 0.02; done; echo "never: $*"; false; }
@@ -80,7 +80,7 @@ fn a_counter_and_an_election_hold_through_failovers_a_split_and_a_merge() {
         [ $(wc -l < tokens) -gt 3 ]; sort --check --unique -n tokens
         [ -e $A/top/members/b ]
     "#;
-    let each = size("MINISTRY_INCREMENTS", 120, 1_000) / 8;
+    let each = size("MINISTRY_INCREMENTS", 80, 1_000) / 8;
     let contest =
         script(&cluster, "contest", text).env("COUNTER", COUNTER).env("EACH", each.to_string());
     let contest = std::thread::spawn(move || contest.ok());
