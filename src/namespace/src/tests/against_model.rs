@@ -263,7 +263,7 @@ impl Pair {
             }
             Outcome::Written { offset, .. } => Effect::Written(offset),
             Outcome::NotInline { .. } => Effect::NotInline,
-            Outcome::Conflict { .. } => panic!("nothing here conflicts"),
+            Outcome::Conflict { .. } | Outcome::Mismatch => panic!("nothing here conflicts"),
             Outcome::LockDenied
             | Outcome::LockWaiting
             | Outcome::LockCancelled
