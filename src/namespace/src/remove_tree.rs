@@ -10,6 +10,7 @@
 use ministry_types::kv::{Batch, KvError, KvRead, Step};
 use ministry_types::operations::Outcome;
 use ministry_types::transactions::DetachedEntry;
+use ministry_types::trash::TrashId;
 use ministry_types::{FsError, InodeId};
 
 use crate::keys::Keys;
@@ -42,6 +43,7 @@ impl Work<'_> {
             return Err(FsError::NotPermitted.into());
         }
         self.check_may_remove(&directory, &child, true)?;
+        self.trash_name(parent, &child.found)?;
         self.take_name(parent, &child.found)?;
         self.detach(child.found.inode)?;
         Ok(Outcome::Done)
@@ -81,14 +83,22 @@ impl Work<'_> {
     }
 
     fn drop_link_of(&mut self, entry: DetachedEntry) -> Ruled<()> {
-        let DetachedEntry { directory, cookie, inode } = entry;
+        let DetachedEntry { directory, cookie, inode, .. } = entry;
+        if self.records().was_restored(entry)? {
+            return Ok(());
+        }
+        let id = TrashId { directory, cookie, inode };
         let backlink = self.keys.backlink(inode, directory, cookie);
         if self.state.get(&backlink)?.is_some() {
             self.state.delete(backlink);
+            self.trash_backlink(id, false)?;
             return self.drop_link_in_tree(inode);
         }
         match self.records().inode_here(inode)?.and_then(|record| record.directory) {
-            Some(child) if child.parent == directory => self.detach(inode),
+            Some(child) if child.parent == directory => {
+                self.trash_backlink(id, true)?;
+                self.detach(inode)
+            }
             _ => Ok(()),
         }
     }
@@ -109,6 +119,7 @@ impl Work<'_> {
         }
         for &cookie in cookies {
             if let Some(entry) = self.records().dentry(directory, cookie)? {
+                self.trash_entry(TrashId { directory, cookie, inode: entry.inode }, entry.kind)?;
                 self.take_dentry(
                     directory,
                     &Found { cookie, inode: entry.inode, kind: entry.kind },

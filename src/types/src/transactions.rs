@@ -8,7 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::Name;
-use crate::{Epoch, InodeId, MinistryId};
+use crate::trash::TrashId;
+use crate::{Epoch, InodeId, MinistryId, Timestamp};
 
 /// Identifies one attempt at a change. It is never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,6 +33,8 @@ pub struct LockSet {
     pub names: Vec<(InodeId, Name)>,
     /// The cluster's right to move a directory across ministries. The root ministry has it.
     pub rename_mutex: bool,
+    /// The name that may leave the trash.
+    pub trashed: Option<TrashId>,
 }
 
 /// Identifies a lock within its ministry. A delayed request can lock again for a transaction that
@@ -75,4 +78,6 @@ pub struct DetachedEntry {
     pub cookie: u64,
     /// The object.
     pub inode: InodeId,
+    /// The directory's `ctime` when the entry was read.
+    pub ctime: Timestamp,
 }

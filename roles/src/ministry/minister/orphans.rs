@@ -20,8 +20,12 @@ impl Minister {
         loop {
             let queue = self.read(|state| namespace.orphan_queue(state))?;
             let released = checks.advance(queue.start);
-            let gone = self.select(&released, |state, inode| Ok(!namespace.exists(state, inode)?));
-            self.state.leases.forget_inodes(&gone?);
+            let gone =
+                self.select(&released, |state, inode| Ok(!namespace.exists(state, inode)?))?;
+            self.state.leases.forget_inodes(&gone);
+            if gone.len() < released.len() {
+                self.forget_retained(&released)?;
+            }
             if queue.is_empty() {
                 return Ok(0);
             }
@@ -79,9 +83,21 @@ impl Minister {
         }
         // A file that was created without a name may have been linked since.
         let unnamed = self.select(closed, |state, inode| {
-            Ok(namespace.attributes(state, inode)?.is_none_or(|of| of.links == 0))
+            let Some(found) = namespace.attributes(state, inode)? else { return Ok(true) };
+            Ok(found.links == 0 && !namespace.is_in_trash(state, inode)?)
         })?;
         self.state.leases.forget_objects(session, &unnamed);
+        if unnamed.len() < closed.len() {
+            self.forget_retained(closed)?;
+        }
+        Ok(())
+    }
+
+    /// No journal has a retained inode. Other leases stay, because a restore must recall them.
+    fn forget_retained(&self, inodes: &[InodeId]) -> Result<(), Refusal> {
+        let namespace = self.member.machine.namespace();
+        let retained = self.select(inodes, |state, inode| namespace.is_retained(state, inode))?;
+        self.state.leases.forget_journaled(&retained);
         Ok(())
     }
 

@@ -44,10 +44,12 @@ fn read_round(
         let room = ROUND_ENTRIES - round.entries.len();
         let (entries, end) = namespace.entries(state, directory, after, room)?;
         round.directories.push(directory);
+        let ctime = namespace.attributes(state, directory)?.map(|of| of.ctime).unwrap_or_default();
         let found = entries.iter().map(|of| DetachedEntry {
             directory,
             cookie: of.cookie,
             inode: of.inode,
+            ctime,
         });
         round.entries.extend(found);
         if !end {

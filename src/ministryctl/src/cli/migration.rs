@@ -134,7 +134,7 @@ pub struct ClerksArgs {
 /// `ministryctl rm`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-This checks no permissions and cannot be undone. The space is freed in the background. Open files
+This checks no permissions and only a trash can undo it. The space is freed in the background. Open files
 and files with a hard link elsewhere survive. A path that could mean two places is refused.
 
 Examples:

@@ -101,7 +101,7 @@ impl Ministry {
     /// Locks the inodes, and the name in the first of them.
     fn prepare(&self, id: TransactionId, inodes: &[InodeId]) -> Prepared {
         let names = vec![(inodes[0], "moved".into())];
-        let set = LockSet { inodes: inodes.iter().copied().collect(), names, rename_mutex: false };
+        let set = LockSet { inodes: inodes.iter().copied().collect(), names, ..LockSet::default() };
         match self.step(TransactionStep::Prepare(id, set)) {
             CommandReply::Prepared(prepared) => prepared,
             other => panic!("{other:?}"),

@@ -146,6 +146,10 @@ impl Selector<'_> {
         self.bytes += u64::from(backlinks) * SMALL_RECORD_BYTES;
         self.bytes +=
             INODE_BYTES + content + u64::from(record.xattr_bytes) + record.entries() * DENTRY_BYTES;
+        if record.is_directory() {
+            let most = BATCH_BYTES_MAX / DENTRY_BYTES as usize;
+            self.bytes += self.records.trash_count(inode, most)? as u64 * DENTRY_BYTES;
+        }
         let count = self.found.inodes.len();
         self.is_full =
             count > 0 && (count >= self.limits.inodes || self.bytes > BATCH_BYTES_MAX as u64);

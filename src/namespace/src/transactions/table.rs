@@ -66,6 +66,7 @@ impl TransactionTable {
             Query::Lookup { parent, name } | Query::Get { parent, name } => {
                 names.any(|(directory, locked)| directory == parent && locked == name)
             }
+            Query::Trash(of) => self.is_locked(of.directory),
             Query::List { inode, .. } => names.any(|(directory, _)| directory == inode),
             _ => false,
         }

@@ -111,6 +111,7 @@ impl Minister {
         let found = self.resolve_all(&sets).await?;
         let objects = match operation {
             Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => vec![*inode],
+            Operation::Trash(change) => vec![change.id().inode, change.id().directory],
             _ => found.iter().map(|(inode, _)| *inode).collect(),
         };
         let mut added = BTreeMap::<MinistryId, LockSet>::new();
@@ -119,6 +120,9 @@ impl Minister {
             sets.entry(owner).or_default().inodes.insert(inode);
             added.entry(owner).or_default().inodes.insert(inode);
         }
+        sets.values_mut()
+            .chain(added.values_mut())
+            .for_each(|set| set.trashed = operation.trashed());
         self.resolve_all(&added).await?;
         let has_directory = found.iter().any(|(_, kind)| *kind == FileKind::Directory);
         Ok(Plan { sets, parents: operation.moves_between().filter(|_| has_directory) })

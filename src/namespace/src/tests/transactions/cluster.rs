@@ -263,11 +263,13 @@ impl Cluster {
         }
         let objects = match operation {
             Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => vec![inode],
+            Operation::Trash(ref change) => vec![change.id().inode, change.id().directory],
             _ => found.iter().map(|(inode, _)| *inode).collect(),
         };
         for inode in objects {
             sets.entry(self.owner(inode)).or_default().inodes.insert(inode);
         }
+        sets.values_mut().for_each(|set| set.trashed = operation.trashed());
         let has_directory = found.iter().any(|(_, kind)| *kind == FileKind::Directory);
         let parents = operation.moves_between().filter(|_| has_directory);
         self.requests += 1;

@@ -43,7 +43,8 @@ fn repeated_steps_remove_a_tree_and_keep_links_from_outside() {
         let World { rules, kv, .. } = cluster.of(directory);
         let (entries, _) = rules.entries(kv, directory, 0, 10).unwrap();
         for of in entries {
-            let entry = DetachedEntry { directory, cookie: of.cookie, inode: of.inode };
+            let ctime = cluster.of(directory).stat(directory).ctime;
+            let entry = DetachedEntry { directory, cookie: of.cookie, inode: of.inode, ctime };
             log_twice(&mut cluster, RemovalStep::DropLinks(vec![entry]));
             log_twice(&mut cluster, RemovalStep::DropEntries(vec![(directory, vec![of.cookie])]));
         }

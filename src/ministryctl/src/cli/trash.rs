@@ -1,0 +1,100 @@
+//! The arguments of `trash`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use ministry_types::units;
+
+use super::identity::IdentityArgs;
+
+/// The retentions that can be set.
+const KEEP_SECONDS: std::ops::RangeInclusive<u64> = 1..=3660 * 24 * 3600;
+
+/// `trash`.
+#[derive(Debug, Subcommand)]
+pub enum TrashCommand {
+    /// Keep what is removed from a directory tree. Makes it a volume.
+    #[command(after_help = "\
+What is in the trash already keeps its expiry. Data that is overwritten or truncated is not kept.
+
+Examples:
+  ministryctl trash set /home --keep 7d
+  ministryctl trash set /home/ann/build --keep off")]
+    Set(SetArgs),
+    /// List what was removed at and below a path, the newest first.
+    List(FilterArgs),
+    /// Bring back what was removed at and below a path.
+    #[command(after_help = "\
+Restores the newest version of each name, and replaces nothing. Exits with 1 if a name was left out.
+
+Examples:
+  ministryctl trash restore /home/ann/project --since 10m
+  ministryctl trash restore /home/ann/notes --inode 4711 --to /home/ann/old")]
+    Restore(RestoreArgs),
+    /// Empty the trash at and below a path. This cannot be undone. Only operators may.
+    Purge(FilterArgs),
+}
+
+/// `trash set`.
+#[derive(Debug, Args)]
+pub struct SetArgs {
+    /// The directory.
+    pub path: PathBuf,
+    /// PATH is a path from the root of the file system.
+    #[arg(long)]
+    pub fs_path: bool,
+    /// A time such as 12h or 7d; 'off'; or 'inherit' for that of the enclosing volume.
+    #[arg(long, value_name = "TIME", value_parser = keep)]
+    pub keep: Keep,
+}
+
+/// A retention. `None`: that of the enclosing volume.
+#[derive(Debug, Clone, Copy)]
+pub struct Keep(pub Option<Duration>);
+
+fn keep(text: &str) -> Result<Keep, String> {
+    match text {
+        "inherit" => Ok(Keep(None)),
+        "off" => Ok(Keep(Some(Duration::ZERO))),
+        _ => match units::time(text)?.as_secs() {
+            seconds if KEEP_SECONDS.contains(&seconds) => {
+                Ok(Keep(Some(Duration::from_secs(seconds))))
+            }
+            _ => Err("give a time from 1s to 3660d, 'off' or 'inherit'".to_owned()),
+        },
+    }
+}
+
+/// Selects removed names.
+#[derive(Debug, Args)]
+pub struct FilterArgs {
+    /// A file or directory, which may be removed itself.
+    pub path: PathBuf,
+    /// Paths are from the root of the file system.
+    #[arg(long)]
+    pub fs_path: bool,
+    /// Only what was removed within this time, such as 10m.
+    #[arg(long, value_name = "TIME", value_parser = units::time)]
+    pub since: Option<Duration>,
+    /// Only this version of PATH, as 'trash list' shows it.
+    #[arg(long, value_name = "NUMBER")]
+    pub inode: Option<u64>,
+    /// Print at most this many names, and only count the others.
+    #[arg(long, value_name = "COUNT", default_value_t = 1000)]
+    pub limit: usize,
+    /// The credentials.
+    #[command(flatten)]
+    pub identity: IdentityArgs,
+}
+
+/// `trash restore`.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// What to restore.
+    #[command(flatten)]
+    pub filter: FilterArgs,
+    /// Restore the removed PATH into this directory of the same volume.
+    #[arg(long, value_name = "DIR")]
+    pub to: Option<PathBuf>,
+}

@@ -1,0 +1,57 @@
+//! The output of `trash`.
+
+use serde::Serialize;
+
+/// `trash set`.
+#[derive(Debug, Serialize)]
+pub struct TrashPolicyOut {
+    /// The path in the file system.
+    pub path: String,
+    /// How long removed names are kept. `null`: as in the enclosing volume.
+    pub keep_seconds: Option<u64>,
+}
+
+/// `trash list`, `trash restore` and `trash purge`.
+#[derive(Debug, Default, Serialize)]
+pub struct TrashOut {
+    /// The path in the file system.
+    pub path: String,
+    /// Number of names that were found, restored or purged.
+    pub names: u64,
+    /// The sizes of their files. A hard link counts under each name.
+    pub size_bytes: u64,
+    /// The newest of them, up to `--limit`.
+    pub entries: Vec<TrashEntryOut>,
+    /// Number of paths that were left out.
+    pub failed: u64,
+    /// These paths, up to `--limit`.
+    pub failures: Vec<TrashFailureOut>,
+}
+
+/// A removed name.
+#[derive(Debug, Serialize)]
+pub struct TrashEntryOut {
+    /// Its path.
+    pub path: String,
+    /// Number of its object.
+    pub inode: u64,
+    /// Kind of the object.
+    pub kind: String,
+    /// Size of the object.
+    pub size_bytes: u64,
+    /// The user who has removed it.
+    pub uid: u32,
+    /// When it was removed.
+    pub removed: String,
+    /// When it leaves the trash.
+    pub expires: String,
+}
+
+/// A path that was left out, with all below it.
+#[derive(Debug, Serialize)]
+pub struct TrashFailureOut {
+    /// The path.
+    pub path: String,
+    /// Why.
+    pub error: String,
+}
