@@ -143,6 +143,6 @@ fn check_purge_and_expiry(cluster: &Cluster) {
     assert_eq!(shell(cluster, r#"cat "$A/team/outside""#), "shared\n");
     let minister = cluster.minister(1);
     wait::until_true(PURGED, "the metric counts the names that are left", || {
-        cluster.metric(minister, "ministry_minister_trash_names") == 1.0
+        cluster.metric(minister, r#"ministry_minister_trash_names{ministry="1"}"#) == 1.0
     });
 }

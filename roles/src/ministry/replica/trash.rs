@@ -14,9 +14,19 @@ const MICROS_PER_RECORD: u64 = 200;
 /// The longest sleep until an expiry, because the clock may be set meanwhile.
 const LONGEST_SLEEP: Duration = Duration::from_secs(3600);
 
+/// Clears the gauges when the task ends, as after a merge.
+struct ClearOnDrop<'a>(&'a Replica);
+
+impl Drop for ClearOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.report_trash(&TrashScan::default());
+    }
+}
+
 impl Replica {
     /// Cancel safe. Every step can be repeated.
     pub(super) async fn keep_trash_expired(&self) {
+        let _gauges = ClearOnDrop(self);
         let mut epochs = self.newest.subscribe();
         loop {
             let began = self.began.notified();
