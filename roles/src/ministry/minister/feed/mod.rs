@@ -15,15 +15,18 @@ mod publisher;
 mod watches;
 
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use ministry_namespace::{Command, FeedStep};
-use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::mutant;
 use ministry_wire::minister::Refusal;
 use tokio::time::timeout;
 
 use super::Minister;
 use super::state::leases::busy;
+
+/// Longest wait for the outbox. It covers several slow commits, because a retry has to wait for newer events.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Minister {
     /// Waits until the feed has the events of all applied changes.
@@ -33,7 +36,7 @@ impl Minister {
             return Ok(());
         }
         let mut published = self.state.feed.published.subscribe();
-        let drained = timeout(ATTEMPT_TIMEOUT / 2, published.wait_for(|end| *end >= outbox.end));
+        let drained = timeout(DRAIN_TIMEOUT, published.wait_for(|end| *end >= outbox.end));
         drained.await.map(drop).map_err(|_| busy())
     }
 

@@ -9,7 +9,7 @@ use ministry_types::volumes::{VolumeId, VolumeSetting};
 use ministry_types::{FsError, InodeId};
 use ministry_wire::feed::{WatchEnd, WatchReply, WatchRequest};
 use ministry_wire::minister::Refusal;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::ministry::minister::Minister;
 use crate::ministry::minister::state::feed::Segment;
@@ -50,7 +50,7 @@ impl Minister {
         let volume = volume.unwrap_or(VolumeId::ROOT);
         self.set_volume(volume, VolumeSetting::Feed(true)).await?;
         // So that a new watch does not begin with old events. They do no harm.
-        let _is_drained = self.drain_outbox().await.is_ok();
+        let _drained = timeout(POLL / 2, self.drain_outbox()).await;
         Ok(Ok(volume))
     }
 
