@@ -367,6 +367,8 @@ impl Replicas {
 /// Marks the gauges of a closed replica as unknown, so that their last values raise no alerts.
 fn clear_gauges(id: MinistryId) {
     let gauges = [
+        metrics::gauge!("ministry_feed_bytes", "ministry" => id.to_string()),
+        metrics::gauge!("ministry_feed_outbox_bytes", "ministry" => id.to_string()),
         metrics::gauge!("ministry_minister_clerk_lag", "ministry" => id.to_string()),
         metrics::gauge!("ministry_minister_orphans_queued", "ministry" => id.to_string()),
         metrics::gauge!("ministry_minister_sessions", "ministry" => id.to_string()),

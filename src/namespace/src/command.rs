@@ -371,7 +371,10 @@ impl Command {
         const RELEASE_ORPHANS: u8 = 26;
         const COUNT_USAGE: u8 = 31;
         const VOLUME: u8 = 29;
-        matches!(bytes.get(1), Some(&(MIGRATION | REMOVAL | RELEASE_ORPHANS | COUNT_USAGE | VOLUME)))
+        matches!(
+            bytes.get(1),
+            Some(&(MIGRATION | REMOVAL | RELEASE_ORPHANS | COUNT_USAGE | VOLUME))
+        )
     }
 
     /// Returns the epoch of the reign that proposed it; for [`Command::Reign`] the epoch of the new

@@ -147,6 +147,29 @@ impl<'a> Overlay<'a> {
         self.changes.clear(from, to);
     }
 
+    /// Returns the records of a range that were set or deleted one by one.
+    pub(crate) fn changed_in(
+        &self,
+        keys: std::ops::Range<Vec<u8>>,
+    ) -> impl Iterator<Item = (&Vec<u8>, &Option<Vec<u8>>)> {
+        self.changes.records.range(keys)
+    }
+
+    /// Returns the state without the changes.
+    pub(crate) fn base(&self) -> &'a dyn KvRead {
+        self.base
+    }
+
+    /// Returns the keys of the records that were set or singly deleted, in order.
+    pub(crate) fn changed_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.changes.records.keys().map(Vec::as_slice)
+    }
+
+    /// Returns whether a key is one of those.
+    pub(crate) fn has_changed(&self, key: &[u8]) -> bool {
+        self.changes.records.contains_key(key)
+    }
+
     /// Notes that a lock request stopped waiting.
     pub(crate) fn note_settled(&mut self, request: (SessionId, u64)) {
         self.changes.settled.push(request);

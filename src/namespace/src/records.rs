@@ -411,6 +411,8 @@ pub(crate) struct Remote {
     pub(crate) inodes: BTreeSet<InodeId>,
     /// Directories, each followed by all its ancestors.
     pub(crate) ancestors: Vec<Vec<InodeId>>,
+    /// The writes only take over or give up records of another ministry, so they cause no events.
+    pub(crate) is_copy: bool,
 }
 
 impl Work<'_> {

@@ -61,7 +61,7 @@ impl Work<'_> {
         let mut table: TransactionTable = self.records().read(&key)?.unwrap_or_default();
         table.skip_lock_numbers();
         self.write(key, &table);
-        Ok(())
+        Ok(self.revive_feed()?)
     }
 
     /// The first mark of a file is a time in nanoseconds, and the others count up from it.

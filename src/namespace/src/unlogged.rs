@@ -607,8 +607,11 @@ impl Namespace {
         state: &mut Overlay<'_>,
         unlogged: &[Unlogged],
     ) -> Result<(), KvError> {
+        // In an attempt, for the events. The times are in the records, and nothing is rejected.
+        let (root, stamp) = (Caller::root(), ChangeStamp { time: Timestamp(0), epoch: Epoch(0) });
         for one in unlogged {
-            self.settle_one(state, one)?;
+            let _settled = self
+                .attempt(state, &root, stamp, |work| Ok(self.settle_one(&mut work.state, one)?))?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Two ministries lose two of their three members, after a migration of which the survivor lacks a part.
 
-use ministry_client::Client;
+use ministry_client::{Client, Gap, WatchError, WatchOptions};
 use ministry_types::{FsError, InodeId, MinistryId};
 use ministry_wire::admin::MigrationGoal;
 
@@ -59,6 +59,10 @@ pub fn play(run: &mut Run, loss: Loss) -> Option<()> {
     until_migrated(run).then_some(())?;
     start(run, "user", move |client| async move {
         put(&client, InodeId::ROOT, "lost").await?;
+        let mut watch = None;
+        if loss == Loss::Source {
+            watch = Some(client.watch(&me(), InodeId::ROOT, WatchOptions::tree()).await.unwrap());
+        }
         written.set();
         revived.wait().await;
         let found = client.lookup(&me(), InodeId::ROOT, b"lost").await;
@@ -66,6 +70,9 @@ pub fn play(run: &mut Run, loss: Loss) -> Option<()> {
         assert_eq!(client.lookup(&me(), moved, b"file").await?.inode, file);
         for directory in [InodeId::ROOT, moved, other] {
             put(&client, directory, "new").await?;
+        }
+        if let Some(mut watch) = watch {
+            assert_eq!(watch.next().await, Err(WatchError::Gap(Gap::Revived)));
         }
         Ok(client)
     });

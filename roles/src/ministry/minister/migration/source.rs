@@ -150,6 +150,8 @@ impl Source<'_> {
         }
         minister.opened().await?;
         minister.await_thaw().await?;
+        // So that little is left for the pause of the batch.
+        minister.drain_outbox().await?;
         let limit = migration.options.batch_inodes.map_or(usize::MAX, |limit| limit as usize);
         let freezer =
             Freezer { minister, migration, batch, inodes_max: self.inodes_max.min(limit) };
@@ -241,6 +243,7 @@ impl Source<'_> {
             return Err(busy());
         }
         minister.linearize().await?;
+        minister.drain_outbox().await?;
         self.answer(request, BatchStatus::Dissolved);
         Ok(())
     }

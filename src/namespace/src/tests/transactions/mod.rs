@@ -8,6 +8,6 @@ mod migration;
 mod orphan_queue;
 mod remove_tree;
 mod steps;
-mod usage;
 mod trash;
+mod usage;
 mod volumes;
