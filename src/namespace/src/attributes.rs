@@ -86,9 +86,11 @@ impl Work<'_> {
         }
         let caller = self.caller;
         let is_owner = caller.uid == of.uid;
-        let may_chown = |uid: u32| caller.can_over(Capabilities::CHOWN, of) || (is_owner && uid == of.uid);
+        let may_chown =
+            |uid: u32| caller.can_over(Capabilities::CHOWN, of) || (is_owner && uid == of.uid);
         let may_chgrp = |gid: u32| {
-            caller.can_over(Capabilities::CHOWN, of) || (is_owner && (caller.in_group(gid) || gid == of.gid))
+            caller.can_over(Capabilities::CHOWN, of)
+                || (is_owner && (caller.in_group(gid) || gid == of.gid))
         };
         let wants_ownership = set.permissions.is_some() || chooses_time(set);
         let allowed = set.uid.is_none_or(may_chown)

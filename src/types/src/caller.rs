@@ -113,7 +113,11 @@ impl Caller {
     }
 
     /// As [`Caller::with_capabilities`], but they count only for the files of these owners.
-    pub(crate) fn with_capabilities_over(mut self, capabilities: Capabilities, owners: &Owners) -> Caller {
+    pub(crate) fn with_capabilities_over(
+        mut self,
+        capabilities: Capabilities,
+        owners: &Owners,
+    ) -> Caller {
         let Owners { uids, gids } = owners;
         self.groups.truncate(self.further_groups().len());
         self.groups.extend([uids.start, uids.end, gids.start, gids.end]);
@@ -134,7 +138,8 @@ impl Caller {
     /// As [`Caller::can`], for one object.
     #[doc(hidden)]
     pub fn can_over(&self, needed: Capabilities, of: &Attributes) -> bool {
-        let has = self.capabilities_if(|over| over.uids.contains(&of.uid) && over.gids.contains(&of.gid));
+        let has =
+            self.capabilities_if(|over| over.uids.contains(&of.uid) && over.gids.contains(&of.gid));
         needed.without(has) == Capabilities::NONE
     }
 
@@ -159,7 +164,9 @@ impl Caller {
 
     fn split(&self) -> (&[u32], Capabilities, Option<Owners>) {
         match self.groups.as_slice() {
-            &[ref groups @ .., uid, uid_end, gid, gid_end, MARK, mask, MARK] if mask & SCOPED != 0 => {
+            &[ref groups @ .., uid, uid_end, gid, gid_end, MARK, mask, MARK]
+                if mask & SCOPED != 0 =>
+            {
                 let owners = Owners { uids: uid..uid_end, gids: gid..gid_end };
                 (groups, Capabilities(mask & !SCOPED), Some(owners))
             }

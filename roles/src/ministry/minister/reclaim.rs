@@ -303,7 +303,11 @@ impl Minister {
     }
 
     /// Compares a reported write with its file. `None`: the write was not acknowledged.
-    pub(super) fn retold(&self, session: SessionId, write: &UnloggedWrite) -> Result<Option<Retold>, Refusal> {
+    pub(super) fn retold(
+        &self,
+        session: SessionId,
+        write: &UnloggedWrite,
+    ) -> Result<Option<Retold>, Refusal> {
         let Some(stamp) = write.last_known() else { return Ok(None) };
         let (namespace, inode) = (self.member.machine.namespace(), write.operation.routing_inode());
         let retold = self.look(|view| namespace.retold(view, session, inode, stamp));

@@ -62,7 +62,8 @@ impl Client {
         flags: OpenFlags,
     ) -> Result<(Attributes, FileHandle), FsError> {
         let (opener, mode) = (self.core.opener(), mode.into());
-        let (attributes, file) = timed("create_unnamed", |_| opener.create_unnamed(caller, parent, mode, flags)).await?;
+        let (attributes, file) =
+            timed("create_unnamed", |_| opener.create_unnamed(caller, parent, mode, flags)).await?;
         Ok((self.shown(attributes), file))
     }
 

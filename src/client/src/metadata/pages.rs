@@ -14,7 +14,12 @@ use crate::sessions::session::Session;
 
 impl Metadata {
     /// Adds a page to the journal, or gives its directory back. Returns whether it has got the page. Cancel safe.
-    pub(super) async fn load_page(&self, session: &Arc<Session>, caller: &Caller, page: &Page) -> bool {
+    pub(super) async fn load_page(
+        &self,
+        session: &Arc<Session>,
+        caller: &Caller,
+        page: &Page,
+    ) -> bool {
         let Some(entries) = self.list_page(session, caller, page).await else {
             // If the session has ended, so have the changes. The caller uses the next one.
             let _given =
@@ -26,7 +31,12 @@ impl Metadata {
     }
 
     /// Returns a listing that covers a page. `None`: the directory is gone, or its names were chosen to overfill the page.
-    async fn list_page(&self, session: &Arc<Session>, caller: &Caller, page: &Page) -> Option<Vec<Entry>> {
+    async fn list_page(
+        &self,
+        session: &Arc<Session>,
+        caller: &Caller,
+        page: &Page,
+    ) -> Option<Vec<Entry>> {
         let (ministries, ministry) = (&self.sessions.ministries, session.ministry);
         let (mut found, mut backoff) = (Vec::new(), Backoff::new());
         let (inode, mut after) = (page.directory, page.cookies.start.saturating_sub(1));
@@ -53,8 +63,7 @@ impl Metadata {
             if let Attempt::NotDone(Refused::Denied(_)) = attempt {
                 break;
             }
-            let Some(reply) = self.answer_or_wait(session, attempt, &mut backoff).await
-            else {
+            let Some(reply) = self.answer_or_wait(session, attempt, &mut backoff).await else {
                 continue;
             };
             let Ok(Answer::Listing { entries, end, .. }) = reply.result else { break };

@@ -22,7 +22,9 @@ impl Metadata {
                 self.sessions.ministries.attempt(ministry, |client, context| async move {
                     client.append_turn(context, ministry, id, inode).await
                 });
-            if let Some(turn) = self.answer_or_wait(&session, attempt.await.or_denial(), &mut backoff).await {
+            if let Some(turn) =
+                self.answer_or_wait(&session, attempt.await.or_denial(), &mut backoff).await
+            {
                 return turn;
             }
         }

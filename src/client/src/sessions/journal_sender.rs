@@ -85,7 +85,8 @@ impl JournalSender {
                         return None;
                     }
                     if let Refused::Denied(error) = refused {
-                        sessions.lose_journal(&here, &format!("the grant forbids a change: {error}"));
+                        sessions
+                            .lose_journal(&here, &format!("the grant forbids a change: {error}"));
                         return Some(());
                     }
                     if let Refused::ReclaimFirst(reign) = refused {

@@ -60,7 +60,8 @@ impl Reader {
         let caller = self.metadata.grant().ids.caller(&handle.caller);
         // If the minister grants no lease, it answers as usual.
         let ask = self.metadata.ask(
-            &session, &caller,
+            &session,
+            &caller,
             Query::Read { inode, access },
             Some(bytes.clone()),
         );

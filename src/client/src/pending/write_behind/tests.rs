@@ -36,7 +36,12 @@ fn sent(size: u64) -> Sent {
 
 fn handle() -> FileHandle {
     let opened = Arc::new(Arc::new(OpenTable::default()).begin(FILE).unwrap());
-    FileHandle { ids: Default::default(), opened, caller: Caller::root(), flags: OpenFlags::READ_WRITE }
+    FileHandle {
+        ids: Default::default(),
+        opened,
+        caller: Caller::root(),
+        flags: OpenFlags::READ_WRITE,
+    }
 }
 
 /// Returns the extents that are due.
