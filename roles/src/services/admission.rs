@@ -60,6 +60,9 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
+    pub(crate) const QUOTA: Cost = Cost { bytes: 0, is_listing: false };
+    pub(crate) const TOTALS: Cost = Cost { bytes: LISTING_ATTRIBUTES_BYTES, is_listing: true };
+
     pub(crate) fn of_change(operation: &Operation) -> Cost {
         Cost { bytes: change_bytes(operation), is_listing: false }
     }

@@ -111,7 +111,9 @@ impl Namespace {
             Operation::Trash(change) => {
                 let id = change.id();
                 objects.push(id.inode);
-                objects.extend(names.iter().all(|(of, _)| *of != id.directory).then_some(id.directory));
+                objects.extend(
+                    names.iter().all(|(of, _)| *of != id.directory).then_some(id.directory),
+                );
             }
             Operation::Unlink { .. }
             | Operation::RemoveDirectory { .. }

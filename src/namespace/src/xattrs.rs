@@ -79,7 +79,9 @@ impl Records<'_> {
             return self.acl_xattr(inode, kind);
         }
         let record = self.inode(inode)?;
-        if ![EPHEMERAL_XATTR, SEQUENCE_XATTR].contains(&name) { check_xattr(self, caller, &record, name, false)?; }
+        if ![EPHEMERAL_XATTR, SEQUENCE_XATTR].contains(&name) {
+            check_xattr(self, caller, &record, name, false)?;
+        }
         Ok(self.kept_xattr(&record, name)?.ok_or(FsError::NoAttribute)?)
     }
 
@@ -120,7 +122,8 @@ impl Records<'_> {
         let record = self.inode(inode)?;
         let names = self.kept_xattrs(&record)?.into_iter().map(|(name, _)| name);
         let acls = AclKind::ALL.into_iter().filter(|kind| record.acls.has(*kind));
-        Ok(names.filter(|name| !name.starts_with(VIRTUAL_XATTR_PREFIX))
+        Ok(names
+            .filter(|name| !name.starts_with(VIRTUAL_XATTR_PREFIX))
             .filter(|name| caller.can(Capabilities::SYS_ADMIN) || !name.starts_with(TRUSTED))
             .chain(acls.map(|kind| kind.xattr_name().to_vec()))
             .collect())
@@ -169,13 +172,22 @@ impl Work<'_> {
     }
 
     /// Sets or removes an attribute that only rules change. The caller writes the inode.
-    pub(crate) fn put_virtual_xattr(&mut self, record: &mut InodeRecord, name: &[u8], value: Option<Bytes>) -> Ruled<()> {
+    pub(crate) fn put_virtual_xattr(
+        &mut self,
+        record: &mut InodeRecord,
+        name: &[u8],
+        value: Option<Bytes>,
+    ) -> Ruled<()> {
         self.drop_xattr(record, name)?;
         if let Some(value) = value {
             record.xattr_bytes += bytes_of(name, &value);
             self.write(self.keys.xattr(record.attributes.inode, name), &value);
         }
-        if record.xattr_bytes as usize > XATTRS_BYTES_MAX { Err(FsError::NoSpace.into()) } else { Ok(()) }
+        if record.xattr_bytes as usize > XATTRS_BYTES_MAX {
+            Err(FsError::NoSpace.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Gives a new directory the [`DIRSYNC_XATTR`] of its parent. The caller writes the inode.

@@ -793,8 +793,10 @@ impl Operation {
 
     /// Returns whether it can share a call with others: it takes effect only by the log, and waits for nothing after that.
     pub fn may_be_batched(&self) -> bool {
-        matches!(self, Operation::Create { .. } | Operation::Put { .. } | Operation::Coordination(_))
-            || self.may_span_ministries()
+        matches!(
+            self,
+            Operation::Create { .. } | Operation::Put { .. } | Operation::Coordination(_)
+        ) || self.may_span_ministries()
     }
 
     /// Returns whether it waits while a transaction has locked one of its inodes.
@@ -920,7 +922,11 @@ impl Operation {
     /// unlogged changes must be logged first.
     pub fn settles(&self) -> Option<InodeId> {
         match self {
-            Operation::Coordination(of) => of.expected().map(|of| of.inode()).or_else(|| of.plain().settles()).filter(|_| !crate::mutant!("comparison-misses-unlogged-writes")),
+            Operation::Coordination(of) => of
+                .expected()
+                .map(|of| of.inode())
+                .or_else(|| of.plain().settles())
+                .filter(|_| !crate::mutant!("comparison-misses-unlogged-writes")),
             Operation::Create { .. }
             | Operation::CreateUnnamed { .. }
             | Operation::Put { .. }

@@ -20,7 +20,9 @@ impl Client {
             b"ministry.rbytes" => Ok(totals().await?.bytes.to_string().into()),
             b"ministry.rfiles" => Ok(totals().await?.files.to_string().into()),
             b"ministry.rsubdirs" => Ok(totals().await?.directories.to_string().into()),
-            b"ministry.rentries" => totals().await.map(|of| (of.files + of.directories).to_string().into()),
+            b"ministry.rentries" => {
+                totals().await.map(|of| (of.files + of.directories).to_string().into())
+            }
             b"ministry.rctime" => {
                 let time = totals().await?.ctime;
                 Ok(format!("{}.{:09}", time.seconds(), time.nanoseconds()).into())

@@ -136,7 +136,7 @@ impl Work<'_> {
                 inodes += 1;
             } else {
                 self.index_ephemeral(&key, value)?;
-self.state.put(key, value.to_vec());
+                self.state.put(key, value.to_vec());
             }
         }
         self.count_objects(inodes)?;
@@ -189,7 +189,7 @@ self.state.put(key, value.to_vec());
         }
         let part = self.records().part(&batch.numbers, &batch.deleted_until)?;
         for (key, value) in &part.records {
-self.unindex_ephemeral(&self.keys.local(key), value);
+            self.unindex_ephemeral(&self.keys.local(key), value);
             self.state.delete(self.keys.local(key));
         }
         self.count_objects(-(part.inodes as i64))?;
