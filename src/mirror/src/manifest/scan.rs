@@ -40,6 +40,7 @@ pub async fn create(
             Found::Unreadable(_) => omitted += 1,
         }
     }
+    tree.ensure_present().await?;
     writer.end(omitted).map_err(failed)
 }
 

@@ -36,6 +36,11 @@ impl Remover<'_> {
             self.deleted += self.count(target, path).await?;
             absent.push(path);
         }
+        if let Some(live) = self.source.live().filter(|_| absent.get(0).is_some())
+            && !ministry_types::mutant!("mirror-trusts-a-vanished-source")
+        {
+            live.ensure_present().await?;
+        }
         self.check_limit()?;
         let mut changed = Vec::new();
         while let Some(directory) = absent.get(0).map(|first| parent(first).to_owned()) {

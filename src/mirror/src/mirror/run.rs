@@ -98,7 +98,11 @@ impl<'a> Run<'a> {
         let mut left = self.copy(Scope::whole()).await?;
         if left.failed.is_empty() && manifest.as_ref().is_none_or(|of| of.omitted == 0) {
             // An empty source is more likely a missing mount than a wish.
-            let is_empty = tally.with(|summary| summary.entries <= 1);
+            let is_empty = match (tally.with(|summary| summary.entries), self.mirror.source.live())
+            {
+                (2, Some(live)) => live.stat("lost+found".as_ref()).await?.is_some(),
+                (entries, _) => entries <= 1,
+            };
             self.remover.limit = options.max_delete.or(is_empty.then_some(0));
             self.remover.remove_all(&mut self.target, take(&mut left.surplus)).boxed().await?;
             self.remover.limit = options.max_delete;
@@ -120,5 +124,33 @@ impl<'a> Run<'a> {
             pass.run(scope).boxed().await?;
         }
         Ok(left)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::{Error, LocalTree};
+
+    #[tokio::test]
+    async fn a_new_disk_or_a_source_that_vanishes_in_a_run_deletes_nothing() {
+        let [source, target] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [from, to] = [&source, &target].map(|of| Arc::new(LocalTree::new(of.path()).unwrap()));
+        let new = || Mirror::new(Source::tree(from.clone()), to.clone());
+        fs::write(source.path().join("file"), "data").unwrap();
+        new().run().await.unwrap();
+        fs::remove_file(source.path().join("file")).unwrap();
+        fs::create_dir(source.path().join("lost+found")).unwrap();
+        assert!(matches!(new().run().await, Err(Error::TooManyDeletions(1))));
+
+        let mirror = new();
+        let marker = mirror.lock().await.unwrap();
+        let mut run = Run::open(&mirror, &*marker).await.unwrap();
+        let surplus = run.copy(Scope::whole()).await.unwrap().surplus;
+        drop(source);
+        let removed = run.remover.remove_all(&mut run.target, surplus).await;
+        assert!(matches!(removed, Err(Error::Gone(_))) && target.path().join("file").exists());
     }
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use ministry_client::{
-    Attributes, Caller, Client, Event, EventKind, FileHandle, FileKind, FsError, InodeId, LockKind,
+    Attributes, Caller, Client, EventKind, FileHandle, FileKind, FsError, InodeId, LockKind,
     LockMode, LockOwner, LockRange, LockRequest, NewObject, OpenFlags, RenameMode, SetAttributes,
-    SetTime, WaitFor, Watch, WatchError, WatchOptions, XattrMode,
+    SetTime, WaitFor, Watch, WatchError, WatchEvent, WatchOptions, XattrMode,
 };
 use ministry_types::limits::{LISTING_ENTRIES_MAX, MIRROR_DEPTH_MAX};
 use ministry_types::mutant;
@@ -162,7 +162,7 @@ fn feed_error(error: WatchError) -> io::Error {
     }
 }
 
-fn change_of(event: &Event, is_root: bool) -> Change {
+fn change_of(event: &WatchEvent, is_root: bool) -> Change {
     // The feed hides what happens in a directory while the caller may not list it.
     let may_reveal = !is_root && event.file_kind == FileKind::Directory;
     let is_of_object =

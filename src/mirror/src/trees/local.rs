@@ -50,8 +50,11 @@ impl LocalTree {
         fs::metadata(by_number(&folder)).map_err(|_| io::Error::other("/proc is not mounted"))?;
         let above = real.ancestors().map(fs::metadata).collect::<io::Result<Vec<_>>>()?;
         let ancestry = above.iter().map(|of| (of.dev().to_string(), of.ino())).collect();
+        // Two machines must not take each other's backup of `/home` for their own.
+        let host = fs::read_to_string("/proc/sys/kernel/hostname")?;
+        let origin = format!("{} on {}", real.text(), host.trim());
         Ok(LocalTree {
-            identity: Identity { name: path.text(), origin: real.text(), ancestry },
+            identity: Identity { name: path.text(), origin, ancestry },
             top: Arc::new(Top { folder, device: above[0].dev(), watcher: Mutex::default() }),
         })
     }

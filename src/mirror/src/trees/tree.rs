@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use ministry_types::{FileKind, Timestamp};
 
-use crate::entry::{Entry, Id, Stat};
-use crate::error::{Locate, Result};
+use crate::entry::{Entry, Id, Stat, top};
+use crate::error::{Error, Locate, Result};
 use crate::path_list::PathList;
 
 /// A call in progress.
@@ -119,6 +119,13 @@ impl dyn Tree + '_ {
     pub(crate) async fn stat(&self, path: &Path) -> Result<Option<Stat>> {
         let all = self.stat_all(&[path.to_owned()]).await;
         all.and_then(|mut all| all.remove(0)).at(self.name(), path)
+    }
+
+    /// Fails if the whole tree is gone. Its names would otherwise seem to have been removed one by one.
+    pub(crate) async fn ensure_present(&self) -> Result<()> {
+        self.stat(top()).await?.ok_or_else(|| Error::Gone(self.name().into()))?;
+        // A directory that `ministryctl rm` has detached still has attributes.
+        self.list(top()).await.at(self.name(), top()).map(drop)
     }
 
     /// Returns whether the other tree is this one, or a part of it.
