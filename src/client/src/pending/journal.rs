@@ -119,6 +119,8 @@ struct Inner {
     /// Those of them that are directories.
     directories: BTreeSet<InodeId>,
     partial: PartialDirectories,
+    /// Files without a name, while their directory is here. Afterwards their volume can change without a recall.
+    unnamed: HashMap<InodeId, InodeId>,
     /// Those of them that are existing files, and the number of changes until the log has their last one. Only their
     /// names can be changed here.
     names: BTreeMap<InodeId, u64>,
@@ -445,6 +447,9 @@ impl Journal {
                 | Operation::InsistLock { .. }
                 | Operation::LeaseLocks { .. }
                 | Operation::ReturnLocks { .. } => false,
+                Operation::LinkUnnamed { inode, .. } => {
+                    inner.unnamed.contains_key(inode) || mutant!("unnamed-file-keeps-its-label")
+                }
                 Operation::ReportWrite { turn, .. } => *turn == 0,
                 Operation::SetXattr { name, .. } => name != DIRSYNC_XATTR,
                 _ => true,
@@ -502,6 +507,9 @@ impl Journal {
         let Some(step) = step else { return Ok(Ok(outcome)) };
         if let Some(number) = step.number {
             inner.here.insert(number);
+            if let Operation::CreateUnnamed { parent, .. } = operation {
+                inner.unnamed.insert(number, *parent);
+            }
             if let Outcome::Attributes(Attributes { kind: FileKind::Directory, .. }) = &outcome {
                 inner.directories.insert(number);
             }

@@ -106,8 +106,12 @@ impl Journal {
                 inner.remove_range((from, to));
             }
         }
+        if !leaving.is_disjoint(&inner.directories) {
+            inner.unnamed.retain(|_, directory| !leaving.contains(directory));
+        }
         for inode in leaving {
             inner.here.remove(inode);
+            inner.unnamed.remove(inode);
             inner.directories.remove(inode);
             inner.partial.remove(*inode);
             inner.names.remove(inode);

@@ -479,3 +479,16 @@ async fn files_without_a_name_are_created_and_linked_here() {
     let left = bench.journal.inner.lock().copy.keys().filter(|key| key.ends_with(&number)).count();
     assert_eq!(left, 1, "only the reservation, which begins with this number");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_minister_links_a_file_without_a_name_whose_directory_has_left() {
+    let mut bench = Bench::new();
+    bench.apply(&Command::SetLevel { epoch: Epoch(1), level: FeatureLevel::BASELINE });
+    let parent = bench.create(bench.directory, "below", FileKind::Directory);
+    let created = bench.here(&Operation::CreateUnnamed { parent, permissions: 0o600, umask: 0 });
+    let Ok(Outcome::Attributes(Attributes { inode, .. })) = created else { panic!("{created:?}") };
+    bench.send();
+    bench.journal.give_back(&[parent], &bench.cache).await;
+    let link = Operation::LinkUnnamed { inode, parent: bench.directory, name: "new".into() };
+    assert!(matches!(bench.journal.change(&Caller::root(), &link), Here::GiveBack(_)));
+}
