@@ -158,6 +158,8 @@ impl Work<'_> {
         let records = self.records();
         // The owner of a remote one does the rest when it gets the result.
         if self.remote.inodes.contains(&inode)
+            // A backlink can expire before its name is purged.
+            || !records.is_in_trash(inode)?
             || !records.numbers(&self.keys.trash_backlinks(inode), 1)?.is_empty()
         {
             return Ok(());
