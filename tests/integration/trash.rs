@@ -42,7 +42,7 @@ fn restore_and_compare(cluster: &Cluster, path: &str) {
 #[test]
 fn removed_trees_come_back_from_the_trash_unchanged() {
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
-    let files = sizes::size("files", 30, 5000) as usize;
+    let files = sizes::size("MINISTRY_FILES", 30, 5000) as usize;
     fs::create_dir_all(cluster.scratch().join("team/tree")).unwrap();
     tree::make(&cluster.scratch().join("team/tree/many"), files, 1);
     let script = r#"

@@ -99,7 +99,7 @@ fn a_watcher_that_is_killed_and_resumed_misses_nothing() {
         command.env("MINISTRY_ADMIN", &admin).current_dir(&scratch);
         spawner.start(command, &log)
     };
-    let count = size("WATCHED_CHANGES", 1_000, 100_000) / 2;
+    let count = size("MINISTRY_WATCHED_CHANGES", 1_000, 100_000) / 2;
     let made: Changes = upheaval::beside(&mut cluster, "/top/moving", |is_over| {
         scope(|scope| {
             let writers = [(&a, "a"), (&b, "b")]

@@ -105,7 +105,7 @@ pub use watches::{Cursor, WatchError};
 pub use ministry_transport::{BoxedStream, Connector, Identity, Role, Security, TcpConnector};
 pub use ministry_types::address::{Address, InvalidAddress};
 pub use ministry_types::coordination::Version;
-pub use ministry_types::feed::{Event, EventKind, Gap};
+pub use ministry_types::feed::{EventKind, Gap, WatchEvent};
 pub use ministry_types::government::{
     ClusterMap, Divergence, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
 };

@@ -46,7 +46,7 @@ impl EventKind {
 /// A change, as a watch delivers it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Event {
+pub struct WatchEvent {
     /// Its position in the feed: the same for all watches, and larger for later events.
     pub id: u64,
     /// What has happened.
@@ -63,7 +63,7 @@ pub struct Event {
     pub time: Timestamp,
 }
 
-impl Event {
+impl WatchEvent {
     /// Returns the last name of the path.
     pub fn name(&self) -> &[u8] {
         self.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
@@ -148,11 +148,11 @@ impl Change {
     }
 
     /// Returns the event for a watch on the directory that is `depth` names above the object.
-    pub fn event(&self, id: u64, depth: usize) -> Event {
+    pub fn event(&self, id: u64, depth: usize) -> WatchEvent {
         let (&Change { kind, inode, file_kind, time, .. }, below) = (self, &self.path[..depth]);
         let path = Vec::from_iter(below.iter().rev().map(|of| &of.name[..])).join(&b'/');
         let parent = below.first().map_or(inode, |last| last.directory);
-        Event { id, kind, path, inode, file_kind, parent, time }
+        WatchEvent { id, kind, path, inode, file_kind, parent, time }
     }
 }
 

@@ -15,9 +15,9 @@
 use serde::{Deserialize, Serialize};
 
 /// Highest version of the wire protocol.
-pub const WIRE_VERSION: u32 = 30;
+pub const WIRE_VERSION: u32 = 31;
 /// Lowest version of the wire protocol. It must not exceed the highest one of the last release.
-pub const WIRE_VERSION_MIN: u32 = 30;
+pub const WIRE_VERSION_MIN: u32 = 31;
 /// Format of a node's data folder, stored in its marker file.
 pub const DATA_FOLDER_FORMAT: u32 = 4;
 /// Format of a data folder of release 880a9c3, which this version converts.

@@ -400,7 +400,7 @@ pub const JOIN_TOKENS_MAX: usize = 1_000;
 ///
 /// When met: `ministryctl invite` fails for a limited client.
 pub const LIMITED_CLIENTS_MAX: usize = 16_384;
-/// How long storage nodes accept a capability.
+/// Lifetime of a capability. Storage nodes add 26 hours for the difference between clocks.
 ///
 /// When met: the client has asked the minister for a new one before.
 pub const CAPABILITY_LIFETIME: Duration = Duration::from_secs(15 * 60);

@@ -1,6 +1,6 @@
 //! The messages of watches. They need no session, and each can be repeated.
 
-use ministry_types::feed::{Event, Gap, Reach};
+use ministry_types::feed::{Gap, Reach, WatchEvent};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{Caller, InodeId};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub struct WatchRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchReply {
     /// All wanted events before `next`.
-    pub events: Vec<Event>,
+    pub events: Vec<WatchEvent>,
     /// Where the next request begins.
     pub next: u64,
     /// Why the watch cannot pass that position.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ministry_types::feed::{Event, Reach};
+use ministry_types::feed::{Reach, WatchEvent};
 use ministry_types::{Caller, FsError, InodeId};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -64,12 +64,12 @@ impl Watch {
     /// # Cancel safety
     ///
     /// Cancel safe. No event is lost.
-    pub async fn next(&mut self) -> Result<Event, WatchError> {
+    pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
         self.reader.next().await
     }
 
     /// Returns the next event, if it has already arrived.
-    pub fn try_next(&mut self) -> Option<Event> {
+    pub fn try_next(&mut self) -> Option<WatchEvent> {
         self.reader.try_next()
     }
 

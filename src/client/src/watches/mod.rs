@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 pub use cursor::Cursor;
 pub use error::WatchError;
-use ministry_types::feed::{Event, Reach};
+use ministry_types::feed::{Reach, WatchEvent};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{Caller, FsError, InodeId, MinistryId};
 use ministry_wire::feed::{WatchEnd, WatchRequest};
@@ -23,7 +23,7 @@ pub(crate) struct FeedReader {
     request: WatchRequest,
     subject: u64,
     /// The rest of the last reply.
-    events: VecDeque<Event>,
+    events: VecDeque<WatchEvent>,
     end: Option<WatchError>,
 }
 
@@ -60,7 +60,7 @@ impl FeedReader {
     }
 
     /// Cancel safe.
-    pub async fn next(&mut self) -> Result<Event, WatchError> {
+    pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
         loop {
             if let Some(event) = self.try_next() {
                 return Ok(event);
@@ -72,7 +72,7 @@ impl FeedReader {
         }
     }
 
-    pub fn try_next(&mut self) -> Option<Event> {
+    pub fn try_next(&mut self) -> Option<WatchEvent> {
         self.events.pop_front()
     }
 

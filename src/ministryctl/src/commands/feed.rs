@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-use ministry_client::{Client, Cursor, Event, Watch, WatchError, WatchOptions};
+use ministry_client::{Client, Cursor, Watch, WatchError, WatchEvent, WatchOptions};
 use ministry_report::schema::FeedOffOut;
 use ministry_types::text::{PathText, printable};
 use ministry_types::volumes::{Volume, VolumeSetting};
@@ -141,7 +141,7 @@ impl Follower<'_> {
     }
 
     /// `None`: the time of `--wait` has passed.
-    async fn next(&mut self) -> Result<Option<Event>, Failure> {
+    async fn next(&mut self) -> Result<Option<WatchEvent>, Failure> {
         if let Some(event) = self.watch.try_next() {
             return Ok(Some(event));
         }

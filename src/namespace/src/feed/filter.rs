@@ -1,6 +1,6 @@
 //! Selects the changes that one watch wants and may see.
 
-use ministry_types::feed::{Change, Component, Event, EventKind, Reach};
+use ministry_types::feed::{Change, Component, EventKind, Reach, WatchEvent};
 use ministry_types::{Attributes, Caller, FileKind, InodeId, Layout, Timestamp, mutant};
 
 use crate::acl::Acl;
@@ -22,7 +22,7 @@ pub struct FeedFilter<'a> {
 
 impl FeedFilter<'_> {
     /// Returns the event for the change at a position, if the watch gets one.
-    pub fn select(&self, position: u64, change: &Change) -> Option<Event> {
+    pub fn select(&self, position: u64, change: &Change) -> Option<WatchEvent> {
         let depth = match change.inode == self.directory {
             // Its own names are entries of another directory.
             true => (change.kind == EventKind::Attributes).then_some(0)?,

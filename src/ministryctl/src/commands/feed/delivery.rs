@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use ministry_client::Event;
+use ministry_client::WatchEvent;
 use ministry_report::schema::{WatchEventOut, json_line};
 use ministry_report::text;
 use ministry_types::FileKind;
@@ -37,7 +37,7 @@ pub fn is_program(program: &Path) -> bool {
 
 impl Delivery<'_> {
     /// Breaks without delivering the event if nobody reads the output any more.
-    pub async fn deliver(&self, event: &Event) -> Result<ControlFlow<()>> {
+    pub async fn deliver(&self, event: &WatchEvent) -> Result<ControlFlow<()>> {
         let path: PathBuf =
             self.directory.join(OsStr::from_bytes(&event.path)).components().collect();
         let out = describe(event, &path);
@@ -57,7 +57,7 @@ impl Delivery<'_> {
     }
 }
 
-fn describe(event: &Event, path: &Path) -> WatchEventOut {
+fn describe(event: &WatchEvent, path: &Path) -> WatchEventOut {
     WatchEventOut {
         id: event.id,
         kind: event.kind.word(),
