@@ -40,7 +40,17 @@ impl Node {
 
     async fn start(&mut self, number: u8, switch: &Switch) {
         let fatal = Fatal::new();
-        let log = RocksLog::open(&self.folder.path().join("log"), fatal.clone()).unwrap();
+        // Unlike after the end of a process, tasks of the last run can still hold the log.
+        let deadline = Instant::now() + SOON;
+        let log = loop {
+            match RocksLog::open(&self.folder.path().join("log"), fatal.clone()) {
+                Err(error) if error.to_string().contains("lock hold by current process") => {
+                    assert!(Instant::now() < deadline, "{error}");
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                opened => break opened.unwrap(),
+            }
+        };
         let spool = FileSpool::open(&self.folder.path().join("spool")).unwrap();
         let groups = Groups::new(
             id(number),

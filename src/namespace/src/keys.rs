@@ -73,13 +73,13 @@ const FEED_HEAD: u8 = 0x72;
 const FEED_PAGE: u8 = 0x73;
 const PUBLISHED: u8 = 0x74;
 const SHIPPED_EVENTS: u8 = 0x75;
+const USAGE: u8 = 0x78;
+const USAGE_CURSOR: u8 = 0x79;
 const TRASH: u8 = 0x80;
 const TRASH_BACKLINK: u8 = 0x81;
 const RETAINED: u8 = 0x82;
 const IN_TRASH: u8 = 0x83;
 const RESTORED: u8 = 0x84;
-const USAGE: u8 = 0x78;
-const USAGE_CURSOR: u8 = 0x79;
 
 /// The records that migrate with their inode, in the order of their keys.
 const MIGRATING: [u8; 17] = [
@@ -691,7 +691,7 @@ mod tests {
         let others =
             [APPLIED, REIGN, OBJECT_COUNT, LEVEL, PURGE, ORPHAN_QUEUE, QUEUED, ORPHAN_WAIT];
         let mut listed = [&MIGRATING[..], &of_sessions, &of_locks, &of_numbers, &others].concat();
-        listed.extend([VOLUME_HEADER, VOLUME_ROW]);
+        listed.extend([VOLUME_HEADER, VOLUME_ROW, USAGE, USAGE_CURSOR]);
         listed.extend([OUTBOX_HEAD, OUTBOX, FEED_HEAD, FEED_PAGE, PUBLISHED, SHIPPED_EVENTS]);
         listed.sort_unstable();
         let tag =
