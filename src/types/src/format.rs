@@ -15,9 +15,11 @@
 use serde::{Deserialize, Serialize};
 
 /// Highest version of the wire protocol.
-pub const WIRE_VERSION: u32 = 31;
+pub const WIRE_VERSION: u32 = 32;
 /// Lowest version of the wire protocol. It must not exceed the highest one of the last release.
 pub const WIRE_VERSION_MIN: u32 = 31;
+/// The wire version that has the messages of feature level 3.
+pub const WIRE_VERSION_OF_LEVEL_3: u32 = 32;
 /// Format of a node's data folder, stored in its marker file.
 pub const DATA_FOLDER_FORMAT: u32 = 4;
 /// Format of a data folder of release 880a9c3, which this version converts.
@@ -36,7 +38,7 @@ pub const SNAPSHOT_FORMAT: u8 = 1;
 /// Format of a chunk file's checksums.
 pub const CHECKSUM_FORMAT: u32 = 1;
 /// Highest feature level of this version.
-pub const FEATURE_LEVEL: u32 = 2;
+pub const FEATURE_LEVEL: u32 = 3;
 
 /// Selects the rules by which a log is applied. Each state machine has its own, and only an entry of
 /// its log raises it. So all members switch at one index, and earlier entries keep their effect.
@@ -60,6 +62,9 @@ impl FeatureLevel {
 
     /// From this level on, the sessions of a ministry share one queue of orphans.
     pub const ORPHAN_QUEUE: FeatureLevel = FeatureLevel(2);
+
+    /// From this level on, a store of file data records its generations, and the owner of each new object.
+    pub const STORE_GENERATIONS: FeatureLevel = FeatureLevel(3);
 
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
