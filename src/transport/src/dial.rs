@@ -36,7 +36,7 @@ use crate::address_book::AddressBook;
 use crate::refusals::Refusals;
 use crate::resolve::{Resolver, Unresolved};
 use crate::revocations::Revocations;
-use crate::security::{Security, tls_reason};
+use crate::security::{HandshakeError, Security, tls_error};
 use crate::stream::{BoxedStream, Connector};
 
 /// Head start of one address of a node before the next is tried too (RFC 8305).
@@ -45,7 +45,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// The reason why a connection failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
-    /// Nothing listens at the address, or the network fails.
+    /// Nothing listens at the address, or the connection broke before the handshake was over.
     #[error("cannot reach {address}: {reason}; check that a node runs there and the network")]
     Unreachable {
         /// The address.
@@ -65,7 +65,7 @@ pub enum ConnectError {
         /// The address.
         address: SocketAddr,
     },
-    /// The TLS handshake failed.
+    /// One end has rejected the other in the TLS handshake.
     #[error("the TLS handshake with {address} failed: {reason}")]
     Tls {
         /// The address.
@@ -145,6 +145,13 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    pub(crate) fn of_handshake(address: SocketAddr, error: HandshakeError) -> ConnectError {
+        match error {
+            HandshakeError::Rejected(reason) => ConnectError::Tls { address, reason },
+            HandshakeError::Broken(reason) => ConnectError::Unreachable { address, reason },
+        }
+    }
+
     /// Returns the name for metrics and logs, one word.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -319,7 +326,7 @@ impl Dialer {
             .security
             .connect(stream)
             .await
-            .map_err(|reason| ConnectError::Tls { address, reason })?;
+            .map_err(|error| ConnectError::of_handshake(address, error))?;
         let own = self.security.peer();
         let hello = Hello {
             versions: self.security.versions(),
@@ -430,11 +437,11 @@ pub(crate) async fn greet(
             Err(ConnectError::Refused { address, service: hello.service, refusal })
         }
         Err(HelloError::Io(error)) => {
-            let reason = match &written {
-                Err(HelloError::Io(first)) if error.get_ref().is_none() => tls_reason(first),
-                _ => tls_reason(&error),
+            let cause = match &written {
+                Err(HelloError::Io(first)) if tls_error(&error).is_none() => first,
+                _ => &error,
             };
-            Err(ConnectError::Tls { address, reason })
+            Err(ConnectError::of_handshake(address, cause.into()))
         }
         Err(other) => Err(ConnectError::Protocol { address, reason: other.to_string() }),
     }

@@ -199,7 +199,7 @@ async fn connect(
     let stream = dial::open(connector, address).await?;
     let (mut stream, peer) = connect_tls(stream, Arc::new(config))
         .await
-        .map_err(|reason| ConnectError::Tls { address, reason })?;
+        .map_err(|error| ConnectError::of_handshake(address, error))?;
     let hello = Hello {
         versions: WireVersions::SUPPORTED,
         level: FeatureLevel::SUPPORTED,

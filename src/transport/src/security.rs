@@ -20,6 +20,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use ministry_types::StoresId;
 use ministry_types::format::FeatureLevel;
+use ministry_types::mutant;
 use ministry_wire::hello::{PeerIdentity, Role};
 use ministry_wire::versions::WireVersions;
 use rustls::client::Resumption;
@@ -181,7 +182,7 @@ impl Security {
     pub(crate) async fn connect(
         &self,
         stream: BoxedStream,
-    ) -> Result<(BoxedStream, Option<PeerIdentity>), String> {
+    ) -> Result<(BoxedStream, Option<PeerIdentity>), HandshakeError> {
         match &self.kind {
             Kind::Simulation(_) => Ok((stream, None)),
             Kind::Tls(material) => {
@@ -207,24 +208,44 @@ pub(crate) enum Accepted {
     Failed { stream: BoxedStream, reason: String, silent: bool },
 }
 
+/// Why the client's part of a handshake failed.
+#[derive(Debug)]
+pub(crate) enum HandshakeError {
+    /// One end does not accept the other. A retry changes nothing.
+    Rejected(String),
+    /// The connection broke, as when the other end dies. That says nothing about credentials.
+    Broken(String),
+}
+
+impl From<&io::Error> for HandshakeError {
+    fn from(error: &io::Error) -> HandshakeError {
+        match tls_error(error).is_some() || mutant!("broken-handshake-counts-as-rejected") {
+            true => HandshakeError::Rejected(tls_reason(error)),
+            false => HandshakeError::Broken(tls_reason(error)),
+        }
+    }
+}
+
 /// Makes the client's part of a TLS handshake.
 pub(crate) async fn connect_tls(
     stream: BoxedStream,
     config: Arc<ClientConfig>,
-) -> Result<(BoxedStream, PeerIdentity), String> {
-    let server_name = ServerName::try_from(NODE_SERVER_NAME).map_err(|error| error.to_string())?;
+) -> Result<(BoxedStream, PeerIdentity), HandshakeError> {
+    use HandshakeError::Rejected;
+    let server_name =
+        ServerName::try_from(NODE_SERVER_NAME).map_err(|error| Rejected(error.to_string()))?;
     let mut tls = TlsConnector::from(config)
         .connect(server_name, stream)
         .await
-        .map_err(|error| tls_reason(&error))?;
+        .map_err(|error| HandshakeError::from(&error))?;
     tls.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES_MAX));
     let certificates = tls.get_ref().1.peer_certificates();
     let certificate = certificates
         .and_then(|chain| chain.first())
-        .ok_or_else(|| "the other end sent no certificate".to_owned())?;
-    let peer = name::identify(certificate).map_err(|error| error.to_string())?;
+        .ok_or_else(|| Rejected("the other end sent no certificate".to_owned()))?;
+    let peer = name::identify(certificate).map_err(|error| Rejected(error.to_string()))?;
     if peer.role() != Role::Node {
-        return Err(format!("the other end is {peer}, not a node"));
+        return Err(Rejected(format!("the other end is {peer}, not a node")));
     }
     Ok((Box::new(tls), peer))
 }
@@ -301,10 +322,14 @@ pub(crate) fn roots(
     Ok(roots)
 }
 
+/// Returns what TLS objects to. `None`: the error is one of the connection below it.
+pub(crate) fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
 /// Returns the reason for a TLS error and what to do.
 pub(crate) fn tls_reason(error: &io::Error) -> String {
-    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match tls {
+    match tls_error(error) {
         Some(rustls::Error::InvalidCertificate(error)) => certificate_reason(error),
         Some(rustls::Error::AlertReceived(alert)) => alert_reason(*alert),
         Some(rustls::Error::InvalidMessage(_)) => {

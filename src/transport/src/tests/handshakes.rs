@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::join::PinnedAuthority;
-use crate::security::{anonymous_client, connect_tls};
+use crate::security::{Accepted, anonymous_client, connect_tls};
 
 fn hello(service: Service) -> Hello {
     Hello {
@@ -332,6 +332,38 @@ async fn a_client_cannot_pose_as_a_node() {
     let error = dialer.connect(address, None, Service::Raft).await.unwrap_err();
     assert_eq!(error.kind(), "tls", "{error}");
     drop((task, node));
+}
+
+#[tokio::test]
+async fn a_node_that_dies_during_a_handshake_is_unreachable_and_worth_a_retry() {
+    let authority = cluster();
+    let dialer = dialer(identity(&authority, Role::Operator));
+    let node = Security::tls(identity(&authority, Role::Node)).unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    for step in ["reset", "closed", "after TLS", "after the hello"] {
+        let die = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            match step {
+                // To close a socket with unread bytes resets the connection.
+                "reset" => assert_eq!(stream.read(&mut [0]).await.unwrap(), 1),
+                "closed" => {
+                    stream.shutdown().await.unwrap();
+                    let _ = stream.read_to_end(&mut Vec::new()).await;
+                }
+                _ => {
+                    let accepted = node.accept(Box::new(stream)).await;
+                    let Accepted::Secure { mut stream, .. } = accepted else { panic!("no TLS") };
+                    if step == "after the hello" {
+                        hello::read_hello(&mut stream).await.unwrap();
+                    }
+                }
+            }
+        };
+        let (connected, ()) = tokio::join!(dialer.connect(address, None, Service::Admin), die);
+        let error = connected.unwrap_err();
+        assert_eq!((error.kind(), error.may_pass()), ("unreachable", true), "{step}: {error}");
+    }
 }
 
 #[tokio::test]
