@@ -29,6 +29,7 @@ use crate::network::Silent;
 use crate::pacing::Pacing;
 use crate::proposer::{Answer, OldestProposal, Proposal, Waiting};
 use crate::purge_pause::PurgePause;
+use crate::roll_call::RollCall;
 use crate::status::{GroupStatus, since_quorum, status};
 use crate::suspension::Suspensions;
 use crate::type_config::{Peer, Raft, TypeConfig};
@@ -70,6 +71,7 @@ pub(crate) struct Shared {
     pub silent: Arc<Silent>,
     pub pacing: Arc<Pacing>,
     pub purge_pause: Arc<PurgePause>,
+    pub roll_call: Arc<RollCall>,
 }
 
 type MemberResult = Result<

@@ -32,6 +32,8 @@ use crate::pacing::Pacing;
 use crate::proposer::{self, OldestProposal};
 use crate::purge_pause::Transfer;
 use crate::refill::{self, Fetch, FetchedState, StateSource};
+use crate::reversions::{Acknowledgements, Reverted};
+use crate::roll_call::{Line, RollCall};
 use crate::snapshot_receiver::Receiver;
 use crate::snapshot_spool::SnapshotSpool;
 use crate::state_machine::StateMachine;
@@ -71,6 +73,7 @@ struct Inner {
     room: Arc<Semaphore>,
     transfers: Arc<AtomicU64>,
     starts: AtomicU64,
+    reverted: Reverted,
 }
 
 enum Slot {
@@ -134,6 +137,7 @@ impl Groups {
             room: Arc::new(Semaphore::new(COMMANDS_WAITING_BYTES_MAX / ROOM_UNIT_BYTES)),
             transfers: Arc::new(AtomicU64::new(settings.seed)),
             starts: AtomicU64::new(0),
+            reverted: Reverted::default(),
         };
         Groups { inner: Arc::new(inner) }
     }
@@ -141,6 +145,12 @@ impl Groups {
     /// Returns the handle to which storage errors are reported.
     pub fn fatal(&self) -> &Fatal {
         &self.inner.fatal
+    }
+
+    /// Returns the voters that have denied acknowledged entries to a leader on this node, each with the time since.
+    /// Their logs have gone back in time, and are refilled. A node is listed for a day, or until this process ends.
+    pub fn reverted_members(&self) -> BTreeMap<NodeId, Duration> {
+        self.inner.reverted.recent()
     }
 
     /// Starts a group on this node. Repeats an interrupted snapshot install, applies the entries
@@ -417,6 +427,12 @@ impl Inner {
         let settings = self.settings;
         let config = raft_config(&settings, kind)?;
         let (silent, pacing) = (Arc::default(), Arc::new(Pacing::new(kind)));
+        let last = || -> LastPosition {
+            let log = log.clone();
+            Box::new(move || log.last())
+        };
+        let roll_call = Arc::new(RollCall::new(last(), settings.timings));
+        let acknowledgements = Arc::new(Acknowledgements::new(group, self.reverted.clone()));
         let callers = Callers {
             node: self.node,
             group,
@@ -432,15 +448,13 @@ impl Inner {
             silent: Arc::clone(&silent),
             pacing: Arc::clone(&pacing),
             purge_pause: machine.purge_pause(),
+            roll_call: Arc::clone(&roll_call),
+            acknowledgements: Arc::clone(&acknowledgements),
         };
         let (unflushed, started) = (machine.unflushed(), machine.clone());
         let start = self.starts.fetch_add(1, Ordering::Relaxed);
         let seed = mix(&[settings.seed, short_number(self.node), group.0, start]);
         let has_voted = log.has_voted();
-        let last = || -> LastPosition {
-            let log = log.clone();
-            Box::new(move || log.last())
-        };
         let raft = Raft::new(Peer(self.node), config, callers, log.clone(), machine);
         let raft = Runtime::scope(seed, raft).await;
         let raft = raft.map_err(|error| RaftError::Fatal(error.to_string()))?;
@@ -459,7 +473,10 @@ impl Inner {
             use openraft::async_runtime::WatchReceiver;
             status(&raft.metrics().borrow_watched(), last()())
         };
+        let line = Line { me: self.node, group, network: Arc::clone(&self.network) };
+        let asking = roll_call.begin(line, first.voters.clone());
         let (publish, changes) = watch::channel::<GroupStatus>(first);
+        acknowledgements.attach(changes.clone());
         let (publish_lead, leads) = watch::channel(false);
         let heartbeats = Heartbeats::new(raft.clone(), settings.timings);
         let beats = || Arc::clone(&heartbeats);
@@ -476,6 +493,7 @@ impl Inner {
             )),
             tokio::spawn(monitor::flush_in_time(raft.clone(), unflushed, settings.compaction)),
             tokio::spawn(Arc::clone(&source).expire()),
+            tokio::spawn(asking),
         ];
         let shared = Shared {
             id: group,
@@ -494,6 +512,7 @@ impl Inner {
             suspensions: Suspensions::new(),
             silent,
             pacing,
+            roll_call,
         };
         Ok(Running {
             group: Group { shared: Arc::new(shared) },

@@ -4,7 +4,7 @@
 //!
 //! A member may act only in its own name: the vote in its request must be its own. A restarted node
 //! grants no vote before the lease that it may have granted earlier has expired. openraft knows of
-//! that lease only if the stored vote is for an elected leader.
+//! that lease only if the stored vote is for an elected leader. [`crate::roll_call`] has further rules for such a node.
 
 use bytes::Bytes;
 use ministry_types::{NodeId, format::SNAPSHOT_FORMAT, limits};
@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 use crate::convert;
 use crate::group::Group;
 use crate::refill::StateSource;
+use crate::roll_call;
 use crate::snapshot_receiver::{Answer, Received, Receiver};
 use crate::state_machine_adapter::SnapshotData;
 use crate::type_config::{Peer, TypeConfig};
@@ -44,7 +45,7 @@ pub(crate) async fn handle(
     let answer = match request {
         RaftRequest::Append { vote, previous, committed, entries } => {
             let request = append_request(from, vote, previous, committed, entries);
-            append(group, request).await
+            append(group, request, vote, committed).await
         }
         RaftRequest::Vote { vote, last, transfer } => {
             ask_vote(group, from, vote, last, Some(transfer)).await
@@ -142,9 +143,19 @@ pub(crate) fn append_request(
 async fn append(
     group: &Group,
     request: Result<AppendEntriesRequest<TypeConfig>, RaftRefusal>,
+    leader: Vote,
+    committed: Option<ministry_types::LogPosition>,
 ) -> Answer {
     group.shared.heartbeats.note_contact();
-    let response = group.shared.raft.append_entries(request?).await.map_err(stopped)?;
+    let (request, roll_call) = (request?, &group.shared.roll_call);
+    roll_call.note_committed(committed);
+    if let Some(successor) = roll_call.successor_of(&leader).await {
+        return Ok(RaftReply::Append(AppendOutcome::HigherVote(successor)));
+    }
+    let response = group.shared.raft.append_entries(request).await.map_err(stopped)?;
+    if response.is_ok() {
+        roll_call.note_accepted(&leader, committed);
+    }
     if !matches!(response, Err(AppendError::HigherVote(_))) {
         group.shared.heartbeats.note_leader();
     }
@@ -166,8 +177,13 @@ async fn ask_vote(
     transfer: Option<Option<Vote>>,
 ) -> Answer {
     check_own(from, &vote)?;
-    if transfer.flatten().is_none() && Instant::now() < group.shared.votes_from {
-        return Err(RaftRefusal::JustStarted);
+    if transfer.is_some() || !roll_call::is_question(&vote) {
+        if transfer.flatten().is_none() && Instant::now() < group.shared.votes_from {
+            return Err(RaftRefusal::JustStarted);
+        }
+        if let Some(objection) = group.shared.roll_call.objection(last) {
+            return Err(not_allowed(objection));
+        }
     }
     let mut request =
         VoteRequest::new(convert::raft_vote(&vote), last.as_ref().map(convert::log_id));

@@ -16,6 +16,8 @@
 //! - An acknowledged command is synced on a majority. The log reports entries after the sync only.
 //! - The log is purged only below what [`StateMachine::flush`] has made durable.
 //! - A log that is shorter than what was acknowledged does not open.
+//! - A member that starts from an older copy of its log is refilled. Until then, it supports no candidate that is
+//!   known to lack an entry.
 //! - Disk and network formats use our own types (`ministry_wire::raft`), none of openraft's.
 //! - A ministry (an *appointed* group) never starts an election by itself, and a restarted leader
 //!   does not resume leadership: only [`Group::elect`] makes a leader.
@@ -47,7 +49,9 @@ mod pacing;
 mod proposer;
 mod purge_pause;
 mod refill;
+mod reversions;
 mod revival;
+mod roll_call;
 mod snapshot_receiver;
 mod snapshot_spool;
 mod snapshot_window;

@@ -131,6 +131,15 @@ impl MemoryLog {
         }
     }
 
+    /// Returns a separate log with what this one would have after a power failure.
+    pub fn synced_copy(&self) -> MemoryLog {
+        let disk = self.disk.lock();
+        let copy = |of: &Copies| Copies { current: of.synced.clone(), synced: of.synced.clone() };
+        let groups = disk.groups.iter().map(|(id, of)| (*id, copy(of))).collect();
+        let copy = Disk { groups, sync_time: disk.sync_time, ..Disk::default() };
+        MemoryLog { disk: Arc::new(Mutex::new(copy)) }
+    }
+
     /// Returns the log of one group.
     pub fn group(&self, group: GroupId) -> MemoryGroupLog {
         MemoryGroupLog { group, log: self.clone() }

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesOrdered};
 use futures::{Stream, StreamExt};
-use ministry_types::{GroupId, NodeId, format::SNAPSHOT_FORMAT, mutant};
+use ministry_types::{GroupId, LogIndex, NodeId, format::SNAPSHOT_FORMAT, mutant};
 use ministry_wire::raft::{self as mirror, AppendOutcome, RaftReply, RaftRequest};
 use openraft::alias::SnapshotOf;
 use openraft::errors::{
@@ -40,6 +40,8 @@ use crate::convert;
 use crate::errors::NetworkError;
 use crate::pacing::Pacing;
 use crate::purge_pause::PurgePause;
+use crate::reversions::Acknowledgements;
+use crate::roll_call::RollCall;
 use crate::snapshot_window::Window;
 use crate::state_machine::Blocks;
 use crate::state_machine_adapter::{SnapshotData, run_blocking};
@@ -101,6 +103,8 @@ pub(crate) struct Callers {
     pub silent: Arc<Silent>,
     pub pacing: Arc<Pacing>,
     pub purge_pause: Arc<PurgePause>,
+    pub roll_call: Arc<RollCall>,
+    pub acknowledgements: Arc<Acknowledgements>,
 }
 
 /// Calls one node for one group.
@@ -116,6 +120,8 @@ pub(crate) struct Caller {
     silent: Arc<Silent>,
     pacing: Arc<Pacing>,
     purge_pause: Arc<PurgePause>,
+    roll_call: Arc<RollCall>,
+    acknowledgements: Arc<Acknowledgements>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Callers {
@@ -134,6 +140,8 @@ impl RaftNetworkFactory<TypeConfig> for Callers {
             silent: Arc::clone(&self.silent),
             pacing: Arc::clone(&self.pacing),
             purge_pause: Arc::clone(&self.purge_pause),
+            roll_call: Arc::clone(&self.roll_call),
+            acknowledgements: Arc::clone(&self.acknowledgements),
         }
     }
 }
@@ -188,6 +196,12 @@ impl Caller {
     }
 
     async fn ask_vote(&self, request: RaftRequest) -> Result<VoteResponse<TypeConfig>, CallError> {
+        // A candidate has its own vote, so the rules for a voter apply to it too.
+        if let RaftRequest::Vote { last, .. } | RaftRequest::PreVote { last, .. } = &request
+            && let Some(objection) = self.roll_call.objection(*last)
+        {
+            return Err(Unreachable::from_string(objection).into());
+        }
         // A vote that comes after openraft's own limit still counts.
         match self.call(RPCTypes::Vote, request, self.timings.call).await? {
             RaftReply::Vote { vote, granted, last } => {
@@ -313,9 +327,13 @@ impl RaftNetworkV2<TypeConfig> for Caller {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> AppendAnswer {
+        let (vote, previous) =
+            (convert::vote(&rpc.vote), rpc.prev_log_id.as_ref().map(convert::position));
+        let acknowledged =
+            previous.filter(|previous| self.acknowledgements.has(self.to, vote, previous.index));
         let request = RaftRequest::Append {
-            vote: convert::vote(&rpc.vote),
-            previous: rpc.prev_log_id.as_ref().map(convert::position),
+            vote,
+            previous,
             committed: rpc.leader_commit.as_ref().map(convert::position),
             entries: rpc.entries.iter().map(convert::entry).collect(),
         };
@@ -323,8 +341,18 @@ impl RaftNetworkV2<TypeConfig> for Caller {
         // its sync, or for a distant member.
         let reply = self.call(RPCTypes::AppendEntries, request, self.timings.call).await?;
         let RaftReply::Append(outcome) = &reply else { return Err(unexpected(&reply)) };
+        let last = commit_coalescing::last(&rpc);
+        match (outcome, last, acknowledged) {
+            (AppendOutcome::Done, Some(last), _) => {
+                self.acknowledgements.record(self.to, vote, LogIndex(last.index));
+            }
+            (AppendOutcome::Conflict(_), _, Some(denied)) => {
+                self.acknowledgements.record_denial(self.to, denied.index);
+            }
+            _ => {}
+        }
         Ok(match outcome {
-            AppendOutcome::Done => Ok(commit_coalescing::last(&rpc)),
+            AppendOutcome::Done => Ok(last),
             AppendOutcome::Conflict(hint) => Err(AppendError::Conflict {
                 log_id: rpc.prev_log_id.ok_or_else(|| unexpected(&reply))?,
                 hint: hint

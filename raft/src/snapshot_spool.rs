@@ -243,6 +243,13 @@ pub struct MemorySpool {
     marked: Arc<Mutex<BTreeMap<GroupId, Spooled>>>,
 }
 
+impl MemorySpool {
+    /// Returns a separate spool with what this one would have after a power failure.
+    pub fn synced_copy(&self) -> MemorySpool {
+        MemorySpool { marked: Arc::new(Mutex::new(self.marked.lock().clone())) }
+    }
+}
+
 #[derive(Clone)]
 struct Spooled {
     applied: Applied,

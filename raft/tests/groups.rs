@@ -3,6 +3,8 @@
 mod common;
 #[path = "groups/pacing.rs"]
 mod pacing;
+#[path = "groups/reverted.rs"]
+mod reverted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -339,6 +339,11 @@ impl Node {
         self.calls.reporter.load()
     }
 
+    /// See [`Groups::reverted_members`].
+    pub fn reverted_members(&self) -> BTreeMap<NodeId, std::time::Duration> {
+        self.groups.reverted_members()
+    }
+
     /// Waits for a disk failure and returns the reason. The program must then end.
     pub async fn failed(&self) -> String {
         self.groups.fatal().wait().await

@@ -414,6 +414,11 @@ fn a_member_with_a_damaged_state_is_found_and_refilled() {
 }
 
 #[test]
+fn a_node_with_an_older_log_is_refilled_and_no_committed_entry_is_lost() {
+    play_seeds(Scenario::RevertedLogs, ministry_tests::sizes::size(SCENARIO_SEEDS, 1, 20));
+}
+
+#[test]
 fn a_drain_ends_although_the_president_dies_after_each_step() {
     play(Scenario::DyingPresidents);
 }

@@ -26,6 +26,7 @@ mod quotas;
 mod read_leases;
 mod recoveries;
 mod removal_burst;
+mod reverted_logs;
 mod revival;
 mod sharing;
 mod silent_clients;
@@ -68,6 +69,8 @@ pub enum Scenario {
     SlowOrders,
     /// The states of a clerk, of the minister, and of a clerk that then crashes are damaged, under load.
     DamagedStates,
+    /// A clerk, the minister and the president return with older logs, and so does a clerk when all nodes restart.
+    RevertedLogs,
     /// The minister's node is drained under load. The president crashes after every step of that.
     DyingPresidents,
     /// Placement groups split under load. Masters, slaves and all nodes fail right afterwards.
@@ -195,10 +198,11 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 65] = [
+    const ALL: [Scenario; 66] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
+        Scenario::RevertedLogs,
         Scenario::DyingPresidents,
         Scenario::GroupSplits,
         Scenario::DistantHealing,
@@ -269,6 +273,7 @@ impl Scenario {
             Scenario::LostQuorum => "lost-quorum",
             Scenario::SlowOrders => "slow-orders",
             Scenario::DamagedStates => "damaged-states",
+            Scenario::RevertedLogs => "reverted-logs",
             Scenario::DyingPresidents => "dying-presidents",
             Scenario::GroupSplits => "group-splits",
             Scenario::DistantHealing => "distant-healing",
@@ -345,6 +350,7 @@ impl Scenario {
             Scenario::LostQuorum => lost_quorum(run),
             Scenario::SlowOrders => slow_orders(run),
             Scenario::DamagedStates => recoveries::damaged_states(run),
+            Scenario::RevertedLogs => reverted_logs::play(run),
             Scenario::DyingPresidents => recoveries::dying_presidents(run),
             Scenario::GroupSplits => group_splits::play(run),
             Scenario::DistantHealing => healing::distant(run),

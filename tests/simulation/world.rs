@@ -11,6 +11,7 @@
 //! The seed determines the whole run.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -108,6 +109,14 @@ struct Machine {
     founded: bool,
     /// The level in the marker of its data folder.
     marker: Arc<Mutex<FeatureLevel>>,
+}
+
+/// The log, the state and the snapshots of a node at one moment.
+pub struct LogCopy {
+    id: NodeId,
+    log: MemoryLog,
+    kv: MemoryKv,
+    spool: MemorySpool,
 }
 
 /// All hosts and the network. Node `i` is host `i`.
@@ -263,6 +272,35 @@ impl World {
     pub fn replace_data_disk(&mut self, number: usize) {
         assert!(!self.is_up(number), "the node is powered off");
         self.machines[number].disk = MemoryDisk::default();
+    }
+
+    /// Copies the log, the state and the snapshots of a node, as they would be after a loss of power. It may be running.
+    pub fn copy_log(&self, number: usize) -> LogCopy {
+        let Machine { id, log, kv, spool, .. } = &self.machines[number];
+        LogCopy {
+            id: *id,
+            log: log.synced_copy(),
+            kv: kv.synced_copy(),
+            spool: spool.synced_copy(),
+        }
+    }
+
+    /// Puts such a copy back on a node that is powered off. The copy can be used again.
+    pub fn put_back_log(&mut self, number: usize, copy: &LogCopy) {
+        assert!(!self.is_up(number), "the node is powered off");
+        trace::note(format_args!("{} gets an older log and state", self.hosts[number].name));
+        let machine = &mut self.machines[number];
+        assert_eq!(machine.id, copy.id, "the copy is of this node");
+        machine.log = copy.log.synced_copy();
+        machine.log.set_sync_time(machine.sync_time);
+        machine.kv = copy.kv.synced_copy();
+        machine.spool = copy.spool.synced_copy();
+    }
+
+    /// Returns the nodes whose logs the running nodes have seen go back.
+    pub fn reverted_logs(&self) -> BTreeSet<NodeId> {
+        let seen = |machine: &Machine| machine.running.lock().as_ref().map(Node::reverted_members);
+        self.machines.iter().filter_map(seen).flat_map(|seen| seen.into_keys()).collect()
     }
 
     /// Returns the virtual time in milliseconds.

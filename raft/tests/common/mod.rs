@@ -44,6 +44,12 @@ impl List {
         self.state.lock().commands.len()
     }
 
+    /// Returns a separate list with what was flushed.
+    pub fn synced_copy(&self) -> List {
+        let flushed = self.flushed.lock().clone();
+        List { state: Mutex::new(flushed.clone()), flushed: Mutex::new(flushed), ..List::default() }
+    }
+
     /// Drops everything that was not flushed.
     pub fn crash(&self) {
         *self.state.lock() = self.flushed.lock().clone();
@@ -123,6 +129,8 @@ pub struct Switch {
 struct Lines {
     nodes: BTreeMap<NodeId, ministry_raft::Groups>,
     cut_off: BTreeSet<NodeId>,
+    /// Pairs of nodes that do not reach each other.
+    separated: BTreeSet<(NodeId, NodeId)>,
     snapshots: usize,
     blocks: usize,
     /// Additional latency of the blocks of snapshots.
@@ -146,6 +154,10 @@ impl Switch {
         } else {
             lines.cut_off.remove(&node);
         }
+    }
+
+    pub fn separate(&self, one: NodeId, other: NodeId) {
+        self.inner.lock().separated.extend([(one, other), (other, one)]);
     }
 
     pub fn slow_down_snapshots(&self, block_time: Duration) {
@@ -188,7 +200,9 @@ impl RaftNetwork for Line {
         if matches!(request, RaftRequest::SnapshotFinish { .. }) {
             lines.snapshots += 1;
         }
-        let cut = lines.cut_off.contains(&to) || lines.cut_off.contains(&self.node);
+        let cut = lines.cut_off.contains(&to)
+            || lines.cut_off.contains(&self.node)
+            || lines.separated.contains(&(self.node, to));
         let target = lines.nodes.get(&to).filter(|_| !cut).cloned();
         let (from, mut latency) = (self.node, self.switch.latency);
         if matches!(request, RaftRequest::SnapshotBlock { .. } | RaftRequest::FetchState { .. }) {

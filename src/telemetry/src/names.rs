@@ -120,6 +120,8 @@ metrics_table! {
         "Entries in this node's log of the group that are not applied yet.";
     "ministry_raft_rests_total" Counter Count Stable []
         "Pauses of the heartbeats because a ministry was idle.";
+    "ministry_raft_reverted_members_total" Counter Count Stable []
+        "Times that a voter denied an entry that it had acknowledged to this leader, and was refilled.";
     "ministry_raft_is_leader" Gauge Count Stable ["group"]
         "1 if this node leads the group and a majority follows it, else 0; group 0 is the cluster log.";
     "ministry_raft_term" Gauge Count Stable ["group"]

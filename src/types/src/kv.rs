@@ -132,6 +132,13 @@ impl MemoryKv {
         inner.current = Arc::clone(&inner.flushed);
     }
 
+    /// Returns a separate store with what this one would have after a power failure.
+    pub fn synced_copy(&self) -> MemoryKv {
+        let flushed = Arc::clone(&self.inner.read().expect("no writer panics").flushed);
+        let records = MemoryRecords { current: Arc::clone(&flushed), flushed };
+        MemoryKv { inner: Arc::new(RwLock::new(records)) }
+    }
+
     fn current(&self) -> Arc<Records> {
         Arc::clone(&self.inner.read().expect("no writer panics").current)
     }
