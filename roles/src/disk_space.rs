@@ -1,6 +1,6 @@
 //! Free space on a node's disk, as last polled.
 //!
-//! The node polls its disk every few seconds. Its reports to the president include the result.
+//! The node polls its disk several times a second. Its reports to the president include the result.
 //! While the disk is short, its ministers reject requests that need more space.
 //!
 //! # Invariants
@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 
 use crate::storekeeper::Threads;
 
-/// Interval between two polls.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between two polls. Writes fail as soon as the disk is full, and `doctor` must know why by then.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Level of free space, worst last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -127,7 +127,24 @@ impl DiskSpace {
 
 #[cfg(test)]
 mod tests {
+    use ministry_storage::{ChunkStoreOptions, MemoryDisk};
+    use ministry_types::Incarnation;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_disk_that_fills_is_reported_within_a_quarter_of_a_second() {
+        let disk = Arc::new(MemoryDisk::default());
+        disk.set_capacity(Some(100 << 20));
+        let chunks = ChunkStore::open(disk.clone(), ChunkStoreOptions::new(Incarnation(1)));
+        let (room, chunks) = (Arc::new(DiskSpace::default()), Arc::new(chunks.unwrap()));
+        tokio::spawn(Arc::clone(&room).poll("8:1".into(), chunks, Threads::InPlace));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        assert!(room.report().available_bytes > 50 << 20);
+        disk.set_capacity(Some(1 << 20));
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        assert!(room.report().available_bytes < DATA_FRAME_BYTES_MAX as u64);
+    }
 
     #[test]
     fn a_disk_is_short_from_half_of_its_reserve_until_three_quarters() {

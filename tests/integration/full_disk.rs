@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use ministry_tests::{Cluster, Plan, tree, wait};
+use ministry_tests::{Cluster, Plan, Program, tree, wait};
 use rustix::fs::FallocateFlags;
 
 use crate::{MINUTE, healthy};
@@ -168,6 +168,30 @@ fn a_disk_that_others_fill_takes_no_names_and_gives_them_up() {
     held.write_all_at(b"longer", 0).unwrap();
     held.sync_all().unwrap();
     assert_eq!(fs::read(mount.join("held")).unwrap(), b"longer");
+    healthy(&mut cluster);
+}
+
+#[test]
+fn a_disk_without_inodes_is_named_and_keeps_some_for_the_logs() {
+    let mut cluster = cluster();
+    let (mount, data) = (cluster.mount(0).to_owned(), cluster.data(1));
+    let limit = |inodes: u64| {
+        Program::new("mount").args(["-o", &format!("remount,nr_inodes={inodes}")]).arg(&data).ok()
+    };
+    let write = |name: &str| {
+        let mut file = File::create(mount.join(name))?;
+        file.write_all(&tree::bytes(1, MIB)).and_then(|()| file.sync_all())
+    };
+    limit(1000);
+    fs::create_dir(data.join("ballast")).unwrap();
+    for number in 50..rustix::fs::statvfs(&data).unwrap().f_favail {
+        File::create_new(data.join(format!("ballast/{number}"))).unwrap();
+    }
+    assert!(no_space(write("refused")));
+    let named = format!("the disk of node {} is full", &cluster.id(1)[..8]);
+    wait::until_true(MINUTE, &named, || cluster.ctl(&["doctor"]).ok().contains(&named));
+    limit(100_000);
+    write("accepted").unwrap();
     healthy(&mut cluster);
 }
 

@@ -283,7 +283,7 @@ fn of_disks(status: &Status, found: &mut Findings) {
             found.add(
                 Urgency::Act,
                 format!("the disk of node {node} is full: files there cannot grow; remove files"),
-                "Remove large files, or what else fills the disk. Or let another node join.",
+                "Remove large files, or what else fills the disk or uses up its inodes. Or let another node join.",
                 command(),
             );
         } else if room < total / ALMOST_FULL_PART {

@@ -26,6 +26,9 @@ use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, SeekFrom};
 use rustix::io::Errno;
 
+/// Number of inodes that file data leaves free, because the logs and the state need new files too.
+const RESERVED_INODES_MAX: u64 = 1024;
+
 /// Disk usage of the file system that contains a folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
@@ -33,7 +36,7 @@ pub struct Usage {
     pub total: u64,
     /// Free bytes, including those reserved for the super-user.
     pub free: u64,
-    /// Bytes that this process may still allocate.
+    /// Bytes that this process may still allocate. If few inodes are left, that is at most the reserve.
     pub available: u64,
     /// Device number. Folders with the same number share their space.
     pub device: u64,
@@ -240,12 +243,17 @@ impl RealDisk {
 pub fn usage_of(folder: &Path) -> io::Result<Usage> {
     let room = rustix::fs::statvfs(folder)?;
     let device = rustix::fs::stat(folder)?.st_dev;
-    Ok(Usage {
+    let mut usage = Usage {
         total: room.f_blocks.saturating_mul(room.f_frsize),
         free: room.f_bfree.saturating_mul(room.f_frsize),
         available: room.f_bavail.saturating_mul(room.f_frsize),
         device,
-    })
+    };
+    // A file system without a limit of inodes reports a total of 0.
+    if room.f_favail < (room.f_files / DISK_RESERVE_PART).min(RESERVED_INODES_MAX) {
+        usage.available = usage.available.min(usage.reserve());
+    }
+    Ok(usage)
 }
 
 impl Disk for RealDisk {
