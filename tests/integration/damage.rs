@@ -261,6 +261,26 @@ fn corrupt_settings_are_refused_with_the_line() {
 }
 
 #[test]
+fn a_small_file_that_is_huge_is_refused_with_the_limit() {
+    let (mut cluster, node) = with_a_stopped_node();
+    let patient = Patient::new(&cluster, node);
+    let inflate = |path: PathBuf| {
+        OpenOptions::new().write(true).open(&path).unwrap().set_len((1 << 20) + 1).unwrap();
+        format!("{path:?} is too large")
+    };
+    for (name, code) in [("ministryd.toml", 2), ("ministry.toml", 3), ("identity/node.key", 3)] {
+        patient.refuses(&cluster, code, "limit of 1 MiB", |data| inflate(data.join(name)));
+    }
+    let check = cluster.ministryd(&["check", "--config", "/dev/zero", "--data"]);
+    refused(check.arg(cluster.data(node)), 2, "limit of 1 MiB");
+    let client = cluster.new_client("inflated");
+    inflate(client.join("addresses"));
+    let mount = cluster.plain_ctl().args(["mount", "--identity"]).arg(client);
+    refused(mount.arg(cluster.scratch()), 4, "limit of 1 MiB");
+    back_with_everything(&mut cluster);
+}
+
+#[test]
 fn a_log_that_lost_its_end_is_refused_and_loses_nothing() {
     let (mut cluster, node) = with_a_stopped_node();
     cluster.set(node, "recovery.rejoin_when_damaged", "false");

@@ -18,6 +18,7 @@ use ministry_transport::{Identity, Role};
 use ministry_types::Address;
 use ministry_types::address::parse_list;
 use ministry_types::settings::ADDRESSES_FILE;
+use ministry_types::small_file;
 use ministry_types::text::{PathText, quoted};
 
 use crate::failure::{Failure, Kind};
@@ -156,7 +157,8 @@ fn home_in(table: &str, user: u32) -> Option<PathBuf> {
 /// Reads the file `addresses`.
 pub fn read_addresses(folder: &Path) -> Result<Vec<Address>, Failure> {
     let path = folder.join(ADDRESSES_FILE);
-    let text = fs::read_to_string(&path)
+    let text = fs::File::open(&path)
+        .and_then(small_file::text)
         .map_err(|error| anyhow!("{}: {error}; give a node with --address", path.text()))
         .map_err(|error| Failure::new(Kind::Credentials, error))?;
     let addresses = parse_addresses(&text)
@@ -182,7 +184,8 @@ pub fn write_addresses(folder: &Path, addresses: &[Address]) -> anyhow::Result<(
 
 /// Updates the file `addresses`. Ignores write errors: the old list still works.
 pub fn refresh_addresses(folder: &Path, addresses: &[Address]) {
-    let kept = fs::read_to_string(folder.join(ADDRESSES_FILE)).unwrap_or_default();
+    let kept =
+        fs::File::open(folder.join(ADDRESSES_FILE)).and_then(small_file::text).unwrap_or_default();
     if !addresses.is_empty() && parse_addresses(&kept).ok().as_deref() != Some(addresses) {
         let _ = write_addresses(folder, addresses);
     }

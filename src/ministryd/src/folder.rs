@@ -34,6 +34,7 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::settings::{
     ADDRESSES_FILE, FOUNDING_FILE, FoundingFile, NodeSettings, SETTINGS_FILE,
 };
+use ministry_types::small_file;
 use ministry_types::text::PathText;
 use ministry_types::{Address, NodeId, StoresId};
 
@@ -167,7 +168,7 @@ impl DataFolder {
     /// without them.
     pub fn stores_are_made(&self) -> anyhow::Result<StoresId> {
         let path = self.path.join(STORES_MADE_FILE);
-        match fs::read_to_string(&path) {
+        match fs::File::open(&path).and_then(small_file::text) {
             Ok(text) => {
                 let id = text.lines().find_map(|line| line.strip_prefix("id "));
                 let id = id.and_then(|id| id.trim().parse().ok());
@@ -186,7 +187,7 @@ impl DataFolder {
     /// Returns the authority's key of a new cluster, until the cluster log has it.
     pub fn founding(&self) -> Result<Option<Founding>, Failure> {
         let path = self.path.join(FOUNDING_FILE);
-        let text = match fs::read_to_string(&path) {
+        let text = match fs::File::open(&path).and_then(small_file::text) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(anyhow!("cannot read {}: {error}", path.text()).into()),
@@ -216,7 +217,13 @@ impl DataFolder {
 
     /// Returns the nodes known at the last run, if any. The cluster map in the log has them too.
     pub fn addresses(&self) -> Vec<Address> {
-        let text = fs::read_to_string(self.path.join(ADDRESSES_FILE)).unwrap_or_default();
+        let read = fs::File::open(self.path.join(ADDRESSES_FILE)).and_then(small_file::text);
+        let text = read.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, "the file 'addresses' is ignored");
+            }
+            String::new()
+        });
         let warn =
             |error: &String| tracing::warn!(error, "a line of the file 'addresses' is ignored");
         parse_list(&text).filter_map(|line| line.inspect_err(warn).ok()).collect()

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use ministry_types::settings::{NodeSettings, SETTINGS_FILE};
+use ministry_types::small_file;
 use ministry_types::text::PathText;
 
 use crate::cli::SettingFlags;
@@ -17,7 +18,7 @@ pub fn load(
     flags: &SettingFlags,
 ) -> Result<NodeSettings, Failure> {
     let path = config.map_or_else(|| data.join(SETTINGS_FILE), PathBuf::from);
-    let mut settings = match std::fs::read_to_string(&path) {
+    let mut settings = match std::fs::File::open(&path).and_then(small_file::text) {
         Ok(text) => parse(&text)
             .with_context(|| format!("invalid settings file {}", path.text()))
             .map_err(Failure::usage)?,

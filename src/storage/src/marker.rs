@@ -17,6 +17,7 @@ use ministry_types::format::{
     DATA_FOLDER_FORMAT, DATA_FOLDER_FORMAT_LEGACY, DATA_FOLDER_FORMAT_MIN, FeatureLevel,
     UnsupportedLevel,
 };
+use ministry_types::small_file;
 use ministry_types::text::PathText;
 use ministry_types::{ClusterId, NodeId};
 use rustix::fs::FlockOperation;
@@ -291,7 +292,7 @@ impl Marker {
     /// Reads the marker of a folder, which may belong to any node.
     pub fn read(folder: &Path) -> Result<Marker, FolderError> {
         let path = folder.join(MARKER_FILE);
-        let text = match std::fs::read(&path) {
+        let text = match File::open(&path).and_then(small_file::bytes) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(missing(folder)),
             Err(error) => return Err(io_error("read", &path)(error)),

@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ministry_types::NodeId;
+use ministry_types::small_file;
 use ministry_types::text::PathText;
 use ministry_wire::hello::{PeerIdentity, Role, Subject};
 use rcgen::{CertificateParams, KeyPair, PublicKeyData};
@@ -340,7 +341,7 @@ fn create_folder(folder: &Path) -> Result<(), IdentityFileError> {
 }
 
 fn read_file(path: &Path) -> Result<String, IdentityFileError> {
-    fs::read_to_string(path).map_err(|source| match source.kind() {
+    fs::File::open(path).and_then(small_file::text).map_err(|source| match source.kind() {
         io::ErrorKind::NotFound => IdentityFileError::NotJoined { path: path.to_owned() },
         _ => file(path, source),
     })

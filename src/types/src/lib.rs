@@ -47,6 +47,7 @@ pub mod revival;
 pub mod routing;
 pub mod settings;
 pub mod shards;
+pub mod small_file;
 pub mod stores;
 pub mod text;
 pub mod totals;

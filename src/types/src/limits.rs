@@ -486,3 +486,11 @@ pub const MIRROR_PATH_BYTES_MAX: usize = 16 << 10;
 ///
 /// When met: the path is reported and left out. A manifest with it is refused as damaged.
 pub const MIRROR_DEPTH_MAX: usize = 1024;
+/// Bytes of a file that a program reads whole: settings, keys, certificates, markers and lists of addresses.
+///
+/// When met: the file is refused.
+pub const SMALL_FILE_BYTES_MAX: usize = 1 << 20;
+/// How far the `ctime` of an inode may be ahead of the minister's clock. Up to there, `mtime` does not run backwards.
+///
+/// When met: a change sets `mtime` to the present time, and only `ctime` stays ahead.
+pub const CTIME_AHEAD_MAX: Duration = Duration::from_secs(60);

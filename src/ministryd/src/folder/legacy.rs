@@ -16,6 +16,7 @@ use ministry_storage::chunk_store::legacy as chunks;
 use ministry_storage::{Marker, RealDisk, RocksKv};
 use ministry_types::format::DATA_FOLDER_FORMAT_LEGACY;
 use ministry_types::kv::Kv;
+use ministry_types::small_file;
 use ministry_types::text::PathText;
 use ministry_types::{GroupId, StoresId};
 
@@ -76,7 +77,7 @@ fn convert_stores(folder: &Path) -> anyhow::Result<()> {
     let stores_made = folder.join(STORES_MADE_FILE);
     if stores_made.try_exists()? {
         convert_metadata(folder)?;
-        let text = fs::read_to_string(&stores_made)?;
+        let text = File::open(&stores_made).and_then(small_file::text)?;
         if !text.contains("\nid ") {
             let id = StoresId(rand::random());
             write_file(&stores_made, &format!("{}\nid {id}\n", text.trim_end()))?;
