@@ -15,7 +15,7 @@
 //!
 //! - An acknowledged command is synced on a majority. The log reports entries after the sync only.
 //! - The log is purged only below what [`StateMachine::flush`] has made durable.
-//! - A log that is shorter than what was acknowledged does not open.
+//! - A log that lacks an acknowledged write does not open.
 //! - A member that starts from an older copy of its log is refilled. Until then, it supports no candidate that is
 //!   known to lack an entry.
 //! - Disk and network formats use our own types (`ministry_wire::raft`), none of openraft's.
@@ -39,6 +39,7 @@ mod groups;
 mod heartbeats;
 mod incoming;
 mod log_cache;
+mod log_damage;
 mod log_record;
 mod log_store;
 mod log_store_memory;
@@ -67,6 +68,7 @@ pub use errors::{LogError, NetworkError, ProposeError, RaftError, ReadError, Sta
 pub use fatal::Fatal;
 pub use group::{Group, Proposed};
 pub use groups::{Groups, NodeLog};
+pub use log_damage::LogSpan;
 pub use log_store::RocksLog;
 pub use log_store_memory::MemoryLog;
 pub use ministry_wire::raft::{Applied, Body, Membership, StoredMembership};

@@ -12,7 +12,7 @@
 //!
 //! A failed read or write is reported to [`Fatal`], and openraft stops the group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{ControlFlow, RangeBounds};
@@ -25,8 +25,7 @@ use ministry_wire::raft as mirror;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, Env, ErrorKind, IteratorMode, Options,
-    ReadOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, Env, IteratorMode, Options, ReadOptions,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -34,6 +33,7 @@ use crate::convert;
 use crate::errors::{LogError, StateError};
 use crate::fatal::Fatal;
 use crate::log_cache::{Tail, cut_to_bytes, entry_bytes, is_contiguous};
+use crate::log_damage::{self, LogSpan};
 use crate::log_record::{self, Kind};
 use crate::log_writer::{Operation, QUEUE_MAX, Step, Writer};
 use crate::state_machine::Committed;
@@ -102,7 +102,7 @@ fn size_thread_pools() -> Result<(), rocksdb::Error> {
     Ok(())
 }
 
-fn reading_options() -> Options {
+pub(crate) fn reading_options() -> Options {
     let mut options = options();
     options.create_if_missing(false);
     options
@@ -127,9 +127,10 @@ impl RocksLog {
         let acknowledged = watermark.read().map_err(io_error)?;
         let acknowledged = acknowledged
             .ok_or_else(|| LogError::Damaged("the file 'watermark' is damaged".to_owned()))?;
-        let found = if exists { last_number(&database).map_err(disk)? } else { 0 };
-        if found < acknowledged {
-            return Err(LogError::Shorter { found, acknowledged });
+        if exists {
+            log_damage::open_complete(folder, acknowledged)?;
+        } else if acknowledged > 0 {
+            return Err(LogError::Shorter { found: 0, acknowledged });
         }
         size_thread_pools().map_err(|error| disk(error.to_string()))?;
         let db = DB::open(&options(), &database).map_err(|error| disk(error.to_string()))?;
@@ -139,28 +140,13 @@ impl RocksLog {
         RocksLog::start(Arc::new(db), watermark, fatal).map_err(io_error)
     }
 
-    /// Reads a whole log that is not open, and returns what is damaged. Errors of the operating system are no
-    /// damage. Changes nothing. Blocks.
-    pub fn find_damage(folder: &Path) -> Option<String> {
-        let watermark = Watermark::open(&folder.join("watermark")).ok()?;
-        let Some(acknowledged) = watermark.map_or(Ok(None), |file| file.read()).ok()? else {
-            return Some("the file 'watermark' is missing or damaged".to_owned());
-        };
-        let read =
-            DB::open_for_read_only(&reading_options(), folder.join("db"), false).and_then(|db| {
-                db.iterator(IteratorMode::Start).try_for_each(|record| record.map(drop))?;
-                Ok(db.latest_sequence_number())
-            });
-        match read {
-            Ok(found) => {
-                (found < acknowledged).then(|| "it ends before what was acknowledged".to_owned())
-            }
-            Err(error) => {
-                let is_damage = error.kind() == ErrorKind::Corruption
-                    || error.as_ref().contains("No such file");
-                is_damage.then(|| error.into_string())
-            }
-        }
+    /// Reads a whole log that is not open, and returns what it has of each group. Changes nothing. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// [`LogError::Disk`] is no sign of damage. The others are.
+    pub fn examine(folder: &Path) -> Result<BTreeMap<GroupId, LogSpan>, LogError> {
+        log_damage::examine(folder)
     }
 
     fn start(db: Arc<DB>, watermark: Watermark, fatal: Fatal) -> io::Result<RocksLog> {
@@ -182,14 +168,7 @@ impl RocksLog {
 
     /// Returns the groups that have any record. Blocks.
     pub fn groups(&self) -> io::Result<BTreeSet<GroupId>> {
-        let (mut groups, mut records) = (BTreeSet::new(), self.shared.db.raw_iterator());
-        records.seek_to_first();
-        while let Some(group) = records.key().and_then(log_record::group_of) {
-            groups.insert(group);
-            records.seek(log_record::entry_key(group, u64::MAX));
-        }
-        records.status().map_err(io::Error::other)?;
-        Ok(groups)
+        groups_in(&self.shared.db).map_err(io::Error::other)
     }
 
     /// Durably removes the entries and the vote of a group that does not run.
@@ -225,22 +204,12 @@ impl RocksLog {
         if batch.is_empty() { Ok(()) } else { apply(batch).map_err(failed) }
     }
 
-    fn mark<T>(
-        &self,
-        group: GroupId,
-        kind: Kind,
-        decode: impl Fn(&[u8]) -> Result<T, LogError>,
-    ) -> Result<Option<T>, LogError> {
-        let record = self.shared.db.get_pinned(log_record::key(group, kind));
-        let record = record.map_err(|error| LogError::Damaged(error.to_string()))?;
-        record.map(|record| decode(&record)).transpose()
-    }
-
     fn load(&self, group: GroupId) -> Result<Tail, LogError> {
         let mut tail = Tail::default();
-        tail.vote = self.mark(group, Kind::Vote, log_record::decode_vote)?;
-        tail.committed = self.mark(group, Kind::Committed, log_record::decode_position)?;
-        tail.purged = self.mark(group, Kind::Purged, log_record::decode_position)?;
+        tail.vote = mark(&self.shared.db, group, Kind::Vote, log_record::decode_vote)?;
+        tail.committed =
+            mark(&self.shared.db, group, Kind::Committed, log_record::decode_position)?;
+        tail.purged = mark(&self.shared.db, group, Kind::Purged, log_record::decode_position)?;
         tail.last = tail.purged;
         scan(&self.shared.db, group, tail.next(), u64::MAX, |entry| {
             let next = entry.log_id.index + 1;
@@ -252,14 +221,31 @@ impl RocksLog {
     }
 }
 
-/// Returns the sequence number of the last write in a database, without changing the database.
-fn last_number(database: &Path) -> Result<u64, String> {
-    let db = DB::open_for_read_only(&reading_options(), database, false);
-    Ok(db.map_err(|error| error.to_string())?.latest_sequence_number())
+/// Returns the groups that have any record.
+pub(crate) fn groups_in(db: &DB) -> Result<BTreeSet<GroupId>, rocksdb::Error> {
+    let (mut groups, mut records) = (BTreeSet::new(), db.raw_iterator());
+    records.seek_to_first();
+    while let Some(group) = records.key().and_then(log_record::group_of) {
+        groups.insert(group);
+        records.seek(log_record::entry_key(group, u64::MAX));
+    }
+    records.status().map(|()| groups)
+}
+
+/// Reads a record that exists once in a group.
+pub(crate) fn mark<T>(
+    db: &DB,
+    group: GroupId,
+    kind: Kind,
+    decode: impl Fn(&[u8]) -> Result<T, LogError>,
+) -> Result<Option<T>, LogError> {
+    let record = db.get_pinned(log_record::key(group, kind));
+    let record = record.map_err(|error| LogError::Damaged(error.to_string()))?;
+    record.map(|record| decode(&record)).transpose()
 }
 
 /// Visits the entries of a group from `start` to `end` (excluded), until `visit` returns `Break`.
-fn scan(
+pub(crate) fn scan(
     db: &DB,
     group: GroupId,
     start: u64,

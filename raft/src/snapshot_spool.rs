@@ -101,6 +101,11 @@ impl FileSpool {
         })
     }
 
+    /// Returns whether the install of a group's snapshot was interrupted. Changes nothing.
+    pub fn is_installing(folder: &Path, group: GroupId) -> bool {
+        FileSpool { folder: folder.to_owned(), begun: AtomicU64::new(0) }.installing(group).exists()
+    }
+
     fn installing(&self, group: GroupId) -> PathBuf {
         self.folder.join(format!("group-{group}.installing"))
     }

@@ -255,6 +255,86 @@ async fn a_truncated_or_damaged_log_never_silently_starts_shorter() {
     drop(log);
 }
 
+/// Returns the vote and the entries of each of three groups.
+async fn content(folder: &Path) -> Vec<(Option<VoteOf<TypeConfig>>, Vec<EntryOf<TypeConfig>>)> {
+    let (log, mut groups) = (RocksLog::open(folder, Fatal::new()).unwrap(), Vec::new());
+    for group in 0..3 {
+        let mut group = log.group(GroupId(group)).unwrap();
+        groups.push((group.read_vote().await.unwrap(), read(&mut group, 0..u64::MAX).await));
+    }
+    groups
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn whatever_happens_to_a_file_the_log_is_found_damaged_or_has_everything() {
+    let folder = tempfile::tempdir().unwrap();
+    // Each start writes a table. Each run has a group of its own, so that a lost table leaves no gap in the others.
+    for run in 0..3 {
+        let log = RocksLog::open(folder.path(), Fatal::new()).unwrap();
+        let mut group = log.group(GroupId(run)).unwrap();
+        group.save_vote(&VoteOf::<TypeConfig>::new(1, 1.into())).await.unwrap();
+        for index in 0..4 {
+            group.blocking_append(entries(1, index..index + 1, 20_000)).await.unwrap();
+        }
+    }
+    let expected = content(copy_of_killed(folder.path()).path()).await;
+    assert_eq!(RocksLog::examine(folder.path()).unwrap().len(), 3);
+    let names =
+        fs::read_dir(folder.path().join("db")).unwrap().map(|file| file.unwrap().file_name());
+    let is_data = |name: &String| !name.starts_with("LO") && !name.starts_with("OPTIONS");
+    let names: Vec<_> = names.map(|name| name.into_string().unwrap()).filter(is_data).collect();
+    let read = |name: &String| fs::read(folder.path().join("db").join(name)).unwrap();
+    let mut found = 0;
+    for name in &names {
+        let whole = read(name);
+        let mut spoilt = vec![("missing".to_owned(), None)];
+        let parts = if name.starts_with("MANIFEST") { 16 } else { 2 };
+        for kept in (0..parts).map(|part| whole.len() * part / parts) {
+            let zeroed = [&whole[..kept], &vec![0; whole.len() - kept]].concat();
+            spoilt.push((format!("cut to {kept}"), Some(whole[..kept].to_vec())));
+            spoilt.push((format!("zeroed from {kept}"), Some(zeroed)));
+        }
+        let others = names.iter().filter(|other| *other != name);
+        spoilt.extend(others.map(|other| (format!("replaced by {other}"), Some(read(other)))));
+        for (how, bytes) in spoilt {
+            let copy = copy_of_killed(folder.path());
+            let path = copy.path().join("db").join(name);
+            bytes.map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes)).unwrap();
+            match RocksLog::examine(copy.path()) {
+                Ok(_) => assert!(content(copy.path()).await == expected, "{name} {how}: unnoticed"),
+                Err(error @ LogError::Disk { .. }) => panic!("{name} {how}: {error}"),
+                Err(_) => {
+                    found += 1;
+                    // A table is read only when its group starts.
+                    let opens = RocksLog::open(copy.path(), Fatal::new()).is_ok();
+                    assert!(!opens || name.ends_with(".sst"), "{name} {how}: it opens");
+                }
+            }
+        }
+    }
+    assert!(found > 50, "{found}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_has_flushed_and_recycled_its_files_is_intact_whenever_it_stops() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut next = 0;
+    for count in [1, 45, 130, 0, 7] {
+        let log = RocksLog::open(folder.path(), Fatal::new()).unwrap();
+        let mut group = log.group(GROUP).unwrap();
+        for _ in 0..count {
+            group.blocking_append(entries(1, next..next + 1, 200_000)).await.unwrap();
+            if next % 10 == 9 {
+                group.purge(log_id(1, next - 5)).await.unwrap();
+            }
+            next += 1;
+        }
+        drop((group, log));
+        let span = RocksLog::examine(folder.path()).unwrap()[&GROUP];
+        assert_eq!(span.last.unwrap().index.0, next - 1);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_crash_in_memory_cuts_back_to_what_was_synced() {
     seeded(async {

@@ -39,6 +39,7 @@ mod revival;
 mod services;
 mod snapshot;
 mod status;
+pub mod stored_state;
 pub mod storekeeper;
 
 pub use node::{Node, Parts};

@@ -51,6 +51,7 @@ mod recalls;
 mod regions;
 mod removed;
 mod rescue;
+mod reverted;
 mod revival;
 mod rust_api;
 mod scripts;

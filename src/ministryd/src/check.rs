@@ -1,13 +1,16 @@
 //! `ministryd check`: checks whether a node can start, without starting it.
 
-use anyhow::Context;
+use std::path::Path;
+
+use anyhow::{Context, anyhow};
+use ministry_storage::FolderLock;
 use ministry_types::text::PathText;
 
 use crate::cli::{CheckArgs, SettingFlags};
 use crate::failure::Failure;
-use crate::{folder, settings};
+use crate::{damage, folder, settings};
 
-/// Checks the settings, the data folder and the identity, and prints a summary.
+/// Checks the settings, the data folder, the identity, the log and the state, and prints a summary.
 pub fn check(args: &CheckArgs) -> Result<(), Failure> {
     let settings = settings::load(&args.data, args.config.as_deref(), &SettingFlags::default())?;
     let folder = folder::inspect(&args.data)?;
@@ -24,6 +27,25 @@ pub fn check(args: &CheckArgs) -> Result<(), Failure> {
     if folder.is_new {
         println!("founding  this node creates the cluster at its first start");
     }
+    if folder::has_readable_stores(&args.data) {
+        check_stores(&args.data)?;
+    }
     println!("the data folder is valid");
+    Ok(())
+}
+
+fn check_stores(data: &Path) -> Result<(), Failure> {
+    // The files of a running node change while they are read. It may also start meanwhile.
+    let found = (!FolderLock::is_held(data)).then(|| damage::find(data));
+    match found.filter(|_| !FolderLock::is_held(data)) {
+        None => println!("stores    not read, because the node is running"),
+        Some(None) => println!("stores    the log and the state are intact"),
+        Some(Some(damage)) => {
+            return Err(Failure::folder(anyhow!(
+                "{damage}: start the node while the other nodes work, and it is refilled under a \
+                 new id, unless recovery.rejoin_when_damaged is off"
+            )));
+        }
+    }
     Ok(())
 }

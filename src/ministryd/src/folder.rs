@@ -54,6 +54,10 @@ const SET_ASIDE: [&str; 7] =
 /// The stores, each with something that it always has.
 const STORES: [(&str, &str); 3] = [("log", "db"), ("state", "CURRENT"), ("chunks", "objects")];
 
+/// What to do with a node that has lost a store.
+const JOIN_ANEW: &str = "do not put an older copy back, but let this machine join with an empty \
+                         folder, and run `ministryctl node replace`";
+
 /// Files that an unfinished join or mkfs leaves behind.
 const UNFINISHED: [&str; 5] =
     [IDENTITY_FOLDER, SETTINGS_FILE, ADDRESSES_FILE, "lock", "lost+found"];
@@ -95,6 +99,12 @@ pub fn inspect(path: &Path) -> Result<Inspected, Failure> {
     }
     check_stores(path)?;
     Ok(Inspected { identity, node, is_new })
+}
+
+/// Returns whether a folder has complete stores in the present format.
+pub fn has_readable_stores(path: &Path) -> bool {
+    path.join(STORES_MADE_FILE).exists()
+        && Marker::read(path).is_ok_and(|marker| !legacy::is_unconverted(path, &marker))
 }
 
 /// A data folder that belongs to this node and is locked by this process.
@@ -172,7 +182,7 @@ impl DataFolder {
             Ok(text) => {
                 let id = text.lines().find_map(|line| line.strip_prefix("id "));
                 let id = id.and_then(|id| id.trim().parse().ok());
-                id.with_context(|| format!("{} is damaged: restore it", path.text()))
+                id.with_context(|| format!("{} is damaged: {JOIN_ANEW}", path.text()))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let id = StoresId(rand::random());
@@ -259,8 +269,8 @@ fn check_stores(path: &Path) -> Result<(), Failure> {
     let missing = STORES.iter().find(|(store, content)| !path.join(store).join(content).exists());
     missing.map_or(Ok(()), |(store, _)| {
         Err(Failure::folder(anyhow!(
-            "the folder '{store}' in {} is missing or empty: restore it, or replace this node by a \
-             new one; without '{store}' it would deny writes that it acknowledged",
+            "the folder '{store}' in {} is missing or empty, so this node would deny writes that it \
+             acknowledged: mount its disk if that is missing; otherwise {JOIN_ANEW}",
             path.text()
         )))
     })

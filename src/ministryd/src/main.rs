@@ -12,6 +12,7 @@ mod certificate;
 mod check;
 mod cli;
 mod cpu;
+mod damage;
 mod failure;
 mod file_tree;
 mod folder;

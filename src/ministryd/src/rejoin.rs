@@ -17,8 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use ministry_raft::{FileSpool, RocksLog};
-use ministry_storage::RocksKv;
 use ministry_transport::join::enroll;
 use ministry_transport::{
     Dialer, JoinToken, Peers, PrivateKey, Revocations, Role, Security, Service, TcpConnector,
@@ -29,6 +27,7 @@ use ministry_wire::admin::{AdminClient, AdminError};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::damage;
 use crate::folder::{DAMAGED_FOLDER, DataFolder};
 
 /// How long the node waits for the president in each of the two steps.
@@ -40,7 +39,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// then be opened again.
 pub async fn if_damaged(folder: &Arc<DataFolder>) -> anyhow::Result<bool> {
     let examined = Arc::clone(folder);
-    let Some(damage) = spawn_blocking(move || find_damage(&examined)).await? else {
+    let find = move || examined.has_stores().then(|| damage::find(&examined.path))?;
+    let Some(damage) = spawn_blocking(find).await? else {
         return Ok(false);
     };
     rejoin(folder, &damage)
@@ -51,16 +51,6 @@ pub async fn if_damaged(folder: &Arc<DataFolder>) -> anyhow::Result<bool> {
         "this node joins again as a new one: check its disk, then remove the folder 'damaged'"
     );
     Ok(true)
-}
-
-fn find_damage(folder: &DataFolder) -> Option<String> {
-    let examine = |store, find: fn(&std::path::Path) -> Option<String>| {
-        let why = folder.has_stores().then(|| find(&folder.store(store)))??;
-        Some(format!("the store '{store}' is damaged ({why})"))
-    };
-    examine("log", RocksLog::find_damage)
-        .or_else(|| examine("state", RocksKv::find_damage))
-        .or_else(|| examine("snapshots", FileSpool::find_damage))
 }
 
 async fn rejoin(folder: &Arc<DataFolder>, damage: &str) -> anyhow::Result<()> {

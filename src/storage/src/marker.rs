@@ -371,6 +371,14 @@ pub struct FolderLock {
 }
 
 impl FolderLock {
+    /// Returns whether a process has the lock. Changes nothing.
+    pub fn is_held(folder: &Path) -> bool {
+        File::open(folder.join(LOCK_FILE)).is_ok_and(|file| {
+            rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared)
+                == Err(rustix::io::Errno::WOULDBLOCK)
+        })
+    }
+
     /// Takes the lock without waiting.
     pub fn take(folder: &Path) -> Result<FolderLock, FolderError> {
         if !folder.is_dir() {

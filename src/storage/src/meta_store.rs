@@ -163,6 +163,12 @@ fn options(cache_bytes: usize) -> Options {
     options
 }
 
+fn open_read_only(folder: &Path) -> Result<DB, rocksdb::Error> {
+    let mut options = options(CACHE_BYTES);
+    options.create_if_missing(false);
+    DB::open_for_read_only(&options, folder, false)
+}
+
 impl RocksKv {
     /// Opens the state in `folder`, or creates it.
     pub fn open(folder: &Path) -> Result<RocksKv, KvError> {
@@ -179,12 +185,20 @@ impl RocksKv {
         })
     }
 
+    /// Opens a state that is not open, and changes nothing. Writes fail.
+    pub fn open_for_reading(folder: &Path) -> Result<RocksKv, KvError> {
+        let db = open_read_only(folder).map_err(|error| {
+            KvError(format!("cannot open the state in {}: {error}", folder.text()))
+        })?;
+        Ok(RocksKv {
+            store: Arc::new(Store { db, rows: RowCache::new(), folder: folder.to_owned() }),
+        })
+    }
+
     /// Reads a whole state that is not open, and returns what is damaged. Errors of the operating system are no
     /// damage. Changes nothing. Blocks.
     pub fn find_damage(folder: &Path) -> Option<String> {
-        let mut options = options(CACHE_BYTES);
-        options.create_if_missing(false);
-        let read = DB::open_for_read_only(&options, folder, false).and_then(|db| {
+        let read = open_read_only(folder).and_then(|db| {
             db.iterator(rocksdb::IteratorMode::Start).try_for_each(|record| record.map(drop))
         });
         let error = read.err()?;

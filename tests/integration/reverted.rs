@@ -1,0 +1,141 @@
+//! A node starts with a log that is an older copy, or that has lost a part.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use ministry_tests::{Cluster, Plan, Program, tree, wait};
+
+use crate::{MINUTE, text};
+
+fn copy(from: &Path, to: &Path) {
+    if to.exists() {
+        fs::remove_dir_all(to).unwrap();
+    }
+    Program::new("cp").args(["-a", text(from), text(to)]).ok();
+}
+
+/// Syncs some small files, which are in the ministry's log.
+fn sync_files(cluster: &Cluster, round: &str) {
+    for number in 0..20 {
+        let mut file = File::create(cluster.mount(0).join(format!("{round}-{number}"))).unwrap();
+        file.write_all(round.as_bytes()).unwrap();
+        file.sync_all().unwrap();
+    }
+}
+
+fn assert_has_files(mount: &Path, rounds: &[&str]) {
+    for (round, number) in rounds.iter().flat_map(|round| (0..20).map(move |n| (round, n))) {
+        assert_eq!(fs::read_to_string(mount.join(format!("{round}-{number}"))).unwrap(), *round);
+    }
+}
+
+#[test]
+fn a_clerk_with_an_older_log_or_folder_is_named_and_refilled() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    for (round, part) in [("log", "log"), ("folder", "")] {
+        cluster.wait_until_healthy();
+        let (minister, president) = (cluster.minister(1), cluster.president());
+        let clerk = (0..3).find(|node| ![minister, president].contains(node)).unwrap();
+        let (store, older) = (cluster.data(clerk).join(part), cluster.scratch().join("older"));
+        cluster.stop_node(clerk);
+        copy(&store, &older);
+        cluster.start_node(clerk);
+        sync_files(&cluster, round);
+        let applied = |cluster: &Cluster, node| {
+            cluster.metric(node, "ministry_raft_applied_index{group=\"1\"}")
+        };
+        let catch_up = |cluster: &Cluster| {
+            cluster.wait_until_healthy();
+            let end = applied(cluster, minister);
+            wait::until_true(MINUTE, "the clerk has the log", || applied(cluster, clerk) >= end);
+        };
+        catch_up(&cluster);
+        let named = |cluster: &Cluster| -> usize {
+            let logs = [minister, president].map(|node| cluster.log_of(node));
+            logs.iter().map(|log| log.matches("its log is an older copy").count()).sum()
+        };
+        let before = named(&cluster);
+        cluster.kill_node(clerk);
+        copy(&older, &store);
+        cluster.start_node(clerk);
+        // A state that is newer than its log has those entries, so only the whole folder must be noticed.
+        if part.is_empty() {
+            wait::until_true(MINUTE, "a leader names the clerk", || named(&cluster) > before);
+        }
+        sync_files(&cluster, "later");
+        catch_up(&cluster);
+    }
+    let fresh = cluster.add_mount();
+    assert_has_files(cluster.mount(fresh), &["log", "folder", "later"]);
+    cluster.assert_all_run();
+}
+
+#[test]
+fn after_a_restart_of_all_nodes_one_older_folder_loses_no_synced_name() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let holder = cluster.minister(1);
+    let (lagging, reverted) = ((holder + 1) % 3, (holder + 2) % 3);
+    let older = cluster.scratch().join("older");
+    cluster.stop_node(reverted);
+    copy(&cluster.data(reverted), &older);
+    cluster.start_node(reverted);
+    cluster.wait_until_healthy();
+    cluster.stop_node(lagging);
+    sync_files(&cluster, "synced");
+    cluster.kill_all(false);
+    copy(&older, &cluster.data(reverted));
+    // The node with the entries is there when the others start, but cannot lead alone.
+    cluster.start_node(holder);
+    wait::until_true(MINUTE, "the first node runs", || {
+        cluster.log_of(holder).matches("node started").count() > 1
+    });
+    cluster.start_all();
+    let fresh = cluster.add_mount();
+    assert_has_files(cluster.mount(fresh), &["synced"]);
+    cluster.assert_all_run();
+}
+
+fn manifest(data: &Path) -> PathBuf {
+    let current = fs::read_to_string(data.join("log/db/CURRENT")).unwrap();
+    data.join("log/db").join(current.trim())
+}
+
+#[test]
+fn a_log_with_a_cut_manifest_is_not_called_valid_and_is_refilled() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let node = (0..3).find(|node| *node != cluster.president()).unwrap();
+    let data = cluster.data(node);
+    let check = |cluster: &Cluster| cluster.ministryd(&["check", "--data"]).arg(&data);
+    cluster.stop_node(node);
+    cluster.start_node(node);
+    tree::make(&cluster.mount(0).join("tree"), 40, 1);
+    let expected = tree::read(&cluster.mount(0).join("tree"));
+    cluster.wait_until_healthy();
+    assert!(check(&cluster).ok().contains("the data folder is valid"));
+    cluster.stop_node(node);
+    assert!(check(&cluster).ok().contains("the data folder is valid"));
+
+    let file = File::options().write(true).open(manifest(&data)).unwrap();
+    file.set_len(file.metadata().unwrap().len() * 4 / 5).unwrap();
+    let ended = check(&cluster).fails();
+    assert_eq!(ended.status.code(), Some(3), "{ended}");
+    assert!(ended.err.contains("'log' is damaged"), "{ended}");
+
+    let old = cluster.id(node).to_owned();
+    cluster.start_node(node);
+    wait::until_true(3 * MINUTE, "the node is refilled", || {
+        if !cluster.runs(node) {
+            // As its service manager does.
+            cluster.kill_node(node);
+            cluster.start_node(node);
+        }
+        let status = cluster.json(&["status"]);
+        let nodes = status["nodes"].as_array().unwrap();
+        let is_gone = nodes.iter().all(|one| one["node"] != old.as_str());
+        is_gone && nodes.len() == 3 && status["healthy"] == true
+    });
+    assert!(data.join("damaged/log").exists());
+    let fresh = cluster.add_mount();
+    tree::compare(&expected, &tree::read(&cluster.mount(fresh).join("tree")));
+}
