@@ -40,13 +40,15 @@ impl Work<'_> {
             return Ok(Outcome::NotInline { attributes: record.attributes });
         }
         self.set_mode_and_owner(&mut record, set)?;
+        let old_mtime = record.attributes.mtime;
         if set.size.is_some() {
-            record.touch_content(self.time, self.rules);
+            self.touch_content(&mut record)?;
         } else {
             record.touch(self.time);
         }
         self.note_change(&mut record);
-        set_times(&mut record.attributes, set);
+        let now = self.present(&record.attributes, old_mtime)?;
+        set_times(&mut record.attributes, set, now);
         if set.atime.is_some() {
             record.atime_until = record.atime_until.max(self.time);
         }
@@ -162,11 +164,7 @@ pub(crate) fn check_has_bytes(of: &Attributes) -> Result<(), FsError> {
     }
 }
 
-/// Sets times, after `ctime` was set for this change.
-fn set_times(of: &mut Attributes, set: &SetAttributes) {
-    // Use the new `ctime` and not the time of the command, which may be older. An `mtime` that was
-    // seen with old content must not return for new content.
-    let now = of.ctime;
+fn set_times(of: &mut Attributes, set: &SetAttributes, now: Timestamp) {
     let value = |time: SetTime| -> Timestamp {
         match time {
             SetTime::Now => now,

@@ -327,12 +327,10 @@ impl Work<'_> {
         let dentry = DentryRecord { name: name.to_vec(), inode, kind };
         self.write(self.keys.dentry(parent, cookie), &dentry);
         self.put_way_back(inode, kind, parent, cookie)?;
-        let rules = self.rules;
-        self.edit_directory(parent, |record, directory, time| {
+        self.change_directory(parent, |record, directory| {
             directory.entries += 1;
             directory.collided |= cookie != keys::first_cookie(name);
             record.attributes.links += u32::from(kind == FileKind::Directory);
-            record.touch_content(time, rules);
         })
     }
 

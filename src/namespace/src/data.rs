@@ -311,7 +311,7 @@ impl Work<'_> {
         if permissions::strip_after_write(self.caller, record) {
             self.drop_capability(record)?;
         }
-        record.touch_content(self.time, self.rules);
+        self.touch_content(record)?;
         self.note_change(record);
         self.write_inode(record);
         Ok(())

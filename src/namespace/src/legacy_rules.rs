@@ -3,13 +3,13 @@
 //! Members stop at different entries, so some apply that release's entries after an upgrade. They must get the records
 //! that the others have converted. An entry's format selects these rules, not the level of the state.
 
-use ministry_types::{Attributes, Epoch, Timestamp};
+use ministry_types::{Epoch, Timestamp};
 
 /// The rules by which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rules {
     /// Those of 880a9c3. Besides what the methods say: setting an extended attribute to its value advances `ctime`,
-    /// `dirsync` is not inherited, and a repeated write has fewer checks.
+    /// `mtime` never falls in a write, `dirsync` is not inherited, and a repeated write has fewer checks.
     Legacy,
     /// Those of the state's feature level.
     Current,
@@ -30,14 +30,6 @@ impl Rules {
         match self {
             Rules::Legacy => ctime,
             Rules::Current => ctime.max(now),
-        }
-    }
-
-    /// Returns the `mtime` after a change of content, which has advanced `ctime`.
-    pub(crate) fn next_mtime(self, of: &Attributes) -> Timestamp {
-        match self {
-            Rules::Legacy => of.mtime.advance(of.ctime),
-            Rules::Current => of.ctime,
         }
     }
 }

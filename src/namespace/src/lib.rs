@@ -62,6 +62,7 @@ mod rename;
 mod revival;
 mod sessions;
 mod staging;
+mod times;
 mod totals;
 mod transactions;
 mod transfer;

@@ -145,14 +145,6 @@ impl InodeRecord {
     pub(crate) fn touch(&mut self, time: Timestamp) {
         self.attributes.ctime = self.attributes.ctime.advance(time);
     }
-
-    /// Advances `ctime` and `mtime`, after a change of content.
-    pub(crate) fn touch_content(&mut self, time: Timestamp, rules: Rules) {
-        self.touch(time);
-        // Replaces even a later `mtime` that a user set, because `make` and `rsync` compare it.
-        self.attributes.mtime = rules.next_mtime(&self.attributes);
-        self.newest_write = self.newest_write.advance(time);
-    }
 }
 
 /// The fields that only a directory has.

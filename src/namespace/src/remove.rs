@@ -107,12 +107,11 @@ impl Work<'_> {
     pub(crate) fn take_dentry(&mut self, parent: InodeId, found: &Found) -> Ruled<()> {
         self.state.delete(self.keys.dentry(parent, found.cookie));
         let is_directory = found.kind == FileKind::Directory;
-        let (rules, mut has_xattrs) = (self.rules, false);
-        self.edit_directory(parent, |record, directory, time| {
+        let mut has_xattrs = false;
+        self.change_directory(parent, |record, directory| {
             assert!(directory.entries > 0, "the entry was counted");
             directory.entries -= 1;
             record.attributes.links -= u32::from(is_directory);
-            record.touch_content(time, rules);
             has_xattrs = record.xattr_bytes > 0;
         })?;
         if has_xattrs {

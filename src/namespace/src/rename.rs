@@ -219,11 +219,9 @@ impl Work<'_> {
         self.repoint(to, &other.found, source)?;
         let subdirectories = |found: &Found| i64::from(found.kind == FileKind::Directory);
         let gained = subdirectories(&other.found) - subdirectories(source);
-        let rules = self.rules;
         for (directory, gained) in [(from, gained), (to, -gained)] {
-            self.edit_directory(directory, |record, _, time| {
+            self.change_directory(directory, |record, _| {
                 record.attributes.links = count(record.attributes.links, gained);
-                record.touch_content(time, rules);
             })?;
         }
         let time = self.time;

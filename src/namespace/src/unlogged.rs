@@ -361,6 +361,8 @@ pub struct WriteCommand<'a> {
     pub caller: &'a Caller,
     /// Time and epoch. The time is advanced until it is larger than those of all earlier writes.
     pub stamp: ChangeStamp,
+    /// The present time. It differs from the stamp's only if an earlier minister acknowledged the write.
+    pub now: Timestamp,
     /// Session of the client.
     pub session: SessionId,
     /// Slot and sequence for repetitions. `None` if an earlier minister acknowledged the write,
@@ -487,7 +489,7 @@ impl Namespace {
         write: &WriteCommand<'_>,
         before: Option<&Unlogged>,
     ) -> Result<UnloggedResult, KvError> {
-        let WriteCommand { caller, stamp, operation, .. } = *write;
+        let WriteCommand { caller, stamp, now, operation, .. } = *write;
         let ChangeStamp { time, epoch } = stamp;
         let inode = operation.routing_inode();
         let Some(old) = self.records(view).inode_here(inode)? else {
@@ -504,6 +506,10 @@ impl Namespace {
             // The largest time is reached. Another write would have the same time as the last one.
             return Ok(UnloggedResult::MustBeLogged);
         }
+        // Behind the writes under a wrong clock, a stamp only counts on, and does not tell when its write was made.
+        let only_counts =
+            time.0 == old.newest_write.0 + 1 && self.records(view).distrusts(time, now)?;
+        let time = if only_counts { now } else { time };
         let (keys, state) = (self.keys, Overlay::new(view));
         let mut work = Work {
             keys,
@@ -537,6 +543,12 @@ impl Namespace {
             return Ok(UnloggedResult::Answer(Ok(outcome)));
         }
         if !takes_no_right(&old, &record) {
+            return Ok(UnloggedResult::MustBeLogged);
+        }
+        if record.attributes.atime != old.attributes.atime
+            && self.records(view).distrusts(old.atime_until, time)?
+        {
+            // Settling would take this `atime` for older than the one that a wrong clock has set.
             return Ok(UnloggedResult::MustBeLogged);
         }
         record.newest_write = newest_write;

@@ -66,6 +66,9 @@ impl FeatureLevel {
     /// From this level on, a store of file data records its generations, and the owner of each new object.
     pub const STORE_GENERATIONS: FeatureLevel = FeatureLevel(3);
 
+    /// From this level on, `mtime` does not follow a `ctime` that a wrong clock has put into the future.
+    pub const PRESENT_MTIME: FeatureLevel = FeatureLevel(3);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

@@ -334,8 +334,15 @@ impl Minister {
         };
         let rewritten =
             late.is_some_and(|client| self.state.reclaim.is_rewritten_without(client, inode));
-        let again =
-            WriteCommand { caller: &caller, stamp, session, number: None, operation: &operation };
+        let now = self.member.context.clock.now();
+        let again = WriteCommand {
+            caller: &caller,
+            stamp,
+            now,
+            session,
+            number: None,
+            operation: &operation,
+        };
         let attempt = || {
             let (namespace, reader) =
                 (*self.member.machine.namespace(), self.member.machine.reader());

@@ -1,10 +1,14 @@
 //! Changes move the same times and link counts as on a local disk, and no others.
 
 use bytes::Bytes;
-use ministry_types::operations::{Operation, RenameMode, XattrMode};
-use ministry_types::{FileKind, InodeId};
+use ministry_types::format::FeatureLevel;
+use ministry_types::operations::{
+    Operation, RenameMode, SetAttributes, SetTime, WriteAt, XattrMode,
+};
+use ministry_types::{FileKind, InodeId, Timestamp};
 
 use super::world::{ROOT, World, create};
+use crate::Command;
 
 /// Returns which times and counts differ from `before`.
 fn moved(world: &World, before: &[ministry_types::Attributes]) -> Vec<&'static str> {
@@ -107,5 +111,73 @@ fn an_attribute_that_is_set_to_its_own_value_moves_no_time() {
     };
     for (value, moved) in [("", "c"), ("", "-"), ("1", "c"), ("1", "-"), ("2", "c")] {
         assert_eq!(after(&mut world, &[inode], set(value)), [moved], "{value:?}");
+    }
+}
+
+const SECOND: i64 = 1_000_000_000;
+const YEAR: i64 = 365 * 24 * 3600 * SECOND;
+
+/// Returns a ministry whose root and file were changed by a clock that was so far ahead, and was then corrected.
+fn after_a_clock(ahead: i64, level: FeatureLevel) -> (World, InodeId) {
+    let mut world = World::new();
+    world.must(&Command::SetLevel { epoch: world.epoch, level });
+    world.time = Timestamp(YEAR + ahead);
+    let file = world.file(ROOT, "f");
+    world.file(ROOT, "g");
+    world.time = Timestamp(YEAR);
+    (world, file)
+}
+
+/// Returns each kind of change that sets `mtime`, with the inode that gets it.
+fn changes_of_mtime(file: InodeId) -> Vec<(InodeId, Operation)> {
+    let set = |inode, set| (inode, Operation::SetAttributes { inode, set });
+    let now = Some(SetTime::Now);
+    let touch = SetAttributes { atime: now, mtime: now, ..SetAttributes::default() };
+    vec![
+        (file, Operation::WriteInline { inode: file, at: WriteAt::End, data: Bytes::from("x") }),
+        set(file, SetAttributes { size: Some(9), ..SetAttributes::default() }),
+        set(file, touch.clone()),
+        set(ROOT, touch),
+        (ROOT, create(ROOT, "new", FileKind::Regular, 0o644)),
+        (ROOT, Operation::Unlink { parent: ROOT, name: name("g") }),
+        (ROOT, rename((ROOT, "f"), (ROOT, "g"), RenameMode::Exchange)),
+    ]
+}
+
+#[test]
+fn after_a_wrong_clock_a_change_sets_mtime_to_the_present_and_ctime_goes_on() {
+    let file = after_a_clock(YEAR, FeatureLevel::PRESENT_MTIME).1;
+    for (inode, operation) in changes_of_mtime(file) {
+        let (mut world, _) = after_a_clock(YEAR, FeatureLevel::PRESENT_MTIME);
+        let before = world.stat(inode);
+        world.root(operation.clone()).unwrap();
+        let after = world.stat(inode);
+        assert_eq!(after.mtime, world.time, "{operation:?}");
+        assert!(after.ctime > before.ctime, "{operation:?}");
+    }
+}
+
+#[test]
+fn mtime_follows_ctime_after_a_small_skew_and_below_level_3() {
+    for (ahead, level) in [(59 * SECOND, FeatureLevel::PRESENT_MTIME), (YEAR, FeatureLevel(2))] {
+        for (inode, operation) in changes_of_mtime(after_a_clock(ahead, level).1) {
+            let (mut world, _) = after_a_clock(ahead, level);
+            let before = world.stat(inode);
+            world.root(operation.clone()).unwrap();
+            let after = world.stat(inode);
+            assert!(after.mtime > before.mtime && after.mtime == after.ctime, "{operation:?}");
+        }
+    }
+}
+
+#[test]
+fn a_corrected_mtime_grows_with_each_write_although_the_next_clock_is_a_little_behind() {
+    let (mut world, file) = after_a_clock(YEAR, FeatureLevel::PRESENT_MTIME);
+    world.write(file, WriteAt::End, b"x").unwrap();
+    for back in [10, SECOND] {
+        let before = world.stat(file).mtime;
+        world.time.0 -= back;
+        world.write(file, WriteAt::End, b"x").unwrap();
+        assert_eq!(world.stat(file).mtime, Timestamp(before.0 + 1));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ministry_types::format::FeatureLevel;
 use ministry_types::operations::{
     AccessTimes, Answer, ChangeResult, Operation, Outcome, Query, RenameMode, SetAttributes,
     SetTime, WriteAt,
@@ -66,7 +67,7 @@ impl Memory {
         let epoch = world.epoch;
         let stamp = ChangeStamp { time: world.time, epoch };
         let number = Some(ReplayNumber { slot: 0, sequence: world.sequence });
-        let write = WriteCommand { caller, stamp, session, number, operation };
+        let write = WriteCommand { caller, stamp, now: world.time, session, number, operation };
         let inode = operation.routing_inode();
         let before = self.files.get(&inode).cloned();
         let unlogged = {
@@ -115,7 +116,14 @@ impl Memory {
     fn tell(&mut self, world: &World, time: Timestamp, write: &Kept) {
         let Kept { session, caller, epoch, operation } = write;
         let (inode, stamp) = (operation.routing_inode(), ChangeStamp { time, epoch: *epoch });
-        let again = WriteCommand { caller, stamp, session: *session, number: None, operation };
+        let again = WriteCommand {
+            caller,
+            stamp,
+            now: world.time,
+            session: *session,
+            number: None,
+            operation,
+        };
         let unlogged = {
             let view = ministry_types::kv::Kv::view(&world.kv);
             let look_up = |inode| self.files.get(&inode).cloned();
@@ -556,6 +564,7 @@ fn a_write_that_takes_set_id_bits_away_has_to_be_logged() {
     let write = WriteCommand {
         caller: &caller,
         stamp: ChangeStamp { time: Timestamp(5_000), epoch: world.epoch },
+        now: Timestamp(5_000),
         session: SESSION,
         number: Some(ReplayNumber { slot: 0, sequence: 99 }),
         operation: &operation,
@@ -644,4 +653,34 @@ fn the_content_of_an_inline_file_is_more_than_times() {
     assert!(memory.files[&inode].changes_times_alone(&logged));
     memory.write(&mut world, &Caller::root(), &inline(inode, WriteAt::Offset(0), b"x")).unwrap();
     assert!(!memory.files[&inode].changes_times_alone(&logged));
+}
+
+#[test]
+fn after_a_wrong_clock_unlogged_writes_show_the_present_also_at_the_next_minister() {
+    const NOW: Timestamp = Timestamp(1_000_000);
+    let (mut world, mut memory, root) = (World::new(), Memory::default(), Caller::root());
+    world.must(&Command::SetLevel { epoch: world.epoch, level: FeatureLevel::PRESENT_MTIME });
+    world.time = Timestamp(i64::MAX / 2);
+    let file = world.file(ROOT, "f");
+    let now = Some(SetTime::Now);
+    let touch = SetAttributes { atime: now, mtime: now, ..SetAttributes::default() };
+    world.write(file, WriteAt::End, b"future").unwrap();
+    world.set(file, touch.clone()).unwrap();
+    let wrong = world.stat(file);
+
+    world.time = NOW;
+    let written = memory.write(&mut world, &root, &inline(file, WriteAt::End, b"x"));
+    let Ok(Outcome::Written { attributes, .. }) = written else { panic!("{written:?}") };
+    assert_eq!(attributes.mtime, Timestamp(NOW.0 + 10));
+    assert_eq!(world.stat(file), wrong, "it is not logged");
+    world.time = Timestamp(2 * NOW.0);
+    memory.die(&mut world);
+    memory.settle(&mut world, |_| true);
+    let settled = world.stat(file);
+    assert_eq!((settled.size, settled.mtime, settled.ctime), (7, world.time, attributes.ctime));
+
+    memory.write(&mut world, &root, &Operation::SetAttributes { inode: file, set: touch }).unwrap();
+    memory.settle(&mut world, |_| true);
+    let (touched, now) = (world.stat(file), Timestamp(2 * NOW.0 + 10));
+    assert_eq!((touched.atime, touched.mtime), (now, now));
 }

@@ -92,7 +92,10 @@ impl Work<'_> {
         })?;
         // A directory is empty, so it makes no loop.
         self.put_name(parent, name, id.inode, object.attributes.kind)?;
-        let is_last_change = to.attributes.mtime == trashed.removed;
+        // After a wrong clock, only `ctime` has the time of the removal.
+        let is_last_change = to.attributes.mtime == trashed.removed
+            || (to.attributes.ctime == trashed.removed
+                && self.records().distrusts(trashed.removed, to.attributes.mtime)?);
         let rewinds_mtime = rewinds_mtime && !mutant!("restored-directory-has-a-new-mtime");
         if parent == id.directory && name == trashed.name && (rewinds_mtime || is_last_change) {
             self.edit_inode(parent, |record| record.attributes.mtime = trashed.directory_mtime)?;

@@ -177,7 +177,7 @@ impl UnloggedTable {
         }
         let stamp = ChangeStamp { time: now, epoch: reign.epoch };
         let number = Some(ReplayNumber { slot, sequence });
-        let unlogged = WriteCommand { caller, stamp, session, number, operation };
+        let unlogged = WriteCommand { caller, stamp, now, session, number, operation };
         Ok(Some(match inner.write_unlogged(namespace, state, &unlogged)? {
             UnloggedResult::Answer(reply) => WriteOutcome::Answered(reply, None),
             UnloggedResult::MustBeLogged => WriteOutcome::MustBeLogged,

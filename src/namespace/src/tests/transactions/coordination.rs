@@ -75,7 +75,8 @@ fn a_write_changes_the_version_even_if_a_rename_hides_its_ctime() {
     let inode = world.file(ROOT, "a");
     let operation = &Operation::WriteInline { inode, at: WriteAt::End, data: "x".into() };
     let (caller, stamp) = (&Caller::root(), ChangeStamp { time: Timestamp(0), epoch: world.epoch });
-    let write = WriteCommand { caller, stamp, session: SESSION, number: None, operation };
+    let write =
+        WriteCommand { caller, stamp, now: stamp.time, session: SESSION, number: None, operation };
     let written = world.rules.write_unlogged(&world.kv, &write, None);
     let Ok(UnloggedResult::Written { unlogged, .. }) = written else { panic!("{written:?}") };
     world.root(rename_as((ROOT, "a"), (ROOT, "b"), RenameMode::Replace)).unwrap();

@@ -95,8 +95,14 @@ impl World {
     ) -> ReplayOutcome {
         let stamp = ChangeStamp { time: Timestamp(time), epoch: REIGN.epoch };
         let last_known = ChangeStamp { epoch, ..stamp };
-        let again =
-            WriteCommand { caller: &Caller::root(), stamp, session, number: None, operation };
+        let again = WriteCommand {
+            caller: &Caller::root(),
+            stamp,
+            now: stamp.time,
+            session,
+            number: None,
+            operation,
+        };
         let rewrote = self
             .unlogged
             .write_again(self.namespace, &self.state, &again, last_known, false)
