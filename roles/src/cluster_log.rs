@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::capabilities::CapabilityKey;
-use crate::clock::Clock;
+use crate::clock::{Clock, ClusterClock};
 use crate::government::{Government, GovernmentMachine, Order, OrderReply, Proposal};
 
 /// Several heartbeats of the cluster log.
@@ -45,7 +45,7 @@ pub struct ClusterLog {
     /// This node.
     pub me: NodeId,
     /// The wall clock, for the times of orders.
-    pub clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<ClusterClock>,
     /// The Raft group.
     pub group: Group,
     /// Its state machine.
@@ -64,7 +64,7 @@ impl ClusterLog {
             self.government().authority(),
             client,
             grant.version,
-            Arc::clone(&self.clock),
+            Arc::clone(&self.clock) as Arc<dyn Clock>,
         )
     }
 
@@ -174,6 +174,10 @@ impl ClusterLog {
         let hint = self.president();
         if !self.is_president() || !self.is_at_level() {
             return Err(NodeRefusal::NotPresident { hint });
+        }
+        // The time of this order can begin the day after which an upgrade is finalized.
+        if !self.government().electors().is_empty() {
+            self.clock.compared().await;
         }
         let reason = "the node registered".to_owned();
         let order = match address.host_name() {

@@ -41,6 +41,7 @@ mod snapshot;
 mod status;
 pub mod stored_state;
 pub mod storekeeper;
+mod twins;
 
 pub use node::{Node, Parts};
 pub use president::Founding;

@@ -36,7 +36,7 @@ use ministry_types::{Address, GroupId, MinistryId, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, ClusterClock, compare_clocks};
 use crate::cluster_log::ClusterLog;
 use crate::discovery::Discovery;
 use crate::disk_space::DiskSpace;
@@ -55,6 +55,7 @@ use crate::services::ServiceRouter;
 pub use crate::status::NodeView;
 use crate::status::StatusSource;
 use crate::storekeeper::{Storekeeper, Threads};
+use crate::twins;
 
 /// Everything that a node needs to start.
 pub struct Parts {
@@ -155,6 +156,9 @@ impl Node {
 
         let max_level = FeatureLevel(parts.profile.feature_level);
         let machine = Arc::new(GovernmentMachine::open_up_to(Arc::clone(&kv), max_level)?);
+        let own = parts.host_name.unwrap_or(parts.profile.address.into());
+        // Before Raft, so that a copy does not vote under the id of its original.
+        twins::check(&peers, &machine.government(), me, me, &own).await?;
         let network = Arc::new(PeerNetwork::new(peers.clone(), machine.map()));
         let groups = Groups::new(me, parts.log, network, parts.spool, parts.raft, fatal.clone());
         let state = Arc::clone(&machine);
@@ -162,7 +166,8 @@ impl Node {
         if parts.founding.is_some() && !group.status().initialised {
             group.initialize(BTreeSet::from([me])).await?;
         }
-        let log = ClusterLog { me, clock: Arc::clone(&clock), group, machine };
+        let log = ClusterLog { me, clock: Arc::new(ClusterClock::new(clock)), group, machine };
+        let clock = Arc::clone(&log.clock) as Arc<dyn Clock>;
 
         let storekeeper = Arc::new(Storekeeper::new(
             me,
@@ -200,6 +205,7 @@ impl Node {
         let usage = KnownUsage::default();
         let reporter = Arc::new(Reporter {
             log: log.clone(),
+            groups: groups.clone(),
             incarnation,
             replicas: Arc::clone(&replicas),
             disk: Arc::clone(&disk),
@@ -216,7 +222,6 @@ impl Node {
             replicas: Arc::clone(&replicas),
             reporter,
         });
-        let own = parts.host_name.unwrap_or(parts.profile.address.into());
         let discovery = Arc::new(Discovery::new(log.clone(), peers.clone(), own, parts.seeds));
         let status = Arc::new(StatusSource {
             discovery: Arc::clone(&discovery),
@@ -252,6 +257,7 @@ impl Node {
         tasks.spawn(Arc::clone(&registration).run());
         tasks.spawn(Arc::clone(&discovery).follow_map());
         tasks.spawn(discovery.run());
+        tasks.spawn(compare_clocks(log.clone(), Arc::clone(&calls)));
         tasks.spawn(Arc::clone(&replicas).follow_map(log.clone()));
         tasks.spawn(Arc::clone(&replicas).refill_diverged());
         tasks.spawn(log.clone().follow_revocations(revocations));

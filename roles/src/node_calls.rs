@@ -12,10 +12,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use ministry_transport::{CallError, Peers, Service, Target};
 use ministry_types::check::{BATCH, Probe, Probed};
+use ministry_types::format::{WIRE_VERSION_MIN, WIRE_VERSION_OF_LEVEL_3};
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
 use ministry_types::migration::Survey;
-use ministry_types::{Attributes, InodeId, MinistryId, NodeId};
+use ministry_types::{Attributes, Incarnation, InodeId, MinistryId, NodeId, Timestamp};
+use ministry_wire::checkup::Checkup;
 use ministry_wire::migration::{
     BATCH_WAIT, BatchRequest, BatchStatus, SURVEY_TIME_MAX, SurveyRequest,
 };
@@ -58,6 +60,35 @@ impl NodeCalls {
         }
         self.call(to, limit, |client, context| async move { client.ping(context, ping).await })
             .await
+    }
+
+    /// Asks a node for its health. [`CallError::Unsendable`]: it is of an older release.
+    pub async fn checkup(
+        &self,
+        to: NodeId,
+        ended: &BTreeSet<Incarnation>,
+    ) -> Result<Checkup, CallError> {
+        if to == self.me {
+            return Ok(self.reporter.checkup(ended));
+        }
+        self.call_since(
+            WIRE_VERSION_OF_LEVEL_3,
+            to,
+            ATTEMPT_TIMEOUT,
+            |client, context| async move { client.checkup(context, ended.clone()).await },
+        )
+        .await
+    }
+
+    /// Reads the clock of another node. [`CallError::Unsendable`]: it is of an older release.
+    pub async fn time(&self, to: NodeId) -> Result<Timestamp, CallError> {
+        self.call_since(
+            WIRE_VERSION_OF_LEVEL_3,
+            to,
+            ATTEMPT_TIMEOUT,
+            |client, context| async move { client.time(context).await },
+        )
+        .await
     }
 
     /// Tells a member that it is appointed.
@@ -220,11 +251,23 @@ impl NodeCalls {
         limit: Duration,
         request: impl FnOnce(NodeClient, Context) -> F,
     ) -> Result<R, CallError> {
+        self.call_since(WIRE_VERSION_MIN, to, limit, request).await
+    }
+
+    async fn call_since<R, F: Future<Output = Result<R, RpcError>>>(
+        &self,
+        wire_version: u32,
+        to: NodeId,
+        limit: Duration,
+        request: impl FnOnce(NodeClient, Context) -> F,
+    ) -> Result<R, CallError> {
         let Some(address) = self.map.borrow().address(to) else {
             let target = Target::node(to, SocketAddr::from(([0, 0, 0, 0], 0)));
             return Err(CallError::NoConnection { target, after: limit });
         };
-        self.peers.call(Target::node(to, address), Service::Node, limit, request).await
+        self.peers
+            .call_since(wire_version, Target::node(to, address), Service::Node, limit, request)
+            .await
     }
 }
 

@@ -13,9 +13,20 @@ use tokio::sync::watch;
 
 use crate::cluster_log::ClusterLog;
 use crate::discovery::Discovery;
+use crate::twins;
 
 /// Interval between two attempts to register.
 const REGISTER_AGAIN: Duration = Duration::from_millis(100);
+/// How often another profile may appear before the node pauses. The replay of the log after a start shows old ones.
+const DISPLACED_AT_ONCE: u32 = 3;
+/// The longest of those pauses.
+const DISPLACED_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the pause before a node registers again, after another profile has displaced its own so many times.
+fn pause_after(displaced: u32) -> Option<Duration> {
+    let doublings = displaced.checked_sub(DISPLACED_AT_ONCE + 1)?;
+    Some(Duration::from_secs(2u64.saturating_pow(doublings)).min(DISPLACED_PAUSE_MAX))
+}
 
 /// The registration of this node.
 pub struct Registration {
@@ -53,12 +64,22 @@ impl Registration {
     }
 
     /// Keeps this node's profile in the cluster log. The local copy can be outdated at the start, so another profile may
-    /// appear later.
+    /// appear later. If that goes on, a copy of this node is running that the president cannot tell from it.
     pub async fn run(self: Arc<Self>) {
-        let mut map = self.log.map();
+        let (mut map, mut displaced) = (self.log.map(), 0u32);
         self.register().await;
         while map.changed().await.is_ok() && self.refused.borrow().is_none() {
             if self.log.government().profile(self.log.me).is_some() && !self.is_registered() {
+                displaced = displaced.saturating_add(1);
+                if let Some(pause) = pause_after(displaced) {
+                    let logged =
+                        self.log.government().profile(self.log.me).map(|other| other.address);
+                    tracing::warn!(
+                        ?logged,
+                        "another process registers under the id of this node: stop the copy"
+                    );
+                    tokio::time::sleep(pause).await;
+                }
                 self.register().await;
             }
         }
@@ -69,6 +90,12 @@ impl Registration {
         let mut hint: Option<NodeId> = None;
         while !self.is_registered() {
             if self.log.is_president() {
+                let (government, me) = (self.log.government(), self.log.me);
+                if let Err(twin) =
+                    twins::check(&self.peers, &government, me, me, &self.discovery.own).await
+                {
+                    return self.give_up(twin.to_string());
+                }
                 let written =
                     self.log.register(self.log.me, self.profile.clone(), &self.discovery.own).await;
                 if let Err(refusal) = written {
@@ -77,16 +104,17 @@ impl Registration {
             } else {
                 match self.register_elsewhere(hint).await {
                     Ok(heard) => hint = heard,
-                    Err(reason) => {
-                        tracing::error!(reason, "the cluster does not accept this node");
-                        self.refused.send_replace(Some(reason));
-                        return;
-                    }
+                    Err(reason) => return self.give_up(reason),
                 }
             }
             tokio::time::sleep(REGISTER_AGAIN).await;
         }
         tracing::info!("this node is registered");
+    }
+
+    fn give_up(&self, reason: String) {
+        tracing::error!(reason, "the cluster does not accept this node");
+        self.refused.send_replace(Some(reason));
     }
 
     /// Sends the profile to every known address once. Returns the president's id, if reported. Fails
@@ -118,5 +146,17 @@ impl Registration {
             }
         }
         Ok(heard)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_displaced_again_and_again_registers_ever_more_rarely() {
+        let seconds =
+            [1, 3, 4, 5, 10, u32::MAX].map(|count| pause_after(count).map(|pause| pause.as_secs()));
+        assert_eq!(seconds, [None, None, Some(1), Some(2), Some(60), Some(60)]);
     }
 }

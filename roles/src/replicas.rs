@@ -43,6 +43,9 @@ pub enum StartError {
     /// The ministry does not exist any more.
     #[error("ministry {0} was removed")]
     Removed(MinistryId),
+    /// The node runs elsewhere already.
+    #[error(transparent)]
+    Twin(#[from] crate::twins::Twin),
 }
 
 /// A replica with the tasks that belong to it.

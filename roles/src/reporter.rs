@@ -4,10 +4,14 @@
 //!
 //! A report does not wait for the disk of the file data, so a node whose disk hangs can say so.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ministry_raft::Groups;
 use ministry_types::Incarnation;
 use ministry_types::load::{LOAD_INTERVAL, NodeLoad};
+use ministry_types::stores::StoreHistory;
+use ministry_wire::checkup::{Checkup, NodeHealth};
 use ministry_wire::minister::FsUsage;
 use ministry_wire::node::{NodeReport, Ping};
 use parking_lot::Mutex;
@@ -18,6 +22,7 @@ use crate::disk_space::DiskSpace;
 use crate::folder_level::FolderLevel;
 use crate::load::NodeMeter;
 use crate::replicas::Replicas;
+use crate::storekeeper::account::Account as _;
 use crate::storekeeper::{Storekeeper, Threads};
 
 /// The space in the file system, as last reported by the president. Clones share it.
@@ -34,6 +39,7 @@ impl KnownUsage {
 /// The sources of this node's report.
 pub struct Reporter {
     pub log: ClusterLog,
+    pub groups: Groups,
     pub incarnation: Incarnation,
     pub replicas: Arc<Replicas>,
     pub disk: Arc<DiskSpace>,
@@ -65,6 +71,20 @@ impl Reporter {
             unreached: self.client_reports.count(),
             load: ping.wants_load.then(|| self.load()).flatten(),
         }
+    }
+
+    /// Returns the node's health, and what its store knows of these processes.
+    pub fn checkup(&self, ended: &BTreeSet<Incarnation>) -> Checkup {
+        let mut history =
+            if ended.is_empty() { StoreHistory::default() } else { self.storekeeper.history() };
+        history.processes.retain(|(process, _)| ended.contains(process));
+        history.witnessed.retain(|process, _| ended.contains(process));
+        let health = NodeHealth {
+            store: self.storekeeper.health(),
+            clock: self.log.clock.state(),
+            reverted: self.groups.reverted_members().into_keys().collect(),
+        };
+        Checkup { incarnation: self.incarnation, health, history }
     }
 
     /// Returns the load of the last complete interval.

@@ -9,13 +9,15 @@ use ministry_types::government::{Event, NodeCondition};
 use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX};
 use ministry_types::settings::RecoverySettings;
 use ministry_wire::admin::{AdminClient, ReceivedReport, Status};
+use ministry_wire::checkup::ClusterHealth;
 use tokio::time::Instant;
 
+use crate::clock::Clock;
 use crate::cluster_log::ClusterLog;
 use crate::discovery::Discovery;
 use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
-use crate::president::{Balancer, View, VolumeManager, group_members, storage_nodes};
+use crate::president::{Balancer, View, VolumeManager, group_members, replicas, storage_nodes};
 use crate::reporter::KnownUsage;
 
 /// The sources of the cluster's status.
@@ -88,6 +90,25 @@ impl StatusSource {
         status
     }
 
+    /// Returns what this node knows of stores and clocks, if it is the president.
+    pub fn health(&self) -> ClusterHealth {
+        if !self.log.is_president() {
+            return ClusterHealth::default();
+        }
+        self.with_view(|view| {
+            let answering = view.answering().into_iter();
+            let nodes = answering.filter_map(|node| Some((node, view.health(node)?.clone())));
+            let mut stuck_electors = self.failure_detector.stuck();
+            stuck_electors
+                .retain(|node, _| view.answers(*node) && view.government.electors().contains(node));
+            ClusterHealth {
+                nodes: nodes.collect(),
+                undecided: replicas::undecided(view),
+                stuck_electors,
+            }
+        })
+    }
+
     /// Calls a function with what the president knows, without its vacancies and its time in office.
     pub fn with_view<T>(&self, work: impl FnOnce(&View<'_>) -> T) -> T {
         work(&View {
@@ -98,6 +119,7 @@ impl StatusSource {
             vacancies: &Default::default(),
             recovery: self.recovery,
             now: self.log.clock.now(),
+            confirmed_now: self.log.clock.confirmed_now(),
         })
     }
 
@@ -123,6 +145,11 @@ impl NodeView {
     /// Returns the state of the cluster. `None`: the node has ended.
     pub fn cluster_status(&self) -> Option<Status> {
         Some(self.source.upgrade()?.status())
+    }
+
+    /// Returns what the node knows of stores and clocks. Only the president knows anything.
+    pub fn health(&self) -> ClusterHealth {
+        self.source.upgrade().map(|source| source.health()).unwrap_or_default()
     }
 
     /// As [`NodeView::cluster_status`], but tries the other nodes if there is no president.

@@ -6,6 +6,7 @@
 mod acls;
 mod addresses;
 mod authentication;
+mod bad_nodes;
 mod bit_flips;
 mod budgets;
 mod cache_size;

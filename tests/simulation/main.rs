@@ -469,6 +469,16 @@ fn a_tree_comes_back_from_the_trash_through_failovers_and_migrations() {
 }
 
 #[test]
+fn a_wrong_clock_is_named_leads_nothing_and_expires_nothing() {
+    play(Scenario::WrongClocks);
+}
+
+#[test]
+fn a_clone_of_a_running_node_is_refused() {
+    play(Scenario::Clone);
+}
+
+#[test]
 fn failed_groups_delay_neither_other_purges_nor_the_end_of_a_session() {
     play(Scenario::BlockedPurge);
 }

@@ -18,6 +18,7 @@ use ministry_types::{InodeId, LogIndex, MinistryId, NodeId};
 use ministry_wire::admin::{
     AdminClient, AdminError, MigrationGoal, MigrationRequest, Status, WantedClerks,
 };
+use ministry_wire::checkup::ClusterHealth;
 use ministry_wire::revival::REVIVAL_TIME_MAX;
 use ministry_wire::volumes::VolumeRequest;
 use rand::Rng;
@@ -208,6 +209,18 @@ impl Operator {
             }
         }
         None
+    }
+
+    /// Returns what the president knows of stores and clocks. Empty without a president.
+    pub async fn health(&self) -> ClusterHealth {
+        for node in 0..node_count() {
+            let health =
+                self.ask(node, |admin, context| async move { admin.health(context).await }).await;
+            if let Some(health) = health.filter(|health| !health.nodes.is_empty()) {
+                return health;
+            }
+        }
+        ClusterHealth::default()
     }
 
     /// Begins or ends to drain a node. Returns whether that is certain.

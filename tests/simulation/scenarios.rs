@@ -4,6 +4,8 @@ mod balancing;
 mod batches;
 mod capabilities;
 mod clerks;
+mod clocks;
+mod clones;
 mod coordination;
 mod grants;
 mod group_splits;
@@ -159,6 +161,10 @@ pub enum Scenario {
     OrphanQueue,
     /// A tree is removed and restored through failovers, a split and a merge.
     Trash,
+    /// The clock of a minister or president is eight days off, while the trash keeps names for seven.
+    WrongClocks,
+    /// A copy of a running node registers.
+    Clone,
     /// Files are removed while some of their placement groups do not serve, and a client stops.
     BlockedPurge,
     /// A lone client removes many files.
@@ -198,7 +204,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 66] = [
+    const ALL: [Scenario; 68] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -247,6 +253,8 @@ impl Scenario {
         Scenario::CutOffCache,
         Scenario::OrphanQueue,
         Scenario::Trash,
+        Scenario::WrongClocks,
+        Scenario::Clone,
         Scenario::BlockedPurge,
         Scenario::RemovalBurst,
         Scenario::Contests,
@@ -318,6 +326,8 @@ impl Scenario {
             Scenario::CutOffCache => "cut-off-cache",
             Scenario::OrphanQueue => "orphan-queue",
             Scenario::Trash => "trash",
+            Scenario::WrongClocks => "wrong-clocks",
+            Scenario::Clone => "clone",
             Scenario::BlockedPurge => "blocked-purge",
             Scenario::RemovalBurst => "removal-burst",
             Scenario::Contests => "contests",
@@ -398,6 +408,8 @@ impl Scenario {
             Scenario::CutOffCache => migrations::cached_data(run),
             Scenario::OrphanQueue => orphans::queue(run),
             Scenario::Trash => trash::play(run),
+            Scenario::WrongClocks => clocks::play(run),
+            Scenario::Clone => clones::play(run),
             Scenario::BlockedPurge => orphans::blocked_purge(run),
             Scenario::RemovalBurst => removal_burst::play(run),
             Scenario::Contests => coordination::contests(run),

@@ -423,6 +423,14 @@ impl Cluster {
         fake_clock::set(&self.binaries, days);
     }
 
+    /// Starts a node whose wall clock alone is so many days from today. Once for each cluster.
+    pub fn start_node_on_day(&mut self, node: usize, days: i64) {
+        let folder = self.top.join("wrong-clock");
+        fake_clock::wrap(&self.binaries, &folder);
+        fake_clock::set(&folder, days);
+        self.start_node_with(node, &folder.join("ministryd"), &[]);
+    }
+
     /// Gets a token through node 0, and returns the command that replaces expired credentials.
     pub fn join_again(&self, role: &str, folder: &Path) -> Program {
         let invite = self.plain_ctl().args(["--timeout", "60s", "invite", &format!("--{role}")]);

@@ -184,6 +184,7 @@ fn successor(
             || view.government.is_diverged(id, node)
             || ministry.replacement.is_some_and(|replacement| replacement.leaving == node),
         unreached_by: view.unreached_by(node),
+        has_wrong_clock: view.has_wrong_clock(node),
         last: Reverse(last),
         is_clerk: ministry.minister != Some(node),
         is_unplanned: is_split && ministry.members.first() != Some(&node),
@@ -220,6 +221,7 @@ struct Rank {
     failures: u32,
     leaves: bool,
     unreached_by: u32,
+    has_wrong_clock: bool,
     /// The whole position, as voters compare it: one term may have had two leaders.
     last: Reverse<LogPosition>,
     is_clerk: bool,
@@ -235,6 +237,7 @@ impl Rank {
             (self.failures > best.failures, "has failed to take over"),
             (self.leaves != best.leaves, "is being replaced"),
             (self.unreached_by > best.unreached_by, "is not reached by clients"),
+            (self.has_wrong_clock != best.has_wrong_clock, "has a wrong clock"),
             (self.last > best.last, "has a shorter log"),
             (self.is_clerk != best.is_clerk, "was not the minister"),
             (self.is_unplanned != best.is_unplanned, "is not the first member"),

@@ -24,6 +24,7 @@ use super::reconciler::Reconciler;
 use super::succession;
 use super::vacancies::Vacancies;
 use super::view::{Decision, View};
+use crate::clock::Clock;
 use crate::government::{Order, OrderReply};
 
 /// Runs the president whenever this node leads the cluster log.
@@ -70,6 +71,7 @@ impl President {
     async fn run(mut self) {
         let node = Arc::clone(&self.node);
         let mut map = node.log.map();
+        let mut confirmations = node.log.clock.confirmations();
         let news = Arc::new(Notify::new());
         let polling = tokio::spawn(poll_nodes(Arc::clone(&node), Arc::clone(&news)));
         let _polling = AbortOnDropHandle::new(polling);
@@ -79,6 +81,7 @@ impl President {
             tokio::select! {
                 () = news.notified() => {}
                 changed = map.changed() => assert!(changed.is_ok(), "the machine outlives us"),
+                _ = confirmations.changed() => {}
                 () = self.reconciler.reap() => {}
             }
             if !node.log.group.status().is_leader {
@@ -137,6 +140,7 @@ impl President {
             vacancies: &vacancies,
             recovery: self.node.recovery,
             now: self.node.log.clock.now(),
+            confirmed_now: self.node.log.clock.confirmed_now(),
         };
         self.gauges.update(&view);
         let mut decisions = plan(&view);

@@ -17,13 +17,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_types::NodeId;
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER, UNREACHED_FOR};
 use ministry_types::load::NodeLoad;
+use ministry_types::{Incarnation, LogIndex, NodeId, mutant};
 use ministry_wire::node::NodeReport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::checkups::{Checkups, LastCheckup};
 use super::view::{LastReport, LastReports};
 
 /// Initial silence of a predecessor whose polls have stopped. It has one round to answer.
@@ -31,6 +32,9 @@ const PREDECESSOR_SILENCE: Duration = SUSPECT_AFTER.saturating_sub(HEARTBEAT_INT
 
 /// Time after the return of a node by which clients have connected again, and their old reports have expired.
 const RETURN_NOTICED_AFTER: Duration = UNREACHED_FOR.saturating_mul(2);
+
+/// A node that was silent for this long has an excuse for the entries that it lacks.
+const STUCK_PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The reports of the nodes, shared between polling and decisions.
 #[derive(Debug, Clone, Default)]
@@ -43,6 +47,9 @@ struct Inner {
     /// The president's time at the last round of polls, and when that round began.
     round: Option<(Duration, Instant)>,
     nodes: BTreeMap<NodeId, Known>,
+    checkups: Checkups,
+    /// The last entry of the cluster log that any node has reported as applied.
+    newest_applied: LogIndex,
     /// The last poll that this node got from another president.
     last_poll: Option<(NodeId, Instant)>,
     silent_predecessor: Option<NodeId>,
@@ -55,6 +62,8 @@ struct Known {
     report: Option<Arc<NodeReport>>,
     /// Start of the last round in which it was suspected.
     suspected: Option<Duration>,
+    /// Since when it has answered without applying entries of the cluster log that others have.
+    stuck_since: Option<Duration>,
 }
 
 impl Inner {
@@ -71,6 +80,8 @@ impl FailureDetector {
     pub fn begin_presidency(&self, now: Instant) {
         let mut inner = self.inner.lock();
         inner.nodes.clear();
+        inner.newest_applied = LogIndex::default();
+        inner.checkups = Checkups::default();
         inner.silent_predecessor = inner.last_poll.take().and_then(|(president, at)| {
             (now.saturating_duration_since(at) >= SUSPECT_AFTER).then_some(president)
         });
@@ -94,14 +105,28 @@ impl FailureDetector {
         inner.round = Some((time, now));
         let mut before = std::mem::take(&mut inner.nodes);
         for node in nodes {
-            let new = Known { heard: time, report: None, suspected: None };
+            let new = Known { heard: time, report: None, suspected: None, stuck_since: None };
             let mut known = before.remove(&node).unwrap_or(new);
             if time >= known.heard + SUSPECT_AFTER {
                 known.suspected = Some(time);
             }
             inner.nodes.insert(node, known);
         }
+        inner.checkups.retain(|node| !before.contains_key(node));
         time
+    }
+
+    /// Returns the process that has sent the last report of a node.
+    pub fn process(&self, node: NodeId) -> Option<Incarnation> {
+        Some(self.inner.lock().nodes.get(&node)?.report.as_ref()?.incarnation)
+    }
+
+    /// Records the checkup of a process.
+    pub fn record_checkup(&self, node: NodeId, process: Incarnation, checkup: LastCheckup) {
+        let mut inner = self.inner.lock();
+        if inner.nodes.contains_key(&node) {
+            inner.checkups.record(node, process, checkup);
+        }
     }
 
     /// Records a report from the round that began at `asked`. Returns whether something changed
@@ -135,10 +160,31 @@ impl FailureDetector {
                 || known.storage != report.storage
                 || standing(known) != standing(&report)
         });
+        let is_stuck = before.is_some_and(|(heard, known)| {
+            (known.incarnation, known.cluster_applied)
+                == (report.incarnation, report.cluster_applied)
+                && asked - heard < STUCK_PAUSE_MAX
+                && report.cluster_applied < inner.newest_applied
+                && !mutant!("stuck-elector-is-overlooked")
+        });
+        let stuck_since =
+            is_stuck.then(|| known.and_then(|known| known.stuck_since).unwrap_or(asked));
+        inner.newest_applied = inner.newest_applied.max(report.cluster_applied);
+        inner.nodes.insert(
+            report.node,
+            Known { heard: asked, report: Some(report.into()), suspected, stuck_since },
+        );
+        news
+    }
+
+    /// Returns for how long nodes have answered without applying entries of the cluster log that others have.
+    pub fn stuck(&self) -> BTreeMap<NodeId, Duration> {
+        let inner = self.inner.lock();
         inner
             .nodes
-            .insert(report.node, Known { heard: asked, report: Some(report.into()), suspected });
-        news
+            .iter()
+            .filter_map(|(node, known)| Some((*node, known.heard - known.stuck_since?)))
+            .collect()
     }
 
     /// Returns all polled nodes with their last report and their silence.
@@ -150,7 +196,12 @@ impl FailureDetector {
             if known.report.is_none() && inner.silent_predecessor == Some(node) {
                 silence += PREDECESSOR_SILENCE;
             }
-            LastReport { report: known.report.clone(), silence }
+            let process = known.report.as_ref().map(|report| report.incarnation);
+            LastReport {
+                report: known.report.clone(),
+                silence,
+                checkup: inner.checkups.of(node, process),
+            }
         };
         inner.nodes.iter().map(|(node, known)| (*node, last(*node, known))).collect()
     }

@@ -112,7 +112,14 @@ mod tests {
                 unreached: Default::default(),
                 load: None,
             };
-            (node, LastReport { report: Some(report.into()), silence: Duration::ZERO })
+            (
+                node,
+                LastReport {
+                    report: Some(report.into()),
+                    silence: Duration::ZERO,
+                    checkup: Default::default(),
+                },
+            )
         };
         disks.iter().enumerate().map(last).collect()
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metrics::{Gauge, gauge};
-use ministry_types::NodeId;
+use ministry_types::{Incarnation, NodeId};
 use ministry_wire::node::CatchUpReport;
 
 use super::group_members;
@@ -62,7 +62,10 @@ impl Gauges {
                 .members
                 .len()
                 .clamp(replication.nodes_min().min(replication.max), replication.max);
-            match group.in_sync.keys().filter(|node| view.answers(**node)).count() {
+            let runs = |(node, process): &(&NodeId, &Incarnation)| {
+                view.report(**node).is_some_and(|report| report.incarnation == **process)
+            };
+            match group.in_sync.iter().filter(runs).count() {
                 copies if copies >= wanted => whole += 1,
                 copies if copies >= replication.min => degraded += 1,
                 _ => waiting += 1,

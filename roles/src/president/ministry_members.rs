@@ -9,7 +9,8 @@
 //! Each step follows from the cluster log and the reports alone, so the next president continues
 //! where the last one stopped.
 //!
-//! A minister that clients do not reach hands over to a clerk that more of them reach. It stays a member.
+//! A minister that clients do not reach hands over to a clerk that more of them reach. It stays a member. So does
+//! one whose clock is wrong.
 //!
 //! # Invariants
 //!
@@ -31,7 +32,7 @@ use ministry_types::{MinistryId, NodeId};
 use ministry_wire::node::GroupReport;
 
 use super::storage_nodes::has_room;
-use super::view::{Decision, View, first_cause, not_chosen, why_unreached};
+use super::view::{Decision, LastReport, View, first_cause, not_chosen, why_unreached};
 use crate::government::{Ministry, Order, Replacement};
 
 /// About the rate at which a new member is filled.
@@ -89,6 +90,9 @@ fn plan_one(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Deci
         return None;
     }
     if let Some(decision) = follow_clients(view, id, ministry, report) {
+        return Some(decision);
+    }
+    if let Some(decision) = follow_clocks(view, id, ministry, report) {
         return Some(decision);
     }
     if let Some(Replacement { leaving, joining }) = ministry.replacement {
@@ -264,6 +268,28 @@ fn follow_clients(
     Some(Decision { order, reason: why_unreached(present, clients) })
 }
 
+/// Appoints a clerk instead of a minister whose clock is wrong. Clients must reach it as well, or the office would return.
+fn follow_clocks(
+    view: &View<'_>,
+    id: MinistryId,
+    ministry: &Ministry,
+    report: &GroupReport,
+) -> Option<Decision> {
+    let present = ministry.minister.filter(|node| view.has_wrong_clock(*node))?;
+    let lagging = &report.leader.as_ref()?.lagging;
+    let leaving = ministry.replacement.map(|replacement| replacement.leaving);
+    let is_better = |node| {
+        view.last_reports.get(&node).is_some_and(LastReport::has_right_clock)
+            && !lagging.contains_key(&node)
+            && Some(node) != leaving
+            && view.unreached_by(node) <= view.unreached_by(present)
+    };
+    let minister = best_clerk(view, id, ministry, is_better)?;
+    let order = Order::Appoint { ministry: id, minister, succeeds: ministry.epoch };
+    let reason = format!("the clock of node {} differs from the majority", present.short());
+    Some(Decision { order, reason })
+}
+
 /// Returns the clerk that should take over from a minister that serves.
 fn best_clerk(
     view: &View<'_>,
@@ -280,5 +306,7 @@ fn best_clerk(
     };
     let clerks = ministry.members.iter().copied().filter(can_serve);
     let last = |node: NodeId| view.group(node, id).map(|report| report.last_log);
-    clerks.max_by_key(|node| (Reverse(view.unreached_by(*node)), last(*node), *node))
+    clerks.max_by_key(|node| {
+        (Reverse(view.unreached_by(*node)), !view.has_wrong_clock(*node), last(*node), *node)
+    })
 }

@@ -1,10 +1,10 @@
 //! The president: leader of the cluster log (the control plane).
 //!
-//! `polling` collects reports from the nodes, and `control_loop` makes decisions and carries them
+//! `polling` collects reports and [`checkups`] from the nodes, and `control_loop` makes decisions and carries them
 //! out. [`node_conditions`], [`electors`], [`placement`], [`replicas`], [`group_members`],
 //! [`disks`], [`divergence`], [`ministry_members`], [`learners`], [`migrations`] and [`appointments`]
 //! are pure functions of a [`View`]. `batches` drives migrations, and `balance` runs the balancing policy.
-//! `succession` passes the office to a node that reaches more nodes.
+//! `succession` passes the office to a node that reaches more nodes, or has the right time.
 //!
 //! # Invariants
 //!
@@ -18,6 +18,7 @@
 pub mod appointments;
 mod balance;
 mod batches;
+pub mod checkups;
 mod context;
 mod control_loop;
 pub mod disks;
@@ -41,6 +42,7 @@ mod reconciler;
 pub mod replicas;
 pub mod retirement;
 pub mod storage_nodes;
+mod stores;
 mod succession;
 #[cfg(test)]
 mod tests;

@@ -1,20 +1,24 @@
-//! Polls every node for its report each [`HEARTBEAT_INTERVAL`].
+//! Polls every node for its report each [`HEARTBEAT_INTERVAL`], and for a checkup now and then.
 //!
 //! This is a separate task: a slow commit of an order must not delay the polls, or the president
 //! would mistake its own delay for silence of all nodes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_types::NodeId;
+use ministry_transport::CallError;
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER};
+use ministry_types::{Incarnation, NodeId};
 use ministry_wire::node::Ping;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use super::checkups::{LastCheckup, ended_processes};
 use super::context::PresidentContext;
 use super::fs_usage::usage;
+use super::view::LastReports;
 
 /// Timeout of a ping. Longer than the time after which a node is suspected, so that a slow reply
 /// still shows that the node is alive.
@@ -22,17 +26,33 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 const _: () = assert!(PING_TIMEOUT.as_millis() > SUSPECT_AFTER.as_millis());
 /// Maximum number of concurrent pings to one node. A hanging ping must not block the next.
 const PINGS_PER_NODE_MAX: usize = 3;
+/// Interval of the checkups of a node, while no decision waits for one.
+const CHECKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polls until dropped. Notifies `news` after each round, and when a ministry's state changes.
 pub(super) async fn poll_nodes(node: Arc<PresidentContext>, news: Arc<Notify>) {
-    let mut polling = Polling { node, news, pings: JoinSet::new(), asked: Vec::new() };
+    let mut polling = Polling {
+        node,
+        news,
+        pings: JoinSet::new(),
+        asked: Vec::new(),
+        checkups: JoinSet::new(),
+        checked: BTreeMap::new(),
+    };
     let mut ticks = interval(HEARTBEAT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => polling.ping_all(),
             Some(done) = polling.pings.join_next() => {
-                if let Ok(node) = done { polling.forget_question(node); }
+                let Ok((node, is_new)) = done else { continue };
+                polling.forget_question(node);
+                if is_new {
+                    polling.check_up(&polling.node.failure_detector.snapshot(Instant::now()));
+                }
+            }
+            Some(done) = polling.checkups.join_next() => {
+                if let Ok(node) = done { polling.checked.insert(node, Some(Instant::now())); }
             }
         }
     }
@@ -41,8 +61,12 @@ pub(super) async fn poll_nodes(node: Arc<PresidentContext>, news: Arc<Notify>) {
 struct Polling {
     node: Arc<PresidentContext>,
     news: Arc<Notify>,
-    pings: JoinSet<NodeId>,
+    /// Each ends with its node, and whether a new process has answered.
+    pings: JoinSet<(NodeId, bool)>,
     asked: Vec<NodeId>,
+    checkups: JoinSet<NodeId>,
+    /// When the last checkup of each node ended. `None`: it is under way.
+    checked: BTreeMap<NodeId, Option<Instant>>,
 }
 
 impl Polling {
@@ -55,8 +79,8 @@ impl Polling {
     fn ping_all(&mut self) {
         let now = Instant::now();
         let government = self.node.log.government();
-        let usage =
-            usage(&self.node.failure_detector.snapshot(now), government.pgs(), government.pools());
+        let last_reports = self.node.failure_detector.snapshot(now);
+        let usage = usage(&last_reports, government.pgs(), government.pools());
         let ping = Ping { usage, wants_load: self.node.balancer.wants_loads(now) };
         let nodes = || government.nodes().map(|(node, _, _)| node);
         let round = self.node.failure_detector.begin_round(now, nodes());
@@ -67,20 +91,63 @@ impl Polling {
                 self.ask(node, ping.clone(), round);
             }
         }
+        self.check_up(&last_reports);
         self.news.notify_one();
+    }
+
+    /// Begins the checkups that are due.
+    fn check_up(&mut self, last_reports: &LastReports) {
+        let ended = Arc::new(ended_processes(&self.node.log.government(), last_reports));
+        self.checked.retain(|node, _| last_reports.contains_key(node));
+        for (node, last) in last_reports.iter().filter(|(_, last)| last.answers()) {
+            let is_awaited = !last.checkup.covers(ended.iter());
+            let is_due = self.checked.get(node).is_none_or(|at| {
+                at.is_some_and(|at| is_awaited || at.elapsed() >= CHECKUP_INTERVAL)
+            });
+            if let Some(report) = last.report.as_ref().filter(|_| is_due) {
+                self.checked.insert(*node, None);
+                self.examine(*node, report.incarnation, Arc::clone(&ended), is_awaited);
+            }
+        }
+    }
+
+    fn examine(
+        &mut self,
+        to: NodeId,
+        process: Incarnation,
+        asked: Arc<BTreeSet<Incarnation>>,
+        is_awaited: bool,
+    ) {
+        let (node, news) = (Arc::clone(&self.node), Arc::clone(&self.news));
+        self.checkups.spawn(async move {
+            let (process, checkup) = match node.calls.checkup(to, &asked).await {
+                Ok(checkup) => {
+                    (checkup.incarnation, LastCheckup::Done { asked, checkup: checkup.into() })
+                }
+                Err(CallError::Unsendable { .. }) => (process, LastCheckup::Unsupported),
+                Err(_) => return to,
+            };
+            node.failure_detector.record_checkup(to, process, checkup);
+            if is_awaited {
+                news.notify_one();
+            }
+            to
+        });
     }
 
     fn ask(&mut self, to: NodeId, ping: Ping, round: Duration) {
         let (node, news) = (Arc::clone(&self.node), Arc::clone(&self.news));
         self.pings.spawn(async move {
             let report = node.calls.ping(to, ping, PING_TIMEOUT).await.ok();
-            if let Some(report) = report.filter(|report| report.node == to) {
-                node.balancer.record(&report, Instant::now());
-                if node.failure_detector.record(round, report) {
-                    news.notify_one();
-                }
+            let Some(report) = report.filter(|report| report.node == to) else {
+                return (to, false);
+            };
+            let is_new = node.failure_detector.process(to) != Some(report.incarnation);
+            node.balancer.record(&report, Instant::now());
+            if node.failure_detector.record(round, report) {
+                news.notify_one();
             }
-            to
+            (to, is_new)
         });
     }
 }

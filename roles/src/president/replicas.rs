@@ -9,6 +9,7 @@
 //! Every new in-sync set has a member that answers and has all acknowledged changes. The exception
 //! is a group whose in-sync members were all restarted: each of them has all *synced* changes, and
 //! one of them begins anew. If it may lack others, the order says so, and the clients report that at their next `fsync`.
+//! A store that has gone back in time begins anew only by an operator's choice.
 //!
 //! # Failure modes
 //!
@@ -20,7 +21,8 @@
 //! If a master does not reach a member that answers the president, one of the two leaves: the
 //! member, or the master if it reaches no other member.
 //!
-//! A master that clients do not reach becomes a slave, if more of them reach another in-sync member.
+//! A master that clients do not reach becomes a slave, if more of them reach another in-sync member. So does one
+//! with much damage, if an in-sync member has less.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,6 +33,7 @@ use ministry_types::pools::COPIES_MIN;
 use ministry_types::{Incarnation, NodeId, PgId, mutant};
 use ministry_wire::node::{NodeReport, Offer};
 
+use super::stores::Stores;
 use super::view::{Decision, View, why_unreached};
 use crate::government::Order;
 
@@ -50,16 +53,37 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
         changes = groups().filter_map(|(pg, group)| planner.follow_clients(pg, group)).collect();
     }
     if changes.is_empty() {
+        changes = groups().filter_map(|(pg, group)| planner.relieve(pg, group)).collect();
+    }
+    if changes.is_empty() {
         let returned = groups().filter_map(|(pg, group)| planner.return_master(pg, group));
         changes = returned.take(RETURNED_AT_ONCE).collect();
         if !changes.is_empty() {
             planner.reasons.insert("the preferred masters are in sync again".to_owned());
         }
     }
-    let reason = planner.reasons.into_iter().collect::<Vec<_>>().join("; ");
-    let losses = planner.losses;
-    (!changes.is_empty())
-        .then_some(Decision { order: Order::ChangeGroups { changes, losses }, reason })
+    planner.decide(changes)
+}
+
+/// Returns the groups that wait because no store is current, each with the nodes among which an operator can choose.
+pub fn undecided(view: &View<'_>) -> BTreeMap<PgId, BTreeSet<NodeId>> {
+    let mut planner = Planner::new(view);
+    view.government.pgs().iter().for_each(|(pg, group)| drop(planner.repair(pg, group)));
+    planner.undecided
+}
+
+/// Returns the order by which those groups go on with the store of this node, and their number.
+pub fn trust(view: &View<'_>, node: NodeId) -> Result<(Decision, u32), String> {
+    let mut planner = Planner { trusted: Some(node), ..Planner::new(view) };
+    let waiting = undecided(view).into_iter().filter(|(_, choices)| choices.contains(&node));
+    let changes: Vec<_> =
+        waiting.filter_map(|(pg, _)| planner.repair(pg, view.government.pgs().get(pg)?)).collect();
+    let (count, name) = (changes.len() as u32, node.short());
+    planner.reasons.insert(format!("an operator trusts the older store of node {name}"));
+    let decision = planner.decide(changes).ok_or_else(|| {
+        format!("no placement group waits for a choice of node {name}: see 'ministryctl doctor'")
+    })?;
+    Ok((decision, count))
 }
 
 /// Whether a process that was in sync still is.
@@ -86,6 +110,11 @@ struct Planner<'a> {
     reasons: BTreeSet<String>,
     /// Groups whose new master may lack acknowledged changes.
     losses: BTreeSet<PgId>,
+    stores: Stores<'a>,
+    /// Groups without a current store, with the nodes that an operator can choose.
+    undecided: BTreeMap<PgId, BTreeSet<NodeId>>,
+    /// The node that an operator has chosen.
+    trusted: Option<NodeId>,
 }
 
 impl<'a> Planner<'a> {
@@ -112,8 +141,26 @@ impl<'a> Planner<'a> {
         }
         let nodes = view.last_reports.keys();
         let unreached = nodes.map(|node| (*node, view.unreached_by(*node))).collect();
-        let (reasons, losses) = Default::default();
-        Planner { view, masterships, unreached, offers, reasons, losses }
+        let (reasons, losses, undecided, trusted) = Default::default();
+        let stores = Stores::new(view);
+        Planner {
+            view,
+            masterships,
+            unreached,
+            offers,
+            reasons,
+            losses,
+            stores,
+            undecided,
+            trusted,
+        }
+    }
+
+    fn decide(self, changes: Vec<GroupChange>) -> Option<Decision> {
+        let reason = self.reasons.into_iter().collect::<Vec<_>>().join("; ");
+        let losses = self.losses;
+        (!changes.is_empty())
+            .then_some(Decision { order: Order::ChangeGroups { changes, losses }, reason })
     }
 
     fn unreached_by(&self, node: NodeId) -> u32 {
@@ -231,13 +278,39 @@ impl<'a> Planner<'a> {
         Some(format!("master {} does not reach node {}", master.short(), names.join(" and ")))
     }
 
-    /// Returns the member that is master of the fewest groups, of those that most clients reach.
+    /// Returns the member that is master of the fewest groups, of those that most clients reach and have little damage.
     fn successor(&self, present: &BTreeSet<NodeId>) -> Option<NodeId> {
         let masterships = |node: &NodeId| self.masterships.get(node).copied().unwrap_or_default();
-        present
-            .iter()
-            .copied()
-            .min_by_key(|node| (self.unreached_by(*node), masterships(node), *node))
+        present.iter().copied().min_by_key(|node| {
+            (self.unreached_by(*node), self.view.is_damaged(*node), masterships(node), *node)
+        })
+    }
+
+    /// Returns those of these members with whose stores the group may go on. `None`: it must wait, for the histories of
+    /// the stores or for an operator.
+    fn qualified(
+        &mut self,
+        pg: PgId,
+        group: &PlacementGroup,
+        nodes: BTreeSet<NodeId>,
+    ) -> Option<BTreeSet<NodeId>> {
+        let mut current = BTreeSet::new();
+        for node in nodes.iter().copied() {
+            let left = || group.away.get(&node).map(|absence| &absence.process);
+            let process = group.in_sync.get(&node).or_else(left);
+            if process.map_or(Some(true), |process| self.stores.is_current(node, *process))? {
+                current.insert(node);
+            }
+        }
+        if !current.is_empty() || nodes.is_empty() {
+            return Some(current);
+        }
+        let Some(trusted) = self.trusted.filter(|node| nodes.contains(node)) else {
+            self.undecided.insert(pg, nodes);
+            return None;
+        };
+        self.losses.insert(pg);
+        Some(BTreeSet::from([trusted]))
     }
 
     /// Chooses a restarted member if no process has all acknowledged changes any more.
@@ -258,14 +331,15 @@ impl<'a> Planner<'a> {
         if !is_complete {
             return None;
         }
+        let qualified = self.qualified(pg, group, restarted.keys().copied().collect())?;
         let shard = self.view.government.pools().range(pg).shard;
         let has_all = |node: &NodeId| {
             let ended = self.view.report(*node).zip(group.in_sync.get(node));
             ended
                 .is_some_and(|(report, process)| !report.storage.unsynced.contains(shard, *process))
         };
-        let complete = self.successor(&restarted.keys().copied().filter(has_all).collect());
-        let master = complete.or_else(|| self.successor(&restarted.keys().copied().collect()))?;
+        let complete = self.successor(&qualified.iter().copied().filter(has_all).collect());
+        let master = complete.or_else(|| self.successor(&qualified))?;
         if complete.is_none() && !mutant!("lost-group-keeps-its-verifier") {
             self.losses.insert(pg);
         }
@@ -293,8 +367,9 @@ impl<'a> Planner<'a> {
             members.iter().map(age).max()?
         };
         let equals = || members.iter().copied().filter(|node| age(node) == newest);
+        let view = self.view;
         let working =
-            |node| self.view.report(node).filter(|report| report.storage.disk_stalled.is_none());
+            |node| view.report(node).filter(|report| report.storage.disk_stalled.is_none());
         // Only a process that was not restarted has the changes that were not synced.
         let shard = self.view.government.pools().range(pg).shard;
         let has_all = |report: &&NodeReport| {
@@ -305,17 +380,22 @@ impl<'a> Planner<'a> {
         };
         let is_running =
             |report: &NodeReport| group.in_sync.get(&report.node) == Some(&report.incarnation);
-        let best = equals()
-            .filter_map(working)
-            .max_by_key(|report| (is_running(report), has_all(report)))?;
         let may_have_more = |node| {
             group.in_sync.contains_key(&node)
                 && working(node).is_none()
-                && self.view.useless_for(node) < GIVEN_UP_AFTER
+                && view.useless_for(node) < GIVEN_UP_AFTER
         };
-        if !is_running(best) && equals().any(may_have_more) {
-            return None;
+        let candidates = || equals().filter_map(working);
+        let mut qualified: BTreeSet<_> =
+            candidates().filter(|report| is_running(report)).map(|report| report.node).collect();
+        if qualified.is_empty() {
+            if equals().any(may_have_more) {
+                return None;
+            }
+            qualified =
+                self.qualified(pg, group, candidates().map(|report| report.node).collect())?;
         }
+        let best = qualified.into_iter().filter_map(working).max_by_key(has_all)?;
         let (master, name) = (best.node, best.node.short());
         if !has_all(&best) {
             self.losses.insert(pg);
@@ -346,10 +426,39 @@ impl<'a> Planner<'a> {
         Some(with_master(pg, group, master))
     }
 
+    /// Returns the change from a master with much damage to the first in-sync member that has less. Clients must reach
+    /// it as well, or the office would return.
+    fn relieve(&mut self, pg: usize, group: &PlacementGroup) -> Option<GroupChange> {
+        if !self.view.is_damaged(group.master) || self.is_mending(group.master) {
+            return None;
+        }
+        let is_better = |node: &NodeId| {
+            let state = group.in_sync.get(node).map(|process| self.state_of(*node, *process));
+            matches!(state, Some(ProcessState::Present))
+                && self.had_checkup(*node)
+                && !self.view.is_damaged(*node)
+                && self.unreached_by(*node) <= self.unreached_by(group.master)
+        };
+        let master = group.members.iter().copied().find(is_better)?;
+        self.reasons.insert(format!("node {} has many damaged objects", group.master.short()));
+        Some(with_master(pg, group, master))
+    }
+
+    fn had_checkup(&self, node: NodeId) -> bool {
+        self.view.last_reports.get(&node).is_some_and(|last| last.checkup.covers([]))
+    }
+
+    /// Returns whether a damaged node is scrubbing. That would skip the groups that it gives away.
+    fn is_mending(&self, node: NodeId) -> bool {
+        self.view.is_damaged(node)
+            && self.view.health(node).is_some_and(|health| health.store.is_scrubbing)
+    }
+
     /// Returns the change that makes the preferred member master again, if all members that answer
-    /// are in sync.
+    /// are in sync. Members with much damage are passed over.
     fn return_master(&self, pg: usize, group: &PlacementGroup) -> Option<GroupChange> {
-        let preferred = *group.members.first()?;
+        let sound = group.members.iter().find(|node| !self.view.is_damaged(**node));
+        let preferred = *sound.or(group.members.first())?;
         let is_ready = |node: &NodeId| match group.in_sync.get(node) {
             Some(incarnation) => {
                 matches!(self.state_of(*node, *incarnation), ProcessState::Present)
@@ -357,6 +466,8 @@ impl<'a> Planner<'a> {
             None => *node != preferred && !self.view.answers(*node),
         };
         let is_due = group.master != preferred
+            && self.had_checkup(preferred)
+            && !self.is_mending(group.master)
             && self.unreached_by(preferred) <= self.unreached_by(group.master)
             && group.members.iter().all(is_ready);
         is_due.then(|| with_master(pg, group, preferred))

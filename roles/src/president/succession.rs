@@ -1,4 +1,4 @@
-//! Passes the presidency to an elector that reaches more nodes.
+//! Passes the presidency to an elector that reaches more nodes, or has the right time.
 //!
 //! A president cannot distinguish a node that is down from a node that only it does not reach. It
 //! would remove the second from all in-sync sets, although clients and other nodes reach it. So it asks
@@ -7,12 +7,12 @@
 //!
 //! # Invariants
 //!
-//! The office passes only to an elector that reaches more nodes, so it does not pass back and forth.
+//! The office passes only to an elector that reaches more nodes, or as many while only its clock is right. So it does not
+//! pass back and forth.
 //!
 //! # Failure modes
 //!
-//! If the transfer fails, the president goes on and tries again. If no elector reaches more nodes, the
-//! president stays.
+//! If the transfer fails, the president goes on and tries again. If no elector is better, the president stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,11 +20,13 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use ministry_types::NodeId;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
+use ministry_types::{NodeId, mutant};
+use ministry_wire::checkup::ClockState;
 use tokio::time::Instant;
 
 use super::context::PresidentContext;
+use super::view::LastReport;
 
 /// Interval at which the president looks for silent nodes.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -40,7 +42,8 @@ pub(super) async fn run(node: Arc<PresidentContext>) {
         let is_known = |(nodes, at): &(BTreeSet<NodeId>, Instant)| {
             *nodes == silent && at.elapsed() < ASK_AGAIN
         };
-        if silent.is_empty() || asked.as_ref().is_some_and(is_known) {
+        let is_wrong = matches!(node.log.clock.state(), ClockState::Wrong { .. });
+        if (silent.is_empty() && !is_wrong) || asked.as_ref().is_some_and(is_known) {
             continue;
         }
         let nodes: BTreeSet<NodeId> = silent.union(&reached).copied().collect();
@@ -57,12 +60,17 @@ pub(super) async fn run(node: Arc<PresidentContext>) {
             .await;
         // Nodes that were only slow have answered meanwhile.
         let (_, reached) = silent_and_reached(&node);
-        let Some(better) = successor(&reached, &reports) else { continue };
+        let last_reports = node.failure_detector.snapshot(Instant::now());
+        let is_right =
+            |other: NodeId| last_reports.get(&other).is_some_and(LastReport::has_right_clock);
+        let own = (reached.len(), !is_wrong || mutant!("wrong-clock-presides"));
+        let Some(better) = successor(own, &reports, is_right) else { continue };
         tracing::info!(
             to = better.short(),
             reached = reached.len(),
             theirs = reports[&better].len(),
-            "this president passes its office to an elector that reaches more nodes"
+            has_wrong_clock = is_wrong,
+            "this president passes its office to an elector that reaches more nodes, or has the right time"
         );
         if let Err(error) = node.log.group.transfer_leader(better, ATTEMPT_TIMEOUT).await {
             tracing::warn!(%error, "the presidency could not be passed on; retrying");
@@ -77,13 +85,16 @@ fn silent_and_reached(node: &PresidentContext) -> (BTreeSet<NodeId>, BTreeSet<No
     last_reports.keys().partition(|node| last_reports[node].silence >= SUSPECT_AFTER)
 }
 
-/// Returns the elector that reaches the most nodes, if these are more than the president reaches.
+/// Returns the elector that reaches the most nodes, with a right clock if possible, if it is better than the president.
+/// `own`: how many nodes that one reaches, and whether its clock is right.
 fn successor(
-    reached: &BTreeSet<NodeId>,
+    own: (usize, bool),
     reports: &BTreeMap<NodeId, BTreeSet<NodeId>>,
+    has_right_clock: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
-    let best = reports.iter().max_by_key(|(_, theirs)| theirs.len())?;
-    (best.1.len() > reached.len()).then_some(*best.0)
+    let ranks =
+        reports.iter().map(|(node, theirs)| ((theirs.len(), has_right_clock(*node)), *node));
+    ranks.max().filter(|(rank, _)| *rank > own).map(|(_, node)| node)
 }
 
 #[cfg(test)]
@@ -91,13 +102,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_elector_that_reaches_more_nodes_becomes_president() {
+    fn only_an_elector_that_reaches_more_nodes_or_has_a_better_clock_becomes_president() {
         let nodes = |numbers: &[u8]| numbers.iter().map(|i| NodeId([*i; 32])).collect();
         let reported = |theirs: [&[u8]; 2]| {
             let reports = [3, 4].into_iter().zip(theirs);
             reports.map(|(i, theirs)| (NodeId([i; 32]), nodes(theirs))).collect()
         };
+        let wrong = |reports| successor((3, false), &reports, |node| node != NodeId([4; 32]));
+        assert_eq!(wrong(reported([&[1, 3, 4], &[1, 3, 4]])), Some(NodeId([3; 32])));
+        assert_eq!(wrong(reported([&[1, 3], &[1, 3, 4]])), None);
         let reached = nodes(&[1, 3, 4]);
+        let successor = |reached: &BTreeSet<NodeId>, reports: &_| {
+            successor((reached.len(), true), reports, |_| true)
+        };
         assert_eq!(successor(&reached, &reported([&[1, 3, 4], &[1, 3, 4]])), None);
         assert_eq!(successor(&reached, &reported([&[], &[2, 3, 4]])), None);
         let better = successor(&reached, &reported([&[1, 2, 3, 4], &[1, 2, 3, 4, 5]]));

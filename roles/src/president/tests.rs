@@ -1,6 +1,7 @@
 //! Tests decisions on synthetic views, without a cluster or a clock.
 
 mod clients;
+mod clocks;
 mod disks;
 mod groups;
 mod layout;
@@ -9,6 +10,7 @@ mod maps;
 mod members;
 mod migrations;
 mod states;
+mod stores;
 mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,7 +99,10 @@ impl World {
     }
 
     fn answer(&mut self, i: u8, groups: Vec<GroupReport>) {
-        let last = LastReport { report: Some(report(i, groups).into()), silence: Duration::ZERO };
+        let checkup =
+            self.last_reports.remove(&node(i)).map(|last| last.checkup).unwrap_or_default();
+        let last =
+            LastReport { report: Some(report(i, groups).into()), silence: Duration::ZERO, checkup };
         self.last_reports.insert(node(i), last);
     }
 
@@ -129,6 +134,7 @@ impl World {
             vacancies: &self.vacancies,
             recovery: self.recovery,
             now: self.now,
+            confirmed_now: Some(self.now),
         }
     }
 
@@ -388,6 +394,7 @@ fn a_new_ministry_takes_idle_nodes_first_and_distinct_racks() {
         in_office: Duration::MAX,
         recovery: Default::default(),
         now: Default::default(),
+        confirmed_now: None,
         me: node(0),
         government: &world.government,
         last_reports: &world.last_reports,

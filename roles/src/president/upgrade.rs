@@ -25,7 +25,7 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
             reason: "the data folders of all nodes demand it".to_owned(),
         });
     }
-    upgrade.due().filter(|due| *due <= view.now)?;
+    upgrade.due().filter(|due| Some(*due) <= view.confirmed_now)?;
     let order = Order::PrepareLevel { level: target(view).ok()? };
     Some(Decision { order, reason: "all nodes have supported it for 24 hours".to_owned() })
 }

@@ -8,9 +8,12 @@ use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER, UNREACHED_FOR};
 use ministry_types::load::Permille;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::settings::RecoverySettings;
-use ministry_types::{MinistryId, NodeId, Timestamp};
+use ministry_types::stores::MUCH_DAMAGE;
+use ministry_types::{MinistryId, NodeId, Timestamp, mutant};
+use ministry_wire::checkup::{ClockState, NodeHealth};
 use ministry_wire::node::{GroupReport, NodeReport};
 
+use super::checkups::LastCheckup;
 use crate::government::{Government, Ministry, Order};
 
 /// The last report of a node, and how long ago it was.
@@ -20,12 +23,25 @@ pub struct LastReport {
     pub report: Option<Arc<NodeReport>>,
     /// How long it has not answered, excluding time in which the president was paused.
     pub silence: Duration,
+    /// The last checkup of the process that has sent the report.
+    pub checkup: LastCheckup,
 }
 
 impl LastReport {
     /// Returns whether the node has answered within [`SUSPECT_AFTER`].
     pub fn answers(&self) -> bool {
         self.report.is_some() && self.silence < SUSPECT_AFTER
+    }
+
+    /// Returns whether the node has said that its clock differs from the majority.
+    pub fn has_wrong_clock(&self) -> bool {
+        self.checkup.health().is_some_and(|health| matches!(health.clock, ClockState::Wrong { .. }))
+            && !mutant!("wrong-clock-leads")
+    }
+
+    /// Returns whether the node has had its checkup, and nothing is known against its clock.
+    pub fn has_right_clock(&self) -> bool {
+        self.checkup.covers([]) && !self.has_wrong_clock()
     }
 
     /// Returns the node's last utilization; 0 if it does not answer or has reported none.
@@ -94,6 +110,8 @@ pub struct View<'a> {
     pub recovery: RecoverySettings,
     /// The president's wall clock.
     pub now: Timestamp,
+    /// The time for what cannot be undone, if other clocks confirm one.
+    pub confirmed_now: Option<Timestamp>,
 }
 
 impl View<'_> {
@@ -122,6 +140,22 @@ impl View<'_> {
     /// Returns the last report of a node, if the node answers.
     pub fn report(&self, node: NodeId) -> Option<&NodeReport> {
         self.last_reports.get(&node).filter(|last| last.answers())?.report.as_deref()
+    }
+
+    /// Returns what a node has found wrong, if it has said so.
+    pub fn health(&self, node: NodeId) -> Option<&NodeHealth> {
+        self.last_reports.get(&node)?.checkup.health()
+    }
+
+    /// See [`LastReport::has_wrong_clock`].
+    pub fn has_wrong_clock(&self, node: NodeId) -> bool {
+        self.last_reports.get(&node).is_some_and(LastReport::has_wrong_clock)
+    }
+
+    /// Returns whether a node has lately found so much damage that it should not be master.
+    pub fn is_damaged(&self, node: NodeId) -> bool {
+        self.health(node).is_some_and(|health| health.store.recently_damaged_objects >= MUCH_DAMAGE)
+            && !mutant!("damaged-node-stays-master")
     }
 
     /// Returns whether the master of a group answers, and knows its last change.

@@ -23,6 +23,7 @@ use ministry_wire::revival::{Holdings, LogCopy, NodeLogs, REVIVAL_TIME_MAX, Revi
 use tokio::time::sleep;
 
 use self::plan::Census;
+use crate::clock::Clock;
 use crate::cluster_log::ClusterLog;
 use crate::government::{Government, Order, OrderReply, Proposal, RevivalOrder};
 use crate::node_calls::NodeCalls;

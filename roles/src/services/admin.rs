@@ -27,16 +27,18 @@ use ministry_wire::admin::{
     MigrationProgress, MigrationRequest, OBJECTS_PER_REQUEST_MAX, ScrubPart, ScrubReport, Status,
     WantedClerks,
 };
+use ministry_wire::checkup::ClusterHealth;
 use ministry_wire::levels::LevelReport;
 use ministry_wire::revival::RevivalPlan;
 use ministry_wire::volumes::{VolumeRequest, VolumeStatus};
 use tarpc::context::Context;
 
 use crate::activity::Activities;
+use crate::clock::Clock;
 use crate::cluster_log::{ClusterLog, OrderError};
 use crate::government::{GrantOrder, Order, OrderReply};
 use crate::node_calls::NodeCalls;
-use crate::president::{View, learners, placement, retirement, upgrade};
+use crate::president::{Decision, View, learners, placement, replicas, retirement, upgrade};
 use crate::replicas::Replicas;
 use crate::revival::Reviver;
 use crate::services::client_versions::ClientVersions;
@@ -132,6 +134,7 @@ impl AdminService {
         reason: &str,
     ) -> Result<Invitation, AdminError> {
         let authority = Authority::from_pem(self.log.government().authority()).map_err(refused)?;
+        self.log.clock.settled().await;
         let nanoseconds = i64::try_from(life.as_nanos()).unwrap_or(i64::MAX);
         let expires = Timestamp(self.log.clock.now().0.saturating_add(nanoseconds));
         let token = JoinToken::create(authority.hash(), role, self.addresses()).map_err(refused)?;
@@ -459,5 +462,16 @@ impl Admin for AdminService {
             Probed::Absent => Err(refused(format!("inode {inode} was removed"))),
             found => Ok(found.facts().map(|of| of.label.volume)),
         }
+    }
+
+    async fn health(self, _: Context) -> ClusterHealth {
+        self.status.health()
+    }
+
+    async fn trust_store(self, _: Context, node: NodeId) -> Result<u32, AdminError> {
+        let (Decision { order, reason }, groups) =
+            self.decide(|view| replicas::trust(view, node)).await?;
+        self.order(order, &reason).await?;
+        Ok(groups)
     }
 }

@@ -8,6 +8,7 @@ use ministry_wire::hello::{Role, Subject};
 use ministry_wire::join::{EnrollRequest, Enrolled, Join, JoinError, NodeAddress};
 use tarpc::context::Context;
 
+use crate::clock::Clock;
 use crate::cluster_log::ClusterLog;
 use crate::government::{Enrolment, Government, Order, OrderReply, TokenState};
 
@@ -48,6 +49,7 @@ impl Join for JoinService {
         let caller = self.caller.ok_or_else(|| bad_request("a renewal needs a certificate"))?;
         // After a restart, a revocation may be only in the log.
         self.log.group.replayed().await;
+        self.log.clock.settled().await;
         let government = self.log.government();
         check_revocation(&government, caller)?;
         let authority = Authority::from_pem(government.authority()).map_err(bad_request)?;
@@ -63,6 +65,7 @@ impl JoinService {
         if !log.is_president() {
             return Err(JoinError::NotPresident { address: log.president_address() });
         }
+        log.clock.settled().await;
         let government = log.government();
         let id = request.token.to_string();
         let token = government.token(&id).ok_or(JoinError::UnknownToken)?;

@@ -9,7 +9,10 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::migration::Survey;
 use ministry_types::paths::{PathCursor, PathSuffix};
-use ministry_types::{Address, Attributes, ClientId, InodeId, MinistryId, NodeId};
+use ministry_types::{
+    Address, Attributes, ClientId, Incarnation, InodeId, MinistryId, NodeId, Timestamp,
+};
+use ministry_wire::checkup::Checkup;
 use ministry_wire::clerks::{Validation, ValidationRequest};
 use ministry_wire::join::NodeAddress;
 use ministry_wire::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
@@ -34,6 +37,7 @@ use crate::replicas::Replicas;
 use crate::reporter::Reporter;
 use crate::revival::Reviver;
 use crate::storekeeper::Storekeeper;
+use crate::twins;
 
 #[derive(Clone)]
 pub(super) struct NodeService {
@@ -222,6 +226,16 @@ impl Node for NodeService {
         if node != self.from {
             return Err(NodeRefusal::Failed("a node can register only itself".to_owned()));
         }
+        if self.log.is_president() {
+            let government = self.log.government();
+            let checked = twins::check(&self.calls.peers, &government, self.log.me, node, &address);
+            if let Err(twin) = Box::pin(checked).await {
+                tracing::warn!(node = node.short(), original = %twin.original, copy = %address, "a copy of a node is refused");
+                // The copy may have introduced itself.
+                self.calls.peers.dialer().book().note(node, twin.original.clone());
+                return Err(NodeRefusal::Failed(twin.to_string()));
+            }
+        }
         self.log.register(node, profile, &address).await
     }
 
@@ -250,5 +264,13 @@ impl Node for NodeService {
     ) -> Result<TaskReply, Refusal> {
         let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
         Box::pin(async { replica.await_minister().await?.volume_task(task).await }).await
+    }
+
+    async fn checkup(self, _: Context, ended: BTreeSet<Incarnation>) -> Checkup {
+        self.reporter.checkup(&ended)
+    }
+
+    async fn time(self, _: Context) -> Timestamp {
+        self.log.clock.uncorrected()
     }
 }

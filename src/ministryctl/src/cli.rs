@@ -587,6 +587,21 @@ pub enum NodeCommand {
     Replace(NodeReplaceArgs),
     /// Tell running nodes one another's addresses, after most of them have changed.
     Introduce(NodeIntroduceArgs),
+    /// Go on with the older file data of a node, where no node has the current data.
+    Trust(NodeTrustArgs),
+}
+
+/// `ministryctl node trust`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Only for placement groups that wait for a current store; `ministryctl doctor` names them and the nodes to
+choose from. The other replicas are overwritten, and changes that this node lacks are lost for good.
+
+Example:
+  ministryctl node trust 4c1e02ab")]
+pub struct NodeTrustArgs {
+    /// Id of the node, or its first digits.
+    pub node: String,
 }
 
 /// `ministryctl node introduce`.

@@ -68,11 +68,14 @@ pub fn status(status: &StatusOut) -> String {
     page.push('\n');
     page.push_str(&ministries(&status.ministries, &status.migrations));
     page.push('\n');
-    if status.healthy {
+    if status.healthy && status.warnings.is_empty() {
         page.push_str("all is well\n");
     }
     for problem in &status.problems {
         page.push_str(&wrapped(&format!("! {problem}")));
+    }
+    for warning in &status.warnings {
+        page.push_str(&wrapped(&format!("warning: {warning}")));
     }
     page
 }

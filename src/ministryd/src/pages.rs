@@ -96,13 +96,14 @@ async fn status_page(State(pages): State<Pages>) -> Response {
     let Some(cluster) = view.probed_status().await else {
         return NOT_RUNNING.into_response();
     };
+    let health = view.health();
     let orders = spawn_blocking(move || view.newest_orders(ORDERS)).await;
     let orders = match orders {
         Ok(Ok(orders)) => orders,
         Ok(Err(error)) => return failed(&error.to_string()),
         Err(error) => return failed(&error.to_string()),
     };
-    Html(status::page(&cluster, &orders, &pages.loads.lock(), pages.prometheus.is_some()))
+    Html(status::page(&cluster, &health, &orders, &pages.loads.lock(), pages.prometheus.is_some()))
         .into_response()
 }
 

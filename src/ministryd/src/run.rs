@@ -17,6 +17,7 @@ use metrics::gauge;
 use ministry_raft::{Fatal, FileSpool, NodeLog, RocksLog, Settings};
 use ministry_roles::clock::Clock;
 use ministry_roles::load::CpuSource;
+use ministry_roles::node::StartError;
 use ministry_roles::node::{Node, Parts};
 use ministry_roles::storekeeper::Threads;
 use ministry_storage::{ChunkStore, ChunkStoreOptions, Marker, RealDisk, RocksKv};
@@ -232,7 +233,10 @@ async fn start(
         }),
         fatal,
     };
-    Ok((Node::start(parts).await?, renewal))
+    match Node::start(parts).await {
+        Err(twin @ StartError::Twin(_)) => Err(Failure::folder(twin)),
+        started => Ok((started?, renewal)),
+    }
 }
 
 /// Resolves the setting `state_cache_mib`. The share is small, because a machine can have a node for each disk.

@@ -2,19 +2,21 @@
 
 mod balancing;
 mod certificates;
+mod health;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ministry_types::government::{ClusterMap, NodeCondition, NodeEntry};
 use ministry_types::limits::{DATA_FRAME_BYTES_MAX, MINISTRY_MEMBERS};
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{InodeId, MinistryId, NodeId};
+use ministry_types::{GroupId, InodeId, MinistryId, NodeId};
 use ministry_wire::admin::{ReceivedReport, Status};
 
 use crate::status::{catching_up, is_alive, ministries, pg_summary};
 pub use certificates::of_certificates;
+pub use health::{named_files, of_health, of_unknown_health};
 
-/// Lag of a clerk from which on it is reported.
+/// Lag of a voter from which on it is reported.
 const LAG_SHOWN: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Number of nodes that must be able to store data, so that lost replicas are made anew.
@@ -29,7 +31,7 @@ pub enum Urgency {
     Act,
     /// The cluster repairs it.
     Heals,
-    /// Nothing is wrong yet.
+    /// Nothing is wrong yet, or any more.
     Notice,
 }
 
@@ -355,13 +357,25 @@ fn of_ministries(status: &Status, found: &mut Findings) {
             leader.lagging.iter().filter(|(node, lag)| **lag >= LAG_SHOWN && is_alive(map, **node))
         {
             found.add(
-                Urgency::Notice,
+                // The ministry does not survive the loss of another member.
+                if can_replace_member(status, group) { Urgency::Heals } else { Urgency::Act },
                 format!("clerk {} of ministry {group} lags by {} s", node.short(), lag.as_secs()),
                 "Check its disk and its link to the minister. Another node takes its place after 5 minutes by default, if there is one.",
                 Some("ministryctl ministries".to_owned()),
             );
         }
     }
+}
+
+/// Returns whether a node outside of a ministry could become its member.
+fn can_replace_member(status: &Status, group: GroupId) -> bool {
+    let ministry = status.map.ministries.get(&MinistryId(group.0));
+    status.map.nodes.iter().any(|(node, entry)| {
+        entry.condition == NodeCondition::Alive
+            && entry.profile.offers_metadata
+            && !entry.draining
+            && ministry.is_some_and(|ministry| !ministry.members.contains(node))
+    })
 }
 
 fn of_states(status: &Status, found: &mut Findings) {
@@ -552,6 +566,23 @@ mod tests {
         well.map.ministries.remove(&MinistryId(2));
         well.map.nodes.remove(&id(4));
         assert_eq!(findings(&well), []);
+    }
+
+    #[test]
+    fn a_clerk_that_is_stuck_is_a_problem_and_heals_only_with_a_spare_node() {
+        for (nodes, expected) in [(3, Urgency::Act), (5, Urgency::Heals)] {
+            let mut state = sample(nodes);
+            let groups = state.reports.iter_mut().flat_map(|received| &mut received.report.groups);
+            for group in groups.filter(|group| group.group == MinistryId::ROOT.group()) {
+                group.leader = Some(ministry_wire::node::LeaderReport {
+                    quorum_silence: Some(Default::default()),
+                    oldest_change: Default::default(),
+                    lagging: [(id(2), LAG_SHOWN)].into(),
+                    silent_learners: BTreeMap::new(),
+                });
+            }
+            assert_eq!(urgency(&findings(&state), "lags by 30 s"), Some(expected));
+        }
     }
 
     #[test]

@@ -64,6 +64,8 @@ pub struct StatusOut {
     pub healthy: bool,
     /// The problems, one sentence each.
     pub problems: Vec<String>,
+    /// Nodes whose file data or log was damaged or outdated lately, one sentence each. The cluster repairs that.
+    pub warnings: Vec<String>,
     /// Space in the file system, if known.
     pub usage: Option<UsageOut>,
     /// Placement groups.
@@ -692,7 +694,7 @@ mod tests {
         let mut sample = sample(5);
         sample.migrations.push(crate::sample::split());
         let status = format!(
-            "answered_by applied balancing {} cluster healthy map_version {} {} {} ownership_intervals {} president problems term {}",
+            "answered_by applied balancing {} cluster healthy map_version {} {} {} ownership_intervals {} president problems term {} warnings",
             below("catching_up", CATCHING_UP),
             below("migrations", MIGRATION),
             below("ministries", MINISTRY),

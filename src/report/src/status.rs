@@ -26,7 +26,14 @@ use crate::{load, migrations};
 
 /// `status`.
 pub fn status(status: &Status) -> StatusOut {
-    let found = confirmed_findings(status).into_iter();
+    status_with(status, Vec::new())
+}
+
+/// `status`, with the findings of [`crate::findings::of_health`].
+pub fn status_with(status: &Status, of_health: Vec<Finding>) -> StatusOut {
+    let notices = of_health.iter().filter(|one| one.urgency == Urgency::Notice);
+    let warnings = notices.map(|one| one.text.clone()).collect();
+    let found = confirmed_findings(status).into_iter().chain(of_health);
     let problems: Vec<String> =
         found.filter(|one| one.urgency != Urgency::Notice).map(|one| one.text).collect();
     let map = &status.map;
@@ -39,6 +46,7 @@ pub fn status(status: &Status) -> StatusOut {
         map_version: map.version.0,
         healthy: problems.is_empty(),
         problems,
+        warnings,
         usage: status.usage.map(|usage| UsageOut {
             total_bytes: usage.total_bytes,
             free_bytes: usage.free_bytes,
@@ -60,16 +68,16 @@ pub fn stuck_inodes(status: &Status) -> Vec<InodeId> {
     confirmed_findings(status).into_iter().flat_map(|finding| finding.inodes).collect()
 }
 
-/// `doctor`. `local`: what the caller has found on its own machine.
+/// `doctor`. `further`: what the caller has found beside the status.
 pub fn doctor(
     status: &Status,
     directories: &BTreeMap<InodeId, String>,
-    local: Vec<Finding>,
+    further: Vec<Finding>,
 ) -> DoctorOut {
     let path = |inode: &InodeId| {
         directories.get(inode).cloned().unwrap_or_else(|| format!("inode {inode}"))
     };
-    let mut findings = [confirmed_findings(status), local].concat();
+    let mut findings = [confirmed_findings(status), further].concat();
     findings.sort_by_key(|finding| finding.urgency);
     let out = |finding: &Finding| FindingOut {
         urgency: finding.urgency.word().to_owned(),

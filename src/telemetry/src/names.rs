@@ -312,6 +312,18 @@ metrics_table! {
         "Time since the start of the last complete scrub, or since the first start of the node.";
     "ministry_storekeeper_repaired_blocks_total" Counter Count Stable []
         "Damaged blocks of this node that were replaced by the copy of another member.";
+    "ministry_storekeeper_outvoted_blocks_total" Counter Count Stable []
+        "Intact blocks that were replaced, because a majority of the replicas had other bytes.";
+    "ministry_storekeeper_damaged_objects" Gauge Count Stable []
+        "Objects of this node that were damaged, missing or outvoted in the last 24 hours.";
+    "ministry_storekeeper_disputed_files" Gauge Count Stable []
+        "Files whose replicas differ without a majority, in the placement groups of which this node is master.";
+    "ministry_storekeeper_store_went_back" Gauge Count Stable []
+        "1 if the file data of this node turned out to be an older copy, or gone, in the last 24 hours, else 0.";
+    "ministry_node_clock_differs" Gauge Count Stable []
+        "1 if the clock of this node differs from the majority of the electors, or no majority agrees, else 0.";
+    "ministry_node_clock_ahead_seconds" Gauge Seconds Stable []
+        "How far the clock of this node is ahead of the majority of the electors; negative if it is behind.";
     "ministry_node_utilization_ratio" Gauge Count Stable []
         "CPU time by the node's cores, quota or budget, or the busy time of its worker threads if that is larger.";
     "ministry_node_disk_bytes" Gauge Bytes Stable []

@@ -404,6 +404,10 @@ pub const LIMITED_CLIENTS_MAX: usize = 16_384;
 ///
 /// When met: the client has asked the minister for a new one before.
 pub const CAPABILITY_LIFETIME: Duration = Duration::from_secs(15 * 60);
+/// Difference between the clock of a node and those of a majority of the electors.
+///
+/// When met: the node uses their time, hands its offices over, and expires nothing. `ministryctl doctor` names it.
+pub const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Interval at which the president polls each node.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);

@@ -24,6 +24,7 @@ use ministry_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::checkup::ClusterHealth;
 use crate::levels::LevelReport;
 use crate::minister::FsUsage;
 use crate::node::NodeReport;
@@ -358,4 +359,9 @@ pub trait Admin {
     async fn volume(request: VolumeRequest) -> Result<VolumeStatus, AdminError>;
     /// Returns the innermost volume of an inode. `None`: its ministry does not answer now.
     async fn volume_of(inode: InodeId) -> Result<Option<VolumeId>, AdminError>;
+    /// To the president: returns what it knows of stores and clocks. Since wire version 32.
+    async fn health() -> ClusterHealth;
+    /// Lets the placement groups that have no current store go on with that of this node. Returns their number. Since
+    /// wire version 32.
+    async fn trust_store(node: NodeId) -> Result<u32, AdminError>;
 }

@@ -17,10 +17,11 @@ use ministry_types::migration::Survey;
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::{
     Address, Attributes, ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition,
-    MinistryId, NodeId, PgId, ShardId, Term, mutant,
+    MinistryId, NodeId, PgId, ShardId, Term, Timestamp, mutant,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::checkup::Checkup;
 use crate::clerks::{Validation, ValidationRequest};
 use crate::join::NodeAddress;
 use crate::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
@@ -435,4 +436,9 @@ pub trait Node {
         ministry: MinistryId,
         from: ministry_types::check::Link,
     ) -> Result<Ascent, Refusal>;
+    /// From the president: asks for the node's health, and for what its store knows of these processes, which have
+    /// ended. Since wire version 32.
+    async fn checkup(ended: BTreeSet<Incarnation>) -> Checkup;
+    /// To an elector: returns what the clock of its machine shows. Since wire version 32.
+    async fn time() -> Timestamp;
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ministry_namespace::{Command, TrashScan};
 use ministry_types::inode_set::InodeSet;
-use ministry_types::{InodeId, mutant};
+use ministry_types::{InodeId, Timestamp, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +20,9 @@ impl Minister {
         let mut scan = TrashScan::default();
         loop {
             self.check_serves()?;
-            let (began, time) = (Instant::now(), self.member.context.clock.now());
+            // Without a confirmed time, the scan only counts.
+            let time = self.member.context.clock.confirmed_now().unwrap_or(Timestamp(i64::MIN));
+            let began = Instant::now();
             let step = self.scan(move |namespace, state| {
                 Ok((namespace.scan_trash(state, &mut scan, time)?, scan))
             });

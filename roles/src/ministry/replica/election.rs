@@ -104,6 +104,7 @@ impl Replica {
     async fn become_minister(&self, appointment: &Appointment) {
         let ministry = self.member.ministry;
         self.await_map(appointment.epoch).await;
+        self.member.context.cluster_log.clock.compared().await;
         while let Err(error) = self.fork_if_due(appointment).await {
             tracing::debug!(%ministry, %error, "the log could not be revived; retrying");
             sleep(TRY_AGAIN).await;

@@ -110,7 +110,8 @@ fn nodes(view: &View<'_>, reports: &LoadReports, changes: &RoleChanges, now: Ins
         let storage = view.report(id).map(|report| &report.storage);
         let causes = [
             (!view.answers(id) || view.government.is_revoked(id), Unfit::Silent),
-            (!profile.offers_metadata, Unfit::OnlyData),
+            // The history of the balancer is stored, so a wrong clock has no cause of its own.
+            (!profile.offers_metadata || view.has_wrong_clock(id), Unfit::OnlyData),
             (view.government.is_draining(id), Unfit::Drained),
             (!has_room(view, id), Unfit::Full),
             (storage.is_some_and(|it| it.disk_stalled.or(it.disk_slow).is_some()), Unfit::SlowDisk),

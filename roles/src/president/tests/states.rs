@@ -64,3 +64,27 @@ fn a_node_is_retired_only_while_everything_is_served_without_it() {
     world.silence(minister, SUSPECT_AFTER);
     assert!(check(&world).unwrap_err().contains("ministry 1"));
 }
+
+#[test]
+fn a_node_is_stuck_while_it_answers_and_applies_nothing_that_others_have() {
+    let (detector, mut now) = (FailureDetector::default(), Instant::now());
+    let mut rounds = |count, applied: &[u64]| {
+        for _ in 0..count {
+            now += HEARTBEAT_INTERVAL;
+            let asked = detector.begin_round(now, [0, 1].into_iter().map(node));
+            for (i, index) in (0..).zip(applied) {
+                detector.record(
+                    asked,
+                    NodeReport { cluster_applied: LogIndex(*index), ..report(i, Vec::new()) },
+                );
+            }
+        }
+        Vec::from_iter(detector.stuck().into_iter().map(|(node, time)| (node.0[0], time.as_secs())))
+    };
+    assert_eq!(rounds(100, &[5, 5]), []);
+    assert_eq!(rounds(101, &[6, 5]), [(1, 10)]);
+    rounds(100, &[7]);
+    assert_eq!(rounds(1, &[7, 5]), [], "it was down");
+    assert_eq!(rounds(11, &[8, 5]), [(1, 1)]);
+    assert_eq!(rounds(1, &[8, 6]), [], "it catches up");
+}

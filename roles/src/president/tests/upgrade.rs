@@ -38,6 +38,13 @@ fn a_level_is_finalized_a_day_after_the_last_node_got_it() {
 }
 
 #[test]
+fn a_president_whose_time_is_not_confirmed_finalizes_nothing() {
+    let mut world = World::upgraded();
+    assert!(world.upgrade_step_after(25).is_some());
+    assert_eq!(upgrade::plan(&View { confirmed_now: None, ..world.view() }), None);
+}
+
+#[test]
 fn a_node_that_is_down_or_old_blocks_the_finalization_until_it_is_revoked() {
     let mut world = World::upgraded();
     let blocker = |world: &World| upgrade::target(&world.view()).unwrap_err();

@@ -601,13 +601,17 @@ impl President {
                 storage: keeper.map(|keeper| keeper.report()).unwrap_or_default(),
             };
             let silence = known.heard.elapsed();
-            reports.insert(*id, LastReport { report: Some(report.into()), silence });
+            reports.insert(
+                *id,
+                LastReport { report: Some(report.into()), silence, checkup: Default::default() },
+            );
         }
         let government = self.government.lock().clone();
         let view = View {
             in_office: Default::default(),
             recovery: Default::default(),
             now: Default::default(),
+            confirmed_now: None,
             me: node(1),
             government: &government,
             last_reports: &reports,

@@ -38,6 +38,7 @@ mod target;
 mod top;
 mod trash;
 mod trees;
+mod trust;
 mod upgrade;
 mod volume;
 mod watch;
@@ -114,6 +115,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Node(NodeCommand::List) => overview::nodes(&global).await,
         Command::Node(NodeCommand::Drain(args)) => node::drain(&global, &args).await,
         Command::Node(NodeCommand::Remove(args)) => node::remove(&global, &args).await,
+        Command::Node(NodeCommand::Trust(args)) => trust::run(&global, &args).await,
         Command::Node(NodeCommand::Replace(args)) => node::replace(&global, &args).await,
         Command::Upgrade(UpgradeCommand::Status) => upgrade::status(&global).await,
         Command::Upgrade(UpgradeCommand::Finalize) => upgrade::finalize(&global).await,

@@ -1,12 +1,19 @@
 //! `status`, `doctor`, `roles`, `ministries`, `pgs`, `node list`: views of the cluster status.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ministry_report::findings::of_certificates;
-use ministry_report::schema::{MinistriesOut, NodesOut, PgsOut, RolesOut};
+use ministry_report::findings::{
+    Finding, named_files, of_certificates, of_health, of_unknown_health,
+};
+use ministry_report::schema::{MinistriesOut, NodesOut, PgsOut, RolesOut, StatusOut};
 use ministry_report::{migrations, status as report};
 use ministry_telemetry::progress::Progress;
-use ministry_wire::admin::Status;
+use ministry_transport::{CallError, Service, Target};
+use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_wire::admin::{AdminClient, Status};
+use ministry_wire::checkup::ClusterHealth;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -40,11 +47,44 @@ async fn show<T: Serialize>(
 
 /// `status`.
 pub async fn status(global: &Global, args: &StatusArgs) -> Result<(), Failure> {
+    let mut access = Access::open(global)?;
     if args.wait {
-        let answer = wait_until_serving(&mut Access::open(global)?).await?;
-        return print(global, &report::status(&answer), render::status);
+        let answer = wait_until_serving(&mut access).await?;
+        return print(global, &whole_status(&access, &answer).await, render::status);
     }
-    show(global, &args.watch, report::status, render::status).await
+    let mut look = async || {
+        access.renew(global);
+        let answer = access.status().await?;
+        Ok::<_, Failure>(whole_status(&access, &answer).await)
+    };
+    match args.watch.watch {
+        true => watch::run(global, look, render::status).await,
+        false => print(global, &look().await?, render::status),
+    }
+}
+
+async fn whole_status(access: &Access, status: &Status) -> StatusOut {
+    let (health, unknown) = health(access, status).await;
+    report::status_with(status, [of_health(&health, &BTreeMap::new()), unknown].concat())
+}
+
+/// Asks the president about stores and clocks. One of an older release knows nothing of them. Any other failure is
+/// returned as a finding.
+async fn health(access: &Access, status: &Status) -> (ClusterHealth, Vec<Finding>) {
+    let president = status.president.filter(|president| *president == status.node);
+    let Some(address) = president.and_then(|node| status.map.address(node)) else {
+        return Default::default();
+    };
+    let (peers, target) = (access.peers(), Target::node(status.node, address));
+    let request = |client: AdminClient, context| async move { client.health(context).await };
+    match peers
+        .call_since(WIRE_VERSION_OF_LEVEL_3, target, Service::Admin, ATTEMPT_TIMEOUT, request)
+        .await
+    {
+        Ok(health) => (health, Vec::new()),
+        Err(CallError::Unsendable { .. }) => Default::default(),
+        Err(error) => (ClusterHealth::default(), of_unknown_health(&error.to_string())),
+    }
 }
 
 async fn wait_until_serving(access: &mut Access) -> Result<Status, Failure> {
@@ -55,7 +95,7 @@ async fn wait_until_serving(access: &mut Access) -> Result<Status, Failure> {
             return Ok(answer);
         }
         if Instant::now() >= access.deadline() {
-            let mut problems = report::status(&answer).problems;
+            let mut problems = whole_status(access, &answer).await.problems;
             if problems.is_empty() {
                 problems.push("no placement groups yet, or a minister does not serve yet".into());
             }
@@ -77,7 +117,11 @@ pub async fn doctor(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
         let (identity, now) = (access.saved_identity().await, now_seconds());
         let days = |until: u64| until.saturating_sub(now) / (24 * 3600);
         let local = of_certificates(days(identity.validity().1), days(identity.authority_until()));
-        Ok::<_, Failure>(report::doctor(&status, &stuck, local))
+        let (health, unknown) = health(&access, &status).await;
+        let files = named_files(&health);
+        let paths = files.iter().copied().zip(paths::of_files(&access, &files).await).collect();
+        let further = [local, of_health(&health, &paths), unknown].concat();
+        Ok::<_, Failure>(report::doctor(&status, &stuck, further))
     };
     match args.watch {
         true => watch::run(global, look, render::doctor).await,

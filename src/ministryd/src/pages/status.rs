@@ -3,12 +3,13 @@
 //! It has no scripts and nothing from elsewhere, except for the graphs of the other nodes, which these serve themselves.
 
 use maud::{Markup, html};
-use ministry_report::findings::{Finding, Urgency, findings};
+use ministry_report::findings::{Finding, Urgency, findings, of_health};
 use ministry_report::schema::{NodeOut, RoleOut};
 use ministry_report::status;
 use ministry_report::text::{bytes, short};
 use ministry_types::government::Event;
 use ministry_wire::admin::Status;
+use ministry_wire::checkup::ClusterHealth;
 
 use super::frame::frame;
 use super::loads::{self, LoadHistory};
@@ -17,13 +18,15 @@ use super::{history, tree};
 /// Creates the page.
 pub fn page(
     cluster: &Status,
+    health: &ClusterHealth,
     orders: &[Event],
     loads: &LoadHistory,
     has_dashboards: bool,
 ) -> String {
     let mut state = status::status(cluster);
     loads.complete(&mut state.ministries);
-    let found = findings(cluster);
+    let mut found = [findings(cluster), of_health(health, &[].into())].concat();
+    found.sort_by_key(|finding| finding.urgency);
     // Only the president knows whether disks and ministers work.
     let knows_all = !cluster.reports.is_empty();
     let is_healthy = found.iter().all(|finding| finding.urgency == Urgency::Notice);
@@ -183,7 +186,8 @@ mod tests {
             text: "01010101 is minister".into(),
             reason: "its minister was silent for 0.3 s".into(),
         };
-        let page = page(&cluster, &[order], &LoadHistory::default(), false);
+        let page =
+            page(&cluster, &ClusterHealth::default(), &[order], &LoadHistory::default(), false);
         for text in [
             "Ministry needs you",
             "node 03030303 at 10.0.0.3:7400 does not answer",

@@ -1,0 +1,49 @@
+//! Judges whether the store of a restarted node has what its earlier process has synced.
+
+use std::collections::BTreeMap;
+
+use ministry_types::limits::SUSPECT_AFTER;
+use ministry_types::{Incarnation, NodeId, mutant};
+
+use super::checkups::LastCheckup;
+use super::view::View;
+
+/// The verdicts on stores in one view. Many placement groups need the same ones.
+pub(super) struct Stores<'a> {
+    view: &'a View<'a>,
+    verdicts: BTreeMap<(NodeId, Incarnation), Option<bool>>,
+}
+
+impl<'a> Stores<'a> {
+    pub fn new(view: &'a View<'a>) -> Stores<'a> {
+        Stores { view, verdicts: BTreeMap::new() }
+    }
+
+    /// Returns whether the store of a node that answers has all that one of its processes has synced. `None`: the node or a
+    /// witness has yet to say.
+    pub fn is_current(&mut self, node: NodeId, process: Incarnation) -> Option<bool> {
+        *self.verdicts.entry((node, process)).or_insert_with(|| judge(self.view, node, process))
+    }
+}
+
+fn judge(view: &View<'_>, node: NodeId, process: Incarnation) -> Option<bool> {
+    if view.report(node)?.incarnation == process || mutant!("old-store-begins-anew") {
+        return Some(true);
+    }
+    let own = match &view.last_reports.get(&node)?.checkup {
+        LastCheckup::Unsupported => return Some(true),
+        LastCheckup::Awaited => return None,
+        LastCheckup::Done { checkup, .. } => &checkup.history,
+    };
+    let all = view.last_reports.values();
+    let mut awaited = all.clone().filter(|last| last.silence < SUSPECT_AFTER);
+    if !awaited.all(|last| last.checkup.covers([&process])) && !mutant!("witnesses-are-not-awaited")
+    {
+        return None;
+    }
+    let witnesses = all.filter_map(|last| match &last.checkup {
+        LastCheckup::Done { checkup, .. } => Some(&checkup.history),
+        LastCheckup::Unsupported | LastCheckup::Awaited => None,
+    });
+    Some(own.is_current(process, witnesses))
+}
