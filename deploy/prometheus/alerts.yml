@@ -65,6 +65,35 @@ groups:
         annotations:
           summary: 'Node {{ $labels.node }} has found damaged blocks.'
           runbook_url: docs/operations/runbooks/damaged-blocks.md
+      - alert: MinistryDamagedNode
+        expr: 'ministry_storekeeper_damaged_objects >= 8'
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Node {{ $labels.node }} has had much damaged file data.'
+          runbook_url: docs/operations/runbooks/damaged-node.md
+      - alert: MinistryFilesDisputed
+        expr: 'ministry_storekeeper_disputed_files > 0'
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Node {{ $labels.node }} has files whose replicas differ without a majority.'
+          runbook_url: docs/operations/runbooks/files-disputed.md
+      - alert: MinistryStoreWentBack
+        expr: 'ministry_storekeeper_store_went_back > 0'
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The file data of node {{ $labels.node }} was an older copy, or gone.'
+          runbook_url: docs/operations/runbooks/store-went-back.md
+      - alert: MinistryClockDiffers
+        expr: 'ministry_node_clock_differs > 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The clock of node {{ $labels.node }} differs from the majority.'
+          runbook_url: docs/operations/runbooks/clock-differs.md
       - alert: MinistryWritesWait
         expr: 'ministry_storekeeper_waiting > 0 or ministry_president_placement_groups{state="waiting"} > 0'
         for: 30s

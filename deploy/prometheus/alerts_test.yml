@@ -157,6 +157,78 @@ tests:
             exp_annotations:
               summary: 'Node aa has found damaged blocks.'
               runbook_url: docs/operations/runbooks/damaged-blocks.md
+  - name: MinistryDamagedNode
+    interval: 15s
+    input_series:
+      - series: 'ministry_storekeeper_damaged_objects{node="aa"}'
+        values: '7x10 8x50'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MinistryDamagedNode
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MinistryDamagedNode
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'Node aa has had much damaged file data.'
+              runbook_url: docs/operations/runbooks/damaged-node.md
+  - name: MinistryFilesDisputed
+    interval: 15s
+    input_series:
+      - series: 'ministry_storekeeper_disputed_files{node="aa"}'
+        values: '0x10 1x50'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MinistryFilesDisputed
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MinistryFilesDisputed
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'Node aa has files whose replicas differ without a majority.'
+              runbook_url: docs/operations/runbooks/files-disputed.md
+  - name: MinistryStoreWentBack
+    interval: 15s
+    input_series:
+      - series: 'ministry_storekeeper_store_went_back{node="aa"}'
+        values: '0x10 1x50'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MinistryStoreWentBack
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MinistryStoreWentBack
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The file data of node aa was an older copy, or gone.'
+              runbook_url: docs/operations/runbooks/store-went-back.md
+  - name: MinistryClockDiffers
+    interval: 15s
+    input_series:
+      - series: 'ministry_node_clock_differs{node="aa"}'
+        values: '0x10 1x50'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: MinistryClockDiffers
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MinistryClockDiffers
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The clock of node aa differs from the majority.'
+              runbook_url: docs/operations/runbooks/clock-differs.md
   - name: MinistryWritesWait
     interval: 15s
     input_series:
