@@ -276,7 +276,9 @@ fn a_small_file_that_is_huge_is_refused_with_the_limit() {
     let client = cluster.new_client("inflated");
     inflate(client.join("addresses"));
     let mount = cluster.plain_ctl().args(["mount", "--identity"]).arg(client);
-    refused(mount.arg(cluster.scratch()), 4, "limit of 1 MiB");
+    let empty = cluster.scratch().join("empty");
+    std::fs::create_dir(&empty).unwrap();
+    refused(mount.arg(empty), 4, "limit of 1 MiB");
     back_with_everything(&mut cluster);
 }
 
