@@ -73,7 +73,7 @@ impl World {
                 offers_metadata: true,
                 storage_weight: 1.0,
                 version: String::new(),
-                feature_level: 1,
+                feature_level: FeatureLevel::SUPPORTED.0,
                 stores: None,
             };
             world.give(Order::Register { node: node(i), profile });
