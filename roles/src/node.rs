@@ -169,6 +169,7 @@ impl Node {
         let log = ClusterLog { me, clock: Arc::new(ClusterClock::new(clock)), group, machine };
         let clock = Arc::clone(&log.clock) as Arc<dyn Clock>;
 
+        let governed = Arc::clone(&log.machine);
         let storekeeper = Arc::new(Storekeeper::new(
             me,
             Arc::clone(&chunks),
@@ -178,6 +179,7 @@ impl Node {
                 threads,
                 recovery: parts.recovery,
                 clock: Arc::clone(&clock),
+                departures: Arc::new(move |pg, node| governed.government().departure(pg, node)),
             },
             Arc::new(move |reason: &str| fatal.report(reason)),
         ));
@@ -265,7 +267,9 @@ impl Node {
         tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads));
         tasks.spawn(Arc::clone(&calls.reporter).measure_load(threads));
         let folder_level = Arc::clone(&calls.reporter.folder_level);
-        tasks.spawn(folder_level.follow(log.clone(), parts.marker, threads));
+        let (raise, store) = (parts.marker, Arc::clone(&chunks));
+        let raise = Arc::new(move |level| raise(level).map(|()| store.set_level(level)));
+        tasks.spawn(folder_level.follow(log.clone(), raise, threads));
         tasks.spawn(support_masters(log.clone(), Arc::clone(&storekeeper)));
         Ok(Node {
             log,

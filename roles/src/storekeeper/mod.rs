@@ -48,7 +48,7 @@
 //! set, usually for less than a second. Changes need two copies: if only the master is left,
 //! they wait for another member. A member whose disk hangs counts as one that does not answer after
 //! the setting `disk_hangs_after`. Reads need half of the other members for their loans.
-//! A damaged block is repaired from another member. If none has a good copy, it is reported as
+//! A damaged block or object is repaired from another member. If none has a good copy, it is reported as
 //! damaged, and never served. A failed sync ends the process through the
 //! hook given to [`Storekeeper::new`].
 
@@ -70,6 +70,7 @@ use ministry_transport::{BoxedStream, PeerIdentity};
 use ministry_types::check::{ObjectProbe, StoredObject};
 use ministry_types::government::ClusterMap;
 use ministry_types::settings::RecoverySettings;
+use ministry_types::stores::{ScrubFindings, StoreHealth, StoreHistory};
 use ministry_types::{ClientId, Incarnation, NodeId, ObjectId};
 use ministry_wire::admin::{ScrubPart, ScrubReport};
 use ministry_wire::node::StorageReport;
@@ -80,10 +81,11 @@ use crate::capabilities::CapabilityKey;
 use crate::clock::Clock;
 use disk::local::Local;
 pub use disk::local::{FatalHook, Threads};
+pub use recovery::Departures;
 use recovery::catch_up::uncertain;
 use recovery::{Recovery, leftovers, master_tasks, scrub};
 use replication::view::ClusterView;
-use replication::{Replication, contacts};
+use replication::{Replication, announcements, contacts};
 use serve::memory::MemoryBounds;
 use serve::{Serving, connection};
 use tasks::Tasks;
@@ -105,6 +107,8 @@ pub struct Environment {
     pub recovery: RecoverySettings,
     /// The wall clock, for the schedule of scrubs.
     pub clock: Arc<dyn Clock>,
+    /// When the members that are not in sync have left their groups.
+    pub departures: Departures,
 }
 
 impl Storekeeper {
@@ -119,7 +123,8 @@ impl Storekeeper {
         environment: Environment,
         fatal: FatalHook,
     ) -> Storekeeper {
-        let local = Local::new(store, environment.threads, environment.recovery, fatal);
+        let clock = Arc::clone(&environment.clock);
+        let local = Local::new(store, environment.threads, environment.recovery, clock, fatal);
         Storekeeper::with_memory(me, local, map, streams, environment, MemoryBounds::default())
     }
 
@@ -134,12 +139,16 @@ impl Storekeeper {
     ) -> Storekeeper {
         // The node follows the cluster log, so a hint that the map is outdated is not needed.
         let router = DataRouter::new(Arc::clone(&streams), map.clone(), Arc::default());
-        let Environment { recovery: settings, clock, .. } = environment;
+        let Environment { recovery: settings, clock, departures, .. } = environment;
         let tasks = Tasks::default();
         let view = ClusterView::new(me, Incarnation(streams.incarnation()), map);
         let replication = Replication::new(tasks.clone(), view, local, streams);
-        let recovery =
-            Recovery::new(tasks.clone(), Arc::clone(&replication), settings.copy_mib_per_second);
+        let recovery = Recovery::new(
+            tasks.clone(),
+            Arc::clone(&replication),
+            settings.copy_mib_per_second,
+            departures,
+        );
         let serving = Serving::new(tasks.clone(), Arc::clone(&recovery), router, memory);
         // Shown before the first write waits.
         metrics::gauge!("ministry_storekeeper_waiting").increment(0);
@@ -153,6 +162,8 @@ impl Storekeeper {
         });
         tasks.spawn(master_tasks::run(Arc::clone(&recovery)));
         tasks.spawn(contacts::watch(Arc::clone(&replication)));
+        tasks.spawn(announcements::generations(Arc::clone(&replication)));
+        tasks.spawn(announcements::completions(Arc::clone(&replication)));
         tasks.spawn(leftovers::run(Arc::clone(&replication)));
         tasks.spawn(scrub::run(Arc::clone(&recovery), clock, settings.scrub_every.get()));
         Storekeeper { tasks, replication, recovery, serving }
@@ -205,6 +216,22 @@ impl Storekeeper {
     /// Returns the state of the last scrub of a part.
     pub fn scrubbed_part(&self) -> ScrubReport {
         self.recovery.scrub.part.report()
+    }
+
+    /// Returns what the last scrub has found: that of a part, or that of all data.
+    pub fn scrub_findings(&self, of_part: bool) -> ScrubFindings {
+        let scrub = &self.recovery.scrub;
+        if of_part { scrub.part.findings() } else { scrub.whole.findings() }
+    }
+
+    /// Returns the processes of this node's store, and the generations that it has witnessed.
+    pub fn history(&self) -> StoreHistory {
+        self.replication.local.store_history()
+    }
+
+    /// Returns what this node has found wrong with file data.
+    pub fn health(&self) -> StoreHealth {
+        self.recovery.health()
     }
 
     /// Returns what this node has of objects, where it is in sync.

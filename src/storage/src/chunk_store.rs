@@ -6,11 +6,13 @@
 //!
 //! ```text
 //! objects/ab/cd/<inode>.<shard>.data    the data
-//! objects/ab/cd/<inode>.<shard>.sum     header (magic, format, truncate sequence), then the checksums
+//! objects/ab/cd/<inode>.<shard>.sum     header (magic, format, truncate sequence, owner), then the checksums
 //! spoiled/<inode>.<block>            former data of spoiled blocks, for the operator
+//! spoiled/<inode>.<block>.<time>     intact blocks that were replaced, for a week
 //! intents                            regions whose checksums may be outdated (see that module)
 //! tombstones                         inodes that were purged last
 //! processes                          the processes that have opened the store
+//! generations                        how far they have come, and those of other nodes
 //! scrub                              the progress of the periodic scrub
 //! ```
 //!
@@ -45,6 +47,7 @@
 mod block_files;
 mod checksums;
 mod folders;
+mod generations;
 mod index;
 mod intents;
 pub mod legacy;
@@ -54,6 +57,8 @@ mod processes;
 mod purge;
 mod record_log;
 mod recovery;
+mod replaced;
+mod replica;
 mod salvage;
 mod scrub_state;
 mod space;
@@ -62,6 +67,7 @@ mod spoiled;
 mod tests;
 mod tombstones;
 
+pub use generations::read_history;
 pub use scrub_state::ScrubState;
 
 use std::collections::BTreeSet;
@@ -84,7 +90,9 @@ use folders::Folders;
 pub use intents::REGION_BYTES;
 use intents::Regions;
 use intents::{IntentGuard, Intents};
-pub use levelling::{Described, Digest, HOLE_DIGEST, Listed, folder_number};
+pub use levelling::{
+    DAMAGED_DIGEST, Described, Digest, HOLE_DIGEST, Listed, digest_of, folder_number,
+};
 pub use object::{FOLDER_INODES, data_path, object_of_file};
 use object::{Object, ObjectState, Objects, Scope, folder_path, object_path};
 pub use salvage::{BlockTrust, SalvagedObject};
@@ -211,6 +219,8 @@ enum Sender<'a> {
     Knows(&'a [TruncateMark]),
     /// A master that levels this node. It accepts any truncate sequence.
     Levels,
+    /// The same, when it replaces blocks. It also accepts an unusable object.
+    Refills,
 }
 
 impl Sender<'_> {
@@ -219,7 +229,7 @@ impl Sender<'_> {
         match self {
             Sender::Knows(_) => 8 << 20,
             // The syncs of clients wait behind each batch.
-            Sender::Levels => REGION_BYTES,
+            Sender::Levels | Sender::Refills => REGION_BYTES,
         }
     }
 }
@@ -236,6 +246,8 @@ pub struct ChunkStore {
     maintenance: Mutex<()>,
     failed: OnceLock<ChunkError>,
     processes: processes::Processes,
+    generations: generations::Generations,
+    replaced: replaced::Replaced,
     uncertain: UncertainRegions,
     kept: Mutex<UncertainRegions>,
 }
@@ -248,17 +260,25 @@ impl ChunkStore {
         disk.sync_dir("").map_err(|error| ChunkError::sync("the data folder", &error))?;
         let in_doubt = recovery::is_in_doubt(&*disk)?;
         let tombstones = Tombstones::open(Arc::clone(&disk), in_doubt)?;
+        let has_intents = disk.exists(intents::PATH);
+        if !has_intents.map_err(ChunkError::from_io("check for", intents::PATH))? {
+            processes::forget(&*disk)?;
+        }
         let (intents, left) = Intents::open(Arc::clone(&disk))?;
         if in_doubt && !mutant!("doubtful-intents-are-trusted") {
             intents.rewrite()?;
         }
         let uncertain = left.uncertain();
-        recovery::recover(&*disk, &tombstones, left, in_doubt)?;
+        if in_doubt || !processes::was_closed(&disk)? || mutant!("closed-store-is-recomputed") {
+            recovery::recover(&*disk, &tombstones, left, in_doubt)?;
+        }
         if in_doubt {
             recovery::end_doubt(&*disk)?;
         }
         let processes = processes::Processes::open(Arc::clone(&disk), options.process)?;
         Ok(ChunkStore {
+            generations: generations::Generations::open(&disk)?,
+            replaced: replaced::Replaced::default(),
             disk,
             intents,
             tombstones,
@@ -413,8 +433,11 @@ impl ChunkStore {
             // Objects leave the set only after they are synced, so an object outside the set needs
             // no sync.
             let Some(object) = self.objects.get_held(id) else { return Ok(()) };
-            // Its files may have been closed.
-            self.has_files(&object)?;
+            // Its files may have been closed. Lost ones have nothing to sync.
+            match self.has_files(&object) {
+                Ok(_) | Err(ChunkError::Damaged { .. }) => {}
+                Err(error) => return Err(error),
+            }
             self.timed_sync(&object, Scope::Bytes)
         })
     }
@@ -517,7 +540,10 @@ impl ChunkStore {
         // The first call makes the intents old, and the second drops them.
         self.maintain()?;
         self.maintain()?;
-        self.watched(|| self.processes.close())
+        match self.advance() {
+            Ok(_) | Err(ChunkError::NoSpace) => self.watched(|| self.processes.close()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Runs a call, unless the store has failed. Records a fatal error.
@@ -558,6 +584,7 @@ impl ChunkStore {
         wanted: Regions,
         is_new: bool,
     ) -> Result<IntentGuard<'_>, ChunkError> {
+        self.generations.note_change();
         if is_new {
             self.intents.begin_new(id, || self.next_with_files(id.inode))
         } else {
@@ -586,7 +613,7 @@ impl ChunkStore {
         Ok(state.files.is_some())
     }
 
-    /// Opens the object's files, if they exist or `create` is set.
+    /// Opens the object's files, if they exist or `create` is set. Fails if they are lost.
     fn load(
         &self,
         object: &Object,
@@ -599,20 +626,62 @@ impl ChunkStore {
         if state.files.is_some() || (state.loaded && !create) {
             return Ok(());
         }
-        if create {
-            self.folders.make(&*self.disk, object.id.inode)?;
-            self.index.insert(object.id);
+        let (id, path) = (object.id, object_path(object.id));
+        let mut files = None;
+        if !state.loaded {
+            // Even if one of the two files was created before a failure.
+            files = BlockFiles::open(&*self.disk, &path, self.stamps())
+                .inspect_err(|_| object.made())?;
         }
-        let opened = BlockFiles::open(&*self.disk, &object_path(object.id), create);
-        match &opened {
-            Ok(Some((_, false))) => object.found_header(),
-            Ok(None) => {}
-            // Even if only one of the two files was created.
-            Ok(Some((_, true))) | Err(_) => object.made(),
+        if files.is_none() && self.index.contains(id) && !mutant!("lost-files-are-holes") {
+            state.loaded = false;
+            return Err(ChunkError::Damaged { block: 0 });
         }
-        state.files = opened?.map(|(files, _)| files);
-        state.loaded = true;
+        if files.is_none() && create {
+            files = Some(self.create(object, state)?);
+        }
+        match &files {
+            Some(files) if files.has_new_names() => object.made(),
+            Some(_) => object.found_header(),
+            None => {}
+        }
+        if files.is_some() {
+            self.index.insert(id);
+        }
+        (state.files, state.loaded) = (files, true);
         Ok(())
+    }
+
+    /// Creates the files of an object. After a failure it has none, because they would be unusable.
+    fn create(&self, object: &Object, state: &mut ObjectState) -> Result<BlockFiles, ChunkError> {
+        let create = || BlockFiles::create(&*self.disk, &object_path(object.id), self.stamps());
+        self.folders.make(&*self.disk, object.id.inode)?;
+        let created = match create() {
+            // The folder may have been removed.
+            Err(ChunkError::Io(_)) => self.make_folder(object.id).and_then(|()| create()),
+            created => created,
+        };
+        if created.is_err() {
+            object.made();
+            self.remove_files(object.id, state)?;
+        }
+        created
+    }
+
+    /// Makes the folder of an object durable, also if it has been removed since it was.
+    fn make_folder(&self, id: ObjectId) -> Result<(), ChunkError> {
+        let folder = folder_path(id.inode);
+        if !self.disk.exists(&folder).map_err(ChunkError::from_io("check for", &folder))? {
+            self.folders.forget();
+            self.disk.create_dir("objects").map_err(ChunkError::from_io("create", "objects"))?;
+            object::sync_folder(&*self.disk, "")?;
+        }
+        self.folders.make(&*self.disk, id.inode)
+    }
+
+    /// Returns whether new headers name their object.
+    fn stamps(&self) -> bool {
+        self.generations.is_enabled()
     }
 
     /// Returns the due truncation. Fails if the request lacks the last one.
@@ -645,6 +714,7 @@ impl ChunkStore {
         let lock = || -> Result<_, ChunkError> {
             let mut state = object.state.write();
             self.load(object, &mut state, create)?;
+            refuse_unusable(&state, sender)?;
             let cut = self.due_cut(&state, sender)?;
             Ok((state, cut))
         };
@@ -677,6 +747,7 @@ impl ChunkStore {
         } else {
             None
         };
+        self.generations.note_change();
         let result = files.cut(cut.size, cut.sequence);
         object.header_changed();
         result
@@ -692,12 +763,13 @@ impl ChunkStore {
         let sequence = state.files.as_ref().map_or(0, |files| files.truncate_sequence());
         let is_settled = match sender {
             Sender::Knows(truncates) => newest(truncates) == sequence,
-            Sender::Levels => true,
+            Sender::Levels | Sender::Refills => true,
         };
         if !state.loaded || !is_settled {
             drop(state);
             state = RwLockWriteGuard::downgrade(self.settled_to_change(object, sender, false)?);
         }
+        refuse_unusable(&state, sender)?;
         if state.purged { Err(ChunkError::Purged) } else { Ok(state) }
     }
 
@@ -706,6 +778,13 @@ impl ChunkStore {
         let result = object.sync(&*self.disk, scope);
         metrics::histogram!("ministry_storage_sync_seconds").record(begun.elapsed());
         result
+    }
+}
+
+fn refuse_unusable(state: &ObjectState, sender: Sender<'_>) -> Result<(), ChunkError> {
+    match state.files.as_ref().and_then(BlockFiles::defect) {
+        Some(_) if !matches!(sender, Sender::Refills) => Err(ChunkError::Damaged { block: 0 }),
+        _ => Ok(()),
     }
 }
 

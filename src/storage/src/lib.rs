@@ -22,8 +22,8 @@ pub mod memory_disk;
 pub mod meta_store;
 
 pub use chunk_store::{
-    BlockTrust, ChunkError, ChunkStore, ChunkStoreOptions, Described, Digest, FOLDER_INODES,
-    HOLE_DIGEST, Listed, ReadOut, SalvagedObject, Searched, Written, folder_number,
+    BlockTrust, ChunkError, ChunkStore, ChunkStoreOptions, DAMAGED_DIGEST, Described, Digest,
+    FOLDER_INODES, HOLE_DIGEST, Listed, ReadOut, SalvagedObject, Searched, Written, folder_number,
 };
 pub use disk::{Disk, DiskFile, RealDisk, SpaceReservation, Usage};
 pub use marker::{FolderError, FolderLock, LOCK_FILE, Marker};

@@ -65,12 +65,12 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Opens data connections. In production this is [`Dialer`], with TLS and the handshake.
 pub trait DataConnector: Send + Sync + 'static {
     /// Opens a connection to the data service of `node` at `address`. The caller sets the timeout.
-    /// The error is a text for people.
+    /// Also returns its wire version. The error is a text for people.
     fn connect(
         &self,
         node: NodeId,
         address: SocketAddr,
-    ) -> BoxFuture<'_, Result<BoxedStream, String>>;
+    ) -> BoxFuture<'_, Result<(BoxedStream, u32), String>>;
 }
 
 impl DataConnector for Dialer {
@@ -78,10 +78,10 @@ impl DataConnector for Dialer {
         &self,
         node: NodeId,
         address: SocketAddr,
-    ) -> BoxFuture<'_, Result<BoxedStream, String>> {
+    ) -> BoxFuture<'_, Result<(BoxedStream, u32), String>> {
         async move {
-            match self.connect(address, Some(node), Service::Data).await {
-                Ok((stream, _)) => Ok(stream),
+            match self.negotiate(address, Some(node), Service::Data).await {
+                Ok((stream, _, wire_version)) => Ok((stream, wire_version)),
                 Err(error) => Err(error.to_string()),
             }
         }
@@ -114,7 +114,7 @@ pub enum DataStreamError {
         /// The node.
         node: NodeId,
     },
-    /// The request does not fit into a frame. A retry does not help.
+    /// The request does not fit into a frame, or the node is too old for it. A retry does not help.
     #[error("the request cannot be sent: {0}")]
     Unsendable(String),
 }
@@ -223,7 +223,7 @@ struct LaneState {
 /// A connection attempt. It outlives its caller, whose timeout may be shorter than the round trips of a handshake.
 struct Attempt {
     began: Instant,
-    task: AbortOnDropHandle<Result<BoxedStream, String>>,
+    task: AbortOnDropHandle<Result<(BoxedStream, u32), String>>,
 }
 
 /// The last failed connection attempt.
@@ -284,6 +284,10 @@ impl DataPeer {
         let lane = &self.lanes[number];
         let _slot = lane.slots.acquire().await.expect("the slots are never closed");
         let connection = self.connection(lane).await?;
+        if connection.wire_version() < request.action.wire_version() {
+            let text = format!("node {} has an older release: upgrade it", self.node.short());
+            return Err(DataStreamError::Unsendable(text));
+        }
         request.source = DataSource {
             incarnation: self.incarnation,
             lane: number as u32,
@@ -334,7 +338,7 @@ impl DataPeer {
         &self,
         attempt: &mut Option<Attempt>,
         address: SocketAddr,
-    ) -> Result<BoxedStream, String> {
+    ) -> Result<(BoxedStream, u32), String> {
         if let Some(ended) = attempt.take_if(|attempt| attempt.task.is_finished())
             && let Ok(Ok(stream)) = ended.task.await
         {

@@ -50,6 +50,40 @@ impl StoreHistory {
     }
 }
 
+/// What a node has of an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Replica {
+    /// No files, and no sign that it had any.
+    Absent,
+    /// The file was removed.
+    Purged,
+    /// No files, although it had some, or the other members have.
+    Lost,
+    /// Files without a header. Releases before level 3 could leave these after a loss of power.
+    Headerless,
+    /// Files that are damaged as a whole, or belong to another object.
+    Unusable,
+    /// Files whose blocks can be read, unless they are damaged.
+    Usable {
+        /// Sequence of the last truncation.
+        sequence: u64,
+        /// Length of the data file.
+        length: u64,
+        /// Not all blocks are holes.
+        has_data: bool,
+    },
+}
+
+impl Replica {
+    /// Returns the sequence of the last truncation, if the object is usable.
+    pub fn sequence(self) -> Option<u64> {
+        match self {
+            Replica::Usable { sequence, .. } => Some(sequence),
+            _ => None,
+        }
+    }
+}
+
 /// What a running node has found wrong with file data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreHealth {

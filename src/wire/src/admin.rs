@@ -208,6 +208,13 @@ pub enum ScrubPart {
     Node(NodeId),
     /// At most [`OBJECTS_PER_REQUEST_MAX`] objects.
     Objects(Vec<ObjectId>),
+    /// The same. Where the replicas differ without a majority, that of one node wins. Needs wire version 32.
+    Prefer {
+        /// The node.
+        node: NodeId,
+        /// The objects.
+        objects: Vec<ObjectId>,
+    },
 }
 
 /// What a scrub of one node has found.

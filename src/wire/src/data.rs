@@ -19,7 +19,9 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use ministry_types::capabilities::Capability;
+use ministry_types::format::{WIRE_VERSION_MIN, WIRE_VERSION_OF_LEVEL_3};
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX, DATA_STREAMS_PER_PEER};
+use ministry_types::stores::Replica;
 use ministry_types::{
     ChunkNumber, Epoch, Incarnation, InodeId, MapVersion, NodeId, ObjectId, PgId, ShardId,
     SpaceChange, TruncateMark, UncertainRegions,
@@ -327,6 +329,38 @@ pub enum DataAction {
         /// Size of a chunk.
         chunk_bytes: u64,
     },
+    /// From a master: asks what the member has of the object. The reply is [`DataOutcome::Examined`].
+    Examine,
+    /// From a master: a step in the replacement of the object, or of its blocks.
+    Mend(Mend),
+    /// From a master whose group is idle. It changes nothing, and brings [`Forwarded::complete_below`].
+    Complete,
+    /// From any node: a process has reached this generation of its store.
+    Witness {
+        /// The process: that of the sender, or an earlier one of the receiver.
+        process: Incarnation,
+        /// The generation.
+        generation: u64,
+    },
+}
+
+/// A step of [`DataAction::Mend`]. The new blocks come with [`DataAction::Restore`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mend {
+    /// The master has the object. A member without it must not begin a new one, whose other blocks would be holes.
+    Expect,
+    /// These blocks are outvoted, and about to be replaced. The member keeps them for an operator.
+    Outvote(Range<u64>),
+    /// Makes the object empty and unusable.
+    Reset {
+        /// The member's disk is to blame.
+        is_damage: bool,
+    },
+    /// Makes the object usable, with the blocks that it has.
+    Reinstate {
+        /// Its truncate sequence.
+        sequence: u64,
+    },
 }
 
 /// One range of a [`DataAction::WriteList`].
@@ -473,6 +507,21 @@ impl DataAction {
             DataAction::Flush { .. } => "flush",
             DataAction::ReadReplica { .. } => "read_replica",
             DataAction::Vouch { .. } => "vouch",
+            DataAction::Examine => "examine",
+            DataAction::Mend(_) => "mend",
+            DataAction::Complete => "complete",
+            DataAction::Witness { .. } => "witness",
+        }
+    }
+
+    /// Returns the first wire version that has the action.
+    pub fn wire_version(&self) -> u32 {
+        match self {
+            DataAction::Examine
+            | DataAction::Mend(_)
+            | DataAction::Complete
+            | DataAction::Witness { .. } => WIRE_VERSION_OF_LEVEL_3,
+            _ => WIRE_VERSION_MIN,
         }
     }
 
@@ -488,6 +537,7 @@ impl DataAction {
             | DataAction::Copy { .. }
             | DataAction::Compare { .. }
             | DataAction::Restore { .. }
+            | DataAction::Mend(_)
             | DataAction::Spoil { .. } => true,
             DataAction::Read { .. }
             | DataAction::Sync { .. }
@@ -500,13 +550,16 @@ impl DataAction {
             | DataAction::Fetch { .. }
             | DataAction::ReadReplica { .. }
             | DataAction::Vouch { .. }
+            | DataAction::Examine
+            | DataAction::Complete
+            | DataAction::Witness { .. }
             | DataAction::Flush { .. } => false,
         }
     }
 
     /// Returns whether the request must not wait behind file data.
     pub fn is_urgent(&self) -> bool {
-        matches!(self, DataAction::Lend | DataAction::Settle)
+        matches!(self, DataAction::Lend | DataAction::Settle | DataAction::Witness { .. })
     }
 }
 
@@ -579,6 +632,8 @@ pub enum DataOutcome {
         /// may differ.
         was_aligned: bool,
     },
+    /// What the member has of the object.
+    Examined(Replica),
 }
 
 /// The error of a data request.

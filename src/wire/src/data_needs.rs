@@ -50,6 +50,10 @@ impl DataRequest {
             | DataAction::Flush { .. }
             | DataAction::Vouch { .. }
             | DataAction::Spoil { .. }
+            | DataAction::Examine
+            | DataAction::Mend(_)
+            | DataAction::Complete
+            | DataAction::Witness { .. }
             | DataAction::Remember => None,
         }
     }

@@ -9,6 +9,7 @@
 //! After a fatal error of the chunk store, no request gets a reply. The hook ends the process, and
 //! a restart finds out what is on the disk.
 
+mod replica;
 pub mod synced_write;
 
 use std::ops::Range;
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_storage::chunk_store::ScrubState;
-use ministry_storage::{ChunkError, ChunkStore, Digest, Searched};
+use ministry_storage::{ChunkError, ChunkStore, DAMAGED_DIGEST, Digest, Searched};
 use ministry_transport::trace::{self, Stage};
 use ministry_types::check::StoredObject;
 use ministry_types::government::ClusterMap;
@@ -33,8 +34,10 @@ use ministry_wire::data::{
 };
 use ministry_wire::node::UnsyncedGroups;
 
+use super::damage::Damage;
 use super::disk_health::DiskHealth;
 use super::permits::Permits;
+use crate::clock::Clock;
 
 /// Called with the reason when the node's disk can no longer be trusted.
 pub type FatalHook = Arc<dyn Fn(&str) + Send + Sync>;
@@ -49,8 +52,6 @@ pub const ALL_BYTES: Range<u64> = 0..u64::MAX;
 pub const ALL_INODES: Range<u64> = 0..u64::MAX;
 /// Objects that are listed at a time.
 pub const PAGE_OBJECTS: usize = 1024;
-/// Stands for the digest of a damaged block.
-pub const DAMAGED_DIGEST: Digest = [0xff; 16];
 /// Interval between two calls of [`ChunkStore::maintain`].
 const MAINTAIN_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -98,6 +99,8 @@ pub struct Local {
     /// Held during the scan of a folder, so that those who wait for the index block no threads.
     scanning: tokio::sync::Mutex<()>,
     pub health: Arc<DiskHealth>,
+    pub damage: Arc<Damage>,
+    clock: Arc<dyn Clock>,
     /// Where changes of the previous process may be lost.
     pub unsynced: UnsyncedGroups,
     fatal: FatalHook,
@@ -109,6 +112,7 @@ impl Local {
         store: Arc<ChunkStore>,
         threads: Threads,
         limits: RecoverySettings,
+        clock: Arc<dyn Clock>,
         fatal: FatalHook,
     ) -> Local {
         // Each unsynced change has an intent.
@@ -126,6 +130,8 @@ impl Local {
             syncs: Permits::new(SYNC_THREADS),
             scanning: Default::default(),
             health: DiskHealth::new(limits),
+            damage: Arc::default(),
+            clock,
             fatal,
             failed: AtomicBool::new(false),
         }
@@ -248,7 +254,13 @@ impl Local {
                 .await?;
                 Ok(DataOutcome::Done)
             }
+            DataAction::Mend(step) => {
+                self.mend(object, step.clone()).await.map(|()| DataOutcome::Done)
+            }
             DataAction::Read { .. }
+            | DataAction::Examine
+            | DataAction::Complete
+            | DataAction::Witness { .. }
             | DataAction::Seek { .. }
             | DataAction::Sync { .. }
             | DataAction::Copy { .. }
@@ -280,7 +292,8 @@ impl Local {
         Ok((DataOutcome::Data { checksums: out.checksums }, out.data))
     }
 
-    /// Reads without making a truncation. Fails if the object has other truncations than the request.
+    /// Reads without making a truncation. Fails if the object has other truncations than the request, or is absent:
+    /// only the master finds out whether it is lost.
     pub async fn read_replica(
         &self,
         request: &DataRequest,
@@ -292,6 +305,9 @@ impl Local {
         let read = move |store: &ChunkStore| {
             let check = || match store.describe(object)?.map(|found| found.truncate_sequence) {
                 Some(current) if current != wanted => Err(ChunkError::StaleTruncate { current }),
+                None if !mutant!("slave-reads-an-absent-object") => {
+                    Err(ChunkError::StaleTruncate { current: 0 })
+                }
                 _ => Ok(()),
             };
             check()?;
@@ -329,9 +345,10 @@ impl Local {
     ) -> Result<Option<Digested>, DataError> {
         let truncates = truncates.to_vec();
         let permits = if truncates.is_empty() { &self.work } else { &self.syncs };
+        let damage = Arc::clone(&self.damage);
         let digests = move |store: &ChunkStore| {
             truncate(store, object, &truncates)?;
-            digested(store, object, bytes)
+            digested(store, &damage, object, bytes)
         };
         match self.run(permits, Some(object.inode), digests).await {
             Ok(digested) => Ok(Some(digested)),
@@ -353,12 +370,18 @@ impl Local {
     ) -> Result<Digested, DataError> {
         let (object, truncates) = (request.object(), request.truncates.clone());
         let permits = if truncates.is_empty() { &self.work } else { &self.syncs };
+        let damage = Arc::clone(&self.damage);
         let compare = move |store: &ChunkStore| {
             let is_returning =
                 matches!(align, Some(Alignment::Exactly(_) | Alignment::Absent)) && !is_in_sync;
             if is_returning && matches!(store.describe(object), Err(ChunkError::Damaged { .. })) {
                 before_align();
-                store.empty_damaged(object)?;
+                // One that is only expected may be new.
+                if store.is_on_disk(object)? {
+                    damage.note(object);
+                }
+                store.reset(object)?;
+                store.adopt(object, 0)?;
             }
             truncate(store, object, &truncates)?;
             let found = store.describe(object)?;
@@ -380,7 +403,7 @@ impl Local {
                 }
                 store.adopt(object, wanted)?;
             }
-            digested(store, object, offset..offset + u64::from(blocks) * BLOCK)
+            digested(store, &damage, object, offset..offset + u64::from(blocks) * BLOCK)
         };
         self.run(permits, Some(object.inode), compare).await
     }
@@ -425,7 +448,11 @@ impl Local {
         copy: Bytes,
     ) -> Result<bool, DataError> {
         let repair = move |store: &ChunkStore| store.repair(object, block, &copy);
-        self.run(&self.work, Some(object.inode), repair).await
+        let is_replaced = self.run(&self.work, Some(object.inode), repair).await?;
+        if is_replaced {
+            self.damage.note(object);
+        }
+        Ok(is_replaced)
     }
 
     /// Returns the stored checksum of a block.
@@ -445,7 +472,7 @@ impl Local {
         self.run(&self.work, Some(object.inode), check).await
     }
 
-    /// Answers a master whose own blocks are damaged.
+    /// Answers a master whose own blocks are damaged. An absent object is no copy.
     pub async fn fetch(
         &self,
         request: &DataRequest,
@@ -454,7 +481,8 @@ impl Local {
     ) -> Result<(DataOutcome, Bytes), DataError> {
         let (object, truncates) = (request.object(), request.truncates.clone());
         let read = move |store: &ChunkStore| {
-            let seen = store.describe(object)?.map_or(0, |found| found.truncate_sequence);
+            let absent = ChunkError::Damaged { block: offset / BLOCK };
+            let seen = store.describe(object)?.ok_or(absent)?.truncate_sequence;
             Ok((cut_due(seen, &truncates), store.read_as_is(object, offset, length as usize)?))
         };
         let (cut, out) = self.run(&self.work, Some(object.inode), read).await?;
@@ -546,7 +574,8 @@ impl Local {
         loop {
             tokio::time::sleep(MAINTAIN_INTERVAL).await;
             self.store.keep(uncertain());
-            if let Err(error) = self.run(&self.syncs, None, ChunkStore::maintain).await {
+            let maintained = self.run(&self.syncs, None, ChunkStore::maintain).await;
+            if let Err(error) = maintained.and(self.expire_replaced().await) {
                 tracing::warn!(%error, "the maintenance of the chunk store failed; retrying");
             }
         }
@@ -647,23 +676,17 @@ fn blocks(store: &ChunkStore, object: ObjectId, bytes: Range<u64>) -> Result<Blo
 /// Returns the digests of a range of blocks.
 fn digested(
     store: &ChunkStore,
+    damage: &Damage,
     object: ObjectId,
     bytes: Range<u64>,
 ) -> Result<Digested, ChunkError> {
     let found = store.describe(object)?;
     let (sequence, end) =
         found.map_or((None, 0), |found| (Some(found.truncate_sequence), found.end));
-    let blocks = bytes.start / BLOCK..bytes.end / BLOCK;
-    let digests = match store.digests(object, blocks.clone()) {
-        Err(ChunkError::Damaged { .. }) => {
-            let one = |block| match store.digests(object, block..block + 1) {
-                Err(ChunkError::Damaged { .. }) => Ok(vec![DAMAGED_DIGEST]),
-                result => result,
-            };
-            blocks.map(one).collect::<Result<Vec<_>, ChunkError>>()?.concat()
-        }
-        result => result?,
-    };
+    let digests = store.digests_or_damage(object, bytes.start / BLOCK..bytes.end / BLOCK)?;
+    if digests.contains(&DAMAGED_DIGEST) {
+        damage.note(object);
+    }
     Ok(Digested { digests, sequence, next: store.next_data(object, bytes.end)?, end })
 }
 

@@ -3,6 +3,7 @@
 //! [`local`] calls the chunk store, within the limits of [`permits`] and watched by
 //! [`disk_health`]. With [`group_commit`], many callers share one sync.
 
+pub mod damage;
 mod disk_health;
 pub mod group_commit;
 pub mod local;

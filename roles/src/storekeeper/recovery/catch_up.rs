@@ -17,7 +17,7 @@
 //!   disk has a record ([`ministry_storage::ChunkStore::uncertain`]).
 //!
 //! All objects of both nodes are compared if a record is missing: the member is new, its disk was
-//! replaced, or no member was in sync all the time.
+//! replaced or has gone back in time, or no member was in sync all the time.
 //!
 //! # Invariants
 //!
@@ -48,7 +48,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Recovery;
-use super::levelling::{Failure, Levelling, Purpose};
+use super::failure::Failure;
+use super::levelling::{Levelling, Purpose};
 use super::pacing::FLIGHT_STEPS_MAX;
 use crate::storekeeper::disk::local::{ALL_BYTES, ALL_INODES, PAGE_OBJECTS};
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
@@ -208,11 +209,16 @@ impl Return<'_> {
     /// Returns what may differ: what the member has missed, and what either node is not sure of.
     async fn differences(&self) -> Result<Missed, String> {
         let Replication { view, local, changes, .. } = &*self.recovery.replication;
+        let map = view.map();
+        let absence = map.pgs.get(self.pg).and_then(|group| group.away.get(&self.node));
+        let seen = absence
+            .and_then(|absence| local.store_history().witnessed.remove_entry(&absence.process));
+        if let Some((process, generation)) = seen {
+            self.send(DataAction::Witness { process, generation }).await?;
+        }
         let (_, payload) = self.send(DataAction::Review).await?;
         let theirs: Returning =
             postcard::from_bytes(&payload).map_err(|error| error.to_string())?;
-        let map = view.map();
-        let absence = map.pgs.get(self.pg).and_then(|group| group.away.get(&self.node));
         let is_known = absence.is_some_and(|absence| {
             (absence.witnesses.contains(&view.me) && theirs.processes.contains(&absence.process))
                 || mutant!("replaced-disk-is-not-noticed")
@@ -302,13 +308,8 @@ impl Return<'_> {
     ) -> u64 {
         let Return { recovery, since, pg, node, .. } = *self;
         let object = ObjectId { inode, shard: self.objects.shard };
-        let levelling = Levelling {
-            recovery,
-            since,
-            object,
-            purpose: Purpose::CatchUp,
-            progress: Some(self.progress),
-        };
+        let levelling =
+            Levelling::new(recovery, since, object, Purpose::CatchUp, Some(self.progress));
         let members = || Vec::from_iter(self.is_needed().then_some(node));
         // Requests to a member that has failed end without an error.
         let mut done = 0;
@@ -322,6 +323,9 @@ impl Return<'_> {
             // The record is from before a split.
             false => Ok(0),
         };
+        if !levelling.into_findings().disputants.is_empty() {
+            recovery.scrub.note_dispute(object, since);
+        }
         if let Err(failure) = &levelled {
             let reason = format!("file {inode}: {failure}");
             if !matches!(failure, Failure::Replaced) {
@@ -352,7 +356,7 @@ impl Return<'_> {
 }
 
 /// Returns the end of the part of `inodes` that a page covers.
-fn page_end(page: &[InodeId], inodes: &Range<u64>) -> u64 {
+pub(super) fn page_end(page: &[InodeId], inodes: &Range<u64>) -> u64 {
     page.get(PAGE_OBJECTS - 1).map_or(inodes.end, |last| last.0 + 1)
 }
 
@@ -390,7 +394,13 @@ pub fn answer_review(
     replication: &Replication,
     pg: PgId,
 ) -> Result<(DataOutcome, Bytes), DataError> {
-    let (processes, left) = replication.local.history();
+    let (mut processes, left) = replication.local.history();
+    let (view, history) = (&replication.view, replication.local.store_history());
+    processes.retain(|process| history.is_current(*process, []));
+    let absence = view.map().pgs.get(pg).and_then(|group| Some(group.away.get(&view.me)?.process));
+    if absence.is_some_and(|process| !history.is_current(process, [])) {
+        replication.local.damage.note_went_back();
+    }
     let (mut regions, objects) = (left.clone(), replication.view.range(pg));
     regions.objects.retain(|(object, _)| objects.contains(*object));
     regions.objects.extend(replication.changes.doubts(pg, replication.view.standing(pg)));

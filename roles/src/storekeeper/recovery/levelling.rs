@@ -1,9 +1,12 @@
-//! Makes objects equal at other members, by copying the bytes of the master.
+//! Makes objects equal at other members, region by region.
 //!
 //! [`super::takeover`] uses it for changes that were interrupted, [`super::catch_up`] for everything
 //! that a member may have missed. The members send digests of their blocks, and the master sends the
 //! blocks that differ. Holes stay holes. A returning member gets whole regions without a comparison
 //! where it has no data.
+//!
+//! The master's word counts only for interrupted changes. Before it copies a region to a returning member, the in-sync
+//! members vote on it ([`super::vote`]). A scrub is only that vote.
 //!
 //! # Invariants
 //!
@@ -23,7 +26,9 @@
 //! so, also if it is not in sync, and the master removes the file everywhere.
 //!
 //! A damaged block of the master is repaired from another member first. If none has a good copy, a member that is not in
-//! sync gets a damaged block too. So it can return, and its outdated block is not served.
+//! sync gets a damaged block too. So it can return, and its outdated block is not served. The same holds where the
+//! in-sync members differ without a majority: a copy would make one. An in-sync member that cannot use an object is refilled
+//! ([`super::refill`]).
 //!
 //! If an in-sync member has no
 //! space for a block that is a hole there, nobody was told that the block was written. It becomes a
@@ -31,27 +36,31 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesOrdered;
-use ministry_storage::{Digest, HOLE_DIGEST};
+use ministry_storage::{DAMAGED_DIGEST, Digest, HOLE_DIGEST};
 use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::stores::Replica;
 use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark, mutant};
 use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, Unfinished};
+use parking_lot::Mutex;
 
+use super::copies::Copies;
+use super::failure::{Failure, Victim};
 use super::pacing::{Cost, Priority};
+use super::vote::{self, Findings, Voted, Voters};
 use super::walk::Walk;
-use super::{Recovery, repair};
-use crate::storekeeper::disk::local::{ALL_BYTES, Blocks, DAMAGED_DIGEST, Digested, Local};
+use super::{Recovery, presence, refill, repair};
+use crate::storekeeper::disk::local::{ALL_BYTES, Blocks, Digested, Local};
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
 use crate::storekeeper::replication::loans::round_trip;
 use crate::storekeeper::replication::progress::Progress;
-use crate::storekeeper::replication::range_locks::Claim;
+use crate::storekeeper::replication::range_locks::{Claim, Place};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Regions of one object that may be in flight.
@@ -61,46 +70,10 @@ const RUNS_AT_ONCE: usize = 8;
 /// Pause before another attempt to enter a full queue.
 const QUEUE_PAUSE: Duration = Duration::from_millis(5);
 
-/// Why bytes could not be made equal.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
-    /// This node is no longer the master.
-    #[error("this node is no longer the master")]
-    Replaced,
-    /// The disk of a member is full.
-    #[error("no space left on a storage node")]
-    NoSpace,
-    /// A member knows that the file was removed.
-    #[error("the file was removed")]
-    Removed,
-    /// A node cannot use its files of the object, for this reason.
-    #[error("node {}: {}", .0.short(), .1)]
-    Unusable(NodeId, DataError),
-    /// The reason.
-    #[error("{0}")]
-    Failed(String),
-}
-
-impl Failure {
-    /// Converts an error of a node.
-    fn at(node: NodeId, error: DataError) -> Failure {
-        match error {
-            DataError::Damaged { .. } | DataError::Disk(_) => Failure::Unusable(node, error),
-            error => error.into(),
-        }
-    }
-}
-
-impl From<DataError> for Failure {
-    fn from(error: DataError) -> Failure {
-        match error {
-            DataError::WrongEpoch { .. } => Failure::Replaced,
-            DataError::NoSpace => Failure::NoSpace,
-            DataError::Purged => Failure::Removed,
-            error => Failure::Failed(error.to_string()),
-        }
-    }
-}
+/// For [`DataAction::Spoil`], if no checksum is known to be right.
+pub(super) const NO_CHECKSUM: u32 = 0x5555_5555;
+/// Refills of one object after which its levelling fails.
+const REFILLS_MAX: usize = 2;
 
 /// What may differ at the members.
 #[derive(Debug)]
@@ -109,26 +82,34 @@ pub(super) enum Purpose {
     Interrupted(Vec<TruncateMark>),
     /// They may have missed anything.
     CatchUp,
-    /// They are in sync, and may only have damaged blocks.
-    Scrub,
+    /// They are in sync, so each difference is damage. Without a majority, the copy of this node wins.
+    Scrub(Option<NodeId>),
+    /// All were restarted, and only the master is corrected ([`super::restart`]).
+    Restart,
+    /// Only whole objects are replaced.
+    Refill,
 }
 
 impl Purpose {
     /// Returns whether clients go first ([`super::pacing`]).
     fn gives_way(&self) -> bool {
-        !matches!(self, Purpose::Interrupted(_))
+        matches!(self, Purpose::CatchUp | Purpose::Scrub(_))
     }
 }
 
 /// An object that a master makes equal at other members.
 pub(super) struct Levelling<'a> {
-    pub(super) recovery: &'a Recovery,
+    recovery: &'a Recovery,
     /// Epoch since which this node is master.
-    pub(super) since: Epoch,
-    pub(super) object: ObjectId,
-    pub(super) purpose: Purpose,
+    since: Epoch,
+    object: ObjectId,
+    purpose: Purpose,
     /// Counts the bytes.
-    pub(super) progress: Option<&'a Progress>,
+    progress: Option<&'a Progress>,
+    /// What votes and refills have found.
+    findings: Mutex<Findings>,
+    /// The members that vote after a restart.
+    voters: Mutex<Vec<NodeId>>,
 }
 
 /// Result for a region.
@@ -158,7 +139,23 @@ enum Copied {
     Again(u64),
 }
 
-impl Levelling<'_> {
+impl<'a> Levelling<'a> {
+    pub(super) fn new(
+        recovery: &'a Recovery,
+        since: Epoch,
+        object: ObjectId,
+        purpose: Purpose,
+        progress: Option<&'a Progress>,
+    ) -> Levelling<'a> {
+        let (findings, voters) = Default::default();
+        Levelling { recovery, since, object, purpose, progress, findings, voters }
+    }
+
+    /// Returns what was found at the in-sync members.
+    pub(super) fn into_findings(self) -> Findings {
+        self.findings.into_inner()
+    }
+
     /// Makes ranges of the object equal at the members that `members` returns for each region. A
     /// member that leaves its set is left out. Returns the number of copied bytes.
     pub(super) async fn run(
@@ -172,17 +169,64 @@ impl Levelling<'_> {
     /// As [`Levelling::run`]. Calls `reached` with the end of each region, in order, up to the first failure.
     pub(super) async fn run_noting(
         &self,
-        mut ranges: &[Range<u64>],
+        ranges: &[Range<u64>],
         members: impl Fn() -> Vec<NodeId>,
         mut reached: impl FnMut(u64),
     ) -> Result<u64, Failure> {
+        let mut refills = 0;
+        loop {
+            let outvoted = match self.walk(ranges, &members, &mut reached).await {
+                Err(Failure::Outvoted(victim)) if refills < REFILLS_MAX => Some(victim),
+                Err(Failure::Unusable(node, DataError::Damaged { .. }))
+                    if refills < REFILLS_MAX && self.copies().is_in_sync(node) =>
+                {
+                    None
+                }
+                result => return result,
+            };
+            refills += 1;
+            match (Box::pin(self.refill(outvoted)).await, outvoted) {
+                (Ok(()), _) => {}
+                (Err(failure), Some(_)) => return Err(failure),
+                // The next attempt fails with the name of the node.
+                (Err(_), None) => refills = REFILLS_MAX,
+            }
+        }
+    }
+
+    /// Replaces the whole object at the in-sync members that cannot use theirs, and at `outvoted`.
+    pub(super) async fn refill(&self, outvoted: Option<Victim>) -> Result<(), Failure> {
+        let _place = self.lock(Claim::of_everything()).await?;
+        match self.refill_locked(outvoted).await {
+            Err(Failure::Removed) => self.remove_everywhere().await,
+            result => result.map(drop),
+        }
+    }
+
+    /// Returns where the data of the object ends.
+    async fn refill_locked(&self, outvoted: Option<Victim>) -> Result<u64, Failure> {
+        let refilled = Box::pin(refill::object(self.copies(), outvoted)).await?;
+        self.findings.lock().add(refilled.findings);
+        *self.voters.lock() = refilled.voters;
+        Ok(refilled.end)
+    }
+
+    async fn walk(
+        &self,
+        mut ranges: &[Range<u64>],
+        members: &impl Fn() -> Vec<NodeId>,
+        reached: &mut impl FnMut(u64),
+    ) -> Result<u64, Failure> {
         let mut last = Region::default();
+        if matches!(self.purpose, Purpose::CatchUp) {
+            self.expect_if_partial(ranges, members()).await?;
+        }
         // The members record what is compared after an interruption. A region without bytes stands
         // for a truncation there, so it is compared only if there was one.
         let was_truncated = ranges.iter().any(Range::is_empty);
         if was_truncated || !matches!(self.purpose, Purpose::Interrupted(_)) {
             // Aligns the truncations, also if there is nothing to compare.
-            let Some(first) = self.paced(0..0, &members, last).await? else { return Ok(0) };
+            let Some(first) = self.paced(0..0, members, last).await? else { return Ok(0) };
             if first.was_aligned && matches!(self.purpose, Purpose::CatchUp) {
                 ranges = std::slice::from_ref(&ALL_BYTES);
             }
@@ -193,7 +237,7 @@ impl Levelling<'_> {
         let (mut flying, mut copied) = (FuturesOrdered::new(), 0);
         loop {
             while let Some(step) = walk.begin(last.end) {
-                let work = self.paced(step.bytes.clone(), &members, last);
+                let work = self.paced(step.bytes.clone(), members, last);
                 flying.push_back(async move { (step, work.await) });
             }
             let Some((step, result)) = flying.next().await else { return Ok(copied) };
@@ -209,6 +253,54 @@ impl Levelling<'_> {
             reached(step.bytes.end);
             walk.end(&step, region.next);
             last = region;
+        }
+    }
+
+    /// A returning member that has lost the object must get all of it, not only what it has missed.
+    async fn expect_if_partial(
+        &self,
+        ranges: &[Range<u64>],
+        members: Vec<NodeId>,
+    ) -> Result<(), Failure> {
+        let covered = ranges.first().filter(|range| range.start == 0).map_or(0, |range| range.end);
+        if covered == ALL_BYTES.end {
+            return Ok(());
+        }
+        // After an error, the master is refilled with an object of any size.
+        let mine = self.local().digests(self.object, 0..0, &[]).await;
+        if mine.is_ok_and(|mine| {
+            mine.is_none_or(|mine| mine.sequence.is_some() && mine.end <= covered)
+        }) {
+            return Ok(());
+        }
+        for node in members {
+            presence::expect(&self.recovery.replication, self.since, self.object, node).await?;
+        }
+        Ok(())
+    }
+
+    fn copies(&self) -> Copies<'a> {
+        Copies { recovery: self.recovery, since: self.since, object: self.object }
+    }
+
+    /// Waits for the turn. Fails if this node is no longer the master then.
+    async fn lock(&self, claim: Claim) -> Result<Place, Failure> {
+        let (Replication { view, ranges, .. }, pg) = (&*self.recovery.replication, self.pg());
+        let mut place = loop {
+            match ranges.enter(self.object, claim.clone()) {
+                Ok(place) => break place,
+                Err(_) => tokio::time::sleep(QUEUE_PAUSE).await,
+            }
+        };
+        place.granted().await;
+        if view.is_master_since(pg, self.since) { Ok(place) } else { Err(Failure::Replaced) }
+    }
+
+    /// Returns the truncations that each member makes first.
+    fn truncates(&self) -> &[TruncateMark] {
+        match &self.purpose {
+            Purpose::Interrupted(truncates) => truncates,
+            _ => &[],
         }
     }
 
@@ -251,7 +343,7 @@ impl Levelling<'_> {
         }
         let priority = || match self.purpose {
             _ if !view.is_master_since(pg, self.since) => Priority::Cancelled,
-            Purpose::Scrub => Priority::Scrub,
+            Purpose::Scrub(_) => Priority::Scrub,
             _ if members().is_empty() => Priority::Cancelled,
             _ if view.enough_copies(pg, view.in_sync_slaves(pg, self.since).len()).is_err() => {
                 Priority::Urgent
@@ -269,36 +361,27 @@ impl Levelling<'_> {
         members: &[NodeId],
         last: &Region,
     ) -> Result<Option<Region>, Failure> {
-        let Replication { view, groups, changes, ranges, .. } = &*self.recovery.replication;
+        let Replication { view, groups, changes, .. } = &*self.recovery.replication;
         let (inode, pg) = (self.object.inode, self.pg());
         let claim = match self.purpose.gives_way() && !bytes.is_empty() {
             true => Claim::of_region(bytes.clone()),
             false => Claim::of_everything(),
         };
-        let mut place = loop {
-            match ranges.enter(self.object, claim.clone()) {
-                Ok(place) => break place,
-                Err(_) => tokio::time::sleep(QUEUE_PAUSE).await,
-            }
-        };
-        place.granted().await;
-        if !view.is_master_since(pg, self.since) {
-            return Err(Failure::Replaced);
-        }
-        // Members that are not in sync are compared again anyway if this fails. A scrub changes only
-        // damaged blocks.
+        let _place = self.lock(claim).await?;
+        // Members that are not in sync are compared again anyway if this fails. A vote changes only
+        // what is wrong.
         let change = match &self.purpose {
             Purpose::Interrupted(truncates) => {
                 let truncates = truncates.clone();
                 let change = Unfinished { inode, start: bytes.start, end: bytes.end, truncates };
                 Some(changes.order(pg, vec![change], view.standing(pg)))
             }
-            Purpose::CatchUp | Purpose::Scrub => None,
+            _ => None,
         };
         let number = change.as_ref().map_or(0, |change| change.number());
         let mut repaired = 0;
         let result = loop {
-            match self.copy(&bytes, members, number, last).await {
+            match self.attempt(&bytes, members, number, last).await {
                 Ok(Copied::All(region)) => {
                     break Some(Region { copied: repaired + region.copied, ..region });
                 }
@@ -333,6 +416,113 @@ impl Levelling<'_> {
         Ok(())
     }
 
+    /// Makes one attempt for a region.
+    async fn attempt(
+        &self,
+        bytes: &Range<u64>,
+        members: &[NodeId],
+        number: u64,
+        last: &Region,
+    ) -> Result<Copied, Failure> {
+        let voters = match self.purpose {
+            Purpose::Interrupted(_) => return self.copy(bytes, members, number, last, &[]).await,
+            Purpose::CatchUp => return self.copy_verified(bytes, members, last).await,
+            Purpose::Scrub(preferred) => Voters::InSync(preferred),
+            Purpose::Restart | Purpose::Refill => Voters::Restarted,
+        };
+        if bytes.is_empty() {
+            let mut end = self.refill_locked(None).await?;
+            if voters == Voters::Restarted && self.has_lost_its_truncations().await? {
+                end = self
+                    .refill_locked(Some(Victim { node: self.copies().me(), is_damage: false }))
+                    .await?;
+            }
+            return Ok(Copied::All(Region { end, round_trips: 1, ..Region::default() }));
+        }
+        let others =
+            if voters == Voters::Restarted { self.voters.lock().clone() } else { members.to_vec() };
+        let Voted { next, .. } = self.vote(&others, voters, bytes).await?;
+        Ok(Copied::All(Region { next, round_trips: 1, copied: 0, ..*last }))
+    }
+
+    /// Returns whether only other members have truncated the object. Recovery gives a new object without a header the
+    /// sequence 0, and a request would then make its first truncation again.
+    async fn has_lost_its_truncations(&self) -> Result<bool, Failure> {
+        let copies = self.copies();
+        let is_new = |found: &[(NodeId, Replica)]| {
+            matches!(found[0].1, Replica::Usable { sequence: 0, has_data: true, .. })
+        };
+        if !is_new(&copies.survey(&[]).await?) || mutant!("recovered-header-is-believed") {
+            return Ok(false);
+        }
+        let voters = self.voters.lock().clone();
+        Ok(copies.survey(&voters).await?.iter().any(|(_, replica)| replica.sequence() > Some(0)))
+    }
+
+    async fn vote(
+        &self,
+        others: &[NodeId],
+        voters: Voters,
+        bytes: &Range<u64>,
+    ) -> Result<Voted, Failure> {
+        let mut voted = vote::region(self.copies(), others, voters, bytes).await?;
+        self.findings.lock().add(std::mem::take(&mut voted.findings));
+        Ok(voted)
+    }
+
+    /// Copies a region to returning members, after the in-sync members have voted on it.
+    async fn copy_verified(
+        &self,
+        bytes: &Range<u64>,
+        members: &[NodeId],
+        last: &Region,
+    ) -> Result<Copied, Failure> {
+        let in_sync = self.recovery.replication.view.in_sync_slaves(self.pg(), self.since);
+        if mutant!("master-heals-on-its-own-word") {
+            return self.copy(bytes, members, 0, last, &[]).await;
+        }
+        // The member would remove its copy of an object that the master has lost.
+        if bytes.is_empty() && self.local().examine(self.object).await? == Replica::Absent {
+            self.refill_locked(None).await?;
+        }
+        if bytes.is_empty() || in_sync.is_empty() {
+            return self.copy(bytes, members, 0, last, &[]).await;
+        }
+        let voted = match self.vote(&in_sync, Voters::InSync(None), bytes).await {
+            // One disk that fails must not keep a third copy from being made.
+            Err(Failure::Unusable(node, DataError::Disk(_))) if node != self.copies().me() => {
+                Voted::default()
+            }
+            voted => voted?,
+        };
+        let mut copied = self.copy(bytes, members, 0, last, &voted.disputed).await?;
+        if let Copied::All(region) = &mut copied {
+            region.round_trips += 1;
+            region.next = region.next.into_iter().chain(voted.next).min();
+        }
+        Ok(copied)
+    }
+
+    /// Spoils the blocks of a returning member for which the master has no right copy.
+    async fn spoil(&self, node: NodeId, damaged: &[u64], disputed: &[u64]) -> Result<(), Failure> {
+        let Replication { view, local, changes, .. } = &*self.recovery.replication;
+        let map = view.map();
+        let absence = map.pgs.get(self.pg()).and_then(|group| group.away.get(&node));
+        let is_witness = absence.is_some_and(|absence| absence.witnesses.contains(&view.me));
+        // Also where the member's block is damaged: its checksum could confirm an outdated copy.
+        for block in damaged {
+            let checksum = match disputed.contains(block) {
+                // Its block is current, and will decide the next vote.
+                true if is_witness && !changes.is_missed(self.object, block * BLOCK) => continue,
+                true => NO_CHECKSUM,
+                false => local.stored_checksum(self.object, *block).await?,
+            };
+            self.send(node, DataAction::Spoil { offset: block * BLOCK, checksum }, Bytes::new(), 0)
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Copies a whole region to returning members that had no data there. They may have got some since, and that is
     /// replaced too. `None`: the region must be compared.
     async fn fill(
@@ -363,24 +553,25 @@ impl Levelling<'_> {
         }))
     }
 
+    /// Gives the members the master's blocks of a region, apart from the `disputed` ones.
     async fn copy(
         &self,
         bytes: &Range<u64>,
         members: &[NodeId],
         number: u64,
         last: &Region,
+        disputed: &[u64],
     ) -> Result<Copied, Failure> {
         let replication = &self.recovery.replication;
-        if let Some(region) = self.fill(bytes, members, last).await? {
+        if disputed.is_empty()
+            && let Some(region) = self.fill(bytes, members, last).await?
+        {
             return Ok(Copied::All(region));
         }
         let (local, object) = (&replication.local, self.object);
-        let truncates = match &self.purpose {
-            Purpose::Interrupted(truncates) => truncates.as_slice(),
-            Purpose::CatchUp | Purpose::Scrub => &[],
-        };
+        let truncates = self.truncates();
         let mine = local.digests(object, bytes.clone(), truncates).await;
-        let Some(mine) = mine.map_err(|error| Failure::at(replication.view.me, error))? else {
+        let Some(mut mine) = mine.map_err(|error| Failure::at(replication.view.me, error))? else {
             // The file was removed. This node may know that from another of its placement groups.
             local.purge(object).await?;
             for node in members {
@@ -389,6 +580,9 @@ impl Levelling<'_> {
             return Ok(Copied::Removed);
         };
         let repaired = self.mend(bytes, &mine.digests, truncates).await?;
+        for block in disputed {
+            mine.digests[(block - bytes.start / BLOCK) as usize] = DAMAGED_DIGEST;
+        }
         if repaired > 0 {
             return Ok(Copied::Again(repaired));
         }
@@ -396,8 +590,7 @@ impl Levelling<'_> {
         let exactly = mine.sequence.map_or(Alignment::Absent, Alignment::Exactly);
         let align = match self.purpose {
             Purpose::Interrupted(_) => Some(at_most),
-            Purpose::Scrub => bytes.is_empty().then_some(at_most),
-            Purpose::CatchUp => bytes.is_empty().then_some(exactly),
+            _ => bytes.is_empty().then_some(exactly),
         };
         let mut region =
             Region { next: mine.next, empty_until: u64::MAX, end: mine.end, ..Region::default() };
@@ -409,7 +602,7 @@ impl Levelling<'_> {
         for (node, answer) in members.iter().zip(join_all(asked).await) {
             let Some((outcome, payload)) = answer? else { continue };
             let DataOutcome::Compared { next: theirs, was_aligned } = outcome else {
-                return Err(Failure::Failed(format!("unexpected reply {outcome:?}")));
+                return Err(Failure::unexpected(&outcome));
             };
             region.was_aligned |= was_aligned;
             region.empty_until = region.empty_until.min(theirs.unwrap_or(u64::MAX));
@@ -420,12 +613,7 @@ impl Levelling<'_> {
             let (theirs, _) = payload.as_chunks::<{ size_of::<Digest>() }>();
             if matches!(self.purpose, Purpose::CatchUp) && !mutant!("outdated-block-is-not-spoiled")
             {
-                // Also where the member's block is damaged: its checksum could confirm an outdated copy.
-                for block in damaged(bytes, &mine.digests) {
-                    let checksum = local.stored_checksum(object, block).await?;
-                    let action = DataAction::Spoil { offset: block * BLOCK, checksum };
-                    self.send(*node, action, Bytes::new(), number).await?;
-                }
+                self.spoil(*node, &damaged(bytes, &mine.digests), disputed).await?;
             }
             let restore = |run: &Range<usize>| {
                 let theirs = theirs.get(run.clone()).unwrap_or_default();
@@ -464,10 +652,6 @@ impl Levelling<'_> {
         for block in damaged(bytes, mine) {
             let is_repaired =
                 repair::block(replication, self.since, self.object, block, truncates).await?;
-            if !is_repaired && matches!(self.purpose, Purpose::Scrub) {
-                let text = format!("block {block} is damaged at every member that is in sync");
-                return Err(Failure::Failed(text));
-            }
             repaired += u64::from(is_repaired) * BLOCK;
         }
         Ok(repaired)
@@ -515,8 +699,7 @@ impl Levelling<'_> {
     ) -> Result<u64, Failure> {
         let copied = payload.len() as u64;
         self.send(node, action, payload, number).await?;
-        metrics::counter!("ministry_storekeeper_copied_bytes_total").increment(copied);
-        self.recovery.copied_bytes.fetch_add(copied, Ordering::Relaxed);
+        self.recovery.count_copied(copied);
         Ok(copied)
     }
 
@@ -544,10 +727,7 @@ impl Levelling<'_> {
         number: u64,
     ) -> Result<Option<(DataOutcome, Bytes)>, Failure> {
         let replication = &self.recovery.replication;
-        let truncates = match &self.purpose {
-            Purpose::Interrupted(truncates) => truncates.clone(),
-            Purpose::CatchUp | Purpose::Scrub => Vec::new(),
-        };
+        let truncates = self.truncates().to_vec();
         let request = DataRequest {
             truncates,
             ..DataRequest::new(self.pg(), self.object, self.since, action)

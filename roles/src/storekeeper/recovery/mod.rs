@@ -2,31 +2,48 @@
 //!
 //! ```text
 //!  master_tasks ─┬─ takeover: this node has become master ─┬─ levelling: copies what differs
-//!                └─ catch_up: a member is not in sync ─────┤   ├─ pacing: lets clients go first
-//!  scrub: verifies all replicas from time to time ─────────┘   ├─ repair: replaces a damaged block
-//!                                                            └─ walk: chooses the regions
+//!                │   └─ restart: after a loss of power ────┤   ├─ vote, majority: find the right blocks
+//!                └─ catch_up: a member is not in sync ─────┤   ├─ refill: replaces a whole object
+//!  scrub: verifies all replicas from time to time ─────────┤   ├─ repair: replaces a damaged block
+//!  presence: finds objects that a member has lost ─────────┘   ├─ pacing: lets clients go first
+//!                                                              └─ walk: chooses the regions
 //!  leftovers: removes the objects of groups that this node has left
 //! ```
 
 pub mod catch_up;
+mod copies;
+mod failure;
 pub mod leftovers;
 pub mod levelling;
+mod majority;
 pub mod master_tasks;
 mod pacing;
+pub mod presence;
+mod refill;
 pub mod repair;
+mod restart;
 pub mod scrub;
 pub mod takeover;
+mod vote;
 mod walk;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ministry_types::government::NodeCondition;
+use ministry_types::stores::StoreHealth;
+use ministry_types::{Epoch, NodeId, PgId};
 use tokio::sync::Semaphore;
 
 use super::replication::Replication;
 use super::tasks::Tasks;
 use pacing::Pacing;
+use presence::Presence;
+use refill::Refills;
 use scrub::Scrub;
+
+/// Returns the epoch in which a member has left the in-sync set of a group.
+pub type Departures = Arc<dyn Fn(PgId, NodeId) -> Option<Epoch> + Send + Sync>;
 
 /// The state of the copies and scrubs of this node.
 pub(super) struct Recovery {
@@ -34,6 +51,9 @@ pub(super) struct Recovery {
     pub replication: Arc<Replication>,
     pub scrub: Scrub,
     pub pacing: Pacing,
+    presence: Presence,
+    refills: Refills,
+    departures: Departures,
     /// Limits the bytes that are copied to other members at the same time.
     copying: Semaphore,
     copied_bytes: AtomicU64,
@@ -44,15 +64,57 @@ impl Recovery {
         tasks: Tasks,
         replication: Arc<Replication>,
         copy_mib_per_second: u32,
+        departures: Departures,
     ) -> Arc<Recovery> {
         Arc::new(Recovery {
             tasks,
             replication,
             scrub: Scrub::default(),
+            presence: Presence::default(),
+            refills: Refills::default(),
+            departures,
             pacing: Pacing::new(copy_mib_per_second),
             copying: Semaphore::new(pacing::FLIGHT_BYTES_MAX as usize),
             copied_bytes: AtomicU64::new(0),
         })
+    }
+
+    /// Returns the other members whose copies count for this master: those that are in sync. If there is none, these are the
+    /// ones that have left last, as far as they are alive, because they have all synced data too.
+    fn references(&self, pg: PgId, since: Epoch) -> Vec<NodeId> {
+        let view = &self.replication.view;
+        let (in_sync, map) = (view.in_sync_slaves(pg, since), view.map());
+        let Some(group) =
+            map.pgs.get(pg).filter(|group| in_sync.is_empty() && group.master_since == since)
+        else {
+            return in_sync;
+        };
+        let departure = |node: &NodeId| (self.departures)(pg, *node);
+        let last = group.away.keys().map(departure).max();
+        let is_alive = |node: &NodeId| {
+            map.nodes.get(node).is_some_and(|entry| entry.condition == NodeCondition::Alive)
+        };
+        group
+            .away
+            .keys()
+            .copied()
+            .filter(|node| Some(departure(node)) == last && is_alive(node))
+            .collect()
+    }
+
+    /// Returns what this node has found wrong with file data.
+    pub(super) fn health(&self) -> StoreHealth {
+        StoreHealth {
+            disputed: self.scrub.disputed(&self.replication),
+            is_scrubbing: self.scrub.whole.report().is_running
+                || self.scrub.part.report().is_running,
+            ..self.replication.local.damage.health()
+        }
+    }
+
+    fn count_copied(&self, bytes: u64) {
+        metrics::counter!("ministry_storekeeper_copied_bytes_total").increment(bytes);
+        self.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Returns how much file data was copied to other members.

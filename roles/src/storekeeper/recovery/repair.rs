@@ -6,20 +6,22 @@
 //! # Invariants
 //!
 //! Only a block that is still damaged is replaced. Since it was damaged, no change of a part of it
-//! has succeeded here, so the copy of an in-sync member lacks nothing. The copy of a member that is being
-//! brought up to date counts only if the master's checksum confirms it. After a loss of power at all nodes, there are only
-//! such members.
+//! has succeeded here, so the copy of an in-sync member lacks nothing. If these copies differ, the master's checksum
+//! must confirm one. So it must for members that are not in sync, unless all other members agree: each synced write is
+//! at one of them.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use ministry_types::government::NodeCondition;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{Epoch, ObjectId, TruncateMark, mutant};
+use ministry_types::{Epoch, NodeId, ObjectId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Extent, checksums};
 
+use super::{Recovery, copies, refill};
 use crate::storekeeper::replication::Replication;
-use crate::storekeeper::replication::forwarding::{Delivery, deliver};
 
 /// Replaces a damaged block by the copy of another member. Returns `false` if no member has a good
 /// one. `truncates`: those that the members may not have made yet.
@@ -33,20 +35,25 @@ pub(super) async fn block(
     if mutant!("damaged-block-is-not-repaired") {
         return Ok(false);
     }
-    let offset = block * BLOCK_BYTES as u64;
-    let pg = replication.view.group_of(object);
-    let in_sync = replication.view.in_sync_slaves(pg, since);
-    let mut members = replication.groups.slaves_for_levelling(pg, since);
-    members.sort_by_key(|node| !in_sync.contains(node));
-    let mut unconfirmed = 0;
-    for node in members {
+    let (view, offset) = (&replication.view, block * BLOCK_BYTES as u64);
+    let (map, pg) = (view.map(), view.group_of(object));
+    let in_sync = view.in_sync_slaves(pg, since);
+    let others = Vec::from_iter(map.pgs.get(pg).into_iter().flat_map(PlacementGroup::slaves));
+    let is_alive = |node: &&NodeId| {
+        map.nodes.get(node).is_some_and(|entry| entry.condition == NodeCondition::Alive)
+    };
+    let away = others.iter().filter(|node| !in_sync.contains(node)).filter(is_alive);
+    let (mut current, mut unconfirmed) = (Vec::new(), Vec::new());
+    for &node in in_sync.iter().chain(away) {
+        if !in_sync.contains(&node) && !current.is_empty() {
+            break;
+        }
         let action = DataAction::Fetch { offset, length: BLOCK_BYTES as u32 };
         let request = DataRequest {
             truncates: truncates.to_vec(),
             ..DataRequest::new(pg, object, since, action)
         };
-        let delivery = Delivery { replication, node, since, number: 0 };
-        let copy = match deliver(&delivery, request, &Bytes::new(), |_| {}).await {
+        let copy = match copies::ask(replication, since, node, request).await {
             Ok(Some((DataOutcome::Data { checksums: sums }, copy)))
                 if sums == checksums(offset, &copy) =>
             {
@@ -55,38 +62,58 @@ pub(super) async fn block(
             Err(error @ DataError::WrongEpoch { .. }) => return Err(error),
             _ => continue,
         };
-        if !in_sync.contains(&node)
-            && !mutant!("outdated-copy-repairs-a-block")
-            && !replication.local.is_original(object, block, copy.clone()).await?
+        // For an in-sync member, that is only a shortcut: the checksum may be the damaged part.
+        if mutant!("outdated-copy-repairs-a-block")
+            || replication.local.is_original(object, block, copy.clone()).await?
         {
-            unconfirmed += 1;
-            continue;
+            return replace(replication, object, block, (node, copy)).await;
         }
-        replication.effects.forget(object);
-        let is_replaced = replication.local.repair(object, block, copy).await?;
-        tracing::warn!(inode = %object.inode, block, from = node.short(), is_replaced,
-            "repaired a damaged block");
-        metrics::counter!("ministry_storekeeper_repaired_blocks_total").increment(1);
-        return Ok(true);
+        if in_sync.contains(&node) { &mut current } else { &mut unconfirmed }.push((node, copy));
     }
     // After a split or a change of master, no member was asked.
-    if !replication.view.is_master_since(pg, since) {
-        return Err(DataError::WrongEpoch { current: replication.view.standing(pg).epoch });
+    if !view.is_master_since(pg, since) {
+        return Err(DataError::WrongEpoch { current: view.standing(pg).epoch });
     }
-    tracing::error!(inode = %object.inode, block, unconfirmed,
+    let are_all = others.len() >= 2 && unconfirmed.len() == others.len();
+    let copies = if are_all { &unconfirmed } else { &current };
+    if let Some(first) =
+        copies.first().filter(|(_, first)| copies.iter().all(|(_, copy)| copy == first))
+    {
+        return replace(replication, object, block, first.clone()).await;
+    }
+    tracing::error!(inode = %object.inode, block, unconfirmed = current.len() + unconfirmed.len(),
         "no member has a good copy of a damaged block");
     Ok(false)
 }
 
+async fn replace(
+    replication: &Replication,
+    object: ObjectId,
+    block: u64,
+    (from, copy): (NodeId, Bytes),
+) -> Result<bool, DataError> {
+    replication.effects.forget(object);
+    let is_replaced = replication.local.repair(object, block, copy).await?;
+    tracing::warn!(inode = %object.inode, block, from = from.short(), is_replaced,
+        "repaired a damaged block");
+    metrics::counter!("ministry_storekeeper_repaired_blocks_total").increment(1);
+    Ok(true)
+}
+
 /// As [`block`], for the request of a client. Fails if no member has a good copy. The client must wait if a member
 /// that is not in sync may have one. A list fails at once, so that its other extents are written without it.
+///
+/// If the whole object is unusable, it is refilled, and the client repeats its request.
 pub async fn for_client(
-    replication: &Replication,
+    recovery: &Arc<Recovery>,
     since: Epoch,
     request: &DataRequest,
     damaged: u64,
 ) -> Result<(), DataError> {
-    let object = request.object();
+    let (replication, object) = (&recovery.replication, request.object());
+    if replication.local.is_unusable(object).await {
+        return Err(refill::for_request(recovery, since, object));
+    }
     let is_whole = replication.view.map().pgs.get(request.pg).is_none_or(PlacementGroup::is_whole);
     let is_list = matches!(request.action, DataAction::WriteList { .. });
     match block(replication, since, object, damaged, &request.truncates).await? {
@@ -101,7 +128,7 @@ pub async fn for_client(
 /// Repairs the blocks of which a request changes only a part, before it goes to a member that is not in sync. After the
 /// change, the master could no longer confirm the copy of that member.
 pub async fn before_change(
-    replication: &Replication,
+    recovery: &Arc<Recovery>,
     since: Epoch,
     request: &DataRequest,
     payload: usize,
@@ -113,9 +140,9 @@ pub async fn before_change(
     for edge in edges.filter(|edge| !edge.is_multiple_of(size)) {
         let first = edge / size * size;
         if let Err(DataError::Damaged { block }) =
-            replication.local.read_blocks(object, first..first + size).await
+            recovery.replication.local.read_blocks(object, first..first + size).await
         {
-            for_client(replication, since, request, block).await?;
+            Box::pin(for_client(recovery, since, request, block)).await?;
         }
     }
     Ok(())

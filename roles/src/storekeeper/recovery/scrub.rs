@@ -2,16 +2,17 @@
 //!
 //! Each node compares the objects of the placement groups that it is master of with the other in-sync
 //! members ([`super::levelling`]). This reads every block of every replica. A damaged block is
-//! replaced by a good copy. Intact blocks should be equal; if they are not, that of the master counts.
+//! replaced by a good copy, and so is an intact one that a majority contradicts. Then the master lists the objects of all
+//! members, for those that it has lost itself.
 //!
 //! The time of the last scrub and the progress of the present one are on the disk, so both outlast a restart.
 //!
 //! # Failure modes
 //!
-//! If no member has a good copy, the block stays damaged, and its file is counted as failed. Objects
-//! that are written or removed meanwhile are skipped or verified as they are.
+//! If no member has a good copy, the block stays damaged, and its file is counted as failed. So is a file whose
+//! replicas differ without a majority. Objects that are written or removed meanwhile are skipped or verified as they are.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,17 +20,20 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
 use ministry_storage::chunk_store::ScrubState;
-use ministry_types::{NodeId, ObjectId};
+use ministry_types::stores::{NAMED_FILES_MAX, ScrubFindings};
+use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, mutant};
 use ministry_wire::admin::{ScrubPart, ScrubReport};
+use ministry_wire::data::DataError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::Recovery;
-use super::levelling::{Failure, Levelling, Purpose};
+use super::failure::Failure;
+use super::levelling::{Levelling, Purpose};
 use super::pacing::FLIGHT_STEPS_MAX;
+use super::{Recovery, presence};
 use crate::clock::Clock;
-use crate::storekeeper::disk::local::ALL_BYTES;
+use crate::storekeeper::disk::local::{ALL_BYTES, ALL_INODES, PAGE_OBJECTS};
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::progress::Progress;
 
@@ -39,7 +43,7 @@ const PAUSE: Duration = Duration::from_secs(600);
 const REPAIRS_MAX: usize = 4;
 /// Folders are taken together until they are so many, or have so many objects. In a large cluster, each has only a few.
 const PAGE_MIN: usize = 256;
-/// Interval at which the metric of the age is updated.
+/// Interval at which the metrics are updated.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// State of the scrubs on one node.
@@ -52,6 +56,8 @@ pub struct Scrub {
     wanted: Notify,
     /// Objects that are being repaired for slaves.
     repairing: Mutex<BTreeSet<ObjectId>>,
+    /// Objects whose replicas differ without a majority, each with the epoch since which this node was master then.
+    disputed: Mutex<BTreeMap<ObjectId, Epoch>>,
 }
 
 impl Scrub {
@@ -61,15 +67,37 @@ impl Scrub {
             self.wanted.notify_one();
         }
     }
+
+    /// Returns the files whose replicas differ without a majority, in the groups of this master.
+    pub fn disputed(&self, replication: &Replication) -> Vec<InodeId> {
+        let (Replication { view, local, .. }, mut disputed) = (replication, self.disputed.lock());
+        disputed.retain(|object, since| {
+            view.is_master_since(view.group_of(*object), *since) && !local.is_purged(*object)
+        });
+        BTreeSet::from_iter(disputed.keys().map(|object| object.inode)).into_iter().collect()
+    }
+
+    /// Records that the replicas of an object differ without a majority.
+    pub(super) fn note_dispute(&self, object: ObjectId, since: Epoch) {
+        tracing::error!(inode = %object.inode, "the replicas of a file differ, and none has a majority");
+        let mut disputed = self.disputed.lock();
+        if disputed.len() < NAMED_FILES_MAX {
+            disputed.insert(object, since);
+        }
+    }
 }
 
 /// The results of one scrub.
 #[derive(Debug, Default)]
-pub struct Tally(Mutex<ScrubReport>);
+pub struct Tally(Mutex<ScrubReport>, Mutex<ScrubFindings>);
 
 impl Tally {
     pub fn report(&self) -> ScrubReport {
         self.0.lock().clone()
+    }
+
+    pub fn findings(&self) -> ScrubFindings {
+        self.1.lock().clone()
     }
 
     /// Returns `false` if the scrub is running already.
@@ -78,6 +106,7 @@ impl Tally {
         let is_free = !report.is_running;
         if is_free {
             *report = ScrubReport { is_running: true, ..ScrubReport::default() };
+            *self.1.lock() = ScrubFindings::default();
         }
         is_free
     }
@@ -142,6 +171,12 @@ pub async fn run(recovery: Arc<Recovery>, clock: Arc<dyn Clock>, interval: Durat
     let ages = async {
         loop {
             metrics::gauge!("ministry_storekeeper_scrub_age_seconds").set(age());
+            let health = recovery.health();
+            metrics::gauge!("ministry_storekeeper_damaged_objects")
+                .set(health.damaged_objects as f64);
+            metrics::gauge!("ministry_storekeeper_disputed_files")
+                .set(health.disputed.len() as f64);
+            metrics::gauge!("ministry_storekeeper_store_went_back").set(u8::from(health.went_back));
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     };
@@ -164,7 +199,7 @@ pub fn repair(recovery: &Arc<Recovery>, object: ObjectId, bytes: Range<u64>) {
     }
     let here = Arc::clone(recovery);
     recovery.tasks.spawn(async move {
-        verify(&here, object, bytes, &Progress::begin(), &Tally::default()).await;
+        verify(&here, object, bytes, None, &Progress::begin(), &Tally::default()).await;
         here.scrub.repairing.lock().remove(&object);
     });
 }
@@ -180,20 +215,21 @@ pub fn start_part(recovery: &Arc<Recovery>, part: ScrubPart) -> bool {
 
 async fn verify_part(recovery: Arc<Recovery>, part: ScrubPart) {
     let tally = &recovery.scrub.part;
-    match part {
+    let (objects, preferred) = match part {
         ScrubPart::Node(node) => {
-            tally.end(verify_groups_of(&recovery, node, 0, |_| ready(()), tally).await)
+            return tally.end(verify_groups_of(&recovery, node, 0, |_| ready(()), tally).await);
         }
-        ScrubPart::Objects(objects) => {
-            let progress = Progress::begin();
-            progress.expect(objects.len() as u64);
-            let verified = |object| {
-                verify(&recovery, object, ALL_BYTES, &progress, tally).map(|()| progress.advance())
-            };
-            stream::iter(objects).for_each_concurrent(FLIGHT_STEPS_MAX, verified).await;
-            tally.end(Ok(()));
-        }
-    }
+        ScrubPart::Objects(objects) => (objects, None),
+        ScrubPart::Prefer { node, objects } => (objects, Some(node)),
+    };
+    let progress = Progress::begin();
+    progress.expect(objects.len() as u64);
+    let verified = |object| {
+        verify(&recovery, object, ALL_BYTES, preferred, &progress, tally)
+            .map(|()| progress.advance())
+    };
+    stream::iter(objects).for_each_concurrent(FLIGHT_STEPS_MAX, verified).await;
+    tally.end(Ok(()));
 }
 
 /// Verifies those groups of this master that have this member, from the folder `first` on. Calls `reached` before each page.
@@ -225,9 +261,48 @@ async fn verify_groups_of<F: Future<Output = ()>>(
             page.extend(listed.into_iter().flat_map(|(_, objects)| objects).filter(is_wanted));
             folders += 1;
         }
-        let verified = |object| verify(recovery, object, ALL_BYTES, &progress, tally);
+        let verified = |object| verify(recovery, object, ALL_BYTES, None, &progress, tally);
         stream::iter(page).for_each_concurrent(FLIGHT_STEPS_MAX, verified).await;
         (0..folders).for_each(|_| progress.advance());
+    }
+    let map = replication.view.map();
+    for (pg, group) in map.pgs.iter().filter(|_| !mutant!("scrub-lists-only-the-master")) {
+        if replication.view.is_master(group) && group.members.contains(&member) {
+            match verify_missing(recovery, pg, group.master_since, &progress, tally).await {
+                Ok(()) | Err(DataError::WrongEpoch { .. }) => {}
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Verifies the objects of a group that any in-sync member knows, and that the master's folders lack.
+async fn verify_missing(
+    recovery: &Recovery,
+    pg: PgId,
+    since: Epoch,
+    progress: &Progress,
+    tally: &Tally,
+) -> Result<(), DataError> {
+    let replication = &recovery.replication;
+    let (objects, mut inodes) = (replication.view.range(pg), ALL_INODES);
+    while !inodes.is_empty() {
+        let mine = replication.local.objects(objects, inodes.clone(), PAGE_OBJECTS).await?;
+        let (mut end, mut all) =
+            (super::catch_up::page_end(&mine, &inodes), BTreeSet::from_iter(mine));
+        for node in replication.view.in_sync_slaves(pg, since) {
+            let listed = presence::list(replication, since, pg, node, inodes.start..end).await?;
+            let Some((reached, theirs)) = listed else { continue };
+            end = reached;
+            all.extend(theirs);
+        }
+        let page =
+            all.range(..InodeId(end)).map(|inode| ObjectId { inode: *inode, shard: objects.shard });
+        let missing = replication.local.missing(page.collect()).await?;
+        let verified = |object| verify(recovery, object, ALL_BYTES, None, progress, tally);
+        stream::iter(missing).for_each_concurrent(FLIGHT_STEPS_MAX, verified).await;
+        inodes.start = end;
     }
     Ok(())
 }
@@ -237,6 +312,7 @@ async fn verify(
     recovery: &Recovery,
     object: ObjectId,
     bytes: Range<u64>,
+    preferred: Option<NodeId>,
     progress: &Progress,
     tally: &Tally,
 ) {
@@ -249,21 +325,36 @@ async fn verify(
         return;
     }
     let members = || replication.view.in_sync_slaves(pg, since);
-    let purpose = Purpose::Scrub;
-    let levelling = Levelling { recovery, since, object, purpose, progress: Some(progress) };
+    let levelling =
+        Levelling::new(recovery, since, object, Purpose::Scrub(preferred), Some(progress));
     let verified = levelling.run(std::slice::from_ref(&bytes), members).await;
+    let found = levelling.into_findings();
     let (mut report, done) = (tally.0.lock(), progress.report(replication.view.me, 0));
+    let mut findings = tally.1.lock();
     (report.bytes, report.permille) = (done.compared_bytes, done.permille);
-    match verified {
-        Ok(copied) => {
-            report.files += 1;
-            report.repaired_bytes += copied;
+    report.repaired_bytes += found.copied;
+    found.repaired.iter().for_each(|node| *findings.repaired.entry(*node).or_default() += 1);
+    let reason = match verified {
+        Err(Failure::Replaced) => return,
+        Err(failure) => Some(failure.to_string()),
+        Ok(_) => found.trouble,
+    };
+    if !found.disputants.is_empty() {
+        report.failed += 1;
+        recovery.scrub.note_dispute(object, since);
+        if findings.disputed.len() < NAMED_FILES_MAX {
+            findings.disputed.insert(object.inode, found.disputants.into_iter().collect());
         }
-        Err(Failure::Replaced) => {}
-        Err(failure) => {
-            report.failed += 1;
-            tracing::error!(inode = %object.inode, %pg, reason = %failure,
-                "a file cannot be verified");
+    } else if let Some(reason) = reason {
+        report.failed += 1;
+        tracing::error!(inode = %object.inode, %pg, reason, "a file cannot be verified");
+        if findings.failed.len() < NAMED_FILES_MAX {
+            findings.failed.insert(object.inode, reason);
+        }
+    } else {
+        report.files += 1;
+        if bytes == ALL_BYTES {
+            recovery.scrub.disputed.lock().remove(&object);
         }
     }
 }

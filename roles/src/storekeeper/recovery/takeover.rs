@@ -10,7 +10,8 @@
 //! 2. Every in-sync member does the same, and names the changes that may be incomplete
 //!    (`replication::unfinished`). From then on it rejects the previous master.
 //! 3. The loans of these members expire (`replication::loans`), unless the borrower knows of the new master.
-//! 4. The new master copies its own bytes of the incomplete changes to the others. It does not
+//! 4. After a loss of power at all members, the new master verifies what it was writing ([`super::restart`]).
+//! 5. It copies its own bytes of the incomplete changes to the others. It does not
 //!    repeat the changes: a repeated hole would destroy later data.
 //!
 //! # Invariants
@@ -39,8 +40,9 @@ use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, TruncateMark, mutan
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 use tokio::time::{Instant, timeout_at};
 
-use super::Recovery;
-use super::levelling::{Failure, Levelling, Purpose};
+use super::failure::Failure;
+use super::levelling::{Levelling, Purpose};
+use super::{Recovery, restart};
 use crate::storekeeper::replication::loans::until_known;
 use crate::storekeeper::replication::{Replication, effects};
 
@@ -48,6 +50,8 @@ use crate::storekeeper::replication::{Replication, effects};
 const ASK_AGAIN: Duration = Duration::from_millis(10);
 /// Files that are levelled at the same time.
 const FILES_AT_ONCE: usize = 8;
+/// Pause for a member that has just started, or has failed.
+const VERIFY_AGAIN: Duration = Duration::from_millis(100);
 /// Pause after a failed takeover.
 const TRY_AGAIN: Duration = Duration::from_millis(500);
 
@@ -60,6 +64,11 @@ pub(super) async fn take_over(recovery: &Recovery, pg: PgId, since: Epoch) {
     if !replication.groups.serves(pg, since) {
         replication.ranges.drained(replication.view.range(pg)).await;
         let Some(theirs) = settle_members(replication, pg, since).await else { return };
+        if let Err(failure) = restart::verify(recovery, pg, since).await {
+            tracing::debug!(%pg, reason = %failure, "the last writes are not verified yet");
+            tokio::time::sleep(VERIFY_AGAIN).await;
+            return;
+        }
         interrupted = replication.changes.interrupted(pg);
         interrupted.changes.extend(theirs);
     }
@@ -71,7 +80,7 @@ pub(super) async fn take_over(recovery: &Recovery, pg: PgId, since: Epoch) {
         let object = ObjectId { inode, shard: replication.view.range(pg).shard };
         let purpose = Purpose::Interrupted(truncates);
         let members = || replication.groups.slaves_for_levelling(pg, since);
-        let levelling = Levelling { recovery, since, object, purpose, progress: None };
+        let levelling = Levelling::new(recovery, since, object, purpose, None);
         let levelled = levelling.run(&ranges, members).await;
         levelled.map_err(|failure| (inode, failure))
     });

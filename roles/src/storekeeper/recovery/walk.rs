@@ -11,6 +11,11 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Bytes that are compared at a time.
 const REGION_BYTES: u64 = 1 << 20;
 
+/// Returns the end of the region that has this byte.
+pub(super) fn region_end(at: u64) -> u64 {
+    ((at / REGION_BYTES + 1) * REGION_BYTES).min(FILE_BYTES_MAX)
+}
+
 /// A position in byte ranges.
 pub(super) struct Walk<'a> {
     /// Those that are not done.
@@ -48,7 +53,7 @@ impl Walk<'_> {
                 return None;
             }
             let end = range.end.checked_next_multiple_of(BLOCK).unwrap_or(u64::MAX);
-            let end = end.min((at / REGION_BYTES + 1) * REGION_BYTES).min(FILE_BYTES_MAX);
+            let end = end.min(region_end(at));
             self.at = Some(end);
             self.flying += 1;
             return Some(Step { bytes: at..end, ranges_left: self.ranges.len() });

@@ -16,6 +16,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ministry_transport::data_stream::DataStreamError;
+use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::{Epoch, NodeId, mutant};
 use ministry_wire::data::{
     DataAction, DataError, DataOutcome, DataRequest, Extent, Forwarded, checksums,
@@ -219,8 +221,8 @@ pub enum Attempt {
     Unanswered(String),
 }
 
-/// Sends a request to a member until it replies. `None`: the member is no longer needed. `note` is
-/// called with each attempt that does not end the request.
+/// Sends a request to a member until it replies. `None`: the member is no longer needed, or its release lacks the
+/// request. `note` is called with each attempt that does not end the request.
 pub async fn deliver(
     delivery: &Delivery<'_>,
     mut request: DataRequest,
@@ -298,7 +300,12 @@ pub async fn deliver(
                 }
                 Attempt::Rejected(format!("node {}: {error}", node.short()))
             }
-            Err(reason) => Attempt::Unanswered(reason),
+            Err(DataStreamError::Unsendable(_))
+                if request.action.wire_version() > WIRE_VERSION_MIN =>
+            {
+                return Ok(None);
+            }
+            Err(error) => Attempt::Unanswered(error.to_string()),
         };
         note(attempt);
         pause = backoffs.next().copied().unwrap_or(pause);
@@ -313,12 +320,12 @@ async fn send(
     node: NodeId,
     request: DataRequest,
     payload: Bytes,
-) -> Result<(Result<DataOutcome, DataError>, Bytes), String> {
+) -> Result<(Result<DataOutcome, DataError>, Bytes), DataStreamError> {
     let Some(address) = replication.view.map().address(node) else {
-        return Err(format!("node {} is unknown", node.short()));
+        return Err(DataStreamError::Unreachable { node, reason: "it is unknown".to_owned() });
     };
     let sent = replication.streams.request(node, address, request, payload, TRY_TIMEOUT);
-    sent.await.map(|(reply, bytes)| (reply.result, bytes)).map_err(|error| error.to_string())
+    sent.await.map(|(reply, bytes)| (reply.result, bytes))
 }
 
 /// Sends a change or a sync to a member until it replies. `None`: the member does not have it,

@@ -170,6 +170,11 @@ impl Groups {
         self.state.lock().joining.contains_key(&(pg, node))
     }
 
+    /// Returns the process of a member that is being brought up to date.
+    pub fn joining_process(&self, pg: PgId, node: NodeId) -> Option<Incarnation> {
+        self.state.lock().joining.get(&(pg, node)).map(|joining| joining.incarnation)
+    }
+
     /// Wakes the task that levels changes which this node has given up.
     pub fn wake(&self) {
         self.changes.send_modify(|count| *count += 1);

@@ -119,6 +119,13 @@ impl Missed {
         files
     }
 
+    /// Returns whether a byte of a file must be compared.
+    pub(super) fn contains(&self, inode: InodeId, byte: u64) -> bool {
+        let before = self.ranges.range((inode, 0)..=(inode, byte)).next_back();
+        before.is_some_and(|(_, end)| byte < *end)
+            || self.spans.iter().any(|span| span.contains(&inode.0))
+    }
+
     pub fn spans(&self) -> &[Range<u64>] {
         &self.spans
     }

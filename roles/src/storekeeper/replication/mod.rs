@@ -7,8 +7,10 @@
 //! | [`forwarding`], [`syncs`] | how changes and syncs reach the other members |
 //! | [`unfinished`], [`missed`] | changes that not all members have |
 //! | [`effects`] | changes that must not be applied again |
+//! | [`announcements`] | how far the store has come, and which changes are complete |
 //! | [`loans`], [`contacts`] | which members support this master, and which do not answer |
 
+pub mod announcements;
 pub mod contacts;
 pub mod effects;
 pub mod forwarding;

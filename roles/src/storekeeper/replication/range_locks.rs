@@ -217,7 +217,11 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         DataAction::Space { offset, length, .. } => (*offset..offset + length, false),
         DataAction::Seek { offset, end, .. } => (*offset..*end, true),
         // Waits for what an earlier master has sent, and for copies of repeated requests.
-        DataAction::Compare { .. } | DataAction::Restore { .. } | DataAction::Spoil { .. } => {
+        DataAction::Compare { .. }
+        | DataAction::Restore { .. }
+        | DataAction::Spoil { .. }
+        | DataAction::Examine
+        | DataAction::Mend(_) => {
             return Some(Claim::of_everything());
         }
         // A copy is queued once it has its bytes, as a write. If it held a place while it fetches
@@ -231,6 +235,8 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         | DataAction::List { .. }
         | DataAction::Review
         | DataAction::Remember
+        | DataAction::Complete
+        | DataAction::Witness { .. }
         | DataAction::Fetch { .. }
         | DataAction::Flush { .. } => return None,
     };

@@ -110,6 +110,8 @@ struct OfGroup {
     received: BTreeMap<u64, Record>,
     /// Changes of earlier masters.
     left: BTreeSet<Unfinished>,
+    /// Number of the last change that this node has ordered in it.
+    last: u64,
     /// The group, as seen with the newest change.
     standing: Standing,
     /// What members lack that are not in sync.
@@ -249,9 +251,11 @@ impl Changes {
     /// Records a change that this node orders as master.
     pub fn order(self: &Arc<Self>, pg: PgId, change: Record, standing: Standing) -> Ordered {
         let mut inner = self.lock();
-        inner.groups.entry(pg).or_default().see(standing);
         inner.last += 1;
         let number = inner.last;
+        let of_group = inner.groups.entry(pg).or_default();
+        of_group.see(standing);
+        of_group.last = number;
         inner.ordered.insert((pg, number), change);
         Ordered { changes: Arc::clone(self), pg, number, is_complete: false }
     }
@@ -264,7 +268,16 @@ impl Changes {
         first(&inner.ordered).unwrap_or(next).min(first(&inner.given_up).unwrap_or(next))
     }
 
-    /// Records a change that a master sent. `levels`: the master is still levelling the members.
+    /// Returns the number of this node's last change in a group, if all of them are complete.
+    pub(super) fn last_if_idle(&self, pg: PgId) -> Option<u64> {
+        let inner = self.lock();
+        let is_idle =
+            of_group(&inner.ordered, pg).chain(of_group(&inner.given_up, pg)).next().is_none();
+        is_idle.then(|| inner.groups.get(&pg).map_or(0, |group| group.last))
+    }
+
+    /// Records a change that a master sent, and removes those that are complete. `levels`: the master is still levelling
+    /// the members.
     pub fn receive(
         &self,
         master: Master,
@@ -298,7 +311,9 @@ impl Changes {
         {
             first.remove().iter().for_each(|change| of_group.finish(change));
         }
-        of_group.received.insert(forwarded.number, change);
+        if !change.is_empty() {
+            of_group.received.insert(forwarded.number, change);
+        }
     }
 
     /// Returns all unfinished changes of a group.
@@ -406,9 +421,22 @@ impl Changes {
 
     /// Returns whether this node has given up changes of an object.
     pub fn has_given_up_of(&self, object: ObjectId) -> bool {
+        !self.given_up_of(object).is_empty()
+    }
+
+    /// Returns the changes of an object that this node has given up.
+    pub fn given_up_of(&self, object: ObjectId) -> Vec<Unfinished> {
         let inner = self.lock();
-        of_group(&inner.given_up, inner.pools.group_of(object))
-            .any(|(_, change)| change.inode == object.inode)
+        let changes =
+            of_group(&inner.given_up, inner.pools.group_of(object)).map(|(_, change)| change);
+        changes.filter(|change| change.inode == object.inode).cloned().collect()
+    }
+
+    /// Returns whether a member that is not in sync may have missed a change of this byte.
+    pub fn is_missed(&self, object: ObjectId, byte: u64) -> bool {
+        let inner = self.lock();
+        let of_group = inner.groups.get(&inner.pools.group_of(object));
+        of_group.is_some_and(|group| group.missed.contains(object.inode, byte))
     }
 
     /// Removes changes whose bytes this node has levelled as master. Members that are away may have

@@ -21,13 +21,13 @@ use bytes::Bytes;
 use ministry_transport::data_stream::router::{DataFailure, DataQuestion};
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{ObjectId, PgId};
+use ministry_types::{ObjectId, PgId, mutant};
 use ministry_wire::data::{CopySource, DataAction, DataError, DataOutcome, DataRequest, checksums};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-use super::Serving;
-use crate::storekeeper::replication::Replication;
+use super::{Serving, reads};
+use crate::storekeeper::recovery::Recovery;
 use crate::storekeeper::replication::loans::confirm;
 use crate::storekeeper::replication::range_locks::claim;
 
@@ -81,7 +81,7 @@ async fn read(
     let action = DataAction::Read { offset: source.offset, length };
     let is_here = replication.view.is_master(group);
     let (outcome, bytes) = if is_here {
-        read_here(replication, pg, group, source, action, until).await?
+        read_here(&serving.recovery, pg, group, source, action, until).await?
     } else {
         let truncates = source.truncates.clone();
         let question = DataQuestion { shard: object.shard, inode: source.inode, truncates, action };
@@ -96,13 +96,14 @@ async fn read(
 
 /// Reads like any other request to this master: waits for conflicting changes first.
 async fn read_here(
-    replication: &Arc<Replication>,
+    recovery: &Arc<Recovery>,
     pg: PgId,
     group: &PlacementGroup,
     source: &CopySource,
     action: DataAction,
     until: Instant,
 ) -> Result<(DataOutcome, Bytes), DataError> {
+    let replication = &recovery.replication;
     if !replication.groups.serves(pg, group.master_since) {
         return Err(DataError::Waiting("the source is being taken over".to_owned()));
     }
@@ -112,7 +113,10 @@ async fn read_here(
     let claim = claim(&request, 0).expect("a read has bytes to read");
     let mut place = replication.ranges.enter(object, claim)?;
     place.granted().await;
-    let read = replication.local.read(&request).await?;
+    let read = match mutant!("copy-does-not-repair") {
+        true => replication.local.read(&request).await?,
+        false => reads::answer(recovery, &request, group.master_since).await?,
+    };
     confirm(replication, pg, group.epoch, until).await?;
     Ok(read)
 }

@@ -16,7 +16,7 @@ use metrics::Label;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::trace;
 use ministry_types::{Epoch, NodeId, mutant};
-use ministry_wire::data::{DataAction, DataError, DataOutcome, DataReply, DataRequest};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataReply, DataRequest, Mend};
 use ministry_wire::hello::PeerIdentity;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -24,8 +24,8 @@ use tokio::time::{Instant, timeout_at};
 use super::answer::{Answer, GaugeGuard};
 use super::senders::Caller;
 use super::validation::{Role, check_role};
-use super::{Serving, copy, replica_reads};
-use crate::storekeeper::recovery::{Recovery, catch_up, levelling, repair, takeover};
+use super::{Serving, copy, reads, replica_reads};
+use crate::storekeeper::recovery::{Recovery, catch_up, levelling, presence, repair, takeover};
 use crate::storekeeper::replication::forwarding::{Delivery, Missing, Share, forward};
 use crate::storekeeper::replication::loans::confirm;
 use crate::storekeeper::replication::range_locks::{Place, claim};
@@ -261,24 +261,49 @@ async fn carry_out(
             return replica_reads::read(replication, request, *offset, *length).await;
         }
         (DataAction::Vouch { .. }, _) => no_payload(replica_reads::vouch(recovery, peer, request)?),
-        (DataAction::Read { .. }, role) => read(replication, request, role).await?,
-        (DataAction::Seek { .. }, _) => {
-            no_payload(replication.local.seek(request, replication.view.map()).await?)
+        (DataAction::Examine, _) => {
+            let found = replication.local.examine(request.object()).await?;
+            return Ok(no_payload(DataOutcome::Examined(found)));
+        }
+        (DataAction::Complete, _) => {
+            record(replication, work);
+            return Ok(no_payload(DataOutcome::Done));
+        }
+        (DataAction::Witness { process, generation }, _) => {
+            replication.local.witness(*process, *generation);
+            return Ok(no_payload(DataOutcome::Done));
+        }
+        (DataAction::Read { .. } | DataAction::Seek { .. }, Role::Master(since)) => {
+            reads::answer(recovery, request, since).await?
+        }
+        (DataAction::Read { .. } | DataAction::Seek { .. }, Role::Member) => {
+            return Err(DataError::WrongEpoch {
+                current: replication.view.standing(request.pg).epoch,
+            });
         }
         (_, Role::Master(since)) => {
             if let Some(outcome) = repeated(replication, request, since).await? {
                 return Ok(no_payload(outcome));
             }
-            if turn.shares.len() > replication.view.in_sync_slaves(request.pg, since).len() {
-                repair::before_change(replication, since, request, payload.len()).await?;
+            if !matches!(request.action, DataAction::Purge | DataAction::PurgeList { .. }) {
+                let members: Vec<NodeId> = turn.shares.iter().map(Share::node).collect();
+                presence::before_change(recovery, since, request.object(), &members).await?;
             }
-            return change_all(replication, request, payload, since, &turn.shares, missing)
+            if turn.shares.len() > replication.view.in_sync_slaves(request.pg, since).len() {
+                repair::before_change(recovery, since, request, payload.len()).await?;
+            }
+            return change_all(recovery, request, payload, since, &turn.shares, missing)
                 .await
                 .map(no_payload);
         }
         (_, Role::Member) => {
             record(replication, work);
-            if matches!(request.action, DataAction::Restore { .. } | DataAction::Spoil { .. }) {
+            if matches!(
+                request.action,
+                DataAction::Restore { .. }
+                    | DataAction::Spoil { .. }
+                    | DataAction::Mend(Mend::Reset { .. })
+            ) {
                 replication.effects.forget(request.object());
             }
             let (outcome, is_synced) = change_here(replication, request, payload).await?;
@@ -290,29 +315,16 @@ async fn carry_out(
     Ok(done)
 }
 
-/// Reads the bytes. Repairs damaged blocks with the copies of the other members.
-async fn read(replication: &Replication, request: &DataRequest, role: Role) -> Done {
-    let mut repaired = None;
-    loop {
-        match (replication.local.read(request).await, role) {
-            (Err(DataError::Damaged { block }), Role::Master(since)) if repaired != Some(block) => {
-                repaired = Some(block);
-                repair::for_client(replication, since, request, block).await?;
-            }
-            (done, _) => return done,
-        }
-    }
-}
-
 /// Records a change that a master sent, before it is applied. Copies for a member that is not in sync
 /// have no number: nothing is missing at the others.
 fn record(replication: &Replication, work: Work<'_>) {
     let Work { request, payload, peer } = work;
     let (Some(forwarded), Some(master)) = (request.forwarded, peer.node()) else { return };
-    if forwarded.number == 0 {
-        return;
-    }
-    let change = (request.pg, record_of(request, payload.len()));
+    let change = match request.action {
+        DataAction::Complete => (request.pg, Vec::new()),
+        _ if forwarded.number == 0 => return,
+        _ => (request.pg, record_of(request, payload.len())),
+    };
     let master = (master, request.source.incarnation);
     // A purge can be a part of it too.
     let is_levelling = matches!(
@@ -360,13 +372,14 @@ async fn change_here(
 
 /// Applies a change here and at the other members at the same time.
 async fn change_all(
-    replication: &Arc<Replication>,
+    recovery: &Arc<Recovery>,
     request: &DataRequest,
     payload: &Bytes,
     since: Epoch,
     shares: &[Share],
     missing: &Missing,
 ) -> Result<DataOutcome, DataError> {
+    let replication = &recovery.replication;
     let Replication { view, groups, changes, .. } = &**replication;
     let record = record_of(request, payload.len());
     let change = changes.order(request.pg, record, view.standing(request.pg));
@@ -411,7 +424,7 @@ async fn change_all(
     }
     if let Err(DataError::Damaged { block }) = here {
         // The change covers a part of the block.
-        repair::for_client(replication, since, request, block).await?;
+        Box::pin(repair::for_client(recovery, since, request, block)).await?;
     }
     if mutant!("replaced-master-confirms-truncations") {
         here.clone()?;

@@ -15,6 +15,7 @@ mod copy;
 mod job;
 pub mod memory;
 pub mod probes;
+mod reads;
 mod replica_reads;
 pub mod senders;
 mod validation;

@@ -10,7 +10,7 @@ use ministry_types::limits::{
 };
 use ministry_types::{ChunkNumber, Epoch, FsError, Incarnation, NodeId, ObjectId, TruncateMark};
 use ministry_wire::data::{
-    ALL_FILES, ChangeId, DataAction, DataError, DataRequest, Extent, PURGE_LIST_MAX,
+    ALL_FILES, ChangeId, DataAction, DataError, DataRequest, Extent, Mend, PURGE_LIST_MAX,
 };
 use ministry_wire::hello::PeerIdentity;
 
@@ -35,7 +35,7 @@ pub(super) fn check_role(
 ) -> Result<Role, DataError> {
     let (me, incarnation) = me;
     let from_node = || peer.node().ok_or_else(|| invalid("only nodes can send this request"));
-    if request.action == DataAction::Lend {
+    if matches!(request.action, DataAction::Lend | DataAction::Witness { .. }) {
         return from_node().map(|_| Role::Member);
     }
     let Some(group) = map.pgs.get(request.pg) else {
@@ -168,7 +168,7 @@ pub(super) fn validate_request(
             }
             check_marks(&source.truncates)
         }
-        DataAction::Lend | DataAction::Settle => Ok(()),
+        DataAction::Lend | DataAction::Settle | DataAction::Witness { .. } => Ok(()),
         DataAction::List { .. }
         | DataAction::Review
         | DataAction::Remember
@@ -177,13 +177,22 @@ pub(super) fn validate_request(
         | DataAction::Fetch { .. }
         | DataAction::Restore { .. }
         | DataAction::Spoil { .. }
+        | DataAction::Examine
+        | DataAction::Mend(_)
+        | DataAction::Complete
             if request.forwarded.is_none() =>
         {
             Err(invalid("only a master can send this request, to another member"))
         }
+        DataAction::Mend(Mend::Outvote(bytes)) => {
+            check_blocks(bytes.start, bytes.end.saturating_sub(bytes.start))
+        }
         DataAction::List { .. }
         | DataAction::Review
         | DataAction::Remember
+        | DataAction::Examine
+        | DataAction::Mend(_)
+        | DataAction::Complete
         | DataAction::Flush { .. } => Ok(()),
         DataAction::Compare { blocks: 0, .. } => Ok(()),
         DataAction::Compare { offset, blocks, .. } => {

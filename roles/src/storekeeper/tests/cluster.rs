@@ -14,7 +14,7 @@ use ministry_storage::{ChunkStore, ChunkStoreOptions, HOLE_DIGEST, MemoryDisk};
 use ministry_transport::BoxedStream;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::data_stream::{DataConnector, DataStreams};
-use ministry_types::format::FeatureLevel;
+use ministry_types::format::{FeatureLevel, WIRE_VERSION};
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::placement::{GroupChange, PlacementGroup};
 use ministry_types::{
@@ -204,8 +204,12 @@ struct Dial {
 }
 
 impl DataConnector for Dial {
-    fn connect(&self, to: NodeId, _: SocketAddr) -> BoxFuture<'_, Result<BoxedStream, String>> {
-        async move { self.network.open(to, self.me) }.boxed()
+    fn connect(
+        &self,
+        to: NodeId,
+        _: SocketAddr,
+    ) -> BoxFuture<'_, Result<(BoxedStream, u32), String>> {
+        async move { Ok((self.network.open(to, self.me)?, WIRE_VERSION)) }.boxed()
     }
 }
 
@@ -232,11 +236,14 @@ impl Cluster {
     }
 
     pub(super) fn with_memory(count: u8, memory: MemoryBounds) -> Cluster {
+        let president = Arc::new(President::new(count));
+        let knowing = Arc::clone(&president);
         let mut cluster = Cluster {
             environment: Environment {
                 threads: Threads::Blocking,
                 recovery: Default::default(),
                 clock: Arc::new(FixedClock(Timestamp(0))),
+                departures: Arc::new(move |pg, node| knowing.government.lock().departure(pg, node)),
             },
             network: Arc::new(Network::default()),
             map: watch::Sender::new(Arc::default()),
@@ -246,7 +253,7 @@ impl Cluster {
             stores: BTreeMap::new(),
             fatal: Arc::default(),
             incarnations: AtomicU64::new(1),
-            president: Arc::new(President::new(count)),
+            president,
         };
         for number in 1..=count {
             cluster.launch(node(number));
@@ -347,13 +354,14 @@ impl Cluster {
         let process = Incarnation(streams.incarnation());
         let options = ChunkStoreOptions { open_objects_max: 64, process };
         let store = Arc::new(ChunkStore::open(Arc::new(disk), options).unwrap());
+        store.set_level(FeatureLevel::SUPPORTED);
         self.stores.insert(id, Arc::clone(&store));
         let fatal = Arc::clone(&self.fatal);
         let hook: FatalHook = Arc::new(move |_| fatal.lock().push(id));
         self.president.register(id, address(id.0[0]), streams.incarnation());
         let environment = self.environment.clone();
-        let local =
-            crate::storekeeper::Local::new(store, environment.threads, environment.recovery, hook);
+        let Environment { threads, recovery, clock, .. } = environment.clone();
+        let local = crate::storekeeper::Local::new(store, threads, recovery, clock, hook);
         let keeper = Storekeeper::with_memory(id, local, map, streams, environment, self.memory);
         // Every node gets the newest map at once.
         keeper.map_is_current();

@@ -8,6 +8,7 @@
 //! While the process runs, every block matches its checksum, unless the disk damaged it or it was spoiled. After a
 //! partial write, each block has old or new data, and the checksum of what it has.
 
+mod opening;
 mod space;
 
 use std::collections::BTreeMap;
@@ -22,12 +23,12 @@ use parking_lot::Mutex;
 
 use super::ChunkError;
 use super::checksums::{
-    BLOCK, HEADER_BYTES, HEADER_USED, HOLE, Header, HeaderError, SUM_BYTES, crc_padded,
-    decode_sums, encode_sums, fits, is_spoiled, is_zero, parts, spoil_mark, sum_offset,
-    written_down, wrong_sum,
+    BLOCK, HEADER_BYTES, HEADER_USED, HOLE, Header, SUM_BYTES, crc_padded, decode_sums,
+    encode_sums, fits, is_spoiled, is_zero, parts, spoil_mark, sum_offset, written_down, wrong_sum,
 };
 use super::intents::REGION_BYTES;
 use crate::disk::{Disk, DiskFile, SpaceReservation};
+pub(super) use opening::Defect;
 
 /// Maximum number of chunks per file whose allocation is cached.
 const COUNTED_CHUNKS_MAX: usize = 1024;
@@ -45,6 +46,10 @@ pub(super) struct BlockFiles {
     /// Size of the data file.
     data_bytes: u64,
     header: Header,
+    defect: Option<Defect>,
+    /// Headers are written with the stamp of their owner.
+    stamps: bool,
+    has_new_names: bool,
     counts: Mutex<Counts>,
     /// Range of recent sequential writes whose writeback has not started.
     stream: Range<u64>,
@@ -89,46 +94,6 @@ pub(super) struct Verified {
 }
 
 impl BlockFiles {
-    /// Opens the files at `path` (without extension). Returns `None` if there are none and `create`
-    /// is not set. The second value is whether a file was created, whose name is not durable yet.
-    pub(super) fn open(
-        disk: &dyn Disk,
-        path: &str,
-        create: bool,
-    ) -> Result<Option<(BlockFiles, bool)>, ChunkError> {
-        let (data_path, sums_path) = (format!("{path}.data"), format!("{path}.sum"));
-        let open =
-            |path: &str, create| disk.open(path, create).map_err(ChunkError::from_io("open", path));
-        let (data, sums) = (open(&data_path, false)?, open(&sums_path, false)?);
-        let made = data.is_none() || sums.is_none();
-        if data.is_none() && sums.is_none() && !create {
-            return Ok(None);
-        }
-        let or_made = |file: Option<Arc<dyn DiskFile>>, path: &str| match file {
-            Some(file) => Ok(file),
-            None => {
-                open(path, true)?.ok_or_else(|| ChunkError::Io(format!("cannot create {path}")))
-            }
-        };
-        let (data, sums) = (or_made(data, &data_path)?, or_made(sums, &sums_path)?);
-        let mut bytes = Vec::new();
-        sums.read_into(&mut bytes, 0, HEADER_BYTES as usize)
-            .map_err(ChunkError::from_io("read", &sums_path))?;
-        let header = Header::decode(&bytes).map_err(|error| match error {
-            HeaderError::Newer(_) => ChunkError::DamagedStore(format!("{sums_path}: {error}")),
-            HeaderError::Damaged => ChunkError::Damaged { block: 0 },
-        })?;
-        let data_bytes = data.size().map_err(ChunkError::from_io("stat", &data_path))?;
-        let path = path.to_owned();
-        let counts = Mutex::default();
-        let files = BlockFiles { path, data, sums, data_bytes, header, counts, stream: 0..0 };
-        // Also repairs a damaged copy.
-        if !bytes.starts_with(&header.encode()) && (bytes.is_empty() || !is_zero(&bytes)) {
-            files.write_header(header)?;
-        }
-        Ok(Some((files, made)))
-    }
-
     /// Returns the sequence of the last truncation.
     pub(super) fn truncate_sequence(&self) -> u64 {
         self.header.truncate_sequence
@@ -345,11 +310,11 @@ impl BlockFiles {
         self.set_truncate_sequence(sequence)
     }
 
-    /// Sets the truncate sequence and truncates nothing. The caller has the turn of the object.
+    /// Sets the truncate sequence and truncates nothing. That makes the object usable. The caller has its turn.
     pub(super) fn set_truncate_sequence(&mut self, sequence: u64) -> Result<(), ChunkError> {
         let header = Header { truncate_sequence: sequence };
         self.write_header(header)?;
-        self.header = header;
+        (self.header, self.defect) = (header, None);
         Ok(())
     }
 
@@ -488,17 +453,14 @@ impl BlockFiles {
     }
 
     /// Returns the next block at or after `block` that has data or a checksum.
-    fn next_used(&self, block: u64) -> Result<Option<u64>, ChunkError> {
+    pub(super) fn next_used(&self, block: u64) -> Result<Option<u64>, ChunkError> {
         let data = self.data.next_data(block * BLOCK);
         let data = data.map_err(self.data_failed("search"))?;
         let sum = self.sums.next_data(sum_offset(block));
         let sum = sum.map_err(self.sums_failed("search"))?;
         let data = data.map(|offset| offset / BLOCK);
         let sum = sum.map(|offset| offset.saturating_sub(HEADER_BYTES) / SUM_BYTES);
-        Ok(match (data, sum) {
-            (Some(data), Some(sum)) => Some(data.min(sum)),
-            (data, sum) => data.or(sum),
-        })
+        Ok(data.into_iter().chain(sum).min().map(|next| next.max(block)))
     }
 
     /// Returns the bytes in blocks of a chunk that have data.
@@ -548,12 +510,6 @@ impl BlockFiles {
 
     fn sync_data(&self) -> Result<(), ChunkError> {
         self.data.sync().map_err(|error| ChunkError::sync(&self.data_path(), &error))
-    }
-
-    fn write_header(&self, header: Header) -> Result<(), ChunkError> {
-        self.sums
-            .write_at(&header.encode(), 0)
-            .map_err(|failure| ChunkError::io("write", &self.sums_path(), &failure.error))
     }
 
     /// Reads data. A sector that the disk cannot read is a damaged block: another member has it.

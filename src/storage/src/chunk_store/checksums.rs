@@ -7,6 +7,7 @@
 
 use ministry_types::format::CHECKSUM_FORMAT;
 use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::mutant;
 
 /// Block size as an offset.
 pub(super) const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -22,8 +23,13 @@ pub(super) const SECTOR_BYTES: usize = 512;
 const MAGIC: &[u8; 8] = b"MINSUMS\0";
 /// Magic, format, truncate sequence, and their checksum.
 const COPY_BYTES: usize = 24;
-/// The header is stored twice. Other replicas cannot repair it, because they may have made other truncations.
+/// The header is stored twice, because the whole object must be replaced without it.
 pub(super) const HEADER_USED: usize = 2 * COPY_BYTES;
+/// The stamp of the owner follows the header, from feature level 3 on.
+pub(super) const STAMP_BYTES: usize = 8;
+/// Replaces header and stamp while an object is replaced. Every release takes it for a damaged header.
+pub(super) const RESET_MARK: &[u8; HEADER_USED + STAMP_BYTES] =
+    b"This object is being replaced by that of another node. \n";
 /// Stored for a block whose CRC-32C is 0, because 0 means a hole.
 const ZERO_CRC: u32 = 0xffff_ffff;
 /// The CRC-32C of a block of zeros.
@@ -49,6 +55,16 @@ pub(super) fn wrong_sum(block: &[u8]) -> u32 {
 pub(super) fn spoil_mark(path: &str, block: u64) -> [u8; 16] {
     let place = ministry_types::placement::mix(u64::from(crc32c::crc32c(path.as_bytes())) ^ block);
     (u128::from(u64::from_be_bytes(*b"SPOILED ")) << 64 | u128::from(place)).to_be_bytes()
+}
+
+/// Returns what shows that files belong to the object at this path: a hash of it, and the checksum of that.
+pub(super) fn owner_stamp(path: &str) -> [u8; STAMP_BYTES] {
+    stamp_of(crc32c::crc32c(path.as_bytes()).to_le_bytes())
+}
+
+fn stamp_of(owner: [u8; 4]) -> [u8; STAMP_BYTES] {
+    let check = crc32c::crc32c_append(crc32c::crc32c(MAGIC), &owner);
+    (u64::from(check) << 32 | u64::from(u32::from_le_bytes(owner))).to_le_bytes()
 }
 
 /// Returns whether any sector of a block is spoiled. A write that replaces the block can be torn.
@@ -130,6 +146,12 @@ pub(super) enum HeaderError {
     /// The header is damaged.
     #[error("its header is damaged")]
     Damaged,
+    /// The header is zeros, or absent.
+    #[error("it has no header")]
+    Missing,
+    /// The file belongs to another object.
+    #[error("it belongs to another object")]
+    Foreign,
 }
 
 impl Header {
@@ -143,6 +165,22 @@ impl Header {
         check.copy_from_slice(&crc32c::crc32c(body).to_le_bytes());
         bytes.copy_within(..COPY_BYTES, COPY_BYTES);
         bytes
+    }
+
+    /// Decodes the header of the object at this path. A stamp that is absent or damaged says nothing.
+    pub(super) fn read(bytes: &[u8], path: &str) -> Result<Header, HeaderError> {
+        let (header, rest) = bytes.split_at(HEADER_USED.min(bytes.len()));
+        if is_zero(header) {
+            return Err(HeaderError::Missing);
+        }
+        let is_foreign =
+            rest.first_chunk().zip(rest.first_chunk()).is_some_and(|(stamp, owner)| {
+                *stamp == stamp_of(*owner) && *stamp != owner_stamp(path)
+            });
+        if is_foreign && !mutant!("foreign-files-are-used") {
+            return Err(HeaderError::Foreign);
+        }
+        Header::decode(header)
     }
 
     /// Decodes a header. An empty or zero header belongs to a file whose creation did not finish.

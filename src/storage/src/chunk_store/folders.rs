@@ -29,6 +29,11 @@ struct State {
 }
 
 impl Folders {
+    /// Forgets all folders, because one of them is gone.
+    pub(super) fn forget(&self) {
+        self.state.lock().durable.clear();
+    }
+
     /// Creates the folder of an inode's objects, and makes it durable. Does so once per process
     /// even if the folder exists, because an earlier process may have stopped before the sync.
     pub(super) fn make(&self, disk: &dyn Disk, inode: InodeId) -> Result<(), ChunkError> {

@@ -4,8 +4,8 @@
 //!
 //! # Invariants
 //!
-//! The index has each object of the scanned folders. It can also have a few without files: those whose creation has
-//! failed, and those that were removed while their folder was scanned.
+//! The index has each object of the scanned folders. An object that it has and the disk lacks is lost. So
+//! are the few that were discarded while their folder was scanned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -26,6 +26,10 @@ impl Index {
     /// Call this before the files are created, under the object's lock.
     pub(super) fn insert(&self, object: ObjectId) {
         self.shards.lock().entry(object.shard).or_default().insert(object.inode.0);
+    }
+
+    pub(super) fn contains(&self, object: ObjectId) -> bool {
+        self.shards.lock().get(&object.shard).is_some_and(|all| all.contains(&object.inode.0))
     }
 
     /// Call this after the files are removed, under the object's lock.

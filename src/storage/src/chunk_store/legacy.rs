@@ -145,7 +145,7 @@ fn recover(disk: &dyn Disk, intents: &[Record], in_doubt: bool) -> Result<(), Ch
         inodes.entry(InodeId(inode)).or_default().insert(Regions { first, end });
     }
     for (inode, regions) in inodes {
-        match recovery::recover_one(disk, &old_stem(inode), &regions, in_doubt) {
+        match recovery::recover_one(disk, &old_stem(inode), &regions, true, in_doubt) {
             Ok(_) => {}
             Err(error @ ChunkError::Damaged { .. }) => {
                 tracing::error!(%inode, %error, "cannot recompute the checksums of a file");

@@ -19,7 +19,7 @@ use ministry_types::{InodeId, ObjectId, ShardId, SpaceChange};
 use ring::digest::{SHA256, digest};
 
 use super::checksums::{BLOCK, HOLE};
-use super::object::{folder_parts, object_path};
+use super::object::folder_parts;
 use super::{ChunkError, ChunkStore, ReadOut, Regions, Sender, Written, check_range, spoiled};
 
 /// The first 128 bits of the SHA-256 of a block, or [`HOLE_DIGEST`].
@@ -29,6 +29,9 @@ pub type Digest = [u8; 16];
 
 /// The digest of a hole. An allocated block of zeros has another one.
 pub const HOLE_DIGEST: Digest = [0; 16];
+
+/// Stands for the digest of a damaged block.
+pub const DAMAGED_DIGEST: Digest = [0xff; 16];
 
 /// Objects that have files in one folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -141,7 +144,7 @@ impl ChunkStore {
             let object = self.objects.get(object);
             let state = self.settled(&object, Sender::Levels)?;
             let Some(files) = &state.files else { return Ok(None) };
-            let next = files.next_room(offset / BLOCK)?.map(|block| block * BLOCK);
+            let next = files.next_used(offset / BLOCK)?.map(|block| block * BLOCK);
             Ok(next.filter(|next| *next < files.end().unwrap_or(u64::MAX)))
         })
     }
@@ -177,6 +180,23 @@ impl ChunkStore {
         })
     }
 
+    /// As [`ChunkStore::digests`], with [`DAMAGED_DIGEST`] for each damaged block. Fails if the object is unusable.
+    pub fn digests_or_damage(
+        &self,
+        object: ObjectId,
+        blocks: Range<u64>,
+    ) -> Result<Vec<Digest>, ChunkError> {
+        match self.digests(object, blocks.clone()) {
+            Err(ChunkError::Damaged { .. }) => self.describe(object)?,
+            result => return result,
+        };
+        let one = |block| match self.digests(object, block..block + 1) {
+            Err(ChunkError::Damaged { .. }) => Ok(vec![DAMAGED_DIGEST]),
+            result => result,
+        };
+        Ok(blocks.map(one).collect::<Result<Vec<_>, ChunkError>>()?.concat())
+    }
+
     /// Returns whether none of these blocks is a hole.
     pub fn is_dense(&self, object: ObjectId, blocks: Range<u64>) -> Result<bool, ChunkError> {
         self.watched(|| {
@@ -189,7 +209,7 @@ impl ChunkStore {
     }
 
     /// Sets the truncate sequence of an object, also to a lower one, and truncates nothing. Creates
-    /// the files if necessary. Durable after the next [`ChunkStore::sync`] of the object, or the
+    /// the files if necessary, and makes them usable. Durable after the next [`ChunkStore::sync`] of the object, or the
     /// next [`ChunkStore::flush`].
     ///
     /// The caller compares all blocks of the object afterwards. No change of the object may run
@@ -218,26 +238,6 @@ impl ChunkStore {
         })
     }
 
-    /// Empties an object whose header is damaged. The caller compares all its blocks afterwards.
-    pub fn empty_damaged(&self, id: ObjectId) -> Result<(), ChunkError> {
-        self.watched(|| {
-            let object = self.objects.get(id);
-            // The whole object must be compared, also after an unclean stop.
-            let _intent = self.begin_write(id, Regions::WHOLE_FILE, false)?;
-            let mut state = object.state.write();
-            // The data file stays, because the folder for a rescue may have a link to it.
-            let path = format!("{}.data", object_path(id));
-            if let Some(data) =
-                self.disk.open(&path, false).map_err(ChunkError::from_io("open", &path))?
-            {
-                data.set_size(0).map_err(ChunkError::from_io("truncate", &path))?;
-            }
-            let path = format!("{}.sum", object_path(id));
-            self.disk.remove(&path).map_err(ChunkError::from_io("remove", &path))?;
-            self.load(&object, &mut state, true)
-        })
-    }
-
     /// Makes everything durable that was written to any object before the call. Syncs the whole
     /// disk.
     pub fn flush(&self) -> Result<(), ChunkError> {
@@ -262,7 +262,7 @@ impl ChunkStore {
         data: &[u8],
         block_checksums: Option<&[u32]>,
     ) -> Result<Written, ChunkError> {
-        self.write_from(object, offset, data, block_checksums, Sender::Levels)
+        self.write_from(object, offset, data, block_checksums, Sender::Refills)
     }
 
     /// Returns the length of an object's data file, or 0 if there is none.
@@ -279,7 +279,7 @@ impl ChunkStore {
     pub fn trim(&self, id: ObjectId, size: u64) -> Result<(), ChunkError> {
         self.watched(|| {
             let object = self.objects.get(id);
-            let mut state = self.settled_to_change(&object, Sender::Levels, false)?;
+            let mut state = self.settled_to_change(&object, Sender::Refills, false)?;
             state.files.as_mut().map_or(Ok(()), |files| files.trim(size))
         })
     }
@@ -344,7 +344,7 @@ impl ChunkStore {
             let object = self.objects.get(id);
             let is_new = !self.has_files(&object)?;
             let _intent = self.begin_write(id, Regions::of_bytes(offset, BLOCK), is_new)?;
-            let mut state = self.settled_to_change(&object, Sender::Levels, true)?;
+            let mut state = self.settled_to_change(&object, Sender::Refills, true)?;
             let Some(files) = &mut state.files else { return Ok(()) };
             spoiled::keep(&*self.disk, files, id.inode, block)?;
             let result = files.spoil(block, checksum);
@@ -356,11 +356,12 @@ impl ChunkStore {
     /// Like [`ChunkStore::change_space`] with [`SpaceChange::Punch`], but accepts any truncate
     /// sequence, and truncates nothing. Does not repair a damaged hole: write zeros first.
     pub fn punch_as_is(&self, object: ObjectId, bytes: Range<u64>) -> Result<(), ChunkError> {
-        self.change_space_for(object, bytes, SpaceChange::Punch, Sender::Levels)
+        self.change_space_for(object, bytes, SpaceChange::Punch, Sender::Refills)
     }
 }
 
-fn digest_of(block: &[u8]) -> Digest {
+/// Returns the digest of a block that is no hole.
+pub fn digest_of(block: &[u8]) -> Digest {
     let hash = digest(&SHA256, block);
     let Some(first) = hash.as_ref().first_chunk() else { unreachable!("SHA-256 has 256 bits") };
     *first

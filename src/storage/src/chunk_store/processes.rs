@@ -7,18 +7,18 @@
 //! # Failure modes
 //!
 //! A lost record only causes a complete comparison, or a needless error of `fsync`. A backup that was
-//! made while the process ran has its record too, but older data. Restored backups are not detected here.
+//! made while the process ran has its record too, but older data. The module `generations` detects that.
 
 use std::sync::Arc;
 
 use ministry_types::Incarnation;
 
 use super::ChunkError;
-use super::record_log::RecordLog;
+use super::record_log::{Record, RecordLog};
 use crate::disk::Disk;
 
-const PATH: &str = "processes";
-const KIND: u32 = 0x7072_6f63;
+pub(super) const PATH: &str = "processes";
+pub(super) const KIND: u32 = 0x7072_6f63;
 /// Number of records at which the older half is dropped. A process has up to two.
 const RECORDS_MAX: usize = 128;
 /// The second number of a record tells what the process did.
@@ -36,13 +36,29 @@ pub(super) struct Processes {
     pub(super) closed: Option<Incarnation>,
 }
 
+/// Returns the processes that have opened the store, the newest last.
+pub(super) fn opened(records: &[Record]) -> impl Iterator<Item = Incarnation> {
+    records.iter().filter(|record| record[1] == OPENED).map(|record| Incarnation(record[0]))
+}
+
+/// Returns whether the last process has closed the store, so that no write was interrupted.
+pub(super) fn was_closed(disk: &Arc<dyn Disk>) -> Result<bool, ChunkError> {
+    let (_, records) = RecordLog::open(Arc::clone(disk), PATH, KIND)?;
+    Ok(records.last().is_some_and(|record| record[1] == CLOSED))
+}
+
+/// Forgets the earlier processes, because it is unknown what they have left.
+pub(super) fn forget(disk: &dyn Disk) -> Result<(), ChunkError> {
+    super::record_log::replace(disk, PATH, KIND, &[]).map(drop)
+}
+
 impl Processes {
     /// Adds a process to the list.
     pub(super) fn open(disk: Arc<dyn Disk>, current: Incarnation) -> Result<Processes, ChunkError> {
         let (log, mut records) = RecordLog::open(disk, PATH, KIND)?;
-        let with = |event| records.iter().filter(move |record| record[1] == event);
-        let earlier = with(OPENED).map(|record| Incarnation(record[0])).collect();
-        let closed = with(CLOSED).next_back().map(|record| Incarnation(record[0]));
+        let earlier = opened(&records).collect();
+        let closed = records.iter().rfind(|record| record[1] == CLOSED);
+        let closed = closed.map(|record| Incarnation(record[0]));
         let record = [current.0, OPENED, 0];
         if records.len() < RECORDS_MAX {
             log.append(&[record])?;

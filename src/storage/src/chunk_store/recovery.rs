@@ -2,6 +2,8 @@
 //!
 //! # Invariants
 //!
+//! After an orderly stop, nothing is recomputed. The log then has only regions that may differ from other replicas.
+//!
 //! Intents are dropped only after their data and checksums were synced, because after a process
 //! failure both may be only in the page cache. One sync of the disk covers all objects. An earlier
 //! sync, at the start, makes all file names of earlier processes durable.
@@ -21,7 +23,7 @@
 use ministry_types::{InodeId, ObjectId};
 
 use super::ChunkError;
-use super::block_files::BlockFiles;
+use super::block_files::{BlockFiles, Defect};
 use super::checksums::BLOCK;
 use super::intents::{Declared, REGION_BYTES, RegionSet, Regions};
 use super::object::{FOLDER_INODES, folder_path, object_of_file, object_path};
@@ -73,7 +75,8 @@ pub(super) fn recover(
         if tombstones.contains(object.inode) {
             continue;
         }
-        match recover_one(disk, &object_path(object), &regions, in_doubt) {
+        let is_new = regions.iter().eq([Regions::WHOLE_FILE]);
+        match recover_one(disk, &object_path(object), &regions, is_new, in_doubt) {
             Ok(is_found) => objects += usize::from(is_found),
             Err(
                 error @ (ChunkError::Damaged { .. } | ChunkError::Device(_) | ChunkError::Io(_)),
@@ -105,15 +108,20 @@ fn made_among(disk: &dyn Disk, numbers: &RegionSet) -> Result<Vec<ObjectId>, Chu
     Ok(found)
 }
 
+/// Returns whether the object has files. `is_new`: it may have been created without a sync.
 pub(super) fn recover_one(
     disk: &dyn Disk,
     path: &str,
     regions: &RegionSet,
+    is_new: bool,
     in_doubt: bool,
 ) -> Result<bool, ChunkError> {
-    let Some((files, _)) = BlockFiles::open(disk, path, false)? else {
+    let Some(mut files) = BlockFiles::open(disk, path, false)? else {
         return Ok(false);
     };
+    if is_new && files.defect() == Some(Defect::Headerless) {
+        files.set_truncate_sequence(0)?;
+    }
     for Regions { first, end } in regions.iter() {
         let blocks = |region: u64| region.saturating_mul(REGION_BLOCKS);
         files.make_sums_anew(blocks(first), blocks(end), in_doubt)?;

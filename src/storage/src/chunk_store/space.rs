@@ -101,7 +101,16 @@ impl ChunkStore {
             self.refuse_purged(id)?;
             let object = self.objects.get(id);
             let state = self.settled(&object, Sender::Knows(truncates))?;
-            search(state.files.as_ref(), bytes, hole, chunk_bytes, belongs)
+            let first = bytes.start / BLOCK;
+            let searched = search(state.files.as_ref(), bytes, hole, chunk_bytes, belongs)?;
+            let holes = match (hole, searched.found) {
+                (true, true) => searched.at / BLOCK..searched.at / BLOCK + 1,
+                (true, false) => first..first,
+                (false, true) => first..searched.at / BLOCK,
+                (false, false) => first..searched.at.div_ceil(BLOCK),
+            };
+            state.files.as_ref().map_or(Ok(()), |files| files.verify_holes(holes))?;
+            Ok(searched)
         })
     }
 }

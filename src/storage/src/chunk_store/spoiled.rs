@@ -21,7 +21,7 @@ use super::checksums::{BLOCK, HOLE};
 use super::object::sync_folder;
 use crate::disk::Disk;
 
-const FOLDER: &str = "spoiled";
+pub(super) const FOLDER: &str = "spoiled";
 
 /// Copies a block to a file of its own, unless it is a hole or damaged.
 pub(super) fn keep(

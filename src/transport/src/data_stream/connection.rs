@@ -44,6 +44,7 @@ type Outgoing = (DataRequest, Bytes);
 
 pub(super) struct Connection {
     generation: u64,
+    wire_version: u32,
     queue: mpsc::Sender<Outgoing>,
     waiting: Arc<Waiting>,
     tasks: [JoinHandle<()>; 2],
@@ -65,7 +66,11 @@ struct WaitingState {
 }
 
 impl Connection {
-    pub(super) fn new(node: NodeId, generation: u64, stream: BoxedStream) -> Connection {
+    pub(super) fn new(
+        node: NodeId,
+        generation: u64,
+        (stream, wire_version): (BoxedStream, u32),
+    ) -> Connection {
         let state =
             WaitingState { open: true, next_id: 1, requests: BTreeMap::new(), silent_since: None };
         let failed = CancellationToken::new();
@@ -77,11 +82,15 @@ impl Connection {
             tokio::spawn(run(Arc::clone(&waiting), write_all(writer, outgoing))),
             tokio::spawn(run(Arc::clone(&waiting), read_all(reader, Arc::clone(&waiting)))),
         ];
-        Connection { generation, queue, waiting, tasks }
+        Connection { generation, wire_version, queue, waiting, tasks }
     }
 
     pub(super) fn generation(&self) -> u64 {
         self.generation
+    }
+
+    pub(super) fn wire_version(&self) -> u32 {
+        self.wire_version
     }
 
     pub(super) fn is_open(&self) -> bool {

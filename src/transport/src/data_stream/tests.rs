@@ -22,7 +22,11 @@ struct InMemory {
 }
 
 impl DataConnector for InMemory {
-    fn connect(&self, _: NodeId, _: SocketAddr) -> BoxFuture<'_, Result<BoxedStream, String>> {
+    fn connect(
+        &self,
+        _: NodeId,
+        _: SocketAddr,
+    ) -> BoxFuture<'_, Result<(BoxedStream, u32), String>> {
         self.connects.fetch_add(1, Ordering::Relaxed);
         let refused = self
             .refusals
@@ -33,7 +37,7 @@ impl DataConnector for InMemory {
                 return Err("refused by the test".to_owned());
             }
             self.opened.send(Box::new(far)).map_err(|error| error.to_string())?;
-            Ok(Box::new(near) as BoxedStream)
+            Ok((Box::new(near) as BoxedStream, ministry_types::format::WIRE_VERSION_MIN))
         }
         .boxed()
     }

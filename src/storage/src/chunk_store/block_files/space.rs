@@ -10,8 +10,10 @@
 
 use std::ops::Range;
 
-use super::super::ChunkError;
+use ministry_types::mutant;
+
 use super::super::checksums::{BLOCK, HEADER_BYTES, HOLE, SUM_BYTES, sum_offset, zero_sum};
+use super::super::{ChunkError, REGION_BYTES};
 use super::{BlockFiles, COUNT_STEP};
 use crate::disk::Disk;
 
@@ -151,6 +153,33 @@ impl BlockFiles {
         }
         // Blocks behind the last checksum are holes.
         Ok((hole && at < blocks.end).then_some(at))
+    }
+
+    /// Returns whether any block is allocated.
+    pub(in super::super) fn has_data(&self) -> Result<bool, ChunkError> {
+        let mut at = 0;
+        while let Some(next) = self.next_room(at)? {
+            // One block of checksums.
+            at = next + BLOCK / SUM_BYTES;
+            if self.find(next..at, false)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Fails if one of these holes has data, because a lost checksum looks like that of a hole.
+    pub(in super::super) fn verify_holes(&self, blocks: Range<u64>) -> Result<(), ChunkError> {
+        let mut at = blocks.start;
+        while let Some(next) =
+            self.data.next_data(at * BLOCK).map_err(self.data_failed("search"))?
+            && next / BLOCK < blocks.end
+            && !mutant!("lost-checksum-is-a-hole")
+        {
+            at = (next / BLOCK + REGION_BYTES / BLOCK).min(blocks.end);
+            self.read(next / BLOCK, at)?;
+        }
+        Ok(())
     }
 
     /// Returns the next block that may be allocated. All blocks before it are holes.

@@ -1,0 +1,241 @@
+//! A master's access to the copies of an object: its own, and those of the other members.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use ministry_storage::Digest;
+use ministry_transport::data_stream::{ANSWER_WITHIN, DataStreamError};
+use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::stores::Replica;
+use ministry_types::{Epoch, NodeId, ObjectId, PgId};
+use ministry_wire::data::{
+    DataAction, DataError, DataOutcome, DataRequest, Forwarded, Mend, checksums,
+};
+
+use super::Recovery;
+use super::failure::Failure;
+use super::levelling;
+use crate::storekeeper::replication::Replication;
+use crate::storekeeper::replication::forwarding::{Delivery, deliver};
+use crate::storekeeper::replication::loans::lend;
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
+
+/// A reply. `None`: the member has left the group's in-sync set meanwhile, or its release lacks the request.
+pub(super) type Reply = Option<(DataOutcome, Bytes)>;
+
+/// Sends a request of a master to another member. One that is in sync is asked until it replies, any other once.
+pub(super) async fn ask(
+    replication: &Replication,
+    since: Epoch,
+    node: NodeId,
+    mut request: DataRequest,
+) -> Result<Reply, DataError> {
+    let (view, pg) = (&replication.view, request.pg);
+    if view.in_sync_slaves(pg, since).contains(&node) {
+        let delivery = Delivery { replication, node, since, number: 0 };
+        return deliver(&delivery, request, &Bytes::new(), |_| {}).await;
+    }
+    request.epoch = view.standing(pg).epoch;
+    if !view.is_master_since(pg, since) {
+        return Err(DataError::WrongEpoch { current: request.epoch });
+    }
+    let waiting = |reason: String| DataError::Waiting(format!("node {}: {reason}", node.short()));
+    let to = lend(replication, node).await.map_err(waiting)?.incarnation;
+    request.forwarded = Some(Forwarded { to, number: 0, complete_below: 0 });
+    let Some(address) = view.map().address(node) else { return Ok(None) };
+    match replication.streams.request(node, address, request, Bytes::new(), 2 * ANSWER_WITHIN).await
+    {
+        Ok((reply, bytes)) => match reply.result {
+            Ok(outcome) => Ok(Some((outcome, bytes))),
+            Err(
+                error @ (DataError::WrongEpoch { .. } | DataError::Restarted | DataError::Busy),
+            ) => Err(waiting(error.to_string())),
+            Err(error) => Err(error),
+        },
+        Err(DataStreamError::Unsendable(_)) => Ok(None),
+        Err(error) => Err(waiting(error.to_string())),
+    }
+}
+
+/// The digests of a region at one node.
+#[derive(Debug)]
+pub(super) struct Ballot {
+    pub node: NodeId,
+    pub digests: Vec<Digest>,
+    /// Where its next data may begin behind the region.
+    pub next: Option<u64>,
+}
+
+/// The copies of an object. The caller has the lock on the bytes that it uses.
+#[derive(Clone, Copy)]
+pub(super) struct Copies<'a> {
+    pub recovery: &'a Recovery,
+    /// Epoch since which this node is master.
+    pub since: Epoch,
+    pub object: ObjectId,
+}
+
+impl Copies<'_> {
+    pub(super) fn me(&self) -> NodeId {
+        self.recovery.replication.view.me
+    }
+
+    pub(super) fn pg(&self) -> PgId {
+        self.recovery.replication.view.group_of(self.object)
+    }
+
+    /// Returns whether a node is this one, or in sync.
+    pub(super) fn is_in_sync(&self, node: NodeId) -> bool {
+        let view = &self.recovery.replication.view;
+        node == self.me() || view.in_sync_slaves(self.pg(), self.since).contains(&node)
+    }
+
+    fn request(&self, action: DataAction) -> DataRequest {
+        DataRequest::new(self.pg(), self.object, self.since, action)
+    }
+
+    /// Asks a node something that changes nothing.
+    async fn ask(&self, node: NodeId, action: DataAction) -> Result<Reply, Failure> {
+        let (replication, request) = (&self.recovery.replication, self.request(action));
+        let local = &replication.local;
+        let reply = match request.action {
+            _ if node != self.me() => ask(replication, self.since, node, request).await,
+            DataAction::Compare { offset, blocks, align } => {
+                levelling::answer(replication, &request, offset, blocks, align).await.map(Some)
+            }
+            DataAction::Fetch { offset, length } => {
+                local.fetch(&request, offset, length).await.map(Some)
+            }
+            _ => local
+                .examine(self.object)
+                .await
+                .map(|found| Some((DataOutcome::Examined(found), Bytes::new()))),
+        };
+        reply.map_err(|error| Failure::at(node, error))
+    }
+
+    /// Changes the copy of a node that is in sync.
+    pub(super) async fn change(
+        &self,
+        node: NodeId,
+        action: DataAction,
+        payload: Bytes,
+    ) -> Result<(), Failure> {
+        let (replication, request) = (&self.recovery.replication, self.request(action));
+        let changed = if node == self.me() {
+            replication.effects.forget(self.object);
+            replication.local.change(&request, &payload).await.map(drop)
+        } else {
+            let delivery = Delivery { replication, node, since: self.since, number: 0 };
+            match deliver(&delivery, request, &payload, |_| {}).await {
+                Ok(None) => return Err(Failure::Failed(format!("node {} has left", node.short()))),
+                delivered => delivered.map(drop),
+            }
+        };
+        changed.map_err(|error| Failure::at(node, error))
+    }
+
+    pub(super) async fn mend(&self, node: NodeId, step: Mend) -> Result<(), Failure> {
+        self.change(node, DataAction::Mend(step), Bytes::new()).await
+    }
+
+    /// Returns what this node and these others have, as far as they answer. This node is the first.
+    pub(super) async fn survey(
+        &self,
+        others: &[NodeId],
+    ) -> Result<Vec<(NodeId, Replica)>, Failure> {
+        let nodes = std::iter::once(self.me()).chain(others.iter().copied());
+        let asked = nodes.map(async |node| (node, self.ask(node, DataAction::Examine).await));
+        let mut found = Vec::new();
+        for (node, reply) in join_all(asked).await {
+            match reply? {
+                Some((DataOutcome::Examined(Replica::Purged), _)) => return Err(Failure::Removed),
+                Some((DataOutcome::Examined(replica), _)) => found.push((node, replica)),
+                Some((other, _)) => return Err(Failure::unexpected(&other)),
+                None => {}
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the digests of a region at these nodes. Leaves out those that leave the in-sync set meanwhile, because they
+    /// may have missed a change before.
+    pub(super) async fn ballots(
+        &self,
+        nodes: &[NodeId],
+        bytes: &Range<u64>,
+    ) -> Result<Vec<Ballot>, Failure> {
+        let blocks = ((bytes.end - bytes.start) / BLOCK) as u32;
+        let action = DataAction::Compare { offset: bytes.start, blocks, align: None };
+        let asked = nodes.iter().map(async |node| {
+            let was_in_sync = self.is_in_sync(*node);
+            (*node, was_in_sync, self.ask(*node, action.clone()).await)
+        });
+        let mut ballots = Vec::new();
+        for (node, was_in_sync, reply) in join_all(asked).await {
+            match reply? {
+                Some((DataOutcome::Compared { next, .. }, payload))
+                    if payload.len() == blocks as usize * size_of::<Digest>() =>
+                {
+                    let digests = payload.as_chunks().0.to_vec();
+                    let counts = !was_in_sync || self.is_in_sync(node);
+                    ballots.extend(counts.then_some(Ballot { node, digests, next }));
+                }
+                Some((other, _)) => return Err(Failure::unexpected(&other)),
+                None => {}
+            }
+        }
+        Ok(ballots)
+    }
+
+    /// Reads whole blocks at a node.
+    pub(super) async fn fetch(&self, node: NodeId, bytes: &Range<u64>) -> Result<Bytes, Failure> {
+        let (offset, length) = (bytes.start, (bytes.end - bytes.start) as u32);
+        match self.ask(node, DataAction::Fetch { offset, length }).await? {
+            Some((DataOutcome::Data { checksums: sums }, data))
+                if data.len() == length as usize && sums == checksums(offset, &data) =>
+            {
+                Ok(data)
+            }
+            _ => Err(Failure::Failed(format!("node {} has not sent its blocks", node.short()))),
+        }
+    }
+
+    /// Replaces whole blocks at a node. `length`: that of the data file which they come from.
+    pub(super) async fn write(
+        &self,
+        node: NodeId,
+        offset: u64,
+        data: Bytes,
+        length: Option<u64>,
+    ) -> Result<(), Failure> {
+        let bytes = data.len() as u64;
+        let end = length.filter(|length| (offset..offset + bytes).contains(length));
+        let checksums = checksums(offset, &data);
+        self.change(
+            node,
+            DataAction::Restore { offset, length: bytes as u32, checksums, end },
+            data,
+        )
+        .await?;
+        self.recovery.count_copied(bytes);
+        Ok(())
+    }
+
+    /// Makes holes of whole blocks at a node, whatever they were.
+    pub(super) async fn punch(
+        &self,
+        node: NodeId,
+        bytes: &Range<u64>,
+        length: Option<u64>,
+    ) -> Result<(), Failure> {
+        let (offset, count) = (bytes.start, (bytes.end - bytes.start) as u32);
+        // To make a hole does not repair a damaged block, but to write it does.
+        self.write(node, offset, vec![0; count as usize].into(), length).await?;
+        let action =
+            DataAction::Restore { offset, length: count, checksums: Vec::new(), end: None };
+        self.change(node, action, Bytes::new()).await
+    }
+}

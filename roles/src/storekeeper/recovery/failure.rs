@@ -1,0 +1,60 @@
+//! Why the copies of an object could not be made equal.
+
+use ministry_types::NodeId;
+use ministry_wire::data::{DataError, DataOutcome};
+
+/// See the module.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum Failure {
+    /// This node is no longer the master.
+    #[error("this node is no longer the master")]
+    Replaced,
+    /// The disk of a member is full.
+    #[error("no space left on a storage node")]
+    NoSpace,
+    /// A member knows that the file was removed.
+    #[error("the file was removed")]
+    Removed,
+    /// A node cannot use its files of the object, for this reason.
+    #[error("node {}: {}", .0.short(), .1)]
+    Unusable(NodeId, DataError),
+    /// A node differs from a majority in its data and its truncations, so it needs a whole new copy.
+    #[error("node {} has other truncations than the majority", .0.node.short())]
+    Outvoted(Victim),
+    /// The reason.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// A node that gets a new copy of an object.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Victim {
+    pub node: NodeId,
+    /// Its disk is to blame.
+    pub is_damage: bool,
+}
+
+impl Failure {
+    /// Converts an error of a node.
+    pub(super) fn at(node: NodeId, error: DataError) -> Failure {
+        match error {
+            DataError::Damaged { .. } | DataError::Disk(_) => Failure::Unusable(node, error),
+            error => error.into(),
+        }
+    }
+
+    pub(super) fn unexpected(outcome: &DataOutcome) -> Failure {
+        Failure::Failed(format!("unexpected reply {outcome:?}"))
+    }
+}
+
+impl From<DataError> for Failure {
+    fn from(error: DataError) -> Failure {
+        match error {
+            DataError::WrongEpoch { .. } => Failure::Replaced,
+            DataError::NoSpace => Failure::NoSpace,
+            DataError::Purged => Failure::Removed,
+            error => Failure::Failed(error.to_string()),
+        }
+    }
+}
