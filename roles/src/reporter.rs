@@ -22,7 +22,6 @@ use crate::disk_space::DiskSpace;
 use crate::folder_level::FolderLevel;
 use crate::load::NodeMeter;
 use crate::replicas::Replicas;
-use crate::storekeeper::account::Account as _;
 use crate::storekeeper::{Storekeeper, Threads};
 
 /// The space in the file system, as last reported by the president. Clones share it.

@@ -429,6 +429,12 @@ fn placement_groups_split_under_load_and_faults() {
 }
 
 #[test]
+fn one_bad_node_costs_no_data() {
+    // The first ten seeds have fixed plans.
+    play_seeds(Scenario::BadNode, ministry_tests::sizes::size(SCENARIO_SEEDS, 12, 300));
+}
+
+#[test]
 fn a_nearly_full_node_passes_data_on_and_frees_its_space() {
     play(Scenario::FullDisk);
 }

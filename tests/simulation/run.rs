@@ -117,7 +117,8 @@ pub struct Run {
 /// Runs a seed in this thread, with random faults or with the given scenario. `left_out`: see [`Faults::plan`].
 pub fn run(seed: u64, left_out: u64, mutant: Option<Mutant>, scenario: Option<Scenario>) -> Report {
     trace::begin();
-    let nodes = NODES_MIN + if scenario.is_some() { 0 } else { [0, 0, 1, 0, 2][seed as usize % 5] };
+    let nodes =
+        scenario.map_or(NODES_MIN + [0, 0, 1, 0, 2][seed as usize % 5], |one| one.nodes(seed));
     trace::note(format_args!("seed {seed}, {nodes} nodes"));
     let shared = Shared::default();
     let mut rng = SmallRng::seed_from_u64(mix(!seed));

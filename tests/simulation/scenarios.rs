@@ -1,5 +1,6 @@
 //! Runs with fixed faults.
 
+mod bad_node;
 mod balancing;
 mod batches;
 mod capabilities;
@@ -49,7 +50,7 @@ use ministry_types::{MapVersion, MinistryId, NodeId};
 use self::programs::{MINISTRIES, create_ministries};
 use crate::run::Run;
 use crate::trace;
-use crate::world::node_count;
+use crate::world::{NODES_MIN, node_count};
 
 /// Maximum time until a minister without a quorum is replaced.
 const REPLACED: u64 = 4_000;
@@ -77,6 +78,8 @@ pub enum Scenario {
     DyingPresidents,
     /// Placement groups split under load. Masters, slaves and all nodes fail right afterwards.
     GroupSplits,
+    /// One node of three has harmed files, or goes back in time.
+    BadNode,
     /// A node gets a large file over a link with long round trips, under load.
     DistantHealing,
     /// A node with a new disk is cut off whenever it gets data, under load.
@@ -204,13 +207,14 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 68] = [
+    const ALL: [Scenario; 69] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
         Scenario::RevertedLogs,
         Scenario::DyingPresidents,
         Scenario::GroupSplits,
+        Scenario::BadNode,
         Scenario::DistantHealing,
         Scenario::InterruptedHealing,
         Scenario::FullDisk,
@@ -284,6 +288,7 @@ impl Scenario {
             Scenario::RevertedLogs => "reverted-logs",
             Scenario::DyingPresidents => "dying-presidents",
             Scenario::GroupSplits => "group-splits",
+            Scenario::BadNode => "bad-node",
             Scenario::DistantHealing => "distant-healing",
             Scenario::InterruptedHealing => "interrupted-healing",
             Scenario::FullDisk => "full-disk",
@@ -349,6 +354,11 @@ impl Scenario {
         }
     }
 
+    /// Returns the number of its nodes.
+    pub fn nodes(self, seed: u64) -> usize {
+        if self == Scenario::BadNode { bad_node::nodes(seed) } else { NODES_MIN }
+    }
+
     /// Returns the scenario with this name.
     pub fn from_name(name: &str) -> Option<Scenario> {
         Scenario::ALL.into_iter().find(|scenario| scenario.name() == name)
@@ -363,6 +373,7 @@ impl Scenario {
             Scenario::RevertedLogs => reverted_logs::play(run),
             Scenario::DyingPresidents => recoveries::dying_presidents(run),
             Scenario::GroupSplits => group_splits::play(run),
+            Scenario::BadNode => bad_node::play(run, seed).is_some(),
             Scenario::DistantHealing => healing::distant(run),
             Scenario::InterruptedHealing => healing::interrupted(run),
             Scenario::FullDisk => recoveries::full_disk(run),

@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use ministry_roles::load::{CostModel, CpuSource};
 use ministry_roles::node::{Node, NodeStatus};
 use ministry_roles::storekeeper::Threads;
 use ministry_roles::{Founding, Parts};
+use ministry_storage::chunk_store::data_path;
 use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, Disk, MemoryDisk};
 use ministry_transport::{PeerIdentity, Security, Subject};
 use ministry_types::format::FeatureLevel;
@@ -47,7 +48,7 @@ use crate::network::{HostId, Link, Network, address};
 use crate::replicas::{Replicas, WatchedKv};
 use crate::trace;
 
-/// Number of nodes in a scenario, and the lowest in a random run: all five are electors, and two are idle.
+/// Number of nodes in most scenarios, and the lowest in a random run: all five are electors, and two are idle.
 pub const NODES_MIN: usize = 5;
 /// A start time in 2026, for realistic timestamps.
 const EPOCH_SECONDS: i64 = 1_770_000_000;
@@ -242,6 +243,11 @@ impl World {
         let for_files = room.map(|room| usage.total - usage.available + room);
         disk.keep_reserve();
         disk.set_capacity(for_files.map(|bytes| bytes + bytes / (DISK_RESERVE_PART - 1)));
+    }
+
+    /// Allows that a node reports a fatal error, until it crashes.
+    pub fn let_give_up(&mut self, number: usize) {
+        self.machines[number].is_failing = true;
     }
 
     /// Returns whether the syncs of a node fail.
@@ -483,6 +489,24 @@ impl World {
         trace::set_host("world");
     }
 
+    /// Begins to stop a node in order. When the flag is set, [`World::crash_node`] must end its process.
+    pub fn shut_down(&mut self, number: usize) -> Arc<AtomicBool> {
+        trace::note(format_args!("{} stops in order", self.hosts[number].name));
+        let (running, has_ended) =
+            (Arc::clone(&self.machines[number].running), Arc::<AtomicBool>::default());
+        let flag = Arc::clone(&has_ended);
+        self.hosts[number].runtime.as_ref().expect("the node is up").spawn(async move {
+            // It may still be starting.
+            while running.lock().is_none() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            let node = running.lock().take().expect("it was waited for");
+            node.shut_down().await;
+            flag.store(true, Ordering::Relaxed);
+        });
+        has_ended
+    }
+
     /// Pauses a host (node or client).
     pub fn pause(&mut self, host: HostId, milliseconds: u64) {
         trace::note(format_args!("{} is paused for {milliseconds} ms", self.hosts[host].name));
@@ -623,6 +647,21 @@ impl World {
         chunks
             .read(object, bytes.start, (bytes.end - bytes.start) as usize, truncates)
             .map(|out| out.data)
+    }
+
+    /// As [`World::stored`], as another process would find them. Changes nothing.
+    pub fn stored_now(
+        &self,
+        number: usize,
+        object: ObjectId,
+        bytes: std::ops::Range<u64>,
+        truncates: &[TruncateMark],
+    ) -> Result<Bytes, ChunkError> {
+        let (disk, stem) = (MemoryDisk::default(), data_path(object).replace(".data", "."));
+        // Without the intent log, so that no checksum is recomputed.
+        disk.put_back(self.disk(number), |path| path.starts_with(&stem) || stem.starts_with(path));
+        let chunks = ChunkStore::open(Arc::new(disk), ChunkStoreOptions::new(Incarnation(1)))?;
+        Ok(chunks.read(object, bytes.start, (bytes.end - bytes.start) as usize, truncates)?.data)
     }
 
     /// Returns the objects that have files on the disk of a running node.

@@ -52,7 +52,6 @@
 //! damaged, and never served. A failed sync ends the process through the
 //! hook given to [`Storekeeper::new`].
 
-pub(crate) mod account;
 mod disk;
 mod recovery;
 mod replication;

@@ -9,6 +9,8 @@
 //!
 //! The same calls with the same seed give the same disk. Handles from before a crash fail.
 
+mod copies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;

@@ -102,6 +102,9 @@ impl BlockFiles {
     /// Reads and verifies the blocks from `first` to `end` (excluded).
     pub(super) fn read(&self, first: u64, end: u64) -> Result<Verified, ChunkError> {
         let sums = self.read_sums(first, end)?;
+        if sums.contains(&HOLE) {
+            self.verify_unchanged()?;
+        }
         let bytes = (sums.len() * BLOCK_BYTES) as u64;
         let mut data = Vec::with_capacity(sums.len() * BLOCK_BYTES);
         self.read_data(&mut data, first * BLOCK, bytes)?;
@@ -210,6 +213,9 @@ impl BlockFiles {
         if holes == 0 {
             return Ok(None);
         }
+        if self.data_bytes > 0 {
+            self.verify_unchanged()?;
+        }
         let found = disk.reserve_space(holes * BLOCK).map_err(self.data_failed("grow"))?;
         found.map_or(Err(ChunkError::NoSpace), |claim| Ok(Some(claim)))
     }
@@ -301,6 +307,9 @@ impl BlockFiles {
     /// sequence is durable after the next sync of the checksums, and never before the truncation.
     /// The region needs an intent, because the two files are truncated one after the other.
     pub(super) fn cut(&mut self, size: u64, sequence: u64) -> Result<(), ChunkError> {
+        if self.data_bytes > 0 {
+            self.verify_unchanged()?;
+        }
         if self.reaches_beyond(size)? {
             let tail = (size % BLOCK) as usize;
             let sum = if tail > 0 { self.sum_after_cut(size / BLOCK, tail)? } else { None };

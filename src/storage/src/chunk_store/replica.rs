@@ -26,7 +26,8 @@ impl ChunkStore {
             // Headers change only in the turn.
             object.in_turn(|| {
                 let mut state = object.state.write();
-                if state.files.is_some() {
+                state.files.as_mut().map_or(Ok(()), BlockFiles::notice_changes)?;
+                if state.files.as_ref().is_some_and(|files| files.defect().is_none()) {
                     let fresh = BlockFiles::open(&*self.disk, &object_path(id), self.stamps())?;
                     // A failed write of unsynced data is reported to the files that were open.
                     if object.is_clean() || fresh.as_ref().is_none_or(|new| new.defect().is_some())

@@ -25,9 +25,10 @@ impl Local {
 
     /// Returns whether the object is damaged as a whole, or lost.
     pub async fn is_unusable(&self, object: ObjectId) -> bool {
-        let described =
-            self.run(&self.work, Some(object.inode), move |store| store.describe(object));
-        matches!(described.await, Err(DataError::Damaged { .. }))
+        matches!(
+            self.examine(object).await,
+            Ok(Replica::Lost | Replica::Headerless | Replica::Unusable)
+        )
     }
 
     /// Returns those of these objects that are not on the disk.

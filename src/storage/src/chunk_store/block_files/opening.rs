@@ -137,6 +137,29 @@ impl BlockFiles {
         Ok(!is_zero(&self.unverified(blocks - 1)?))
     }
 
+    /// Fails if the open files were cut or have lost their header. Their blocks could look like holes then.
+    pub(super) fn verify_unchanged(&self) -> Result<(), ChunkError> {
+        if self.defect.is_some() || mutant!("open-files-are-believed") {
+            return Ok(());
+        }
+        let mut bytes = Vec::new();
+        self.sums
+            .read_into(&mut bytes, 0, HEADER_USED + STAMP_BYTES)
+            .map_err(self.sums_failed("read"))?;
+        let is_unchanged = Header::read(&bytes, &self.path) == Ok(self.header)
+            && self.data_size()? >= self.data_bytes;
+        if is_unchanged { Ok(()) } else { Err(ChunkError::Damaged { block: 0 }) }
+    }
+
+    /// Makes the object unusable if its open files were cut or have lost their header.
+    pub(in super::super) fn notice_changes(&mut self) -> Result<(), ChunkError> {
+        match self.verify_unchanged() {
+            Err(ChunkError::Damaged { .. }) => self.defect = Some(Defect::Other),
+            other => other?,
+        }
+        Ok(())
+    }
+
     /// Returns why the object cannot be used, if so.
     pub(in super::super) fn defect(&self) -> Option<Defect> {
         self.defect

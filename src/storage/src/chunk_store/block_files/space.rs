@@ -170,6 +170,9 @@ impl BlockFiles {
 
     /// Fails if one of these holes has data, because a lost checksum looks like that of a hole.
     pub(in super::super) fn verify_holes(&self, blocks: Range<u64>) -> Result<(), ChunkError> {
+        if !blocks.is_empty() {
+            self.verify_unchanged()?;
+        }
         let mut at = blocks.start;
         while let Some(next) =
             self.data.next_data(at * BLOCK).map_err(self.data_failed("search"))?
