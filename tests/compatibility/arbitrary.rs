@@ -17,14 +17,16 @@ pub struct Arbitrary {
     /// The variants of all enums that were met, and those among them that were produced.
     pub offered: BTreeSet<(Name, Name)>,
     pub chosen: BTreeSet<(Name, Name)>,
+    /// What each text ends with.
+    pub suffix: &'static str,
     number_max: u64,
     pools: BTreeMap<Name, Vec<Value>>,
 }
 
 impl Arbitrary {
     pub fn new(seed: u64, number_max: u64) -> Arbitrary {
-        let (offered, chosen, pools) = Default::default();
-        Arbitrary { rng: SmallRng::seed_from_u64(seed), offered, chosen, number_max, pools }
+        let (offered, chosen, suffix, pools) = Default::default();
+        Arbitrary { rng: SmallRng::seed_from_u64(seed), offered, chosen, suffix, number_max, pools }
     }
 
     /// Sets the values of a `Newtype`, of each `field`, or of one `Variant.field` or `Struct.field`.
@@ -78,7 +80,7 @@ impl<'de> Deserializer<'de> for &mut Arbitrary {
     }
 
     serde::forward_to_deserialize_any! {
-        char str string bytes byte_buf unit unit_struct tuple_struct identifier ignored_any
+        char str string bytes byte_buf identifier ignored_any
     }
 
     fn is_human_readable(&self) -> bool {
@@ -86,7 +88,15 @@ impl<'de> Deserializer<'de> for &mut Arbitrary {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_string(format!("text{}", self.any::<u8>()))
+        visitor.visit_string(format!("text{}{}", self.any::<u8>(), self.suffix))
+    }
+
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: Name, visitor: V) -> Result<V::Value> {
+        visitor.visit_unit()
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -118,6 +128,15 @@ impl<'de> Deserializer<'de> for &mut Arbitrary {
 
     fn deserialize_tuple<V: Visitor<'de>>(self, count: usize, visitor: V) -> Result<V::Value> {
         visitor.visit_seq(self.unnamed(count))
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: Name,
+        count: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_tuple(count, visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(

@@ -7,6 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use ministry_transport::{Authority, Identity, PrivateKey, Role};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, SanType};
 
+use crate::volumes::LIMITED;
+
 /// The file with the key and the certificate of the fixture's authority.
 pub const AUTHORITY: &str = "authority.pem";
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -50,8 +52,10 @@ fn renewed_authority(pem: &str) -> Authority {
 }
 
 pub fn renew(top: &Path) {
-    let authority = renewed_authority(&fs::read_to_string(top.join(AUTHORITY)).unwrap());
-    for (folder, role) in IDENTITIES {
+    let mut authority = renewed_authority(&fs::read_to_string(top.join(AUTHORITY)).unwrap());
+    let limited = top.join(LIMITED).exists().then_some((LIMITED, Role::Client));
+    for (folder, role) in IDENTITIES.into_iter().chain(limited) {
+        authority = authority.marking_as_limited(folder == LIMITED);
         let key = PrivateKey::load(&top.join(folder), role).unwrap();
         let signed = authority.sign(key.public(), role, now(), 730 * DAY).unwrap();
         let identity = Identity::new(key, &signed.pem, &authority.certificate_pem()).unwrap();

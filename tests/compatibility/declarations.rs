@@ -169,7 +169,8 @@ fn reachable(whole: &[&str], roots: &[(&str, &str)]) -> BTreeSet<String> {
 /// Includes the fields that only a cluster in trouble prints.
 fn json() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
-    for path in ["src/report", "src/telemetry/src/http.rs"] {
+    let balance = "src/ministryctl/src/commands/balance";
+    for path in ["src/report", "src/telemetry/src/http.rs", balance, "src/mirror/src/manifest"] {
         for (name, Declaration { attributes, members, .. }) in parse(&source::code(path)) {
             lines.extend(members.iter().map(|field| format!("{name}{attributes} {field}")));
         }
@@ -188,9 +189,7 @@ fn messages_only_gain_variants_and_methods_at_their_end() {
     for line in ["Admin 00: status()=Status", "src/wire WireVersions: min:u32, max:u32"] {
         assert!(sent.contains(line), "{line}");
     }
-    // Releases without the file do not negotiate.
-    let rolling = Release::all().filter(|release| release.path("messages.txt").exists());
-    rolling.for_each(|release| release.assert_kept("messages.txt", &sent));
+    Release::rolling().for_each(|release| release.assert_kept("messages.txt", &sent));
 }
 
 #[test]

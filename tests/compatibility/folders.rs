@@ -17,10 +17,10 @@ use ministry_tests::process::{Process, Spawner};
 use ministry_tests::{Cluster, Plan, Program, sandbox, wait};
 use ministry_types::MinistryId;
 use ministry_types::kv::KvRead;
-use ministry_types::limits::CHUNK_BYTES;
+use ministry_types::limits::{CHUNK_BYTES, PLACEMENT_GROUPS};
 
 use crate::release::Release;
-use crate::{certificates, source};
+use crate::{certificates, growth, source, volumes};
 
 /// Lists what `rescue` restores.
 pub const CONTENTS: &str = r"
@@ -31,6 +31,10 @@ const ATTRIBUTES: &str = "
     all stat -c '%n %i %f %u:%g %h %s %b %t:%T %.9X %.9Y %.9Z'
     all getfattr -h -d -m - -e hex";
 const LISTINGS: [(&str, &str); 2] = [("attributes.txt", ATTRIBUTES), ("contents.txt", CONTENTS)];
+/// Both pools have split each of their groups once.
+const SPLIT_GROUPS: usize = 4 * PLACEMENT_GROUPS as usize;
+/// Kinds of records that only the fixtures of `logs` have.
+const ONLY_IN_LOGS: [&str; 3] = ["COMMIT", "LATE", "REVIVED"];
 
 /// Gives this thread and its children a loopback interface and a host name of their own. The
 /// folders contain fixed addresses, and RocksDB writes the host name into its tables.
@@ -56,6 +60,20 @@ fn assert_rescued(cluster: &Cluster, name: &str) {
     // Node 2 is the one that is behind.
     rescue.args([cluster.data(2), cluster.data(0)]).ok();
     assert_listing(cluster, &target, LISTINGS[1]);
+}
+
+/// Panics if a scrub or a check finds anything, or if a node has been healed or has ended.
+pub fn assert_intact(cluster: &mut Cluster) {
+    let scrub = cluster.json(&["scrub", "--wait"]);
+    let nodes = scrub["nodes"].as_array().unwrap();
+    let sum = |field| nodes.iter().map(|node| node[field].as_u64().unwrap()).sum::<u64>();
+    assert!(sum("files") > 0 && sum("repaired_bytes") == 0 && sum("failed") == 0, "{scrub}");
+    // A node that cannot read its stores, or computes another state, would be healed by the others.
+    let events = cluster.json(&["events"]);
+    assert!(events["events"].as_array().unwrap().iter().all(|one| one["order"] != "diverged"));
+    assert!((0..cluster.nodes()).all(|node| !cluster.data(node).join("damaged").exists()));
+    cluster.ctl(&["check"]).ok();
+    cluster.assert_all_run();
 }
 
 fn check(release: &Release, name: &str, always_renew: bool) {
@@ -87,6 +105,11 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     assert_eq!(cluster.ministries(), [1, 2]);
     assert_listing(&cluster, &mount, LISTINGS[0]);
 
+    if release.rolls() {
+        assert_eq!(growth::groups(&cluster).len(), SPLIT_GROUPS);
+        volumes::check(&mut cluster, name);
+    }
+
     // The two ministries of the fixture have different pools. Each gets a neighbour in its pool.
     if release.has_pools() {
         let between_pools = fs::rename(mount.join("sparse"), mount.join("part/sparse"));
@@ -115,28 +138,20 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     fs::write(cluster.top().join("contents.txt"), expected).unwrap();
     assert_listing(&cluster, &mount, LISTINGS[1]);
 
-    let scrub = cluster.json(&["scrub", "--wait"]);
-    let nodes = scrub["nodes"].as_array().unwrap();
-    let sum = |field| nodes.iter().map(|node| node[field].as_u64().unwrap()).sum::<u64>();
-    assert!(sum("files") > 0 && sum("repaired_bytes") == 0 && sum("failed") == 0, "{scrub}");
-    // A node that cannot read its stores, or computes another state, would be healed by the others.
-    let events = cluster.json(&["events"]);
-    assert!(events["events"].as_array().unwrap().iter().all(|one| one["order"] != "diverged"));
-    assert!((0..3).all(|node| !cluster.data(node).join("damaged").exists()));
-    cluster.assert_all_run();
+    assert_intact(&mut cluster);
     cluster.kill_all(true);
     assert_rescued(&cluster, "after");
 }
 
 #[test]
 fn stopped_nodes_open_with_equal_contents() {
-    Release::all().for_each(|release| check(&release, "stopped", false));
+    Release::started().for_each(|release| check(&release, "stopped", false));
 }
 
 /// Always renews the certificates, so that this works when the other test comes to need it.
 #[test]
 fn killed_nodes_open_with_equal_contents() {
-    Release::all().for_each(|release| check(&release, "killed", true));
+    Release::started().for_each(|release| check(&release, "killed", true));
 }
 
 #[test]
@@ -152,7 +167,7 @@ fn killed_nodes_of_880a9c3_open_with_equal_contents() {
 #[test]
 fn nodes_that_were_off_for_three_years_start_and_admit_their_operator() {
     isolate();
-    for release in Release::all_and_legacy() {
+    for release in Release::started().chain([Release::legacy()]) {
         let mut cluster = Cluster::bare();
         release.unpack_into("killed", cluster.top());
         cluster.set_day(1100 - certificates::age(cluster.top()));
@@ -246,6 +261,17 @@ fn hold(cluster: &Cluster, spawner: &Spawner) -> [Process; 2] {
     programs
 }
 
+/// Groups split as the cluster grows, and stay so when it shrinks again.
+fn split_groups(cluster: &mut Cluster) {
+    assert_eq!(growth::grow(cluster, 9).len(), SPLIT_GROUPS);
+    for node in 3..cluster.nodes() {
+        cluster.ctl(&["--timeout", "100s", "node", "drain", cluster.id(node), "--wait"]).ok();
+        cluster.ctl(&["node", "remove", cluster.id(node)]).ok();
+        cluster.kill_node(node);
+        fs::remove_dir_all(cluster.data(node)).unwrap();
+    }
+}
+
 #[tokio::test]
 #[ignore = "for a new release"]
 async fn write_fixture() {
@@ -256,14 +282,17 @@ async fn write_fixture() {
     let mount = cluster.mount(0).to_owned();
     run(&mount, "touch sparse locked; mkdir part; setfattr -n user.given -v away part");
     cluster.json(&["ministry", "create", "--subtree", "/part", "--replicas", "3", "--wait"]);
+    split_groups(&mut cluster);
     for (name, offset) in [("stopped", 1_000), ("killed", 100_000)] {
         let end = if name == "killed" { Cluster::kill_node } else { Cluster::stop_node };
         if name == "killed" {
-            cluster.start_all();
+            (0..3).for_each(|node| cluster.start_node(node));
+            cluster.wait_until_serving();
             cluster.add_mount_with("noatime");
         }
         cluster.wait_until_healthy();
         fill(&mount, &format!("{name}-all"), offset);
+        volumes::fill(&cluster, name);
         cluster.json(&["scrub", "--wait"]);
         end(&mut cluster, 2);
         fill(&mount, &format!("{name}-two"), offset + 3_000);
@@ -281,8 +310,17 @@ async fn write_fixture() {
         missing.retain(|(tag, _)| !ahead.tags.contains(tag));
         fs::write(cluster.top().join(certificates::AUTHORITY), ahead.authority).unwrap();
         let [(attributes, _), (contents, _)] = LISTINGS;
-        let members = ["nodes", "clients", "admin", certificates::AUTHORITY, attributes, contents];
+        let members = [
+            "nodes",
+            "clients",
+            "admin",
+            certificates::AUTHORITY,
+            volumes::RECORDS,
+            attributes,
+            contents,
+        ];
         Release::next().pack(name, cluster.top(), &members);
     }
+    missing.retain(|(_, name)| !ONLY_IN_LOGS.contains(&name.as_str()));
     assert_eq!(missing, [], "records that no folder has");
 }

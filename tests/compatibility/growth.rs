@@ -8,21 +8,21 @@ use ministry_tests::load::{Kind, Load};
 use ministry_tests::{Cluster, sizes, wait};
 use serde_json::Value;
 
-use crate::certificates;
 use crate::folders::{CONTENTS, isolate, run};
 use crate::release::Release;
+use crate::{certificates, volumes};
 
 /// Time limit for all splits and moves.
 const MOVES: Duration = Duration::from_secs(1200);
 /// Time without a change of any group after which the president has nothing left to do.
 const AT_REST: Duration = Duration::from_secs(4);
 
-fn groups(cluster: &Cluster) -> Vec<Value> {
+pub fn groups(cluster: &Cluster) -> Vec<Value> {
     cluster.json(&["pgs"])["placement_groups"].as_array().unwrap().clone()
 }
 
 /// Adds nodes, and waits until each has data and no group changes any more.
-fn grow(cluster: &mut Cluster, nodes: usize) -> Vec<Value> {
+pub fn grow(cluster: &mut Cluster, nodes: usize) -> Vec<Value> {
     while cluster.nodes() < nodes {
         cluster.add_node();
     }
@@ -56,6 +56,8 @@ fn check(release: &Release, nodes: usize) {
     (0..3).for_each(|node| cluster.start_node(node));
     cluster.wait_until_serving();
     let unsplit = grow(&mut cluster, 5).len();
+    // The second mount must not be the limited one.
+    let _ = fs::remove_dir_all(cluster.top().join(volumes::LIMITED));
     let [writing, reading] = ["noatime", "noatime,cache=none"].map(|options| {
         let number = cluster.add_mount_with(options);
         cluster.mount(number).to_owned()
@@ -116,5 +118,8 @@ fn check(release: &Release, nodes: usize) {
 #[test]
 fn a_stored_cluster_grows_under_load_without_an_error_or_a_wrong_byte() {
     let nodes = sizes::size("MINISTRY_GROWTH_NODES", 10, 30) as usize;
-    Release::all().for_each(|release| check(&release, nodes));
+    for release in Release::all() {
+        // Groups that have split once split again from 17 nodes on.
+        check(&release, if release.rolls() { nodes.max(17) } else { nodes });
+    }
 }

@@ -38,6 +38,8 @@ const MOUNT_OPTIONS: &str = "ro rw allow_other noallow_other exec noexec suid no
     read_ahead=128 readdirplus noreaddirplus nonempty remount defaults auto noauto nofail _netdev \
     user nouser users nousers owner noowner group nogroup comment=a silent loud lazytime \
     nolazytime nomand noiversion norelatime nostrictatime x-a X-a \
+    kernel_cache=off kernel_cache=names kernel_cache=attributes kernel_cache=data io=auto io=direct \
+    io=buffered allow_suid allow_dev cache_size=1G read_ahead=1M \
     remount,user_id=0,group_id=0,rootmode=40000,fd=3,max_read=1,blksize=512";
 
 fn help(command: &str) -> Program {
@@ -180,6 +182,21 @@ fn documents(cluster: &Cluster) -> Lines {
     run("scrub", &["--progress"]);
     run("pool set", &["0", "--replicas", "3"]);
     run("ministry create", &["--subtree", "/part", "--wait"]);
+    for command in ["upgrade status", "upgrade finalize", "check", "du", "balance advise"] {
+        run(command, &[]);
+    }
+    fs::create_dir_all(cluster.mount(0).join("team/far")).unwrap();
+    run("volume create", &["--fs-path", "/team"]);
+    run("quota set", &["/team", "--files", "100"]);
+    run("trash set", &["/team", "--keep", "1d"]);
+    run("ministry split", &["--fs-path", "/team/far", "--wait"]);
+    run("ministry merge", &["--fs-path", "/team/far", "--wait"]);
+    run("rm", &["/team/far"]);
+    run("trash list", &["/team"]);
+    run("trash restore", &["/team/far"]);
+    for command in ["volume list", "quota list", "client list"] {
+        run(command, &[]);
+    }
     let invited = run("invite", &["--client"]);
     let token = invited["tokens"][0]["token"].as_str().unwrap();
     let joined = run("client join", &[token, "--identity", "clients/other"]);

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod ministry;
+mod recorded;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -48,7 +49,24 @@ impl Log {
         Log { group, kv, machine, lines: Vec::new(), tags: BTreeSet::new() }
     }
 
+    /// Adds a digest at intervals, and for the first record of each kind, which may last only a moment.
     fn apply(&mut self, command: &[u8]) -> Vec<u8> {
+        self.apply_with(command, |log, count| {
+            count.is_multiple_of(DIGEST_EVERY) || log.has_new_tag()
+        })
+    }
+
+    fn has_new_tag(&self) -> bool {
+        let mut is_new = false;
+        let mut look = |key: &[u8], _: &[u8]| {
+            is_new |= !self.tags.contains(&key[8]);
+            ControlFlow::Continue(())
+        };
+        self.kv.scan(&[], &[0xff], &mut look).unwrap();
+        is_new
+    }
+
+    fn apply_with(&mut self, command: &[u8], has_digest: impl Fn(&Log, usize) -> bool) -> Vec<u8> {
         let count = self.lines.len() + 1;
         let index = LogIndex(count as u64);
         let position = LogPosition { term: Term(3), leader: NodeId([9; 32]), index };
@@ -60,7 +78,7 @@ impl Log {
         {
             reply = OrderReply::Refused(String::new()).encode();
         }
-        let digest = if count.is_multiple_of(DIGEST_EVERY) { self.digest() } else { "-".into() };
+        let digest = if has_digest(self, count) { self.digest() } else { "-".into() };
         self.lines.push([HEXLOWER.encode(command), HEXLOWER.encode(&reply), digest].join(" "));
         reply
     }
@@ -112,7 +130,7 @@ fn replay(folder: &Path) {
     let group = name.split('-').next().unwrap().parse().unwrap();
     let mut log = Log::new(group);
     for (at, expected) in fs::read_to_string(folder.join("entries")).unwrap().lines().enumerate() {
-        log.apply(&column(expected, 0));
+        log.apply_with(&column(expected, 0), |_, _| !expected.ends_with('-'));
         assert!(
             log.lines[at] == expected,
             "log {name}, entry {}: the reply differs, or a record that one of the last \
@@ -143,15 +161,17 @@ async fn old_entries_give_the_same_replies_records_and_snapshots() {
 #[ignore = "for a new release"]
 async fn write_fixture() {
     let (top, mut missing) = (sandbox::folder(), source::record_tags());
-    for seed in 0..12 {
-        for log in ministry::generate(seed) {
+    // The test of `folders` has run before.
+    let recorded = recorded::read(Release::next().unpack("killed").path());
+    for (seed, logs) in (0..).zip((0..12).map(ministry::generate).chain([recorded])) {
+        for log in logs {
             missing.retain(|(tag, _)| !log.tags.contains(tag));
             log.save(top.path(), seed);
         }
     }
-    assert_eq!(missing, [], "records that no digest covers");
     for (seed, log) in (0..).zip(cluster::generate()) {
         log.save(top.path(), seed);
     }
     Release::next().pack("logs", top.path(), &["."]);
+    assert_eq!(missing, [], "records that no digest covers");
 }

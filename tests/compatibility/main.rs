@@ -3,9 +3,11 @@
 //! | module | what stays |
 //! |---|---|
 //! | `folders` | data folders of stopped and of killed nodes open with equal contents |
+//! | `volumes` | their volumes, quotas, trash, change feed and grants |
 //! | `growth` | their contents, while the cluster grows and its placement groups split |
-//! | `declarations` | stored types only gain variants at their end; JSON only gains fields |
-//! | `encodings` | the bytes of each variant of the public stored types |
+//! | `declarations` | stored types and messages only gain variants and methods at their end; JSON only gains fields |
+//! | `encodings` | the bytes of each variant of the public stored types, and of all messages |
+//! | `frames` | the bytes around the messages: handshake, envelope, data frames |
 //! | `logs` | replies, records and snapshots that long command logs produce |
 //! | `chunk_store` | the files of the chunk store |
 //! | `legacy` | the stores and log entries of 880a9c3 are converted, also across crashes |
@@ -24,9 +26,11 @@ mod chunk_store;
 mod declarations;
 mod encodings;
 mod folders;
+mod frames;
 mod growth;
 mod interfaces;
 mod legacy;
 mod logs;
 mod release;
 mod source;
+mod volumes;

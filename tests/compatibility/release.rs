@@ -5,13 +5,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
-use ministry_tests::{Program, sandbox};
+use ministry_tests::{Program, sandbox, sizes};
 use ring::digest::{SHA256, digest};
 use tempfile::TempDir;
 
 /// Each release with the SHA-256 of its file `SHA256SUMS`.
-const RELEASES: &[(&str, &str)] =
-    &[("0ce3b96", "3158d744924bef0c50fa6e4ee86f82b4d0b46f320e10d3e2f50c744a4a74dc99")];
+const RELEASES: &[(&str, &str)] = &[
+    ("0ce3b96", "3158d744924bef0c50fa6e4ee86f82b4d0b46f320e10d3e2f50c744a4a74dc99"),
+    ("bdb654a", "334f2e8a47a58bf611a719161b0e1ebc7b153e977b38adf598fdf61a810f60c0"),
+];
 /// The same for the release whose stores are converted. It has only folders, interfaces and what `legacy` needs.
 const LEGACY: (&str, &str) =
     ("880a9c3", "0661bc249430ee1009cb62967837b0360799eaf0f2cac11f7cea540eb7698734");
@@ -34,6 +36,16 @@ impl Release {
         })
     }
 
+    /// Returns the releases that a later one must talk to.
+    pub fn rolling() -> impl Iterator<Item = Release> {
+        Release::all().filter(Release::rolls)
+    }
+
+    /// Returns the releases whose nodes are started: the last one, and in a long run all.
+    pub fn started() -> impl Iterator<Item = Release> {
+        Release::all().skip(if sizes::is_long() { 0 } else { RELEASES.len() - 1 })
+    }
+
     pub fn legacy() -> Release {
         println!("release {}; repeat with: tests/run compatibility", LEGACY.0);
         Release::named(LEGACY.0)
@@ -45,6 +57,11 @@ impl Release {
 
     pub fn has_pools(&self) -> bool {
         !self.folder.ends_with(LEGACY.0)
+    }
+
+    /// Such a release also has volumes and split placement groups in its folders.
+    pub fn rolls(&self) -> bool {
+        self.has_pools() && !self.folder.ends_with("0ce3b96")
     }
 
     /// Returns the release whose fixtures are being written.

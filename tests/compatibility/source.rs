@@ -28,7 +28,9 @@ pub fn record_tags() -> Vec<(u8, String)> {
         let (name, number) = line.strip_prefix("const ")?.split_once(": u8 = 0x")?;
         Some((u8::from_str_radix(number.strip_suffix(';')?, 16).ok()?, name.to_owned()))
     };
-    let tags: Vec<_> = code("src/namespace/src/keys.rs").lines().filter_map(tag).collect();
+    let mut tags: Vec<_> = code("src/namespace/src/keys.rs").lines().filter_map(tag).collect();
+    // Only the result of a transaction has it.
+    tags.retain(|(_, name)| name != "SHIPPED_EVENTS");
     assert!(!tags.is_empty(), "the tags have moved");
     tags
 }

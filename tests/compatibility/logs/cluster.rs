@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 use std::mem::discriminant;
 
-use ministry_roles::government::{Government, GrantOrder, Order, OrderReply, Proposal};
+use ministry_roles::government::{
+    Government, GrantOrder, Order, OrderReply, Proposal, VolumeOrder,
+};
 use ministry_types::format::FEATURE_LEVEL;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::PLACEMENT_GROUPS;
@@ -68,6 +70,7 @@ fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
             grant.volume = Default::default();
             grant.ids = grant.validate().map_or_else(|_| Default::default(), |()| grant.ids);
         }
+        Order::Volume(order) => adapt_to_volumes(order, state),
         Order::PrepareLevel { level } => level.0 += 1,
         Order::Balanced { order, .. } => {
             **order = source.such_that(|order| matches!(order, Order::Appoint { .. }));
@@ -85,6 +88,18 @@ fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
             }
         }
         _ => adapt_to_migration(order, state),
+    }
+}
+
+fn adapt_to_volumes(order: &mut VolumeOrder, state: &Government) {
+    let table = state.volumes();
+    let last = table.iter().last().unwrap().id;
+    match order {
+        VolumeOrder::Create { parent, seen, .. } => (*parent, *seen) = (last, table.version),
+        VolumeOrder::Set { volume, .. } | VolumeOrder::Dissolve { volume, .. } => *volume = last,
+        VolumeOrder::Abandon { relabelling, .. } | VolumeOrder::Finish { relabelling, .. } => {
+            *relabelling = table.relabelling.unwrap_or(*relabelling);
+        }
     }
 }
 

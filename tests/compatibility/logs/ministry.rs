@@ -1,7 +1,8 @@
 //! Random logs of a ministry. Values come from small pools, so that commands meet each other.
 
 use ministry_namespace::{
-    Command, CommandReply, MigrationStep, Namespace, Overlay, RevivalStep, announcement,
+    Command, CommandReply, MigrationStep, Namespace, Overlay, RevivalStep, Revived, TrashScan,
+    VolumeStep, announcement,
 };
 use ministry_types::format::{FEATURE_LEVEL, FeatureLevel};
 use ministry_types::inode_set::InodeSet;
@@ -10,8 +11,10 @@ use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::locks::LockRange;
 use ministry_types::migration::BatchNumber;
 use ministry_types::operations::{JournalStep, LockWait, Operation, Outcome};
+use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_types::{
-    Attributes, Caller, Epoch, FileKind, GroupId, InodeId, MinistryId, SessionId, Timestamp,
+    Attributes, Caller, Epoch, FileKind, GroupId, InodeId, MapVersion, MinistryId, SessionId,
+    Timestamp,
 };
 
 use super::Log;
@@ -52,7 +55,7 @@ fn source(seed: u64) -> Arbitrary {
     source.pool("ClientId", [[4; 16]]);
     source.pool("FeatureLevel", 1..=FEATURE_LEVEL);
     source.pool("MinistryId", [2]);
-    source.pool("id", [77]);
+    source.pool("Traced.id", [77]);
     for field in ["name", "new_name"] {
         source.pool(field, [b"a", b"b", b"c", b"d", b"e", b"f"]);
     }
@@ -65,7 +68,7 @@ fn source(seed: u64) -> Arbitrary {
     source.pool("SetAttributes.size", [None, None, None, Some(0), Some(90), Some(1 << 27)]);
     source.pool("umask", [0, 0o027]);
     source.pool("offset", [0, 0, 3, 4090]);
-    for field in ["length", "Extend.size", "end"] {
+    for field in ["length", "Extend.size", "ReportWrite.end"] {
         source.pool(field, [10, 4096, 5000, 3 * CHUNK_BYTES]);
     }
     source.pool("WriteStaged.data", ["staged".repeat(700)]);
@@ -136,7 +139,9 @@ impl Generator {
             }
             (Operation::Lock { wait: LockWait::Yes { request, .. }, .. }, _) => {
                 *request = self.log.lines.len() as u64;
-                self.source.pool("request", [*request]);
+                for field in ["CancelLock.request", "InsistLock.request"] {
+                    self.source.pool(field, [*request]);
+                }
             }
             (Operation::MoveOut { mtime, ctime, .. }, Some(of)) => {
                 (*mtime, *ctime) = (of.mtime, of.ctime);
@@ -245,6 +250,17 @@ impl Generator {
             Command::WithoutRoom { change, .. } => **change = self.change(Operation::may_add),
             Command::Traced { command, .. } => **command = self.change(|_| true),
             Command::Journal { steps, .. } | Command::JournalAt { steps, .. } => steps.clear(),
+            // A random table would have cycles.
+            Command::Volume { step: VolumeStep::Table(table), .. } => {
+                let mut sound = Volumes::default();
+                sound.version = MapVersion(self.log.lines.len() as u64);
+                (0..4).for_each(|_| sound.set(VolumeId::ROOT, self.source.any()));
+                *table = sound.into();
+            }
+            Command::ExpireTrash { time, keys, .. } => {
+                let mut scan = TrashScan::default();
+                *keys = self.rules.scan_trash(&*self.log.kv, &mut scan, *time).unwrap();
+            }
             // The other steps are valid only before a reign serves.
             Command::Revival { step, .. } => {
                 *step = RevivalStep::Fence(self.source.any(), self.source.any())
@@ -336,6 +352,10 @@ pub(super) fn generate(seed: u64) -> [Log; 2] {
         generator.round();
         generator.migrate();
     }
+    let epoch = generator.epoch.next();
+    generator.apply(&Command::Reign { epoch, node, time });
+    let revived = Revived { version: MapVersion(seed), first_number: InodeId(1 << 52) };
+    generator.apply(&Command::Revival { epoch, step: RevivalStep::Complete(revived) });
     // A replay compares the last state with the snapshot, so its records count as covered.
     generator.other.digest();
     [generator.log, generator.other]
