@@ -738,8 +738,10 @@ fn clerks_come_go_and_pause_under_load() {
 
 #[test]
 fn an_upgrade_rolls_forth_and_back_and_is_finalized_under_faults() {
-    let is_long = ministry_tests::sizes::is_long();
-    play_seeds(if is_long { Scenario::BusyUpgrade } else { Scenario::RollingUpgrade }, 2);
+    match ministry_tests::sizes::is_long() {
+        true => play_seeds(Scenario::BusyUpgrade, 4),
+        false => play_seeds(Scenario::RollingUpgrade, 2),
+    }
 }
 
 #[test]

@@ -130,6 +130,8 @@ pub struct World {
     pub costs: CostModel,
     /// The highest feature level of the nodes and clients that start from now on.
     pub level: FeatureLevel,
+    /// They offer no higher wire version.
+    pub wire_version_max: u32,
     hosts: Vec<Host>,
     machines: Vec<Machine>,
     cluster: ClusterId,
@@ -161,6 +163,11 @@ impl Mutant {
     }
 }
 
+fn security(peer: PeerIdentity, level: FeatureLevel, wire_version_max: u32) -> Arc<Security> {
+    let security = Security::plain_for_simulation(peer).with_level(level);
+    Arc::new(security.with_wire_version_max(wire_version_max))
+}
+
 impl World {
     /// Creates the world of a seed. Its nodes are powered off.
     pub fn new(seed: u64, nodes: usize, mutant: Option<Mutant>) -> World {
@@ -174,6 +181,7 @@ impl World {
             replicas: Replicas::default(),
             costs: CostModel::default(),
             level: FeatureLevel::SUPPORTED,
+            wire_version_max: u32::MAX,
             hosts: Vec::new(),
             machines: Vec::new(),
             cluster,
@@ -425,7 +433,7 @@ impl World {
         Ok(Parts {
             me: machine.id,
             profile,
-            security: Arc::new(Security::plain_for_simulation(peer).with_level(self.level)),
+            security: security(peer, self.level, self.wire_version_max),
             connector: Arc::new(link.clone()),
             listener: Box::new(link.listen()),
             clock: Arc::clone(&machine.clock) as Arc<dyn Clock>,
@@ -565,7 +573,7 @@ impl World {
         let mut id = ClientId::default();
         self.rng.fill_bytes(&mut id.0);
         let peer = PeerIdentity { cluster: self.cluster, subject: subject(id) };
-        let security = Arc::new(Security::plain_for_simulation(peer).with_level(self.level));
+        let security = security(peer, self.level, self.wire_version_max);
         let rng = SmallRng::seed_from_u64(self.rng.next_u64());
         runtime.spawn(program(link, security, rng));
         self.hosts[number].runtime = Some(runtime);

@@ -53,6 +53,7 @@ pub struct Security {
     kind: Kind,
     stores: Option<StoresId>,
     level: FeatureLevel,
+    wire_version_max: u32,
 }
 
 enum Kind {
@@ -82,13 +83,19 @@ impl Security {
             kind: Kind::Tls(ArcSwap::from_pointee(material)),
             stores: None,
             level: FeatureLevel::SUPPORTED,
+            wire_version_max: u32::MAX,
         })
     }
 
     /// Creates settings without encryption and authentication, for simulations, whose network is
     /// inside the process.
     pub fn plain_for_simulation(peer: PeerIdentity) -> Security {
-        Security { kind: Kind::Simulation(peer), stores: None, level: FeatureLevel::SUPPORTED }
+        Security {
+            kind: Kind::Simulation(peer),
+            stores: None,
+            level: FeatureLevel::SUPPORTED,
+            wire_version_max: u32::MAX,
+        }
     }
 
     /// Sets the stores of this node, which it names in every handshake.
@@ -104,12 +111,20 @@ impl Security {
         Security { level, ..self }
     }
 
+    /// Offers no higher wire version, so that a simulated process stands for an older release.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_wire_version_max(self, wire_version_max: u32) -> Security {
+        Security { wire_version_max, ..self }
+    }
+
     pub(crate) fn level(&self) -> FeatureLevel {
         self.level
     }
 
     pub(crate) fn versions(&self) -> WireVersions {
-        WireVersions::at(self.level)
+        let own = WireVersions::at(self.level);
+        WireVersions { max: own.max.min(self.wire_version_max), ..own }
     }
 
     pub(crate) fn stores(&self) -> Option<StoresId> {

@@ -1,10 +1,10 @@
-//! A rolling upgrade to the level that stands for the next release.
+//! A rolling upgrade: from the last release to this one, or to the level that stands for the next.
 //!
 //! A node that gets an entry or a state above its own level gives up, which ends the run.
 
 use ministry_client::{Caching, Client, NewObject};
 use ministry_namespace::Namespace;
-use ministry_types::format::FeatureLevel;
+use ministry_types::format::{FeatureLevel, WIRE_VERSION_MIN};
 use ministry_types::placement::PlacementGroup;
 use ministry_types::upgrade::FINALIZE_AFTER;
 use ministry_types::{FsError, InodeId, MinistryId};
@@ -19,12 +19,26 @@ use crate::run::Run;
 use crate::trace;
 use crate::world::node_count;
 
-const OLD: FeatureLevel = FeatureLevel::SUPPORTED;
-const NEW: FeatureLevel = FeatureLevel::TRIAL;
+const LAST_RELEASE: FeatureLevel = FeatureLevel(FeatureLevel::SUPPORTED.0 - 1);
 /// Time in which a level that rises too early would have risen, in milliseconds.
 const HOLDS: u64 = 500;
 
+/// Returns the old and the new level.
+fn levels(seed: u64) -> [FeatureLevel; 2] {
+    match seed % 4 {
+        0 | 1 => [LAST_RELEASE, FeatureLevel::SUPPORTED],
+        _ => [FeatureLevel::SUPPORTED, FeatureLevel::TRIAL],
+    }
+}
+
+/// Selects the release of the nodes and clients that start from now on.
+fn select(run: &mut Run, level: FeatureLevel) {
+    run.world.level = level;
+    run.world.wire_version_max = if level == LAST_RELEASE { WIRE_VERSION_MIN } else { u32::MAX };
+}
+
 pub fn idle(run: &mut Run, seed: u64) -> bool {
+    select(run, levels(seed)[0]);
     if !run.come_up() {
         return false;
     }
@@ -33,30 +47,34 @@ pub fn idle(run: &mut Run, seed: u64) -> bool {
 }
 
 pub fn busy(run: &mut Run, seed: u64) -> bool {
+    let [old, new] = levels(seed);
+    select(run, old);
     if !run.come_up() {
         return false;
     }
-    run.world.level = if seed % 4 < 2 { NEW } else { OLD };
+    select(run, if seed % 3 == 1 { old } else { new });
     run.begin_work().is_some() && upgrade(run, seed) && run.end_work()
 }
 
 fn upgrade(run: &mut Run, seed: u64) -> bool {
+    let levels @ [old, new] = levels(seed);
+    let new_mode = if new == FeatureLevel::TRIAL { 0o755 } else { 0o777 };
     // The first acts before the finalization, the others after it.
-    let [early, old, new] = [(NEW, 0o777), (OLD, 0o777), (NEW, 0o755)]
+    let [early, old, new] = [(new, 0o777), (old, 0o777), (new, new_mode)]
         .map(|(level, mode)| start_mount(run, level, mode));
-    roll_forth_and_back(run)
+    roll_forth_and_back(run, levels)
         && let_act(run, &early)
-        && finalize(run, seed.is_multiple_of(2))
+        && finalize(run, levels, seed.is_multiple_of(2))
         && let_act(run, &old)
         && let_act(run, &new)
 }
 
-fn roll_forth_and_back(run: &mut Run) -> bool {
-    if !(0..node_count()).all(|node| install(run, node, NEW)) {
+fn roll_forth_and_back(run: &mut Run, levels @ [old, new]: [FeatureLevel; 2]) -> bool {
+    if !(0..node_count()).all(|node| install(run, node, new)) {
         return false;
     }
     let node = minister(run, MinistryId::ROOT);
-    if !install(run, node, OLD) {
+    if !install(run, node, old) {
         return false;
     }
     operate(run, |operator| async move {
@@ -64,11 +82,11 @@ fn roll_forth_and_back(run: &mut Run) -> bool {
             trace::breach(format_args!("level {level} is finalized with an old node"));
         }
     });
-    stays_old(run) && install(run, node, NEW)
+    stays_old(run, levels) && install(run, node, new)
 }
 
 /// A node is rolled back at the moment of the order. The president and a minister then crash.
-fn finalize(run: &mut Run, by_itself: bool) -> bool {
+fn finalize(run: &mut Run, levels @ [old, new]: [FeatureLevel; 2], by_itself: bool) -> bool {
     if !until_healthy(run) {
         return false;
     }
@@ -83,25 +101,25 @@ fn finalize(run: &mut Run, by_itself: bool) -> bool {
         operate(run, |operator| async move { _ = operator.finalize().await });
     }
     let has_risen = run
-        .until("the rollback ends", RECOVERS, |run| run.routing().folder_level == NEW)
-        && stays_old(run)
-        && install(run, late, OLD)
-        && install(run, first, NEW)
-        && stays_old(run)
-        && restart(run, late, NEW)
-        && run.until("the level rises", RECOVERS, |run| run.routing().level == NEW);
-    if has_risen && (0..node_count()).any(|node| run.world.folder_level(node) != NEW) {
+        .until("the rollback ends", RECOVERS, |run| run.routing().folder_level == new)
+        && stays_old(run, levels)
+        && install(run, late, old)
+        && install(run, first, new)
+        && stays_old(run, levels)
+        && restart(run, late, new)
+        && run.until("the level rises", RECOVERS, |run| run.routing().level == new);
+    if has_risen && (0..node_count()).any(|node| run.world.folder_level(node) != new) {
         trace::breach("an old program would accept a data folder");
     }
-    let follow = |run: &Run| ministry_levels(run).iter().all(|level| *level == NEW);
+    let follow = |run: &Run| ministry_levels(run).iter().all(|level| *level == new);
     has_risen
-        && install(run, minister(run, MinistryId::ROOT), NEW)
+        && install(run, minister(run, MinistryId::ROOT), new)
         && run.until("the ministries follow", RECOVERS, follow)
 }
 
 fn restart(run: &mut Run, node: usize, level: FeatureLevel) -> bool {
     run.world.crash_node(node, true);
-    run.world.level = level;
+    select(run, level);
     run.world.start_node(node);
     run.until("the node announces its level", RECOVERS, |run| {
         run.map().nodes[&run.world.id(node)].profile.feature_level == level.0
@@ -124,8 +142,8 @@ fn until_healthy(run: &mut Run) -> bool {
     })
 }
 
-fn stays_old(run: &mut Run) -> bool {
-    if run.steps(HOLDS) && (run.routing().level != OLD || ministry_levels(run).contains(&NEW)) {
+fn stays_old(run: &mut Run, [old, new]: [FeatureLevel; 2]) -> bool {
+    if run.steps(HOLDS) && (run.routing().level != old || ministry_levels(run).contains(&new)) {
         trace::breach("a level has risen too early");
     }
     !trace::is_broken()
@@ -145,7 +163,7 @@ fn ministry_levels(run: &Run) -> Vec<FeatureLevel> {
 fn start_mount(run: &mut Run, level: FeatureLevel, mode: u32) -> Signal {
     let signal = Signal::default();
     let awaited = signal.clone();
-    run.world.level = level;
+    select(run, level);
     start_with(run, "mount", Caching::Full, move |client| async move {
         client.getattr(&me(), InodeId::ROOT).await?;
         awaited.wait().await;
