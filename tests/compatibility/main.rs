@@ -12,13 +12,15 @@
 //! | `chunk_store` | the files of the chunk store |
 //! | `legacy` | the stores and log entries of 880a9c3 are converted, also across crashes |
 //! | `interfaces` | commands, flags, mount options, settings, JSON, metrics, routes |
-//! | `api`, `api_types` | a program for the promised Rust API; only add to it |
+//! | `api`, `api_types`, `api_bdb654a` | programs for the promised Rust API; only add to them |
+//! | `rolling` | the programs of the last release work together with these |
 //!
 //! A failure means that this build breaks a release: change the build, never a fixture.
 //! `tests/compatibility/write` creates the fixtures of a new release with the ignored tests
 //! `write_fixture`.
 
 mod api;
+mod api_bdb654a;
 mod api_types;
 mod arbitrary;
 mod certificates;
@@ -32,5 +34,6 @@ mod interfaces;
 mod legacy;
 mod logs;
 mod release;
+mod rolling;
 mod source;
 mod volumes;

@@ -46,6 +46,10 @@ impl Release {
         Release::all().skip(if sizes::is_long() { 0 } else { RELEASES.len() - 1 })
     }
 
+    pub fn last_name() -> &'static str {
+        RELEASES[RELEASES.len() - 1].0
+    }
+
     pub fn legacy() -> Release {
         println!("release {}; repeat with: tests/run compatibility", LEGACY.0);
         Release::named(LEGACY.0)

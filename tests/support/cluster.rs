@@ -439,6 +439,11 @@ impl Cluster {
         self.plain_ctl().args([role, "join", token.trim(), flag]).arg(folder)
     }
 
+    /// Takes `ministryd` and `ministryctl` from this folder for all that starts from now on.
+    pub fn use_programs(&mut self, programs: &Path) {
+        programs.clone_into(&mut self.binaries);
+    }
+
     /// Starts a node that is not running.
     pub fn start_node(&mut self, node: usize) {
         self.start_node_with(node, &self.binaries.join("ministryd"), &[]);

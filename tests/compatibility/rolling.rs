@@ -1,0 +1,209 @@
+//! A rolling upgrade from the programs of the last release, with a rollback and a finalization.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ministry_tests::cluster::binaries;
+use ministry_tests::load::{Kind, Load, Running};
+use ministry_tests::{Cluster, Plan, Program, sizes, tree, wait};
+use ministry_types::format::FEATURE_LEVEL;
+use ministry_types::limits::CHUNK_BYTES;
+use serde_json::Value;
+
+use crate::folders::assert_intact;
+use crate::release::Release;
+use crate::source;
+
+const MINUTE: Duration = Duration::from_secs(60);
+/// Bytes on each side of a border between chunks that are written and compared.
+const WINDOW: u64 = 200_000;
+
+fn old_programs() -> PathBuf {
+    std::env::var_os("MINISTRY_OLD_BIN").map(PathBuf::from).unwrap_or_else(|| {
+        let script = Program::new(source::root().join("tests/compatibility/programs"));
+        script.arg(Release::last_name()).within(120 * MINUTE).ok().trim_end().into()
+    })
+}
+
+/// The programs of one release, with their mounts. These stay for the whole test.
+struct Side {
+    programs: PathBuf,
+    writing: PathBuf,
+    /// Has no cache, so it reads what the nodes have.
+    reading: PathBuf,
+}
+
+impl Side {
+    fn mount(cluster: &mut Cluster, programs: PathBuf) -> Side {
+        cluster.use_programs(&programs);
+        let [writing, reading] = ["noatime", "noatime,cache=none"].map(|options| {
+            let number = cluster.add_mount_with(options);
+            cluster.mount(number).to_owned()
+        });
+        Side { programs, writing, reading }
+    }
+
+    /// `part` is a ministry with a pool of its own.
+    fn load(&self, seed: u64, name: &str) -> Load {
+        let places = [
+            (Kind::Large, format!("{name}-large")),
+            (Kind::Overwrite, format!("{name}-pages")),
+            (Kind::Small, format!("{name}-small")),
+            (Kind::Append, format!("part/{name}-logs")),
+            (Kind::Rename, format!("part/{name}-names")),
+        ];
+        let places = places.each_ref().map(|(kind, folder)| (*kind, folder.as_str()));
+        let mut load = Load::new(seed, &places);
+        load.prepare(&self.writing);
+        load
+    }
+}
+
+const OLD: usize = 0;
+const NEW: usize = 1;
+
+struct Upgrade {
+    cluster: Cluster,
+    sides: [Side; 2],
+    /// The loads of both sides, between two steps.
+    loads: Vec<Load>,
+    steps: u64,
+}
+
+impl Upgrade {
+    /// Acts while both sides write. Then each verifies the files of the other, and one scrubs.
+    fn step(&mut self, what: &str, act: impl FnOnce(&mut Upgrade, &[Running])) {
+        self.steps += 1;
+        let start = |(load, side): (Load, &Side)| load.start(&side.writing);
+        let running = Vec::from_iter(self.loads.drain(..).zip(&self.sides).map(start));
+        go_on(&running);
+        act(self, &running);
+        go_on(&running);
+        self.loads = running.into_iter().map(Running::stop).collect();
+        println!("{what}: {} operations", self.loads.iter().map(Load::count).sum::<usize>());
+        for (load, side) in self.loads.iter_mut().zip(self.sides.iter().rev()) {
+            load.verify(&side.reading);
+        }
+        self.sides.iter().for_each(|side| self.verify_wide(&side.reading));
+        self.cluster.use_programs(&self.sides[self.steps as usize % 2].programs);
+        self.cluster.wait_until_healthy();
+        assert_intact(&mut self.cluster);
+    }
+
+    /// Starts a node with the programs of a side. It misses changes meanwhile.
+    fn install(&mut self, node: usize, side: usize, end: fn(&mut Cluster, usize)) {
+        let what = format!("node {node} gets the {} program", ["old", "new"][side]);
+        self.step(&what, |this, running| {
+            end(&mut this.cluster, node);
+            go_on(running);
+            this.change_wide();
+            this.cluster.start_node_with(node, &this.sides[side].programs.join("ministryd"), &[]);
+            let id = this.cluster.id(node).to_owned();
+            let level = FEATURE_LEVEL - u32::from(side == OLD);
+            wait::until_true(MINUTE, "the node answers with its level", || {
+                let status = this.cluster.json(&["upgrade", "status"]);
+                let mut nodes = status["nodes"].as_array().unwrap().iter();
+                let own = nodes.find(|one| one["id"] == id.as_str()).unwrap();
+                own["max_level"] == level && !own["folder_level"].is_null()
+            });
+            this.cluster.wait_until_healthy();
+        });
+    }
+
+    /// Cuts and overwrites a file of three chunks, and its twin on the local disk.
+    fn change_wide(&self) {
+        let (step, side) = (self.steps, &self.sides[self.steps as usize % 2]);
+        for folder in [&side.writing, &self.cluster.scratch()] {
+            let mut options = File::options();
+            let file = options.write(true).create(true).truncate(false).open(folder.join("wide"));
+            let file = file.unwrap();
+            file.set_len(2 * CHUNK_BYTES + 10_000 - step % 3 * 9_000).unwrap();
+            for border in [CHUNK_BYTES, 2 * CHUNK_BYTES] {
+                let at = border - 40_000 + step * 7_001 % 80_000;
+                file.write_all_at(&tree::bytes(step + border, 50_000), at).unwrap();
+            }
+            file.set_len(2 * CHUNK_BYTES + WINDOW).unwrap();
+            file.sync_all().unwrap();
+        }
+    }
+
+    fn verify_wide(&self, mount: &Path) {
+        let read = |folder: &Path| {
+            let file = File::open(folder.join("wide")).unwrap();
+            let windows = [CHUNK_BYTES, 2 * CHUNK_BYTES].map(|border| {
+                let mut bytes = vec![0; 2 * WINDOW as usize];
+                file.read_exact_at(&mut bytes, border - WINDOW).unwrap();
+                bytes
+            });
+            (file.metadata().unwrap().len(), windows)
+        };
+        assert!(read(mount) == read(&self.cluster.scratch()), "the wide file differs in {mount:?}");
+    }
+
+    fn await_state(&self, state: &str, level: u32) -> Value {
+        wait::until(MINUTE, &format!("the upgrade is {state} at level {level}"), || {
+            let status = self.cluster.json(&["upgrade", "status"]);
+            (status["state"] == state && status["level"] == level).then_some(status)
+        })
+    }
+}
+
+fn go_on(running: &[Running]) {
+    for _ in 0..sizes::size("MINISTRY_ROUNDS", 3, 10) {
+        running.iter().for_each(|load| load.wait_until_all_go_on(2 * MINUTE));
+    }
+}
+
+#[test]
+fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_wrong_byte() {
+    let (old, before) = (old_programs(), FEATURE_LEVEL - 1);
+    let nodes = sizes::size("MINISTRY_NODES", 3, 4) as usize;
+    let mut cluster = Cluster::with_programs(Plan { nodes, mounts: 0, ..Plan::default() }, &old);
+    let sides = [old, binaries()].map(|programs| Side::mount(&mut cluster, programs));
+    fs::create_dir(sides[OLD].writing.join("part")).unwrap();
+    cluster.json(&["ministry", "create", "--subtree", "/part", "--replicas", "3", "--wait"]);
+    let loads = vec![sides[OLD].load(1, "old"), sides[NEW].load(2, "new")];
+    let mut upgrade = Upgrade { cluster, sides, loads, steps: 0 };
+    upgrade.await_state("current", before);
+    upgrade.change_wide();
+
+    // Each program also opens what the other has left at a kill.
+    let ends = [Cluster::stop_node, Cluster::kill_node];
+    for node in 0..nodes {
+        upgrade.install(node, NEW, ends[node % 2]);
+        upgrade.await_state(if node + 1 < nodes { "rolling" } else { "ready" }, before);
+    }
+    for node in 0..nodes {
+        upgrade.install(node, OLD, ends[node % 2]);
+        upgrade.await_state(if node + 1 < nodes { "rolling" } else { "current" }, before);
+    }
+    for node in (1..nodes).rev() {
+        upgrade.install(node, NEW, ends[(node + 1) % 2]);
+    }
+    let refused = upgrade.cluster.ctl(&["upgrade", "finalize"]).fails();
+    assert!(refused.err.contains(&upgrade.cluster.id(0)[..8]), "{refused}");
+    upgrade.install(0, NEW, Cluster::kill_node);
+
+    upgrade.step("the upgrade is finalized", |this, _| {
+        this.cluster.json(&["upgrade", "finalize"]);
+        let status = this.await_state("current", FEATURE_LEVEL);
+        let mounts = status["mounts"].as_array().unwrap();
+        assert!(mounts.iter().any(|mount| mount["max_level"] == before), "{status}");
+    });
+    // The stores were written at the old level, and now begin to use the new one.
+    (0..nodes).for_each(|node| upgrade.install(node, NEW, ends[node % 2]));
+
+    let Upgrade { cluster, sides, loads, .. } = &mut upgrade;
+    cluster.use_programs(&sides[NEW].programs);
+    assert_intact(cluster);
+    cluster.stop_node(0);
+    let rollback = Program::new(sides[OLD].programs.join("ministryd")).args(["run", "--data"]);
+    let refused = rollback.arg(cluster.data(0)).fails();
+    assert!(refused.err.contains("cannot be rolled back"), "{refused}");
+    cluster.start_all();
+    cluster.wait_until_healthy();
+    loads.iter_mut().for_each(|load| load.verify(&sides[OLD].reading));
+    assert_intact(cluster);
+}
