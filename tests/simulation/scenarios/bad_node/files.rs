@@ -132,7 +132,7 @@ async fn change(
         let handle = open(client, file).await?;
         match change {
             Change::Write { offset, .. } => {
-                drop(client.write(&handle, offset as u64, data.clone()).await?)
+                _ = client.write(&handle, offset as u64, data.clone()).await?
             }
             Change::Resize(size) => {
                 let size = Some(size as u64);
