@@ -1,3 +1,4 @@
+mod bad_node;
 mod catch_up;
 mod cluster;
 mod healing;

@@ -15,6 +15,7 @@ use crate::disk::{Disk, RealDisk};
 use crate::memory_disk::MemoryDisk;
 
 mod against_model;
+mod bad_disk;
 mod durability;
 mod levelling;
 mod returning_member;

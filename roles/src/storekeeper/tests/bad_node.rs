@@ -1,0 +1,319 @@
+//! One member has an object that is lost, older, or wrong although its checksums fit. In virtual time.
+
+use ministry_storage::chunk_store::data_path;
+use ministry_storage::{Disk, MemoryDisk};
+use ministry_types::NodeId;
+use ministry_types::stores::ScrubFindings;
+use ministry_wire::admin::ScrubPart;
+use ministry_wire::data::CopySource;
+
+use super::*;
+use crate::storekeeper::recovery::catch_up::uncertain;
+use crate::storekeeper::{Storekeeper, Threads};
+
+/// More than a region.
+const LENGTH: usize = (1 << 20) + 20_000;
+/// Time after which nothing of a change is recorded any more.
+const REST: Duration = Duration::from_secs(10);
+
+/// Three nodes with one file in group 0, which was overwritten once.
+struct Bench {
+    cluster: Cluster,
+    object: ObjectId,
+    /// The master is the first.
+    members: Vec<NodeId>,
+    bytes: Vec<u8>,
+    marks: Vec<TruncateMark>,
+    /// The disks before the file was overwritten.
+    earlier: Vec<MemoryDisk>,
+}
+
+impl Bench {
+    async fn new() -> Bench {
+        let mut cluster = Cluster::new(3);
+        cluster.environment.threads = Threads::InPlace;
+        let (object, members) =
+            (ObjectId { inode: cluster.inode_in(0), shard: ShardId(0) }, cluster.members(0));
+        for id in &members {
+            cluster.kill(*id);
+            cluster.start(*id);
+        }
+        cluster.govern();
+        let (marks, earlier) = (vec![mark(1, 0)], Vec::new());
+        let mut bench = Bench { cluster, object, members, bytes: vec![0; LENGTH], marks, earlier };
+        bench.write(0, bytes(1, LENGTH)).await;
+        sleep(REST).await;
+        bench.earlier = bench.members.iter().map(|id| bench.cluster.disks[id].copy()).collect();
+        bench.write(0, bytes(2, 9_000)).await;
+        sleep(REST).await;
+        bench
+    }
+
+    async fn write(&mut self, offset: usize, data: Bytes) {
+        self.bytes[offset..offset + data.len()].copy_from_slice(&data);
+        let (client, inode) = (self.cluster.client(1), self.object.inode);
+        client.write(inode, offset as u64, data, CHUNK, &self.marks, soon()).await.unwrap();
+        client.sync(inode, 0..1, &self.marks, soon(), &Progress::default()).await.unwrap();
+    }
+
+    async fn assert_read(&self) {
+        let (client, inode) = (self.cluster.client(2), self.object.inode);
+        let read = client.read(inode, 0, LENGTH as u64, CHUNK, &self.marks, soon()).await;
+        assert!(read.unwrap() == self.bytes, "wrong bytes");
+    }
+
+    /// Returns for each member whether its disk has the right bytes.
+    fn are_right(&self) -> Vec<bool> {
+        let is_right = |id| {
+            let read = self
+                .cluster
+                .stores
+                .get(id)
+                .map(|store| store.read(self.object, 0, LENGTH, &self.marks));
+            read.is_some_and(|read| read.is_ok_and(|read| read.data == self.bytes))
+        };
+        self.members.iter().map(is_right).collect()
+    }
+
+    fn keeper(&self, member: usize) -> Arc<Storekeeper> {
+        Arc::clone(&self.cluster.network.nodes.lock()[&self.members[member]])
+    }
+
+    fn disk(&self, member: usize) -> &MemoryDisk {
+        &self.cluster.disks[&self.members[member]]
+    }
+
+    /// Gives a member the files that another disk has of the object.
+    fn put_back(&self, member: usize, earlier: &MemoryDisk) {
+        let stem = data_path(self.object).replace(".data", ".");
+        self.disk(member).put_back(earlier, |path| path.starts_with(&stem));
+    }
+
+    async fn stop(&mut self, member: usize) {
+        self.cluster.kill(self.members[member]);
+        sleep(Duration::from_secs(2)).await;
+    }
+
+    async fn start(&mut self, member: usize) {
+        self.cluster.start(self.members[member]);
+        sleep(Duration::from_secs(3)).await;
+        self.cluster.until_whole().await;
+    }
+
+    async fn lose_while_down(&mut self, member: usize) {
+        self.stop(member).await;
+        self.put_back(member, &MemoryDisk::default());
+        self.start(member).await;
+    }
+
+    async fn make_outdated(&mut self, member: usize) {
+        self.stop(member).await;
+        self.put_back(member, &self.earlier[member]);
+        self.start(member).await;
+    }
+
+    /// Lets the master scrub everything, or the object with a preferred copy.
+    async fn scrub(&self, preferred: Option<usize>) -> ScrubFindings {
+        let keeper = self.keeper(0);
+        match preferred.map(|member| self.members[member]) {
+            Some(node) => {
+                assert!(keeper.scrub_part(ScrubPart::Prefer { node, objects: vec![self.object] }))
+            }
+            None => drop(keeper.scrub(true)),
+        }
+        while keeper.health().is_scrubbing {
+            sleep(Duration::from_millis(10)).await;
+        }
+        keeper.scrub_findings(preferred.is_some())
+    }
+
+    fn named(&self) -> Vec<usize> {
+        let is_named = |member: &usize| self.keeper(*member).health().damaged_objects > 0;
+        (0..3).filter(is_named).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scrub_lets_the_majority_win_and_keeps_what_it_replaces() {
+    for bad in 0..3 {
+        let mut bench = Bench::new().await;
+        bench.make_outdated(bad).await;
+        assert_eq!(bench.scrub(None).await.repaired, [(bench.members[bad], 1)].into());
+        assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], vec![bad]));
+        assert_eq!(
+            bench.disk(bad).list("spoiled").unwrap(),
+            [format!("{}.0.0", bench.object.inode.0)]
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outvoted_copy_also_gets_the_truncations_of_the_majority() {
+    let mut bench = Bench::new().await;
+    bench.marks = vec![mark(2, 0)];
+    bench.write(0, bytes(3, LENGTH)).await;
+    sleep(REST).await;
+    bench.make_outdated(0).await;
+    bench.scrub(None).await;
+    bench.assert_read().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_truncation_that_only_the_master_has_made_is_no_damage() {
+    let mut bench = Bench::new().await;
+    bench.marks.push(mark(2, 5_000));
+    bench.bytes[5_000..].fill(0);
+    for is_whole in [true, false] {
+        if !is_whole {
+            bench.stop(2).await;
+        }
+        bench.assert_read().await;
+        let findings = bench.scrub(None).await;
+        assert!(findings.disputed.is_empty() && findings.failed.is_empty(), "{findings:?}");
+        assert_eq!(bench.keeper(0).health().damaged_objects, 0);
+    }
+    assert_eq!(bench.are_right(), [true, true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_copies_that_differ_stay_until_an_operator_chooses() {
+    let mut bench = Bench::new().await;
+    bench.make_outdated(0).await;
+    bench.stop(2).await;
+    let findings = bench.scrub(None).await;
+    assert_eq!(findings.disputed[&bench.object.inode].len(), 2, "{findings:?}");
+    assert_eq!(bench.keeper(0).health().disputed, [bench.object.inode]);
+    assert_eq!(bench.are_right(), [false, true, false]);
+    assert_eq!(bench.scrub(Some(1)).await.repaired, [(bench.members[0], 1)].into());
+    assert_eq!(bench.are_right(), [true, true, false]);
+    assert_eq!(bench.keeper(0).health().disputed, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn healing_makes_no_majority_of_a_wrong_master() {
+    let mut bench = Bench::new().await;
+    bench.make_outdated(0).await;
+    bench.stop(2).await;
+    bench.cluster.disks.insert(bench.members[2], MemoryDisk::default());
+    bench.start(2).await;
+    assert!(bench.scrub(None).await.disputed.contains_key(&bench.object.inode));
+    assert_eq!(bench.are_right(), [false, true, false]);
+    bench.scrub(Some(1)).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_that_has_lost_an_object_reads_it_from_the_others() {
+    let mut bench = Bench::new().await;
+    bench.lose_while_down(0).await;
+    bench.assert_read().await;
+    assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], vec![0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slave_that_has_lost_an_object_answers_no_read() {
+    let mut bench = Bench::new().await;
+    bench.lose_while_down(1).await;
+    let (client, inode) = (bench.cluster.client(2), bench.object.inode);
+    let reads = [(); 9].map(|()| client.read_any(inode, 0, 9_000, CHUNK, &bench.marks, soon()));
+    for read in futures::future::join_all(reads).await {
+        assert!(read.unwrap() == bench.bytes[..9_000]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_begins_no_lost_object_anew() {
+    for bad in 0..3 {
+        let mut bench = Bench::new().await;
+        bench.lose_while_down(bad).await;
+        bench.write(LENGTH - 4, bytes(3, 4)).await;
+        assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], vec![bad]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_returning_member_that_has_lost_an_object_gets_more_than_it_has_missed() {
+    let mut bench = Bench::new().await;
+    bench.stop(2).await;
+    bench.put_back(2, &MemoryDisk::default());
+    bench.write(0, bytes(3, 4)).await;
+    bench.start(2).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scrub_finds_objects_that_only_the_slaves_have() {
+    let mut bench = Bench::new().await;
+    bench.lose_while_down(0).await;
+    bench.scrub(None).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_repairs_its_source() {
+    let bench = Bench::new().await;
+    let ObjectId { inode, shard } = bench.object;
+    assert!(bench.disk(0).damage(&data_path(bench.object), 100, 1));
+    let source =
+        CopySource { inode, offset: 0, chunk_bytes: CHUNK, truncates: bench.marks.clone() };
+    let action =
+        DataAction::Copy { offset: 2 << 20, length: 9_000, chunk: 0, chunk_bytes: CHUNK, source };
+    let question = DataQuestion { shard, inode, truncates: bench.marks.clone(), action };
+    let router = bench.cluster.router(Subject::Client(ClientId([3; 16])));
+    router.ask(&question, &Bytes::new(), soon()).await.unwrap();
+    let copy =
+        bench.cluster.stores[&bench.members[1]].read(bench.object, 2 << 20, 9_000, &bench.marks);
+    assert!(copy.unwrap().data == bench.bytes[..9_000]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_has_gone_back_is_compared_in_full() {
+    let mut bench = Bench::new().await;
+    bench.stop(1).await;
+    bench.disk(1).put_back(&bench.earlier[1], |_| true);
+    bench.start(1).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+    assert!(bench.keeper(1).health().went_back);
+    bench.stop(2).await;
+    bench.start(2).await;
+    assert!(!bench.keeper(2).health().went_back, "a restart is no step back");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_slaves_of_an_idle_group_have_no_unfinished_change() {
+    let bench = Bench::new().await;
+    for member in 0..3 {
+        assert_eq!(uncertain(&bench.keeper(member).replication), Default::default());
+    }
+}
+
+/// Each member is the bad one once, because any may begin anew.
+async fn after_a_blackout(harm: impl Fn(&MemoryDisk, &str)) {
+    for bad in 0..3 {
+        let mut bench = Bench::new().await;
+        let is_new =
+            |inode: &InodeId| bench.cluster.map.borrow().group_of(*inode, 0) == Some(PgId(0));
+        bench.object.inode = (bench.object.inode.0 + 1..).map(InodeId).find(is_new).unwrap();
+        bench.write(0, bytes(3, LENGTH)).await;
+        for id in bench.members.clone() {
+            bench.cluster.kill(id);
+            bench.cluster.disks[&id].crash(None);
+        }
+        harm(bench.disk(bad), &data_path(bench.object));
+        bench.members.clone().into_iter().for_each(|id| bench.cluster.start(id));
+        bench.assert_read().await;
+        bench.cluster.until_whole().await;
+        assert_eq!(bench.are_right(), [true; 3], "member {bad}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recomputed_checksum_hides_no_damage() {
+    after_a_blackout(|disk, path| assert!(disk.damage(path, 5_000, 1))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovered_header_makes_no_truncation_again() {
+    after_a_blackout(|disk, path| assert!(disk.remove(&path.replace(".data", ".sum")).unwrap()))
+        .await;
+}
