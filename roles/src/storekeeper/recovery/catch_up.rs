@@ -323,8 +323,8 @@ impl Return<'_> {
             // The record is from before a split.
             false => Ok(0),
         };
-        if !levelling.into_findings().disputants.is_empty() {
-            recovery.scrub.note_dispute(object, since);
+        if let Some(disputed) = levelling.into_findings().disputed {
+            recovery.disputes.note(object, since, 0..0, Some(disputed));
         }
         if let Err(failure) = &levelled {
             let reason = format!("file {inode}: {failure}");

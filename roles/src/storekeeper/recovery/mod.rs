@@ -7,11 +7,13 @@
 //!  scrub: verifies all replicas from time to time ─────────┤   ├─ repair: replaces a damaged block
 //!  presence: finds objects that a member has lost ─────────┘   ├─ pacing: lets clients go first
 //!                                                              └─ walk: chooses the regions
+//!  disputes: refuses to read what differs without a majority
 //!  leftovers: removes the objects of groups that this node has left
 //! ```
 
 pub mod catch_up;
 mod copies;
+pub mod disputes;
 mod failure;
 pub mod leftovers;
 pub mod levelling;
@@ -37,6 +39,7 @@ use tokio::sync::Semaphore;
 
 use super::replication::Replication;
 use super::tasks::Tasks;
+use disputes::Disputes;
 use pacing::Pacing;
 use presence::Presence;
 use refill::Refills;
@@ -53,6 +56,7 @@ pub(super) struct Recovery {
     pub pacing: Pacing,
     presence: Presence,
     refills: Refills,
+    disputes: Disputes,
     departures: Departures,
     /// Limits the bytes that are copied to other members at the same time.
     copying: Semaphore,
@@ -72,6 +76,7 @@ impl Recovery {
             scrub: Scrub::default(),
             presence: Presence::default(),
             refills: Refills::default(),
+            disputes: Disputes::default(),
             departures,
             pacing: Pacing::new(copy_mib_per_second),
             copying: Semaphore::new(pacing::FLIGHT_BYTES_MAX as usize),
@@ -105,7 +110,7 @@ impl Recovery {
     /// Returns what this node has found wrong with file data.
     pub(super) fn health(&self) -> StoreHealth {
         StoreHealth {
-            disputed: self.scrub.disputed(&self.replication),
+            disputed: self.disputes.files(&self.replication),
             is_scrubbing: self.scrub.whole.report().is_running
                 || self.scrub.part.report().is_running,
             ..self.replication.local.damage.health()

@@ -12,7 +12,7 @@
 //! If no member has a good copy, the block stays damaged, and its file is counted as failed. So is a file whose
 //! replicas differ without a majority. Objects that are written or removed meanwhile are skipped or verified as they are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
@@ -56,8 +56,6 @@ pub struct Scrub {
     wanted: Notify,
     /// Objects that are being repaired for slaves.
     repairing: Mutex<BTreeSet<ObjectId>>,
-    /// Objects whose replicas differ without a majority, each with the epoch since which this node was master then.
-    disputed: Mutex<BTreeMap<ObjectId, Epoch>>,
 }
 
 impl Scrub {
@@ -67,52 +65,37 @@ impl Scrub {
             self.wanted.notify_one();
         }
     }
-
-    /// Returns the files whose replicas differ without a majority, in the groups of this master.
-    pub fn disputed(&self, replication: &Replication) -> Vec<InodeId> {
-        let (Replication { view, local, .. }, mut disputed) = (replication, self.disputed.lock());
-        disputed.retain(|object, since| {
-            view.is_master_since(view.group_of(*object), *since) && !local.is_purged(*object)
-        });
-        BTreeSet::from_iter(disputed.keys().map(|object| object.inode)).into_iter().collect()
-    }
-
-    /// Records that the replicas of an object differ without a majority.
-    pub(super) fn note_dispute(&self, object: ObjectId, since: Epoch) {
-        tracing::error!(inode = %object.inode, "the replicas of a file differ, and none has a majority");
-        let mut disputed = self.disputed.lock();
-        if disputed.len() < NAMED_FILES_MAX {
-            disputed.insert(object, since);
-        }
-    }
 }
 
 /// The results of one scrub.
 #[derive(Debug, Default)]
-pub struct Tally(Mutex<ScrubReport>, Mutex<ScrubFindings>);
+pub struct Tally {
+    report: Mutex<ScrubReport>,
+    findings: Mutex<ScrubFindings>,
+}
 
 impl Tally {
     pub fn report(&self) -> ScrubReport {
-        self.0.lock().clone()
+        self.report.lock().clone()
     }
 
     pub fn findings(&self) -> ScrubFindings {
-        self.1.lock().clone()
+        self.findings.lock().clone()
     }
 
     /// Returns `false` if the scrub is running already.
     fn begin(&self) -> bool {
-        let mut report = self.0.lock();
+        let mut report = self.report.lock();
         let is_free = !report.is_running;
         if is_free {
             *report = ScrubReport { is_running: true, ..ScrubReport::default() };
-            *self.1.lock() = ScrubFindings::default();
+            *self.findings.lock() = ScrubFindings::default();
         }
         is_free
     }
 
     fn end(&self, result: Result<(), String>) {
-        let mut report = self.0.lock();
+        let mut report = self.report.lock();
         if let Err(reason) = result {
             tracing::warn!(reason, "the scrub was interrupted");
             report.failed += 1;
@@ -329,8 +312,10 @@ async fn verify(
         Levelling::new(recovery, since, object, Purpose::Scrub(preferred), Some(progress));
     let verified = levelling.run(std::slice::from_ref(&bytes), members).await;
     let found = levelling.into_findings();
-    let (mut report, done) = (tally.0.lock(), progress.report(replication.view.me, 0));
-    let mut findings = tally.1.lock();
+    let compared = if verified.is_ok() { bytes } else { 0..0 };
+    recovery.disputes.note(object, since, compared, found.disputed);
+    let (mut report, done) = (tally.report.lock(), progress.report(replication.view.me, 0));
+    let mut findings = tally.findings.lock();
     (report.bytes, report.permille) = (done.compared_bytes, done.permille);
     report.repaired_bytes += found.copied;
     found.repaired.iter().for_each(|node| *findings.repaired.entry(*node).or_default() += 1);
@@ -341,7 +326,6 @@ async fn verify(
     };
     if !found.disputants.is_empty() {
         report.failed += 1;
-        recovery.scrub.note_dispute(object, since);
         if findings.disputed.len() < NAMED_FILES_MAX {
             findings.disputed.insert(object.inode, found.disputants.into_iter().collect());
         }
@@ -353,8 +337,5 @@ async fn verify(
         }
     } else {
         report.files += 1;
-        if bytes == ALL_BYTES {
-            recovery.scrub.disputed.lock().remove(&object);
-        }
     }
 }

@@ -18,6 +18,7 @@ use ministry_types::{NodeId, mutant};
 use ministry_wire::data::{DataError, Mend};
 
 use super::copies::{Ballot, Copies};
+use super::disputes::span;
 use super::failure::{Failure, Victim};
 use super::majority::{Verdict, count, merge_sectors, reads_same};
 
@@ -42,6 +43,8 @@ pub(super) struct Findings {
     pub repaired: BTreeSet<NodeId>,
     /// The nodes with intact copies that differ without a majority.
     pub disputants: BTreeSet<NodeId>,
+    /// From the first to the last such block.
+    pub disputed: Option<Range<u64>>,
     /// Why a block was neither verified nor repaired, apart from a dispute.
     pub trouble: Option<String>,
 }
@@ -51,6 +54,7 @@ impl Findings {
         self.copied += other.copied;
         self.repaired.extend(other.repaired);
         self.disputants.extend(other.disputants);
+        self.disputed = span(self.disputed.take(), other.disputed);
         self.trouble = self.trouble.take().or(other.trouble);
     }
 }
@@ -201,6 +205,8 @@ impl Poll<'_> {
             Verdict::Disputed if self.may_be_cut(block) => return Ok(Vec::new()),
             Verdict::Disputed => {
                 voted.disputed.push(block);
+                let bytes = Some(block * BLOCK..(block + 1) * BLOCK);
+                voted.findings.disputed = span(voted.findings.disputed.take(), bytes);
                 voted.findings.disputants.extend(intact().map(|at| self.ballots[at].node));
                 return Ok(Vec::new());
             }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ministry_types::Epoch;
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 
-use crate::storekeeper::recovery::{Recovery, presence, repair};
+use crate::storekeeper::recovery::{Recovery, disputes, presence, repair};
 
 /// Answers a read or a search, as master since this epoch. The request has its turn.
 pub(super) async fn answer(
@@ -16,6 +16,9 @@ pub(super) async fn answer(
     since: Epoch,
 ) -> Result<(DataOutcome, Bytes), DataError> {
     let (local, view) = (&recovery.replication.local, &recovery.replication.view);
+    if let DataAction::Read { offset, length } = request.action {
+        disputes::before_read(recovery, request.object(), offset..offset + u64::from(length))?;
+    }
     let mut repaired = None;
     loop {
         let done = match request.action {

@@ -21,7 +21,7 @@ use ministry_types::{Incarnation, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 use ministry_wire::hello::PeerIdentity;
 
-use crate::storekeeper::recovery::{Recovery, scrub};
+use crate::storekeeper::recovery::{Recovery, disputes, scrub};
 use crate::storekeeper::replication::Replication;
 
 /// Answers a read as a slave.
@@ -72,8 +72,12 @@ pub(super) fn vouch(
     if replication.changes.has_given_up_of(request.object()) {
         return Err(DataError::Waiting("a change is not complete at all members yet".to_owned()));
     }
-    if let DataAction::Vouch { offset, length, is_damaged: true } = request.action {
-        scrub::repair(recovery, request.object(), offset..offset + u64::from(length));
+    if let DataAction::Vouch { offset, length, is_damaged } = request.action {
+        let bytes = offset..offset + u64::from(length);
+        disputes::before_read(recovery, request.object(), bytes.clone())?;
+        if is_damaged {
+            scrub::repair(recovery, request.object(), bytes);
+        }
     }
     Ok(DataOutcome::Done)
 }

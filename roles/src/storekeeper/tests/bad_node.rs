@@ -184,9 +184,15 @@ async fn two_copies_that_differ_stay_until_an_operator_chooses() {
     assert_eq!(findings.disputed[&bench.object.inode].len(), 2, "{findings:?}");
     assert_eq!(bench.keeper(0).health().disputed, [bench.object.inode]);
     assert_eq!(bench.are_right(), [false, true, false]);
+    sleep(REST).await;
+    let (client, inode) = (bench.cluster.client(2), bench.object.inode);
+    let read = async |offset| client.read(inode, offset, 100, CHUNK, &bench.marks, soon()).await;
+    assert!(matches!(read(0).await, Err(DataFailure::Damaged(_))));
+    assert!(read(20_000).await.is_ok());
     assert_eq!(bench.scrub(Some(1)).await.repaired, [(bench.members[0], 1)].into());
     assert_eq!(bench.are_right(), [true, true, false]);
     assert_eq!(bench.keeper(0).health().disputed, []);
+    bench.assert_read().await;
 }
 
 #[tokio::test(start_paused = true)]
