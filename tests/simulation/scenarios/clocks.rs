@@ -63,7 +63,7 @@ fn try_play(run: &mut Run) -> Option<()> {
     expect_trash(run, top, &["disputed", "without-a-majority"])?;
 
     remove(run, top, "expired")?;
-    set_clocks(run, |_| 8 * DAY);
+    set_clocks(run, |_| 9 * DAY);
     run.steps(SCANS).then(|| remove(run, top, "recent"))??;
     expect_trash(run, top, &["recent"])?;
     programs::recover(run).then_some(())
