@@ -429,7 +429,8 @@ impl Stage<'_> {
         self.work(Job::Inspect)?;
         self.until_whole()?;
         let (map, world) = (self.run.map(), &self.run.world);
-        for (file, object) in self.files.0.lock().clone().iter().zip(self.objects()) {
+        let files = self.files.0.lock().clone();
+        for (file, object) in files.iter().zip(self.objects()) {
             let Layout::Chunked { truncates, .. } = &file.attributes.layout else {
                 trace::breach(format_args!("{object} is not in chunks"));
                 continue;
