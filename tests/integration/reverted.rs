@@ -51,17 +51,15 @@ fn a_clerk_with_an_older_log_or_folder_is_named_and_refilled() {
             wait::until_true(MINUTE, "the clerk has the log", || applied(cluster, clerk) >= end);
         };
         catch_up(&cluster);
-        let named = |cluster: &Cluster| -> usize {
-            let logs = [minister, president].map(|node| cluster.log_of(node));
-            logs.iter().map(|log| log.matches("its log is an older copy").count()).sum()
-        };
-        let before = named(&cluster);
-        cluster.kill_node(clerk);
+        // This flushes the state, so it is newer than the older log.
+        cluster.stop_node(clerk);
         copy(&older, &store);
         cluster.start_node(clerk);
-        // A state that is newer than its log has those entries, so only the whole folder must be noticed.
+        // Such a state has the entries that the log has lost, so only the whole folder must be noticed.
         if part.is_empty() {
-            wait::until_true(MINUTE, "a leader names the clerk", || named(&cluster) > before);
+            let named = format!("the log of node {} went back in time", &cluster.id(clerk)[..8]);
+            let is_named = || cluster.ctl(&["doctor"]).run().out.contains(&named);
+            wait::until_true(MINUTE, &named, is_named);
         }
         sync_files(&cluster, "later");
         catch_up(&cluster);

@@ -53,14 +53,16 @@ fn revert(run: &mut Run, node: usize) -> Option<()> {
     pass(run, 1_000..1_001)
 }
 
-/// The minister stays, and names the clerk.
+/// The minister stays, and names and refills the clerk.
 fn clerk(run: &mut Run) -> Option<()> {
     let clerks = settle(run)?;
     let node = clerks.into_iter().find(|node| Some(*node) != president(run))?;
     revert(run, node)?;
-    let id = run.world.id(node);
-    run.until("the clerk is named", STEP, |run| run.world.reverted_logs() == [id].into())
-        .then_some(())
+    let applied = |run: &Run, node| Some(run.world.state(node)?.state(MinistryId::ROOT.0)?.0);
+    let (id, end) = (run.world.id(node), applied(run, minister(run)?)?);
+    let is_done =
+        |run: &Run| run.world.reverted_logs() == [id].into() && applied(run, node) >= Some(end);
+    run.until("the clerk is named and refilled", STEP, is_done).then_some(())
 }
 
 fn leader(run: &mut Run, find: fn(&Run) -> Option<usize>) -> Option<()> {
@@ -73,10 +75,11 @@ fn all_nodes(run: &mut Run) -> Option<()> {
     let clerks = settle(run)?;
     let (holder, lagging, reverted) = (minister(run)?, clerks[0], clerks[1]);
     let copy = run.world.copy_log(reverted);
-    run.world.network.cut(holder, lagging);
+    run.world.crash_node(lagging, true);
     pass(run, 500..1_500)?;
-    (0..node_count()).for_each(|node| run.world.crash_node(node, true));
-    run.world.network.heal(holder, lagging);
+    (0..node_count())
+        .filter(|node| *node != lagging)
+        .for_each(|node| run.world.crash_node(node, true));
     run.world.put_back_log(reverted, &copy);
     (0..node_count()).filter(|node| *node != holder).for_each(|node| run.world.start_node(node));
     pass(run, 1_200..1_700)?;
