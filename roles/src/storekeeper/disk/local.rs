@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_storage::chunk_store::ScrubState;
+use ministry_storage::chunk_store::{ScrubState, digest_of};
 use ministry_storage::{ChunkError, ChunkStore, DAMAGED_DIGEST, Digest, Searched};
 use ministry_transport::trace::{self, Stage};
 use ministry_types::check::StoredObject;
@@ -511,6 +511,12 @@ impl Local {
             is_dense.then(|| blocks(store, object, bytes)).transpose()
         };
         self.run(&self.work, Some(object.inode), read).await.ok()?
+    }
+
+    /// Returns the digests of blocks that were read, and are no holes.
+    pub async fn digests_of(&self, blocks: Bytes) -> Vec<Digest> {
+        let digests = move || blocks.chunks(BLOCK_BYTES).map(digest_of).collect();
+        self.threads.call(digests).await.unwrap_or_default()
     }
 
     /// Adds the objects of these inodes to the index, if that is not done yet.

@@ -5,8 +5,8 @@
 //! blocks that differ. Holes stay holes. A returning member gets whole regions without a comparison
 //! where it has no data.
 //!
-//! The master's word counts only for interrupted changes. Before it copies a region to a returning member, the in-sync
-//! members vote on it ([`super::vote`]). A scrub is only that vote.
+//! The master's word counts only for interrupted changes. For a returning member, an in-sync member must confirm
+//! each region, or else all of these vote on it ([`super::vote`]). A scrub is only that vote.
 //!
 //! # Invariants
 //!
@@ -49,7 +49,7 @@ use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark, mutant};
 use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 use parking_lot::Mutex;
 
-use super::copies::Copies;
+use super::copies::{Ballot, Copies};
 use super::failure::{Failure, Victim};
 use super::pacing::{Cost, Priority};
 use super::vote::{self, Findings, Voted, Voters};
@@ -137,6 +137,17 @@ enum Copied {
     /// The master has repaired this many of its own bytes, or made holes. So the region must be
     /// compared again.
     Again(u64),
+    /// An in-sync member has other blocks than the master.
+    Contradicted,
+}
+
+/// What a copy knows of the master's blocks.
+#[derive(Clone, Copy)]
+enum Check<'a> {
+    /// This in-sync member must have the same.
+    With(NodeId),
+    /// They count, apart from these disputed ones.
+    Except(&'a [u64]),
 }
 
 impl<'a> Levelling<'a> {
@@ -387,6 +398,7 @@ impl<'a> Levelling<'a> {
                 }
                 Ok(Copied::Removed) => break None,
                 Ok(Copied::Again(more)) => repaired += more,
+                Ok(Copied::Contradicted) => unreachable!("a vote has followed"),
                 Err(Failure::Removed) => {
                     self.remove_everywhere().await?;
                     break None;
@@ -425,7 +437,9 @@ impl<'a> Levelling<'a> {
         last: &Region,
     ) -> Result<Copied, Failure> {
         let voters = match self.purpose {
-            Purpose::Interrupted(_) => return self.copy(bytes, members, number, last, &[]).await,
+            Purpose::Interrupted(_) => {
+                return self.copy(bytes, members, number, last, Check::Except(&[])).await;
+            }
             Purpose::CatchUp => return self.copy_verified(bytes, members, last).await,
             Purpose::Scrub(preferred) => Voters::InSync(preferred),
             Purpose::Restart | Purpose::Refill => Voters::Restarted,
@@ -470,37 +484,56 @@ impl<'a> Levelling<'a> {
         Ok(voted)
     }
 
-    /// Copies a region to returning members, after the in-sync members have voted on it.
+    /// Copies a region to returning members, if one in-sync member confirms it. Otherwise all of these vote first.
     async fn copy_verified(
         &self,
         bytes: &Range<u64>,
         members: &[NodeId],
         last: &Region,
     ) -> Result<Copied, Failure> {
-        let in_sync = self.recovery.replication.view.in_sync_slaves(self.pg(), self.since);
+        let copy = |check| self.copy(bytes, members, 0, last, check);
         if mutant!("master-heals-on-its-own-word") {
-            return self.copy(bytes, members, 0, last, &[]).await;
+            return copy(Check::Except(&[])).await;
         }
-        // The member would remove its copy of an object that the master has lost.
-        if bytes.is_empty() && self.local().examine(self.object).await? == Replica::Absent {
-            self.refill_locked(None).await?;
-        }
-        if bytes.is_empty() || in_sync.is_empty() {
-            return self.copy(bytes, members, 0, last, &[]).await;
-        }
-        let voted = match self.vote(&in_sync, Voters::InSync(None), bytes).await {
-            // One disk that fails must not keep a third copy from being made.
-            Err(Failure::Unusable(node, DataError::Disk(_))) if node != self.copies().me() => {
-                Voted::default()
+        if bytes.is_empty() {
+            // The member would remove its copy of an object that the master has lost.
+            let is_absent = self.local().examine(self.object).await? == Replica::Absent;
+            if is_absent {
+                self.refill_locked(None).await?;
             }
-            voted => voted?,
-        };
-        let mut copied = self.copy(bytes, members, 0, last, &voted.disputed).await?;
+            let mut copied = copy(Check::Except(&[])).await?;
+            if let Copied::All(region) = &mut copied {
+                region.round_trips += u32::from(is_absent);
+            }
+            return Ok(copied);
+        }
+        let in_sync = self.recovery.replication.view.in_sync_slaves(self.pg(), self.since);
+        let witness =
+            (self.object.inode.0 as usize).checked_rem(in_sync.len()).map(|at| in_sync[at]);
+        match copy(witness.map_or(Check::Except(&[]), Check::With)).await? {
+            Copied::Contradicted => {}
+            copied => return Ok(copied),
+        }
+        let voted = self.vote(&in_sync, Voters::InSync(None), bytes).await?;
+        let mut copied = self.copy(bytes, members, 0, last, Check::Except(&voted.disputed)).await?;
         if let Copied::All(region) = &mut copied {
-            region.round_trips += 1;
-            region.next = region.next.into_iter().chain(voted.next).min();
+            region.next = earlier(region.next, voted.next);
         }
         Ok(copied)
+    }
+
+    /// Asks for the digests that a check needs. `None`: it needs none, or there is no answer.
+    async fn witness(
+        &self,
+        bytes: &Range<u64>,
+        check: Check<'_>,
+    ) -> Result<Option<Ballot>, Failure> {
+        let Check::With(node) = check else { return Ok(None) };
+        match self.copies().ballots(&[node], bytes).await {
+            // One disk that fails must not keep a third copy from being made.
+            Err(Failure::Unusable(_, DataError::Disk(_))) => Ok(None),
+            ballots => Ok(ballots?.pop()),
+        }
     }
 
     /// Spoils the blocks of a returning member for which the master has no right copy.
@@ -530,43 +563,53 @@ impl<'a> Levelling<'a> {
         bytes: &Range<u64>,
         members: &[NodeId],
         last: &Region,
-    ) -> Result<Option<Region>, Failure> {
+        check: Check<'_>,
+    ) -> Result<Option<Copied>, Failure> {
         let end = bytes.end.min(last.end.next_multiple_of(BLOCK));
         let is_missing = bytes.start < end && bytes.end <= last.empty_until;
-        if !is_missing || !matches!(self.purpose, Purpose::CatchUp) {
+        let is_disputed = matches!(check, Check::Except([_, ..]));
+        if !is_missing || is_disputed || !matches!(self.purpose, Purpose::CatchUp) {
             return Ok(None);
         }
         let _room = self.recovery.copying.acquire_many((end - bytes.start) as u32).await.ok();
         let Some(blocks) = self.local().read_dense(self.object, bytes.start..end).await else {
             return Ok(None);
         };
-        let mut copied = 0;
-        for node in members {
-            copied += self.send_blocks(*node, blocks.clone(), 0).await?;
-        }
+        let sent = async {
+            let mut copied = 0;
+            for node in members {
+                copied += self.send_blocks(*node, blocks.clone(), 0).await?;
+            }
+            Ok::<_, Failure>(copied)
+        };
+        // At the same time, because the members have nothing to lose.
+        let confirmed = async {
+            let Some(witness) = self.witness(bytes, check).await? else { return Ok(Some(None)) };
+            let mut mine = self.local().digests_of(blocks.1.clone()).await;
+            mine.resize(witness.digests.len(), HOLE_DIGEST);
+            Ok::<_, Failure>((mine == witness.digests).then_some(witness.next))
+        };
+        let (copied, confirmed) = tokio::join!(sent, confirmed);
+        let (copied, Some(theirs)) = (copied?, confirmed?) else {
+            return Ok(Some(Copied::Contradicted));
+        };
         let next = if end < last.end { end } else { last.empty_until };
-        Ok(Some(Region {
-            copied,
-            round_trips: 1,
-            next: (next < u64::MAX).then_some(next),
-            ..*last
-        }))
+        let next = earlier((next < u64::MAX).then_some(next), theirs);
+        Ok(Some(Copied::All(Region { copied, round_trips: 1, next, ..*last })))
     }
 
-    /// Gives the members the master's blocks of a region, apart from the `disputed` ones.
+    /// Gives the members the master's blocks of a region.
     async fn copy(
         &self,
         bytes: &Range<u64>,
         members: &[NodeId],
         number: u64,
         last: &Region,
-        disputed: &[u64],
+        check: Check<'_>,
     ) -> Result<Copied, Failure> {
         let replication = &self.recovery.replication;
-        if disputed.is_empty()
-            && let Some(region) = self.fill(bytes, members, last).await?
-        {
-            return Ok(Copied::All(region));
+        if let Some(copied) = self.fill(bytes, members, last, check).await? {
+            return Ok(copied);
         }
         let (local, object) = (&replication.local, self.object);
         let truncates = self.truncates();
@@ -580,6 +623,7 @@ impl<'a> Levelling<'a> {
             return Ok(Copied::Removed);
         };
         let repaired = self.mend(bytes, &mine.digests, truncates).await?;
+        let disputed = if let Check::Except(disputed) = check { disputed } else { &[] };
         for block in disputed {
             mine.digests[(block - bytes.start / BLOCK) as usize] = DAMAGED_DIGEST;
         }
@@ -599,17 +643,21 @@ impl<'a> Levelling<'a> {
         let asked =
             members.iter().map(|node| self.send(*node, action.clone(), Bytes::new(), number));
         region.round_trips = 1;
-        for (node, answer) in members.iter().zip(join_all(asked).await) {
+        let (answers, witness) = tokio::join!(join_all(asked), self.witness(bytes, check));
+        if let Some(witness) = witness? {
+            if witness.digests != mine.digests {
+                return Ok(Copied::Contradicted);
+            }
+            region.next = earlier(region.next, witness.next);
+        }
+        for (node, answer) in members.iter().zip(answers) {
             let Some((outcome, payload)) = answer? else { continue };
             let DataOutcome::Compared { next: theirs, was_aligned } = outcome else {
                 return Err(Failure::unexpected(&outcome));
             };
             region.was_aligned |= was_aligned;
             region.empty_until = region.empty_until.min(theirs.unwrap_or(u64::MAX));
-            region.next = match (region.next, theirs) {
-                (Some(mine), Some(theirs)) => Some(mine.min(theirs)),
-                (mine, theirs) => mine.or(theirs),
-            };
+            region.next = earlier(region.next, theirs);
             let (theirs, _) = payload.as_chunks::<{ size_of::<Digest>() }>();
             if matches!(self.purpose, Purpose::CatchUp) && !mutant!("outdated-block-is-not-spoiled")
             {
@@ -756,6 +804,11 @@ pub async fn answer(
     let was_aligned = replication.changes.is_aligned(object);
     let payload = digests.as_flattened().to_vec();
     Ok((DataOutcome::Compared { next, was_aligned }, payload.into()))
+}
+
+/// Returns the lower of two offsets at which data may begin.
+fn earlier(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    one.into_iter().chain(other).min()
 }
 
 /// Returns the numbers of the damaged blocks among those with these bytes.

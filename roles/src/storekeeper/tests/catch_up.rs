@@ -100,9 +100,9 @@ async fn only_what_changed_is_compared_unless_the_disk_was_replaced() {
         match round {
             // A truncated file is compared as a whole.
             1 | 2 => assert!(read < all, "{read} of {all} bytes were read"),
-            // All that is left is read, and most of it only once.
+            // All that is left is read at the master and at its witness, and most of it only once.
             _ => assert!(
-                (all * 5 / 6..all * 5 / 4).contains(&read),
+                (all * 5 / 6..all * 5 / 4).contains(&(read / 2)),
                 "{read} of {all} bytes were read"
             ),
         }
