@@ -30,7 +30,11 @@ impl Release {
     }
 
     pub fn all() -> impl Iterator<Item = Release> {
-        RELEASES.iter().map(|(name, _)| {
+        Release::since(0)
+    }
+
+    fn since(first: usize) -> impl Iterator<Item = Release> {
+        RELEASES[first..].iter().map(|(name, _)| {
             println!("release {name}; repeat with: tests/run compatibility");
             Release::named(name)
         })
@@ -43,7 +47,7 @@ impl Release {
 
     /// Returns the releases whose nodes are started: the last one, and in a long run all.
     pub fn started() -> impl Iterator<Item = Release> {
-        Release::all().skip(if sizes::is_long() { 0 } else { RELEASES.len() - 1 })
+        Release::since(if sizes::is_long() { 0 } else { RELEASES.len() - 1 })
     }
 
     pub fn last_name() -> &'static str {
