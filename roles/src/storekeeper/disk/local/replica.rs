@@ -72,7 +72,7 @@ impl Local {
 
     /// Removes replaced blocks that have been kept for long enough.
     pub async fn expire_replaced(&self) -> Result<(), DataError> {
-        let now = self.clock.now();
+        let Some(now) = self.clock.confirmed_now() else { return Ok(()) };
         self.run(&self.work, None, move |store| store.expire_replaced(now)).await
     }
 }
