@@ -42,6 +42,9 @@ pub const GIVEN_UP_AFTER: Duration = Duration::from_secs(30);
 /// Groups whose preferred master takes over again in one round. Each such change interrupts the
 /// group for a moment.
 const RETURNED_AT_ONCE: usize = 4;
+/// Time in which a new president returns no master. It may have got its office because a link is cut, and calls that have
+/// waited for that would wait again for a master that does not reach a slave.
+const RETURNS_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the changes of placement groups that are due.
 pub fn plan(view: &View<'_>) -> Option<Decision> {
@@ -55,7 +58,7 @@ pub fn plan(view: &View<'_>) -> Option<Decision> {
     if changes.is_empty() {
         changes = groups().filter_map(|(pg, group)| planner.relieve(pg, group)).collect();
     }
-    if changes.is_empty() {
+    if changes.is_empty() && view.in_office >= RETURNS_AFTER {
         let returned = groups().filter_map(|(pg, group)| planner.return_master(pg, group));
         changes = returned.take(RETURNED_AT_ONCE).collect();
         if !changes.is_empty() {

@@ -616,7 +616,7 @@ impl President {
         }
         let government = self.government.lock().clone();
         let view = View {
-            in_office: Default::default(),
+            in_office: Duration::MAX,
             recovery: Default::default(),
             now: Default::default(),
             confirmed_now: None,
