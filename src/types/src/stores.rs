@@ -75,6 +75,11 @@ pub enum Replica {
 }
 
 impl Replica {
+    /// Returns whether the node needs a whole new copy.
+    pub fn is_unusable(self) -> bool {
+        matches!(self, Replica::Lost | Replica::Headerless | Replica::Unusable)
+    }
+
     /// Returns the sequence of the last truncation, if the object is usable.
     pub fn sequence(self) -> Option<u64> {
         match self {

@@ -374,7 +374,7 @@ impl Local {
         let compare = move |store: &ChunkStore| {
             let is_returning =
                 matches!(align, Some(Alignment::Exactly(_) | Alignment::Absent)) && !is_in_sync;
-            if is_returning && matches!(store.describe(object), Err(ChunkError::Damaged { .. })) {
+            if is_returning && store.examine(object)?.is_unusable() {
                 before_align();
                 // One that is only expected may be new.
                 if store.is_on_disk(object)? {

@@ -426,7 +426,8 @@ impl BlockFiles {
                         None if is_spoiled(block, &self.path, number)
                             && !mutant!("recovery-accepts-a-spoiled-block") =>
                         {
-                            *old
+                            // Data behind the last checksum would make the whole object unusable.
+                            if *old == HOLE { wrong_sum(block) } else { *old }
                         }
                         None if is_zero(block) => HOLE,
                         None => written_down(crc_padded(block)),

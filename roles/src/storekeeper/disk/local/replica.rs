@@ -25,10 +25,7 @@ impl Local {
 
     /// Returns whether the object is damaged as a whole, or lost.
     pub async fn is_unusable(&self, object: ObjectId) -> bool {
-        matches!(
-            self.examine(object).await,
-            Ok(Replica::Lost | Replica::Headerless | Replica::Unusable)
-        )
+        self.examine(object).await.is_ok_and(Replica::is_unusable)
     }
 
     /// Returns those of these objects that are not on the disk.
