@@ -147,7 +147,8 @@ fn flipped_bits_in_data_and_checksums_are_never_served_and_one_scrub_repairs_all
     damaged.iter().for_each(|(path, bytes)| flip(path, (*bytes).clone(), &mut random));
     let scrub = |cluster: &Cluster| cluster.ctl(&["scrub", "--wait"]).within(2 * MINUTE).ok();
     wait::until_true(MINUTE, "other nodes are the masters", || masters(&cluster) != preferred);
-    assert!(scrub(&cluster).contains("64 placement groups"), "it has not verified the absent node");
+    let partial = cluster.ctl(&["scrub", "--wait"]).within(2 * MINUTE).fails();
+    assert!(partial.out.contains("64 placement groups"), "it has not verified the absent node");
     cluster.start_node(1);
     wait::until_true(MINUTE, "the node is master again", || masters(&cluster) == preferred);
     cluster.wait_until_healthy();

@@ -18,6 +18,7 @@ use ministry_types::migration::Migration;
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::routing::EndedMigration;
+use ministry_types::stores::ScrubFindings;
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId, Timestamp,
@@ -270,6 +271,10 @@ impl Admin for AdminService {
 
     async fn scrubbed_part(self, _: Context) -> ScrubReport {
         self.storekeeper.scrubbed_part()
+    }
+
+    async fn scrub_findings(self, _: Context, of_part: bool) -> ScrubFindings {
+        self.storekeeper.scrub_findings(of_part)
     }
 
     async fn verify_inodes(

@@ -673,8 +673,14 @@ pub struct NodeReplaceArgs {
 Each node verifies the placement groups that it is master of, with all their replicas. It does so once
 a week by itself. The members of each ministry also compare their states, as they do every minute.
 
+Where intact replicas differ, the majority wins. Without one, nothing is replaced until --prefer chooses.
+
+A scrub that waits exits with 1 if it names files, or if it could not verify all replicas, as while a node
+is down. It begins again if placement groups change meanwhile, up to three times.
+
 Examples:
   ministryctl scrub --wait
+  ministryctl scrub --prefer 4c1e02ab /mnt/ministry/home/ann/thesis.tex
   ministryctl scrub /mnt/ministry/home/ann
   ministryctl scrub --node 4c1e02ab
   ministryctl scrub --progress")]
@@ -688,6 +694,9 @@ pub struct ScrubArgs {
     /// Verify only the data of which this node has a replica, and wait for the end.
     #[arg(long, value_name = "NODE", conflicts_with = "progress")]
     pub node: Option<String>,
+    /// Where the replicas of PATH differ without a majority, replace the others by that of this node.
+    #[arg(long, value_name = "NODE", requires = "path", conflicts_with_all = ["node", "progress"])]
+    pub prefer: Option<String>,
     /// Wait until the end, at most --timeout.
     #[arg(long)]
     pub wait: bool,

@@ -608,8 +608,45 @@ pub struct NodeDrainedOut {
 pub struct ScrubOut {
     /// The nodes that are alive.
     pub nodes: Vec<ScrubbedOut>,
-    /// Placement groups that lacked a replica or changed while the command ran. Some of their data may not be verified.
+    /// Placement groups that lacked a replica or a master, or changed during the scrub. Some of their data may not be verified.
     pub disturbed_groups: usize,
+    /// The nodes whose replicas differed, and were repaired.
+    pub repaired: Vec<RepairedOut>,
+    /// Files whose replicas differ without a majority. Each master names at most 64.
+    pub disputed: Vec<DisputedOut>,
+    /// Other files that could not be verified or repaired. Each master names at most 64.
+    pub failed: Vec<UnverifiedOut>,
+}
+
+/// The repairs of a scrub at one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct RepairedOut {
+    /// Id of the node.
+    pub node: String,
+    /// Its replicas that were repaired. A file counts once for each of its placement groups.
+    pub objects: u64,
+}
+
+/// A file whose replicas differ without a majority.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DisputedOut {
+    /// Inode number.
+    pub inode: u64,
+    /// One of its paths; `null`: none was found.
+    pub path: Option<String>,
+    /// The nodes that have an intact copy.
+    pub nodes: Vec<String>,
+}
+
+/// A file that a scrub could not verify or repair.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct UnverifiedOut {
+    /// Inode number.
+    pub inode: u64,
+    /// One of its paths; `null`: none was found.
+    pub path: Option<String>,
+    /// Why.
+    pub reason: String,
 }
 
 /// The scrub of one node.

@@ -17,6 +17,7 @@ use ministry_types::migration::{Migration, MigrationOptions, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::routing::EndedMigration;
+use ministry_types::stores::ScrubFindings;
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, ClientId, HostNames, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId,
@@ -371,4 +372,6 @@ pub trait Admin {
     /// Lets the placement groups that have no current store go on with that of this node. Returns their number. Since
     /// wire version 32.
     async fn trust_store(node: NodeId) -> Result<u32, AdminError>;
+    /// To each node: returns what its last scrub, of all data or of a part, has found. Since wire version 32.
+    async fn scrub_findings(of_part: bool) -> ScrubFindings;
 }

@@ -10,7 +10,7 @@ use ministry_report::schema::{CheckOut, DamageKindOut, DamageOut};
 use ministry_report::status::ministries;
 use ministry_telemetry::progress::Progress;
 use ministry_types::InodeId;
-use ministry_types::check::{BATCH, Damage, DamageKind, Probe};
+use ministry_types::check::{BATCH, Damage, DamageKind, Link, Probe};
 use ministry_types::text::{PathText, from_bytes, printable};
 
 use super::{place, print, target};
@@ -65,24 +65,34 @@ pub async fn check(global: &Global, path: &Path, limit: usize) -> Result<CheckOu
 }
 
 async fn with_paths(cluster: &mut Cluster, damage: &[Damage]) -> Vec<DamageOut> {
-    let inodes = cluster.probe(damage.iter().map(|of| Probe::Inode(of.inode)).collect()).await;
-    let names = Vec::from_iter(damage.iter().zip(&inodes).map(|(defect, inode)| {
+    let named = Vec::from_iter(damage.iter().map(|defect| (defect.inode, defect.link)));
+    let listed = damage.iter().zip(paths(cluster, &named).await).map(|(defect, path)| DamageOut {
+        kind: explain(defect.kind, 1).kind,
+        inode: defect.inode.0,
+        path,
+        detail: defect.detail.clone(),
+    });
+    listed.collect()
+}
+
+/// Returns a path for each inode, if one is found. It prefers the name that comes with the inode.
+pub async fn paths(
+    cluster: &mut Cluster,
+    named: &[(InodeId, Option<Link>)],
+) -> Vec<Option<String>> {
+    let inodes = cluster.probe(named.iter().map(|(inode, _)| Probe::Inode(*inode)).collect()).await;
+    let names = Vec::from_iter(named.iter().zip(&inodes).map(|((_, link), inode)| {
         let backlinks = inode.facts().into_iter().flat_map(|of| &of.backlinks);
-        Vec::from_iter(defect.link.iter().chain(backlinks).copied())
+        Vec::from_iter(link.iter().chain(backlinks).copied())
     }));
     let all = names.iter().flatten().copied().collect();
     let paths = Paths::read(all, async |probes| cluster.probe(probes).await).await;
-    let listed = damage.iter().zip(names).map(|(defect, names)| {
+    let found = named.iter().zip(names).map(|((inode, _), names)| {
         let path = names.into_iter().find_map(|link| paths.get(link).ok());
-        let path = path.or((defect.inode == InodeId::ROOT).then(Vec::new));
-        DamageOut {
-            kind: explain(defect.kind, 1).kind,
-            inode: defect.inode.0,
-            path: path.map(|path| format!("/{}", from_bytes(&path))),
-            detail: defect.detail.clone(),
-        }
+        let path = path.or((*inode == InodeId::ROOT).then(Vec::new));
+        path.map(|path| format!("/{}", from_bytes(&path)))
     });
-    listed.collect()
+    found.collect()
 }
 
 fn explain(kind: DamageKind, count: u64) -> DamageKindOut {
@@ -119,7 +129,7 @@ fn explain(kind: DamageKind, count: u64) -> DamageKindOut {
         DamageKind::ReplicaMissing => (
             "replica_missing",
             "a node has lost its replica",
-            "stop that node before any scrub, and see 'ministryctl node replace --help'",
+            "run 'ministryctl scrub --wait', which copies it from the other nodes, and look at that disk",
         ),
     };
     DamageKindOut { kind, count, meaning, advice }

@@ -1,99 +1,220 @@
 //! `scrub`: verifies the stored data of the cluster, of a node, or of a path.
+//!
+//! # Invariants
+//!
+//! A scrub that waits exits with 0 only if all replicas of its data were verified. See [`coverage`].
+
+mod coverage;
+mod results;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use ministry_check::Cluster;
 use ministry_client::{AccessRules, Client};
-use ministry_report::schema::{ScrubOut, ScrubbedOut};
 use ministry_telemetry::progress::Progress;
+use ministry_transport::CallError;
+use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::government::ClusterMap;
 use ministry_types::operations::AccessTimes;
+use ministry_types::stores::ScrubFindings;
 use ministry_types::{Attributes, Caller, FileKind, FsError, Layout, NodeId, ObjectId};
-use ministry_wire::admin::{OBJECTS_PER_REQUEST_MAX, ScrubPart, ScrubReport};
+use ministry_wire::admin::{AdminClient, OBJECTS_PER_REQUEST_MAX, ScrubPart};
 use tokio::time::{Instant, sleep};
 
+use self::coverage::{Observer, Scope};
+use self::results::{Reports, Results};
 use super::{node, place, print};
 use crate::access::Access;
 use crate::cli::{Global, ScrubArgs};
 use crate::failure::{Failure, Kind};
-use crate::render;
 
 /// Pause between two polls while waiting.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
-
-/// The reports of the nodes that are alive. `None`: the node has not answered.
-type Reports = BTreeMap<NodeId, Option<ScrubReport>>;
+/// Maximum number of scrubs in one command, if the placement groups keep changing.
+const ATTEMPTS_MAX: usize = 4;
+/// Time without a change of the groups before another attempt. Masters return a few at a time.
+const QUIET: Duration = Duration::from_secs(1);
 
 /// `scrub`.
 pub async fn run(global: &Global, args: &ScrubArgs) -> Result<(), Failure> {
     let mut access = Access::open(global)?;
     let map = access.status().await?.map;
     access.wait_long(global);
-    let mut scrub = Scrub { access, map, progress: Progress::begin("scrubbing") };
-    let reports = match (&args.path, &args.node) {
+    let preferred = args.prefer.as_ref().map(|node| node::find(&map, node)).transpose()?;
+    let scope = match (&args.path, &args.node) {
         (Some(path), _) => {
-            scrub.path(place::path_inside(path, args.fs_path)?.as_os_str().as_bytes()).await?
+            let path = place::path_inside(path, args.fs_path)?;
+            let path = path.as_os_str().as_bytes();
+            let walk = async |client: &Client| objects_below(client, &map, path).await;
+            Scope::Objects(Vec::from_iter(place::with_client(&access, path, walk).await?.0))
         }
-        (_, Some(node)) => scrub.parts(&[ScrubPart::Node(node::find(&scrub.map, node)?)]).await?,
-        (None, None) => scrub.whole(args).await?,
+        (_, Some(node)) => Scope::Node(node::find(&map, node)?),
+        (None, None) => Scope::All,
     };
-    scrub.access.renew(global);
-    let now = scrub.access.status().await?.map;
-    let groups = scrub.map.pgs.groups.iter().zip(&now.pgs.groups);
-    let disturbed_groups =
-        groups.filter(|(before, now)| before.epoch != now.epoch || !now.is_whole()).count();
-    drop(scrub);
-    let out = ScrubOut { nodes: reports.into_iter().map(scrubbed).collect(), disturbed_groups };
-    print(global, &out, |out| match out.disturbed_groups {
-        0 => render::scrub(&out.nodes),
-        count => format!(
-            "{}{count} placement groups lacked a replica or changed meanwhile: scrub again later\n",
-            render::scrub(&out.nodes)
-        ),
-    })
+    let waits = args.wait || !matches!(scope, Scope::All);
+    let mut scrub = Scrub { access, map, preferred, progress: Progress::begin("scrubbing") };
+    scrub.check_preferred(&scope).await?;
+    let Attempt { results, disturbed_groups, is_complete } = match waits && !args.progress {
+        true => scrub.until_complete(global, &scope).await?,
+        false => scrub.look(global, args).await?,
+    };
+    let Scrub { access, map, progress, .. } = scrub;
+    let has_failures = results.has_failures();
+    let mut cluster = Cluster::new(access.peers(), map, global.timeout());
+    let out = results.out(&mut cluster, disturbed_groups).await;
+    drop(progress);
+    print(global, &out, |out| results::page(out, preferred.is_some()))?;
+    if waits && has_failures {
+        return Err(anyhow!("some files could not be verified or repaired").into());
+    }
+    if waits && !is_complete {
+        return Err(anyhow!("not all replicas were verified: see 'ministryctl doctor'").into());
+    }
+    Ok(())
 }
 
 struct Scrub {
     access: Access,
     map: ClusterMap,
+    /// The node whose copy wins where there is no majority.
+    preferred: Option<NodeId>,
     progress: Progress,
 }
 
+/// One scrub of all nodes.
+struct Attempt {
+    results: Results,
+    disturbed_groups: usize,
+    /// Nothing was left out.
+    is_complete: bool,
+}
+
 impl Scrub {
-    async fn whole(&self, args: &ScrubArgs) -> Result<Reports, Failure> {
-        let ask = |start| {
-            self.access.ask_all(&self.map, move |client, context| async move {
-                client.scrub(context, start).await
-            })
-        };
-        let mut reports = ask(!args.progress).await;
-        let earlier = bytes(&reports);
-        while args.wait && is_running(&reports) {
-            self.pause(permille(&reports), bytes(&reports).saturating_sub(earlier)).await?;
-            reports = ask(false).await;
+    /// Fails if the preferred node cannot have a copy that counts, or if a node would not understand the choice.
+    async fn check_preferred(&self, scope: &Scope) -> Result<(), Failure> {
+        let Some(node) = self.preferred else { return Ok(()) };
+        let groups = scope.groups(&self.map);
+        if groups.is_empty() {
+            return Err(anyhow!("this path has no data on storage nodes: nothing to choose").into());
         }
-        Ok(reports)
+        if !groups.values().any(|group| group.in_sync.contains_key(&node)) {
+            let see = "'ministryctl where PATH' shows the replicas";
+            return Err(
+                anyhow!("node {} has no replica that is in sync: {see}", node.short()).into()
+            );
+        }
+        for (node, answer) in self.findings(true).await {
+            answer.map_err(|error| anyhow!("node {} cannot take part: {error}", node.short()))?;
+        }
+        Ok(())
     }
 
-    async fn path(&self, path: &[u8]) -> Result<Reports, Failure> {
-        let walk = async |client: &Client| objects_below(client, &self.map, path).await;
-        let objects = Vec::from_iter(place::with_client(&self.access, path, walk).await?.0);
-        let parts =
-            objects.chunks(OBJECTS_PER_REQUEST_MAX).map(|part| ScrubPart::Objects(part.to_vec()));
-        self.parts(&parts.collect::<Vec<_>>()).await
+    /// Starts a scrub of all data without waiting, or looks at the last one.
+    async fn look(&mut self, global: &Global, args: &ScrubArgs) -> Result<Attempt, Failure> {
+        let results = self.whole(!args.progress, args.wait).await?;
+        self.access.renew(global);
+        let now = self.access.status().await?.map;
+        let groups = self.map.pgs.groups.iter().zip(&now.pgs.groups);
+        let disturbed_groups =
+            groups.filter(|(before, now)| before.epoch != now.epoch || !now.is_whole()).count();
+        let is_complete = results.are_complete() && disturbed_groups == 0;
+        Ok(Attempt { results, disturbed_groups, is_complete })
+    }
+
+    /// Scrubs, and does so again if groups were left out that can be verified now.
+    async fn until_complete(&mut self, global: &Global, scope: &Scope) -> Result<Attempt, Failure> {
+        let mut earlier = self.end_of_running(scope).await?;
+        let observer = Observer::new(&self.access, scope);
+        let mut before = observer.settled(&mut self.access, Duration::ZERO).await?;
+        let mut attempts = 0;
+        loop {
+            self.map = before.0;
+            let mut results = match scope {
+                Scope::All => self.whole(true, true).await?,
+                Scope::Node(node) => self.parts(&[ScrubPart::Node(*node)]).await?,
+                Scope::Objects(objects) => self.parts(&self.parts_of(objects)).await?,
+            };
+            results.add_repairs(earlier);
+            attempts += 1;
+            let has_time = Instant::now() + 2 * QUIET < self.access.deadline();
+            if !has_time {
+                self.access.renew(global);
+            }
+            let (_, after) = observer.look(&mut self.access).await?;
+            let disturbed_groups = after.disturbed_since(&before.1);
+            // A choice is needed just because a replica is missing.
+            let is_choice = self.preferred.is_some();
+            let left_out =
+                if is_choice { after.skipped_since(&before.1) } else { disturbed_groups };
+            let is_complete = results.are_complete() && left_out == 0;
+            let has_changed = after != before.1 || !results.are_complete();
+            if !is_complete && has_changed && has_time && attempts < ATTEMPTS_MAX {
+                // A node that has not answered may still be at work.
+                self.end_of_running(scope).await?;
+                before = observer.settled(&mut self.access, QUIET).await?;
+                if is_choice || before.1.are_complete() {
+                    earlier = results;
+                    continue;
+                }
+            }
+            return Ok(Attempt { results, disturbed_groups, is_complete });
+        }
+    }
+
+    /// Waits for a scrub of all data that is running. It proves nothing, because the groups at its start are not known.
+    async fn end_of_running(&self, scope: &Scope) -> Result<Results, Failure> {
+        match matches!(scope, Scope::All) && is_running(&self.reports(false).await) {
+            true => self.whole(false, true).await,
+            false => Ok(Results::default()),
+        }
+    }
+
+    fn parts_of(&self, objects: &[ObjectId]) -> Vec<ScrubPart> {
+        let part = |objects: &[ObjectId]| match self.preferred {
+            Some(node) => ScrubPart::Prefer { node, objects: objects.to_vec() },
+            None => ScrubPart::Objects(objects.to_vec()),
+        };
+        objects.chunks(OBJECTS_PER_REQUEST_MAX).map(part).collect()
+    }
+
+    async fn reports(&self, start: bool) -> Reports {
+        let asked = self.access.ask_all(&self.map, move |client, context| async move {
+            client.scrub(context, start).await
+        });
+        asked.await
+    }
+
+    async fn whole(&self, start: bool, wait: bool) -> Result<Results, Failure> {
+        let first = self.reports(start).await;
+        let mut reports = first.clone();
+        while wait && is_running(&reports) {
+            self.pause(permille(&reports), bytes(&reports).saturating_sub(bytes(&first))).await?;
+            reports = self.reports(false).await;
+        }
+        // Such a node may have missed the start, and report an earlier scrub.
+        reports.extend(first.into_iter().filter(|(_, report)| start && report.is_none()));
+        Ok(self.with_findings(reports, false).await)
     }
 
     /// Scrubs one part after the other, and returns the sums.
-    async fn parts(&self, parts: &[ScrubPart]) -> Result<Reports, Failure> {
-        let (access, mut sums) = (&self.access, Reports::new());
+    async fn parts(&self, parts: &[ScrubPart]) -> Result<Results, Failure> {
+        let (access, mut sums) = (&self.access, Results::default());
         for (done, part) in (0..).zip(parts) {
-            let started = access.ask_all(&self.map, |client, context| async move {
+            let start = |client: AdminClient, context| async move {
                 client.scrub_part(context, part.clone()).await
-            });
+            };
+            let started = match part {
+                ScrubPart::Prefer { .. } => {
+                    let answers = access.ask_all_since(WIRE_VERSION_OF_LEVEL_3, &self.map, start);
+                    answers.await.into_iter().map(|(node, answer)| (node, answer.ok())).collect()
+                }
+                _ => access.ask_all(&self.map, start).await,
+            };
             if let Some((node, started)) =
-                started.await.into_iter().find(|(_, started)| *started != Some(true))
+                started.into_iter().find(|(_, started)| *started != Some(true))
             {
                 let why =
                     started.map_or("does not answer", |_| "is scrubbing another path or node");
@@ -107,15 +228,28 @@ impl Scrub {
             let mut reports = ask().await;
             while is_running(&reports) {
                 let permille = (1000 * done + permille(&reports)) / parts.len() as u64;
-                self.pause(permille, bytes(&sums) + bytes(&reports)).await?;
+                self.pause(permille, bytes(&sums.reports) + bytes(&reports)).await?;
                 reports = ask().await;
             }
-            for (node, report) in reports {
-                let sum = sums.entry(node).or_insert_with(|| Some(ScrubReport::default()));
-                *sum = sum.take().zip(report).map(|(sum, more)| add(sum, &more));
-            }
+            sums.add(self.with_findings(reports, true).await);
         }
         Ok(sums)
+    }
+
+    async fn findings(&self, of_part: bool) -> BTreeMap<NodeId, Result<ScrubFindings, CallError>> {
+        let ask = move |client: AdminClient, context| async move {
+            client.scrub_findings(context, of_part).await
+        };
+        self.access.ask_all_since(WIRE_VERSION_OF_LEVEL_3, &self.map, ask).await
+    }
+
+    /// Adds the findings of the nodes that can tell them. The reports count the failures of all nodes.
+    async fn with_findings(&self, reports: Reports, of_part: bool) -> Results {
+        let mut results = Results { reports, ..Results::default() };
+        for findings in self.findings(of_part).await.into_values().flatten() {
+            results.add_findings(findings);
+        }
+        results
     }
 
     /// Shows the progress and waits a moment.
@@ -175,18 +309,4 @@ fn bytes(reports: &Reports) -> u64 {
 fn permille(reports: &Reports) -> u64 {
     let sum: u64 = reports.values().flatten().map(|report| u64::from(report.permille)).sum();
     sum / reports.len().max(1) as u64
-}
-
-fn add(mut sum: ScrubReport, more: &ScrubReport) -> ScrubReport {
-    sum.files += more.files;
-    sum.bytes += more.bytes;
-    sum.repaired_bytes += more.repaired_bytes;
-    sum.failed += more.failed;
-    sum
-}
-
-fn scrubbed((node, report): (NodeId, Option<ScrubReport>)) -> ScrubbedOut {
-    let running = report.as_ref().map(|report| report.is_running);
-    let ScrubReport { files, repaired_bytes, failed, .. } = report.unwrap_or_default();
-    ScrubbedOut { node: node.to_string(), running, files, repaired_bytes, failed }
 }
