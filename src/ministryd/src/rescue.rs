@@ -2,7 +2,7 @@
 //! running.
 //!
 //! [`metadata`] finds the newest names and attributes. [`files`] writes the tree, and takes each block of
-//! file data from a node whose copy is intact.
+//! file data from the stores that are current, by their majority.
 //!
 //! # Invariants
 //!
@@ -23,7 +23,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
+use ministry_storage::chunk_store::{Currency, read_history};
 use ministry_storage::{FolderError, FolderLock, LOCK_FILE, Marker};
+use ministry_types::government::ClusterMap;
+use ministry_types::placement::PlacementGroup;
+use ministry_types::stores::StoreHistory;
 use ministry_types::text::{PathText, printable};
 use ministry_types::{ClusterId, NodeId};
 
@@ -38,6 +42,7 @@ struct Source {
     node: NodeId,
     /// Its stores may have the format of release 880a9c3.
     is_legacy: bool,
+    history: StoreHistory,
     /// `None`: the folder is a copy, or cannot be written to.
     _lock: Option<FolderLock>,
 }
@@ -59,7 +64,24 @@ impl Source {
         };
         let is_legacy = legacy::is_unconverted(path, &marker);
         let Marker { cluster, node, .. } = marker;
-        Ok(Some(Source { path: path.to_owned(), cluster, node, is_legacy, _lock: lock }))
+        let history = read_history(&path.join("chunks"));
+        Ok(Some(Source { path: path.to_owned(), cluster, node, is_legacy, history, _lock: lock }))
+    }
+
+    /// Returns whether this folder has the file data of a group, as far as all folders know.
+    fn currency(&self, all: &[Source], group: &PlacementGroup) -> Currency {
+        match group.in_sync.get(&self.node) {
+            None => Currency::NotInSync,
+            Some(_) if self.is_legacy => Currency::Current,
+            Some(process) => {
+                Currency::of(&self.history, *process, all.iter().map(|of| &of.history))
+            }
+        }
+    }
+
+    /// Returns whether the store lacks what its node has acknowledged.
+    fn has_gone_back(&self, all: &[Source], map: &ClusterMap) -> bool {
+        map.pgs.groups.iter().any(|group| self.currency(all, group) == Currency::WentBack)
     }
 }
 
@@ -104,7 +126,7 @@ pub fn rescue(args: &RescueArgs) -> Result<(), Failure> {
     match report.missing.len() {
         0 => Ok(()),
         count => Err(anyhow!(
-            "{count} of these lines need attention: repeat this with the data folders of more nodes"
+            "{count} of these lines need attention, those without 'note:': repeat this with the data folders of more nodes"
         )
         .into()),
     }

@@ -1,8 +1,7 @@
 //! Writes the rescued tree.
 //!
-//! File data comes from the members of its placement group that were in sync. Of each block, the replica
-//! with the best checksum is used ([`BlockTrust`]). Other members are used only if no folder of a member
-//! in sync was found, and that is reported.
+//! [`SalvagedChunk`] chooses between the replicas of file data. Each file whose replicas differ is named. It needs
+//! attention only if the right data is not known.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -14,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use ministry_roles::ministry::NamespaceMachine;
-use ministry_storage::chunk_store::legacy;
+use ministry_storage::chunk_store::{Doubts, SalvagedChunk, SalvagedReplica, legacy};
 use ministry_storage::{BlockTrust, SalvagedObject};
 use ministry_telemetry::progress::Progress;
 use ministry_types::limits::{BLOCK_BYTES, LISTING_ENTRIES_MAX};
@@ -40,14 +39,48 @@ pub struct Report {
     bytes: u64,
     /// One line for everything that is missing or may be outdated.
     pub missing: Vec<String>,
+    /// One line for each store that has gone back, and each file with a replica that was passed over.
+    pub differences: Vec<String>,
 }
 
 impl Report {
     /// Prints the result.
     pub fn print(&self) {
-        let Report { directories, files, bytes, missing } = self;
-        missing.iter().for_each(|line| println!("{}", printable(line)));
+        let Report { directories, files, bytes, missing, differences } = self;
+        differences.iter().chain(missing).for_each(|line| println!("{}", printable(line)));
         println!("rescued {files} files in {directories} directories, {} MiB", bytes >> 20);
+    }
+
+    /// Records what was wrong with the replicas of a file.
+    fn add(&mut self, path: &Path, doubts: &Doubts, allocated_bytes: u64) {
+        // If nothing lacks, the chunks that were not found are holes.
+        let lacks_data = doubts.found_blocks * BLOCK < allocated_bytes;
+        let lost = [
+            (
+                doubts.disputed_blocks,
+                "blocks of 4 KiB differ between the folders, without a majority",
+            ),
+            (doubts.damaged_blocks, "blocks of 4 KiB are damaged in all folders"),
+            (
+                doubts.unverified_blocks,
+                "blocks of 4 KiB have lost their checksums and may be damaged",
+            ),
+            (doubts.outdated_chunks, "chunks may be outdated, because no member in sync has them"),
+            (
+                if lacks_data { doubts.absent_chunks } else { 0 },
+                "chunks are in none of the folders",
+            ),
+        ];
+        let lost = lost.iter().filter(|(count, _)| *count > 0);
+        let lost = Vec::from_iter(lost.map(|(count, what)| format!("{count} {what}")));
+        if !lost.is_empty() {
+            self.missing.push(format!("/{}: {}", path.text(), lost.join(", ")));
+        }
+        if !doubts.passed_over.is_empty() {
+            let nodes = Vec::from_iter(doubts.passed_over.iter().map(|node| node.short()));
+            let (path, nodes) = (path.text(), nodes.join(" and "));
+            self.differences.push(format!("note: /{path}: the replica of node {nodes} differs"));
+        }
     }
 
     /// Records a failure. Returns it if the target is full, because everything else would fail too.
@@ -70,7 +103,13 @@ pub fn write_tree(
     metadata: &Metadata,
     target: &Path,
 ) -> anyhow::Result<Report> {
-    let report = Report { missing: metadata.outdated.clone(), ..Report::default() };
+    let gone_back = sources.iter().filter(|source| source.has_gone_back(sources, &metadata.map));
+    let differences = gone_back.map(|source| {
+        let (node, path) = (source.node.short(), source.path.text());
+        format!("note: the file data of node {node} in {path} is an older copy, or incomplete")
+    });
+    let (missing, differences) = (metadata.outdated.clone(), differences.collect());
+    let report = Report { missing, differences, ..Report::default() };
     let objects = |machine: &NamespaceMachine| machine.namespace().objects(machine.reader()).ok();
     let objects = metadata.ministries.values().filter_map(objects).sum();
     let mut writer = Writer {
@@ -109,13 +148,6 @@ struct Writer<'a> {
     /// Number of all files and directories.
     objects: u64,
     progress: Progress,
-}
-
-/// The replicas of a chunk.
-struct Replicas {
-    objects: Vec<SalvagedObject>,
-    /// No folder of a member in sync was found.
-    is_outdated: bool,
 }
 
 impl Writer<'_> {
@@ -193,10 +225,8 @@ impl Writer<'_> {
                 file.set_len(attributes.size).context("cannot set its size")?;
                 match &attributes.layout {
                     Layout::Chunked { chunk_bytes, truncates } => {
-                        let lost = self.chunks(&file, &attributes, *chunk_bytes, truncates)?;
-                        if let Some(lost) = lost {
-                            self.report.missing.push(format!("/{}: {lost}", path.text()));
-                        }
+                        let doubts = self.chunks(&file, &attributes, *chunk_bytes, truncates)?;
+                        self.report.add(path, &doubts, attributes.allocated_bytes);
                     }
                     _ => match self.ask(inode, &Query::Read { inode, access })? {
                         Answer::Content { inline: Some(content), .. } => {
@@ -226,80 +256,57 @@ impl Writer<'_> {
         self.set_attributes(path, &attributes)
     }
 
-    /// Writes the chunks of a file. Returns what is missing, if anything is.
+    /// Writes the chunks of a file. Returns what was wrong with their replicas.
     fn chunks(
         &self,
         file: &File,
         of: &Attributes,
         chunk_bytes: u64,
         truncates: &[TruncateMark],
-    ) -> anyhow::Result<Option<String>> {
-        let (mut damaged, mut unverified, mut outdated, mut absent) = (0, 0, 0, 0);
+    ) -> anyhow::Result<Doubts> {
+        let mut doubts = Doubts::default();
         for chunk in 0..of.size.div_ceil(chunk_bytes) {
-            let replicas = self.replicas(of.inode, chunk, truncates)?;
-            if replicas.is_outdated {
-                outdated += u64::from(!replicas.objects.is_empty());
-                absent += u64::from(replicas.objects.is_empty() && of.allocated_bytes > 0);
-            }
             let end = of.size.min((chunk + 1) * chunk_bytes).div_ceil(BLOCK);
             let mut at = chunk * chunk_bytes / BLOCK;
-            while let Some(first) = next_data(&replicas.objects, at).filter(|first| *first < end) {
+            let replicas = self.replicas(of.inode, chunk, truncates)?;
+            let replicas = SalvagedChunk::new(replicas, at..end, &mut doubts);
+            while let Some(first) = replicas.next_data(at..end) {
                 let count = BLOCKS_AT_ONCE.min(end - first);
-                let (data, trust) = best(&replicas.objects, first, count as usize)?;
-                let number = |wanted| trust.iter().filter(|trust| **trust == wanted).count() as u64;
-                damaged += number(BlockTrust::Damaged) + number(BlockTrust::Spoiled);
-                unverified += number(BlockTrust::Unverified);
+                let (data, trust) = replicas.read(first, count as usize, &mut doubts);
                 let length = (count * BLOCK).min(of.size - first * BLOCK) as usize;
                 write_data(file, &data[..length], &trust, first).context("cannot write it")?;
                 at = first + count;
                 self.show(at * BLOCK);
             }
         }
-        let lost = [
-            (damaged, "blocks of 4 KiB are damaged in all folders"),
-            (unverified, "blocks of 4 KiB have lost their checksums and may be damaged"),
-            (outdated, "chunks may be outdated, because no member in sync was found"),
-            (absent, "chunks are in none of the folders"),
-        ];
-        let lost = lost.iter().filter(|(count, _)| *count > 0);
-        let lost: Vec<String> = lost.map(|(count, what)| format!("{count} {what}")).collect();
-        Ok((!lost.is_empty()).then(|| lost.join(", ")))
+        Ok(doubts)
     }
 
-    /// Opens the replicas of a chunk, that of the master first.
+    /// Opens the replicas of a chunk, in the order of the folders.
     fn replicas(
         &self,
         inode: InodeId,
         chunk: ChunkNumber,
         truncates: &[TruncateMark],
-    ) -> anyhow::Result<Replicas> {
+    ) -> anyhow::Result<Vec<SalvagedReplica>> {
         let map = &self.metadata.map;
         let (object, group) = map
             .object_of(inode, chunk)
             .and_then(|object| Some((object, map.pgs.get(map.pools.group_of(object))?)))
             .ok_or_else(|| anyhow!("the cluster has no placement groups"))?;
-        let (mut objects, mut others, mut is_outdated) = (Vec::new(), Vec::new(), true);
-        for source in self.sources {
+        let replica = |source: &Source| {
             let chunks = source.path.join("chunks");
-            let is_in_sync = group.in_sync.contains_key(&source.node);
-            let opened = match source.is_legacy {
+            let object = match source.is_legacy {
                 true => legacy::salvage(&chunks, inode, chunk, truncates),
                 false => SalvagedObject::open(&chunks, object, truncates),
             };
-            match opened {
-                Ok(found) if is_in_sync => {
-                    // A member in sync without the object proves that the chunk is a hole.
-                    is_outdated = false;
-                    let place = if source.node == group.master { 0 } else { objects.len() };
-                    found.into_iter().for_each(|object| objects.insert(place, object));
-                }
-                Ok(found) => others.extend(found),
-                Err(error) => {
-                    warn(&format!("inode {inode} in {} is left out: {error}", chunks.text()));
-                }
+            if let Err(error) = &object {
+                warn(&format!("inode {inode} in {} is left out: {error}", chunks.text()));
             }
-        }
-        Ok(Replicas { objects: if is_outdated { others } else { objects }, is_outdated })
+            let currency = source.currency(self.sources, group);
+            SalvagedReplica { node: source.node, currency, object }
+        };
+        Ok(self.sources.iter().map(replica).collect())
     }
 
     /// Sets the owner, the extended attributes, the mode and the times, in this order: each may change
@@ -349,12 +356,6 @@ impl Writer<'_> {
     }
 }
 
-/// Returns the first block from `block` on for which a replica may have data.
-fn next_data(replicas: &[SalvagedObject], block: u64) -> Option<u64> {
-    // A replica that cannot be read does not count. The others have the same data.
-    replicas.iter().filter_map(|replica| replica.next_data(block).ok().flatten()).min()
-}
-
 /// Writes blocks from `first` on, and leaves out the holes between them.
 fn write_data(file: &File, data: &[u8], trust: &[BlockTrust], first: u64) -> io::Result<()> {
     let mut at = 0;
@@ -367,66 +368,4 @@ fn write_data(file: &File, data: &[u8], trust: &[BlockTrust], first: u64) -> io:
         at = end;
     }
     Ok(())
-}
-
-/// Reads blocks, each from the replica with the best checksum.
-fn best(
-    replicas: &[SalvagedObject],
-    first: u64,
-    count: usize,
-) -> anyhow::Result<(Vec<u8>, Vec<BlockTrust>)> {
-    let mut best: Option<(Vec<u8>, Vec<BlockTrust>)> = None;
-    let mut failure = None;
-    for replica in replicas {
-        let read = match replica.read(first, count) {
-            Ok(read) => read,
-            Err(error) => {
-                // One block that cannot be read must not hide the others.
-                failure = Some(error);
-                read_one_by_one(replica, first, count)
-            }
-        };
-        match &mut best {
-            None => best = Some(read),
-            Some((data, trust)) => {
-                let (other, others) = read;
-                for (at, better) in others.into_iter().enumerate() {
-                    if better > trust[at] {
-                        let bytes = at * BLOCK_BYTES..(at + 1) * BLOCK_BYTES;
-                        data[bytes.clone()].copy_from_slice(&other[bytes]);
-                        trust[at] = better;
-                    }
-                }
-            }
-        }
-        let is_good = |(_, trust): &(Vec<u8>, Vec<BlockTrust>)| {
-            trust.iter().all(|trust| *trust == BlockTrust::Good)
-        };
-        if best.as_ref().is_some_and(is_good) {
-            break;
-        }
-    }
-    best.ok_or_else(|| failure.map_or_else(|| anyhow!("no replica"), Into::into))
-}
-
-/// Reads blocks one by one. Those that cannot be read are damaged.
-fn read_one_by_one(
-    replica: &SalvagedObject,
-    first: u64,
-    count: usize,
-) -> (Vec<u8>, Vec<BlockTrust>) {
-    let (mut data, mut trust) = (Vec::new(), Vec::new());
-    for block in first..first + count as u64 {
-        match replica.read(block, 1) {
-            Ok((bytes, one)) => {
-                data.extend(bytes);
-                trust.extend(one);
-            }
-            Err(_) => {
-                data.resize(data.len() + BLOCK_BYTES, 0);
-                trust.push(BlockTrust::Damaged);
-            }
-        }
-    }
-    (data, trust)
 }

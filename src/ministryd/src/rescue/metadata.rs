@@ -4,7 +4,7 @@
 //! because the stores change their files when they are opened. It applies the rest of each log to its
 //! state, and uses the newest state of each ministry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -83,46 +83,50 @@ impl Metadata {
         let mut stores = Vec::new();
         for (number, source) in sources.iter().enumerate() {
             match Stores::copy(source, &work.join(number.to_string())) {
-                Ok(copied) => stores.push(copied),
+                Ok(copied) => stores.push((source, copied)),
                 Err(error) => {
                     warn(&format!("the metadata of {} is left out: {error:#}", source.path.text()));
                 }
             }
         }
-        let governments = stores.iter().filter_map(|stores| {
+        let governments = stores.iter().filter_map(|(source, stores)| {
             let machine = GovernmentMachine::open(Arc::clone(&stores.state)).ok()?;
-            let position = stores.catch_up(GroupId::CLUSTER, &machine)?;
-            Some((position, machine))
+            Some((stores.catch_up(GroupId::CLUSTER, &machine)?, *source, machine))
         });
-        let newest = governments.max_by_key(|(position, _)| *position);
-        let (_, government) = newest.ok_or_else(|| {
+        let (government, behind) = newest(governments).ok_or_else(|| {
             anyhow!("no data folder has the state of the cluster: name the folders of other nodes")
         })?;
         let map = government.map().borrow().clone();
         let (mut ministries, mut outdated) = (BTreeMap::new(), Vec::new());
-        let mut check = |what: String, machine: &dyn StateMachine| -> anyhow::Result<()> {
+        let mut check = |what: String, machine: &dyn StateMachine, behind: &[&Source]| {
             let voters = machine.applied()?.membership.membership.voters();
-            let found = sources.iter().filter(|source| voters.contains(&source.node)).count();
+            // An older copy of a folder has forgotten what its node has acknowledged.
+            let is_older = |source: &Source| {
+                behind.iter().any(|other| std::ptr::eq(*other, source))
+                    && source.has_gone_back(sources, &map)
+            };
+            let members = stores.iter().map(|(source, _)| *source);
+            let members = members.filter(|of| voters.contains(&of.node) && !is_older(of));
+            let found = BTreeSet::from_iter(members.map(|source| source.node)).len();
             if found * 2 <= voters.len() {
                 outdated.push(format!(
                     "{what} may be outdated: it has {} members, and {found} of them were found",
                     voters.len()
                 ));
             }
-            Ok(())
+            anyhow::Ok(())
         };
-        check("the state of the cluster".to_owned(), &government)?;
+        check("the state of the cluster".to_owned(), &government, &behind)?;
         // A removed ministry may have inodes that an old state of its successor lacks.
         let (mut id, mut last) = (MinistryId::ROOT, government.routing().borrow().last_ministry);
         while id.0 <= last.0 + MINISTRIES_AHEAD {
-            let copies = stores.iter().filter_map(|stores| {
+            let copies = stores.iter().filter_map(|(source, stores)| {
                 let machine = NamespaceMachine::open(id, Arc::clone(&stores.state)).ok()?;
-                let position = stores.catch_up(id.group(), &machine)?;
-                Some((position, machine))
+                Some((stores.catch_up(id.group(), &machine)?, *source, machine))
             });
-            if let Some((_, machine)) = copies.max_by_key(|(position, _)| *position) {
+            if let Some((machine, behind)) = newest(copies) {
                 if map.ministries.contains_key(&id) {
-                    check(format!("the state of ministry {id}"), &machine)?;
+                    check(format!("the state of ministry {id}"), &machine, &behind)?;
                 }
                 ministries.insert(id, machine);
                 last = last.max(id);
@@ -234,6 +238,17 @@ impl Stores {
             None
         })
     }
+}
+
+/// Returns the newest of the states of a group, and the folders with an older one.
+fn newest<'a, M>(
+    states: impl Iterator<Item = (LogPosition, &'a Source, M)>,
+) -> Option<(M, Vec<&'a Source>)> {
+    let mut states = Vec::from_iter(states);
+    states.sort_by_key(|(position, ..)| *position);
+    let (last, _, machine) = states.pop()?;
+    let behind = states.into_iter().filter(|(position, ..)| *position < last);
+    Some((machine, behind.map(|(_, source, _)| source).collect()))
 }
 
 /// Copies a folder with its subfolders.

@@ -1,17 +1,20 @@
 //! Reads the objects of a node that does not run. Changes nothing on its disk.
 //!
-//! `ministryd rescue` uses it. It returns each block together with what its checksum says, so that the
-//! caller can choose between the replicas of several nodes.
+//! `ministryd rescue` uses it. It returns each block together with what its checksum says, so that
+//! [`choice`] can choose between the replicas of several nodes.
 //!
 //! # Failure modes
 //!
 //! After a loss of power, the checksums of the last writes may be missing or outdated, while their data is
-//! there. Such blocks are [`BlockTrust::Unverified`] or [`BlockTrust::Damaged`]. If the file with the
+//! there. Such blocks are [`BlockTrust::Unverified`] or [`BlockTrust::Damaged`]. If the header of the
 //! checksums is lost, all blocks are unverified, and truncations that the node has missed are not made up
 //! for.
 
+mod choice;
+
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -22,10 +25,14 @@ use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 
 use super::checksums::{
-    BLOCK, HEADER_BYTES, HOLE, Header, SUM_BYTES, decode_sums, fits, is_spoiled, is_zero,
-    sum_offset,
+    BLOCK, HEADER_BYTES, HOLE, Header, HeaderError, SUM_BYTES, decode_sums, fits, is_spoiled,
+    is_zero, sum_offset, zero_sum,
 };
 use super::object::object_path;
+pub use choice::{Currency, Doubts, SalvagedChunk, SalvagedReplica};
+
+/// Number of checksums that a search reads at a time.
+const SUMS_AT_ONCE: u64 = 1024;
 
 /// What the checksum says about a block. A larger value is a better choice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,15 +55,17 @@ pub struct SalvagedObject {
     /// Its path below the folder of the store.
     path: String,
     data: File,
-    /// `None`: the file is lost or its header is damaged.
+    /// `None`: the file is lost or has no valid header.
     sums: Option<File>,
+    /// The checksums behind a header of zeros, and the cut that is due if that means no truncation.
+    behind_zeros: Option<(File, Option<u64>)>,
     /// First byte that a truncation has removed which this node has not made.
     cut: Option<u64>,
 }
 
 impl SalvagedObject {
     /// Opens an object in the folder `chunks` of a node. `truncates`: the truncations that the file's
-    /// layout names. `None`: the node does not have the object.
+    /// layout names. `None`: the node does not have the object. Fails if its files are those of another object.
     pub fn open(
         chunks: &Path,
         object: ObjectId,
@@ -78,27 +87,57 @@ impl SalvagedObject {
             Err(error) => Err(error),
         };
         let Some(data) = open(data)? else { return Ok(None) };
-        let sums = open(sums).ok().flatten().and_then(|sums| {
-            let header = read(&sums, 0, HEADER_BYTES as usize).ok()?;
-            Some((sums, Header::decode(&header).ok()?))
-        });
-        let cut = |(_, header): &(File, Header)| cut_due(header.truncate_sequence, truncates);
-        let cut = sums.as_ref().and_then(cut).map(|mark| mark.size);
-        Ok(Some(SalvagedObject {
-            path: object_path(object),
-            data,
-            sums: sums.map(|(sums, _)| sums),
-            cut,
-        }))
+        let path = object_path(object);
+        let mut found = SalvagedObject { path, data, sums: None, behind_zeros: None, cut: None };
+        let Ok(Some(sums)) = open(sums) else { return Ok(Some(found)) };
+        let cut = |sequence| cut_due(sequence, truncates).map(|mark| mark.size);
+        let header = read(&sums, 0, HEADER_BYTES as usize);
+        match header.map(|header| Header::read(&header, &found.path)) {
+            Ok(Ok(header)) => (found.sums, found.cut) = (Some(sums), cut(header.truncate_sequence)),
+            Ok(Err(HeaderError::Missing)) => found.behind_zeros = Some((sums, cut(0))),
+            Ok(Err(HeaderError::Foreign)) => {
+                return Err(io::Error::other("its files are those of another object"));
+            }
+            Ok(Err(_)) | Err(_) => {}
+        }
+        Ok(Some(found))
     }
 
-    /// Returns the first block from `block` on that may have data. `None`: there is none.
-    pub fn next_data(&self, block: u64) -> io::Result<Option<u64>> {
-        match rustix::fs::seek(&self.data, SeekFrom::Data(block * BLOCK)) {
-            Ok(offset) => Ok((!self.is_cut(offset / BLOCK)).then_some(offset / BLOCK)),
-            Err(Errno::NXIO) => Ok(None),
-            Err(error) => Err(error.into()),
+    /// Returns whether the checksums count, and the truncations that the node has made are known.
+    fn has_header(&self) -> bool {
+        self.sums.is_some()
+    }
+
+    /// Takes a header of zeros for that of an object that was never truncated. `may_cut`: also if data is lost by that.
+    fn accept_zeroed_header(&mut self, may_cut: bool) {
+        if let Some((sums, cut)) = self.behind_zeros.take_if(|(_, cut)| may_cut || cut.is_none()) {
+            (self.sums, self.cut) = (Some(sums), cut);
         }
+    }
+
+    /// Returns the first of these blocks that may have data, or should have by its checksum. `None`: there is none.
+    pub fn next_data(&self, blocks: Range<u64>) -> io::Result<Option<u64>> {
+        let in_data = seek_data(&self.data, blocks.start * BLOCK)?.map(|offset| offset / BLOCK);
+        let end = in_data.map_or(blocks.end, |block| block.min(blocks.end));
+        let found = self.next_sum(blocks.start..end)?.or(in_data);
+        Ok(found.filter(|block| *block < blocks.end && !self.is_cut(*block)))
+    }
+
+    /// Returns the first of these blocks whose checksum is not that of zeros.
+    fn next_sum(&self, mut blocks: Range<u64>) -> io::Result<Option<u64>> {
+        let Some(file) = &self.sums else { return Ok(None) };
+        while !blocks.is_empty() {
+            let Some(offset) = seek_data(file, sum_offset(blocks.start))? else { break };
+            let first = (offset - HEADER_BYTES) / SUM_BYTES;
+            let count = SUMS_AT_ONCE.min(blocks.end.saturating_sub(first));
+            let bytes = read(file, sum_offset(first), (count * SUM_BYTES) as usize)?;
+            let sums = decode_sums(&bytes, count as usize);
+            if let Some(at) = sums.iter().position(|sum| ![HOLE, zero_sum()].contains(sum)) {
+                return Ok(Some(first + at as u64));
+            }
+            blocks.start = first + count;
+        }
+        Ok(None)
     }
 
     /// Reads `count` blocks. Returns their bytes, and what the checksum says about each.
@@ -132,6 +171,15 @@ impl SalvagedObject {
 
     fn is_cut(&self, block: u64) -> bool {
         self.cut.is_some_and(|cut| block * BLOCK >= cut)
+    }
+}
+
+/// Returns the first offset from this one on that is in no hole.
+fn seek_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
+    match rustix::fs::seek(file, SeekFrom::Data(offset)) {
+        Ok(offset) => Ok(Some(offset)),
+        Err(Errno::NXIO) => Ok(None),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -176,7 +224,7 @@ mod tests {
         let whole = open(&[]);
         assert_eq!(whole.read(1, 4).unwrap().1, [Good, Good, Hole, Hole]);
         assert_eq!(whole.read(10, 1).unwrap(), (vec![8; BLOCK_BYTES], vec![Good]));
-        assert_eq!((whole.next_data(0).unwrap(), whole.next_data(11).unwrap()), (Some(0), None));
+        assert_eq!([0..20, 11..20].map(|blocks| whole.next_data(blocks).unwrap()), [Some(0), None]);
         let cut = open(&[TruncateMark { sequence: 1, size: 4100 }]);
         let (data, trust) = cut.read(1, 2).unwrap();
         assert_eq!(trust, [Good, Hole]);
