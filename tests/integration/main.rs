@@ -7,6 +7,7 @@ mod acls;
 mod addresses;
 mod authentication;
 mod bad_nodes;
+mod bad_disk;
 mod bit_flips;
 mod budgets;
 mod cache_size;

@@ -10,6 +10,12 @@ use crate::{errno, text};
 
 const RUNBOOK: &str = include_str!("../../docs/operations/runbooks/damaged-blocks.md");
 
+/// Returns the first script of the runbook that contains this.
+pub fn runbook_script(part: &str) -> &'static str {
+    let mut scripts = RUNBOOK.split("```").filter_map(|block| block.strip_prefix("sh\n"));
+    scripts.find(|script| script.contains(part)).expect("the runbook has the script")
+}
+
 #[test]
 fn a_scrub_repairs_what_it_is_asked_for_and_nothing_else() {
     let cluster = Cluster::start();
@@ -70,12 +76,10 @@ fn the_runbook_restores_a_block_that_only_a_returning_node_had() {
     let path = cluster.mount(uncached).join("file");
     assert_eq!(errno(fs::read(&path).map(drop)), libc::EIO);
 
-    let script = RUNBOOK.split("```").find_map(|part| part.strip_prefix("sh\n")).unwrap();
-    Program::script(script)
+    Program::script(runbook_script("chunks/spoiled"))
         .env("MOUNT", cluster.mount(0))
         .env("DATA", cluster.data(2))
-        .env("INODE", inode.to_string())
-        .env("BLOCK", LAST_BLOCK.to_string())
+        .env("KEPT", format!("{inode}.{LAST_BLOCK}"))
         .ok();
     assert!(fs::read(path).unwrap() == content);
     assert!(replicas.iter().all(|replica| fs::read(replica).unwrap().starts_with(&content)));
