@@ -6,8 +6,8 @@
 mod acls;
 mod addresses;
 mod authentication;
-mod bad_nodes;
 mod bad_disk;
+mod bad_nodes;
 mod bit_flips;
 mod budgets;
 mod cache_size;

@@ -95,7 +95,7 @@ pub use levelling::{
 };
 pub use object::{FOLDER_INODES, data_path, object_of_file};
 use object::{Object, ObjectState, Objects, Scope, folder_path, object_path};
-pub use salvage::{BlockTrust, SalvagedObject};
+pub use salvage::{BlockTrust, Currency, Doubts, SalvagedChunk, SalvagedObject, SalvagedReplica};
 pub use space::Searched;
 use tombstones::Tombstones;
 

@@ -141,7 +141,7 @@ impl<'a> Observer<'a> {
 
     /// The map names a master before it has taken the group over. So this reads a byte, of a file that does not exist.
     async fn is_served(&self, map: &ClusterMap, pg: PgId, group: &PlacementGroup) -> bool {
-        let unused = (1..=u64::from(u32::MAX)).map(|back| InodeId(u64::MAX - back));
+        let unused = (1..=u64::from(u32::MAX)).map(|back| InodeId(u64::MAX / 2 - back));
         let mut objects = unused.map(|inode| map.pools.object(pg, inode));
         let object = objects.find(|object| map.pools.group_of(*object) == pg);
         let address = map.address(group.master).filter(|_| is_alive(map, group.master));

@@ -46,7 +46,7 @@ impl Store {
 }
 
 fn node(number: u8) -> NodeId {
-    NodeId([number; 16])
+    NodeId([number; 32])
 }
 
 /// Returns the byte that fills the chosen block, and the doubts.
