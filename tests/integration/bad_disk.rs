@@ -12,7 +12,7 @@ use ministry_tests::{Cluster, Ended, Plan, Program, tree, wait};
 use serde_json::Value;
 
 use crate::scrub::runbook_script;
-use crate::{MINUTE, text};
+use crate::{MINUTE, errno, text};
 
 const BAD: usize = 1;
 const GOOD: [usize; 2] = [0, 2];
@@ -414,6 +414,11 @@ fn two_replicas_that_differ_stay_until_the_operator_chooses() {
     let disputed = report["disputed"].as_array().unwrap().iter();
     let paths = Vec::from_iter(disputed.map(|file| file["path"].as_str().unwrap()));
     assert_eq!(paths, files.map(|file| format!("/file-{file}")), "{ended}");
+    let fresh = scene.cluster.add_mount_with("cache=none");
+    for path in &paths {
+        let read = fs::read(scene.cluster.mount(fresh).join(&path[1..]));
+        assert_eq!(errno(read.map(drop)), libc::EIO);
+    }
     let told = scene.cluster.ctl(&["scrub"]).arg(scene.path(files[0])).fails();
     assert!(told.out.contains(paths[0]) && told.out.contains("--prefer"), "{told}");
     let prefer = |node: &str, path: &str| {
