@@ -33,6 +33,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -84,9 +85,11 @@ pub(super) async fn bring_back(
         if let (Some(group), Some(process)) = (group, process) {
             let (since, objects, epoch) =
                 (group.master_since, map.pools.range(pg), Mutex::new(group.epoch));
-            copied = Return { recovery, node, process, pg, objects, since, epoch, progress }
-                .attempt()
-                .await;
+            let is_known = AtomicBool::new(false);
+            copied =
+                Return { recovery, node, process, pg, objects, since, epoch, is_known, progress }
+                    .attempt()
+                    .await;
         }
         replication.groups.end_return(pg, node);
         copied
@@ -157,6 +160,8 @@ struct Return<'a> {
     since: Epoch,
     /// The newest epoch in which the member was seen to get all changes.
     epoch: Mutex<Epoch>,
+    /// The records of this master tell what the member has missed.
+    is_known: AtomicBool,
     progress: &'a Progress,
 }
 
@@ -228,9 +233,13 @@ impl Return<'_> {
             all.add_spans([ALL_INODES]);
             return Ok(all);
         }
+        self.is_known.store(true, Ordering::Relaxed);
         let mut differences = changes.missed(self.pg);
-        // If all members were restarted, this node's own data may differ too.
-        let (_, mine) = local.history();
+        // If all members were restarted, this node's own data may differ too, until it has been in sync with the member.
+        let were_equal = (self.recovery.departures)(self.pg, self.node)
+            .is_some_and(|left| self.recovery.tenures.began_before(self.pg, left))
+            && !mutant!("master-doubts-its-start-for-ever");
+        let mine = if were_equal { &UncertainRegions::default() } else { local.history().1 };
         for (object, bytes) in mine.objects.iter().chain(&theirs.regions.objects) {
             if self.objects.contains(*object) {
                 differences.add_bytes(object.inode, bytes.clone());
@@ -308,8 +317,13 @@ impl Return<'_> {
     ) -> u64 {
         let Return { recovery, since, pg, node, .. } = *self;
         let object = ObjectId { inode, shard: self.objects.shard };
-        let levelling =
-            Levelling::new(recovery, since, object, Purpose::CatchUp, Some(self.progress));
+        let levelling = Levelling::new(
+            recovery,
+            since,
+            object,
+            Purpose::CatchUp { is_known: self.is_known.load(Ordering::Relaxed) },
+            Some(self.progress),
+        );
         let members = || Vec::from_iter(self.is_needed().then_some(node));
         // Requests to a member that has failed end without an error.
         let mut done = 0;

@@ -26,7 +26,8 @@
 //! so, also if it is not in sync, and the master removes the file everywhere.
 //!
 //! A damaged block of the master is repaired from another member first. If none has a good copy, a member that is not in
-//! sync gets a damaged block too. So it can return, and its outdated block is not served. The same holds where the
+//! sync gets a damaged block too, unless a member that is down is still awaited. So it can return, and its outdated block
+//! is not served. The same holds where the
 //! in-sync members differ without a majority: a copy would make one. An in-sync member that cannot use an object is refilled
 //! ([`super::refill`]).
 //!
@@ -80,8 +81,8 @@ const REFILLS_MAX: usize = 2;
 pub(super) enum Purpose {
     /// They are in sync, apart from interrupted changes that had these truncations with them.
     Interrupted(Vec<TruncateMark>),
-    /// They may have missed anything.
-    CatchUp,
+    /// They may have missed anything. `is_known`: only what the master has recorded, or they were writing.
+    CatchUp { is_known: bool },
     /// They are in sync, so each difference is damage. Without a majority, the copy of this node wins.
     Scrub(Option<NodeId>),
     /// All were restarted, and only the master is corrected ([`super::restart`]).
@@ -93,7 +94,7 @@ pub(super) enum Purpose {
 impl Purpose {
     /// Returns whether clients go first ([`super::pacing`]).
     fn gives_way(&self) -> bool {
-        matches!(self, Purpose::CatchUp | Purpose::Scrub(_))
+        matches!(self, Purpose::CatchUp { .. } | Purpose::Scrub(_))
     }
 }
 
@@ -229,7 +230,7 @@ impl<'a> Levelling<'a> {
         reached: &mut impl FnMut(u64),
     ) -> Result<u64, Failure> {
         let mut last = Region::default();
-        if matches!(self.purpose, Purpose::CatchUp) {
+        if matches!(self.purpose, Purpose::CatchUp { .. }) {
             self.expect_if_partial(ranges, members()).await?;
         }
         // The members record what is compared after an interruption. A region without bytes stands
@@ -238,7 +239,7 @@ impl<'a> Levelling<'a> {
         if was_truncated || !matches!(self.purpose, Purpose::Interrupted(_)) {
             // Aligns the truncations, also if there is nothing to compare.
             let Some(first) = self.paced(0..0, members, last).await? else { return Ok(0) };
-            if first.was_aligned && matches!(self.purpose, Purpose::CatchUp) {
+            if first.was_aligned && matches!(self.purpose, Purpose::CatchUp { .. }) {
                 ranges = std::slice::from_ref(&ALL_BYTES);
             }
             last = first;
@@ -335,7 +336,7 @@ impl<'a> Levelling<'a> {
         let data_bytes = bytes.end.min(last.end).saturating_sub(bytes.start);
         let work = async {
             let members = members();
-            if members.is_empty() && matches!(self.purpose, Purpose::CatchUp) {
+            if members.is_empty() && matches!(self.purpose, Purpose::CatchUp { .. }) {
                 return (Ok(None), Cost::default());
             }
             // Boxed, because thousands of steps can wait for their turn.
@@ -440,7 +441,7 @@ impl<'a> Levelling<'a> {
             Purpose::Interrupted(_) => {
                 return self.copy(bytes, members, number, last, Check::Except(&[])).await;
             }
-            Purpose::CatchUp => return self.copy_verified(bytes, members, last).await,
+            Purpose::CatchUp { .. } => return self.copy_verified(bytes, members, last).await,
             Purpose::Scrub(preferred) => Voters::InSync(preferred),
             Purpose::Restart | Purpose::Refill => Voters::Restarted,
         };
@@ -538,15 +539,13 @@ impl<'a> Levelling<'a> {
 
     /// Spoils the blocks of a returning member for which the master has no right copy.
     async fn spoil(&self, node: NodeId, damaged: &[u64], disputed: &[u64]) -> Result<(), Failure> {
-        let Replication { view, local, changes, .. } = &*self.recovery.replication;
-        let map = view.map();
-        let absence = map.pgs.get(self.pg()).and_then(|group| group.away.get(&node));
-        let is_witness = absence.is_some_and(|absence| absence.witnesses.contains(&view.me));
+        let Replication { local, changes, .. } = &*self.recovery.replication;
+        let is_known = matches!(self.purpose, Purpose::CatchUp { is_known: true });
         // Also where the member's block is damaged: its checksum could confirm an outdated copy.
         for block in damaged {
             let checksum = match disputed.contains(block) {
                 // Its block is current, and will decide the next vote.
-                true if is_witness && !changes.is_missed(self.object, block * BLOCK) => continue,
+                true if is_known && !changes.is_missed(self.object, block * BLOCK) => continue,
                 true => NO_CHECKSUM,
                 false => local.stored_checksum(self.object, *block).await?,
             };
@@ -568,7 +567,7 @@ impl<'a> Levelling<'a> {
         let end = bytes.end.min(last.end.next_multiple_of(BLOCK));
         let is_missing = bytes.start < end && bytes.end <= last.empty_until;
         let is_disputed = matches!(check, Check::Except([_, ..]));
-        if !is_missing || is_disputed || !matches!(self.purpose, Purpose::CatchUp) {
+        if !is_missing || is_disputed || !matches!(self.purpose, Purpose::CatchUp { .. }) {
             return Ok(None);
         }
         let _room = self.recovery.copying.acquire_many((end - bytes.start) as u32).await.ok();
@@ -659,7 +658,8 @@ impl<'a> Levelling<'a> {
             region.empty_until = region.empty_until.min(theirs.unwrap_or(u64::MAX));
             region.next = earlier(region.next, theirs);
             let (theirs, _) = payload.as_chunks::<{ size_of::<Digest>() }>();
-            if matches!(self.purpose, Purpose::CatchUp) && !mutant!("outdated-block-is-not-spoiled")
+            if matches!(self.purpose, Purpose::CatchUp { .. })
+                && !mutant!("outdated-block-is-not-spoiled")
             {
                 self.spoil(*node, &damaged(bytes, &mine.digests), disputed).await?;
             }
@@ -696,10 +696,22 @@ impl<'a> Levelling<'a> {
         truncates: &[TruncateMark],
     ) -> Result<u64, Failure> {
         let replication = &self.recovery.replication;
+        let awaited = || repair::awaited(self.recovery, self.pg());
         let mut repaired = 0;
         for block in damaged(bytes, mine) {
+            // Before and after, because the member may come or go while the others are asked.
+            let before = awaited();
             let is_repaired =
                 repair::block(replication, self.since, self.object, block, truncates).await?;
+            if !is_repaired
+                && matches!(self.purpose, Purpose::CatchUp { .. })
+                && let Some(node) = before.or_else(awaited)
+            {
+                let node = node.short();
+                return Err(Failure::Failed(format!(
+                    "block {block} is damaged, and node {node}, which is down, may have a good copy"
+                )));
+            }
             repaired += u64::from(is_repaired) * BLOCK;
         }
         Ok(repaired)

@@ -8,6 +8,7 @@
 //!  presence: finds objects that a member has lost ─────────┘   ├─ pacing: lets clients go first
 //!                                                              └─ walk: chooses the regions
 //!  disputes: refuses to read what differs without a majority
+//!  tenure: remembers since when this process is in sync
 //!  leftovers: removes the objects of groups that this node has left
 //! ```
 
@@ -26,6 +27,7 @@ pub mod repair;
 mod restart;
 pub mod scrub;
 pub mod takeover;
+mod tenure;
 mod vote;
 mod walk;
 
@@ -44,6 +46,7 @@ use pacing::Pacing;
 use presence::Presence;
 use refill::Refills;
 use scrub::Scrub;
+use tenure::Tenures;
 
 /// Returns the epoch in which a member has left the in-sync set of a group.
 pub type Departures = Arc<dyn Fn(PgId, NodeId) -> Option<Epoch> + Send + Sync>;
@@ -58,6 +61,7 @@ pub(super) struct Recovery {
     refills: Refills,
     disputes: Disputes,
     departures: Departures,
+    tenures: Tenures,
     /// Limits the bytes that are copied to other members at the same time.
     copying: Semaphore,
     copied_bytes: AtomicU64,
@@ -78,6 +82,7 @@ impl Recovery {
             refills: Refills::default(),
             disputes: Disputes::default(),
             departures,
+            tenures: Tenures::default(),
             pacing: Pacing::new(copy_mib_per_second),
             copying: Semaphore::new(pacing::FLIGHT_BYTES_MAX as usize),
             copied_bytes: AtomicU64::new(0),

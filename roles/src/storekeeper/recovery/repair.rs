@@ -12,16 +12,31 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{Epoch, NodeId, ObjectId, TruncateMark, mutant};
+use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Extent, checksums};
 
 use super::{Recovery, copies, refill};
 use crate::storekeeper::replication::Replication;
+
+/// Time for which a master without slaves hopes for the copy of a member that is down. It covers a reboot.
+const AWAITED_FOR: Duration = Duration::from_secs(300);
+
+/// Returns a member that is down, and whose copy could confirm that of a returning one.
+pub(super) fn awaited(recovery: &Recovery, pg: PgId) -> Option<NodeId> {
+    let is_due = recovery.tenures.alone_for(pg).is_some_and(|time| time < AWAITED_FOR);
+    let map = recovery.replication.view.map();
+    let is_down = |node: &NodeId| {
+        map.nodes.get(node).is_some_and(|entry| entry.condition == NodeCondition::Down)
+    };
+    let down = map.pgs.get(pg)?.away.keys().copied().find(is_down);
+    down.filter(|_| is_due && !mutant!("last-good-copies-are-spoiled-in-turn"))
+}
 
 /// Replaces a damaged block by the copy of another member. Returns `false` if no member has a good
 /// one. `truncates`: those that the members may not have made yet.

@@ -209,6 +209,50 @@ async fn healing_makes_no_majority_of_a_wrong_master() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_master_with_damaged_checksums_waits_for_both_copies() {
+    let mut bench = Bench::new().await;
+    bench.write(0, bytes(3, 9_000)).await;
+    bench.stop(1).await;
+    bench.stop(2).await;
+    let sums = data_path(bench.object).replace(".data", ".sum");
+    assert!(bench.disk(0).damage(&sums, 4096, 0xff));
+    bench.cluster.start(bench.members[1]);
+    sleep(REST).await;
+    bench.start(2).await;
+    bench.assert_read().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_stays_down_keeps_no_other_from_returning() {
+    let mut bench = Bench::new().await;
+    bench.write(0, bytes(3, 9_000)).await;
+    bench.stop(1).await;
+    bench.stop(2).await;
+    let sums = data_path(bench.object).replace(".data", ".sum");
+    assert!(bench.disk(0).damage(&sums, 4096, 0xff));
+    bench.cluster.start(bench.members[1]);
+    for (seconds, in_sync) in [(280, 1), (40, 2)] {
+        sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(bench.cluster.map.borrow().pgs.groups[0].in_sync.len(), in_sync);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_copies_nothing_that_was_equal_since_its_start() {
+    let mut bench = Bench::new().await;
+    bench.write(0, bytes(3, 9_000)).await;
+    bench.stop(0).await;
+    bench.start(0).await;
+    sleep(REST).await;
+    bench.stop(1).await;
+    bench.stop(2).await;
+    bench.put_back(0, &bench.earlier[0]);
+    bench.cluster.start(bench.members[1]);
+    bench.start(2).await;
+    assert_eq!(bench.are_right(), [false, true, true]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_master_that_has_lost_an_object_reads_it_from_the_others() {
     let mut bench = Bench::new().await;
     bench.lose_while_down(0).await;

@@ -105,6 +105,8 @@ async fn small_files_share_their_round_trips_and_an_empty_group_overtakes_them()
     let healing = first + empty + rig.until_offered(0).await;
     rig.cluster.assert_members_equal();
     rig.cluster.order(0, rig.nodes[0], &rig.nodes);
+    // A scrub asks each in-sync member for its objects, and no president removes the former process.
+    rig.leave(6);
     rig.master().scrub(true);
     let scrub = rig.until(|master| !master.scrub(false).is_running).await;
     println!("round trips: {empty} for no file; {healing} to heal and {scrub} to scrub {files}");
