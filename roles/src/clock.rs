@@ -7,12 +7,10 @@
 
 mod cluster;
 mod comparison;
-mod exchange;
 
 use ministry_types::Timestamp;
 
-pub(crate) use cluster::ClusterClock;
-pub(crate) use exchange::compare_clocks;
+pub(crate) use cluster::{ClusterClock, Reading};
 
 /// A source of wall clock time.
 pub trait Clock: Send + Sync + 'static {

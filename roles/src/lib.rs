@@ -19,6 +19,7 @@ pub mod activity;
 pub mod capabilities;
 mod client_reports;
 pub mod clock;
+mod clock_exchange;
 mod cluster_log;
 mod disconnect;
 mod discovery;

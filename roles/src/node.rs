@@ -36,7 +36,8 @@ use ministry_types::{Address, GroupId, MinistryId, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::clock::{Clock, ClusterClock, compare_clocks};
+use crate::clock::{Clock, ClusterClock};
+use crate::clock_exchange::compare_clocks;
 use crate::cluster_log::ClusterLog;
 use crate::discovery::Discovery;
 use crate::disk_space::DiskSpace;

@@ -68,7 +68,8 @@ fn a_clone_ends_and_its_original_goes_on() {
 #[test]
 fn groups_without_a_current_store_wait_until_an_operator_trusts_one() {
     let mut cluster = three_nodes();
-    Program::script("yes | head -c 300000 >file; sync file").dir(cluster.mount(0)).ok();
+    fs::write(cluster.mount(0).join("file"), b"y\n".repeat(150_000)).unwrap();
+    Program::script("sync file").dir(cluster.mount(0)).ok();
     let refused = cluster.ctl(&["node", "trust", cluster.id(0)]).fails();
     assert!(refused.err.contains("no placement group waits"), "{refused}");
     let restart = |cluster: &mut Cluster, script: &str| {
@@ -87,7 +88,7 @@ fn groups_without_a_current_store_wait_until_an_operator_trusts_one() {
     assert_eq!(cluster.json(&["status"])["healthy"], false);
     assert_eq!(cluster.json(&["node", "trust", cluster.id(2)])["placement_groups"], 64);
     cluster.wait_until_healthy();
-    assert!(cluster.ctl(&["events"]).ok().contains("an operator trusts"));
+    assert!(cluster.ctl(&["events", "--json"]).ok().contains("an operator trusts"));
     let mount = cluster.add_mount();
     assert_eq!(fs::read(cluster.mount(mount).join("file")).unwrap(), b"y\n".repeat(150_000));
 }

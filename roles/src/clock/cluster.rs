@@ -35,7 +35,7 @@ const FIRST_WAIT_MAX: Duration = Duration::from_millis(500);
 const SETTLED_WAIT_MAX: Duration = Duration::from_millis(1500);
 
 /// The time that an elector has told, and when. `None`: it is of a release that tells none.
-pub(super) type Reading = Option<(Timestamp, Instant)>;
+pub(crate) type Reading = Option<(Timestamp, Instant)>;
 
 /// The result of the last comparison.
 #[derive(Debug, Clone, Copy)]
@@ -75,7 +75,7 @@ pub(crate) struct ClusterClock {
     suspensions: Suspensions,
     last: watch::Sender<Comparison>,
     /// Notified when a comparison is needed at once.
-    pub(super) wanted: Notify,
+    pub wanted: Notify,
 }
 
 impl Clock for ClusterClock {
@@ -165,13 +165,13 @@ impl ClusterClock {
     }
 
     /// Returns whether the electors should be asked again soon.
-    pub(super) fn is_unsettled(&self) -> bool {
+    pub fn is_unsettled(&self) -> bool {
         let last = self.last.borrow();
         last.recent.is_none() || last.doubted_since.is_some()
     }
 
     /// Compares the machine's clock with the readings of the other electors.
-    pub(super) fn compare(
+    pub fn compare(
         &self,
         me: NodeId,
         electors: &BTreeSet<NodeId>,

@@ -9,9 +9,6 @@ use std::sync::Arc;
 use ministry_types::{Incarnation, NodeId};
 use ministry_wire::checkup::{Checkup, NodeHealth};
 
-use super::view::LastReports;
-use crate::government::Government;
-
 /// The last checkup of a node's present process.
 #[derive(Debug, Clone, Default)]
 pub enum LastCheckup {
@@ -66,20 +63,4 @@ impl Checkups {
         let known = self.0.get(&node).filter(|(of, _)| Some(*of) == process);
         known.map_or(LastCheckup::Awaited, |(_, checkup)| checkup.clone())
     }
-}
-
-/// Returns the processes that have ended, and with whose stores a placement group may have to begin anew.
-pub fn ended_processes(government: &Government, reports: &LastReports) -> BTreeSet<Incarnation> {
-    let has_ended = |(node, process): &(&NodeId, &Incarnation)| {
-        let report = reports.get(node).and_then(|last| last.report.as_ref());
-        report.is_some_and(|report| report.incarnation != **process)
-    };
-    let mut ended = BTreeSet::new();
-    for group in &government.pgs().groups {
-        let is_stranded = || group.is_stranded(|node| government.is_revoked(node));
-        let away = group.away.iter().filter(|_| is_stranded());
-        let all = group.in_sync.iter().chain(away.map(|(node, absence)| (node, &absence.process)));
-        ended.extend(all.filter(has_ended).map(|(_, process)| *process));
-    }
-    ended
 }

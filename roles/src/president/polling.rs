@@ -15,9 +15,10 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::checkups::{LastCheckup, ended_processes};
+use super::checkups::LastCheckup;
 use super::context::PresidentContext;
 use super::fs_usage::usage;
+use super::stores::ended_processes;
 use super::view::LastReports;
 
 /// Timeout of a ping. Longer than the time after which a node is suspected, so that a slow reply

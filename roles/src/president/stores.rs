@@ -1,12 +1,13 @@
 //! Judges whether the store of a restarted node has what its earlier process has synced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ministry_types::limits::SUSPECT_AFTER;
 use ministry_types::{Incarnation, NodeId, mutant};
 
 use super::checkups::LastCheckup;
-use super::view::View;
+use super::view::{LastReports, View};
+use crate::government::Government;
 
 /// The verdicts on stores in one view. Many placement groups need the same ones.
 pub(super) struct Stores<'a> {
@@ -46,4 +47,20 @@ fn judge(view: &View<'_>, node: NodeId, process: Incarnation) -> Option<bool> {
         LastCheckup::Unsupported | LastCheckup::Awaited => None,
     });
     Some(own.is_current(process, witnesses))
+}
+
+/// Returns the processes that have ended, and with whose stores a placement group may have to begin anew.
+pub fn ended_processes(government: &Government, reports: &LastReports) -> BTreeSet<Incarnation> {
+    let has_ended = |(node, process): &(&NodeId, &Incarnation)| {
+        let report = reports.get(node).and_then(|last| last.report.as_ref());
+        report.is_some_and(|report| report.incarnation != **process)
+    };
+    let mut ended = BTreeSet::new();
+    for group in &government.pgs().groups {
+        let is_stranded = || group.is_stranded(|node| government.is_revoked(node));
+        let away = group.away.iter().filter(|_| is_stranded());
+        let all = group.in_sync.iter().chain(away.map(|(node, absence)| (node, &absence.process)));
+        ended.extend(all.filter(has_ended).map(|(_, process)| *process));
+    }
+    ended
 }

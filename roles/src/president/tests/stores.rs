@@ -6,8 +6,9 @@ use ministry_types::stores::{MUCH_DAMAGE, StoreHistory};
 use ministry_wire::checkup::{Checkup, NodeHealth};
 
 use super::*;
-use crate::president::checkups::{LastCheckup, ended_processes};
+use crate::president::checkups::LastCheckup;
 use crate::president::replicas::{self, GIVEN_UP_AFTER};
+use crate::president::stores::ended_processes;
 
 /// The process of each node in a new world.
 const FIRST: Incarnation = Incarnation(1);

@@ -11,7 +11,7 @@ use ministry_types::NodeId;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::cluster::Reading;
+use crate::clock::Reading;
 use crate::cluster_log::ClusterLog;
 use crate::node_calls::NodeCalls;
 
