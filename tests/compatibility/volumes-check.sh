@@ -1,10 +1,8 @@
 # shellcheck shell=bash
 # Verifies what volumes-fill.sh has stored in $TEAM, and leaves the same contents.
+# The cursor is at the end of the stored events.
 
-# First the feed, because its next event drops those that are older than a day.
 records="$TOP/volumes/${TEAM//\//-}"
-count="$(wc -l <"$records.events")"
-ministryctl watch --fs-path "/$TEAM" --cursor "$records.cursor" --count "$count" | diff "$records.events" -
 
 fails_with cross-device ln "$TEAM/kept" outside
 fails_with cross-device ln "$TEAM/kept" "$TEAM/nested/linked"

@@ -5,8 +5,6 @@ use std::path::Path;
 
 use ministry_tests::{Cluster, Program};
 
-use crate::source;
-
 /// The folder with the cursors and events of the watches.
 pub const RECORDS: &str = "volumes";
 /// The credentials of the limited client. The second mount uses them.
@@ -14,8 +12,13 @@ pub const LIMITED: &str = "clients/client-1";
 /// The volume that is added before each fixture is packed. They are in different ministries.
 const TEAMS: [(&str, &str); 2] = [("stopped", "team"), ("killed", "part/team")];
 
-fn run(cluster: &Cluster, file: &str, team: &str) {
-    let text = fs::read_to_string(source::root().join("tests/compatibility").join(file)).unwrap();
+const STORED_EVENTS: &str = r#"
+records="$TOP/volumes/${TEAM//\//-}"
+count="$(wc -l <"$records.events")"
+ministryctl watch --fs-path "/$TEAM" --cursor "$records.cursor" --count "$count" | diff "$records.events" -
+"#;
+
+fn run(cluster: &Cluster, text: &str, team: &str) {
     let program = cluster.plain_ctl().line();
     Program::script(&format!("ministryctl() {{ '{program}' \"$@\"; }}\n{text}"))
         .env("MINISTRY_ADMIN", cluster.top().join("admin"))
@@ -28,7 +31,7 @@ fn run(cluster: &Cluster, file: &str, team: &str) {
 pub fn fill(cluster: &Cluster, fixture: &str) {
     let (_, team) = TEAMS.into_iter().find(|(name, _)| *name == fixture).unwrap();
     fs::create_dir_all(cluster.top().join(RECORDS)).unwrap();
-    run(cluster, "volumes-fill.sh", team);
+    run(cluster, include_str!("volumes-fill.sh"), team);
     if !cluster.top().join(LIMITED).exists() {
         let name = Path::new(LIMITED).file_name().unwrap().to_str().unwrap();
         cluster.new_client_with(name, &["--path", "/team", "--read-only", "--root-squash"]);
@@ -37,7 +40,10 @@ pub fn fill(cluster: &Cluster, fixture: &str) {
 
 pub fn check(cluster: &mut Cluster, fixture: &str) {
     let count = 1 + TEAMS.iter().position(|(name, _)| *name == fixture).unwrap();
-    TEAMS[..count].iter().for_each(|(_, team)| run(cluster, "volumes-check.sh", team));
+    // The stored events first, because the next one of any volume drops those that are older than a day.
+    for script in [STORED_EVENTS, include_str!("volumes-check.sh")] {
+        TEAMS[..count].iter().for_each(|(_, team)| run(cluster, script, team));
+    }
     let limited = cluster.add_mount();
     let script = "{ seq 30000; seq 3; } | cmp - kept
         fails_with denied cat secret
