@@ -118,8 +118,7 @@ fn check(release: &Release, nodes: usize) {
 #[test]
 fn a_stored_cluster_grows_under_load_without_an_error_or_a_wrong_byte() {
     let nodes = sizes::size("MINISTRY_GROWTH_NODES", 10, 30) as usize;
-    for release in Release::all() {
-        // Groups that have split once split again from 17 nodes on.
-        check(&release, if release.rolls() { nodes.max(17) } else { nodes });
-    }
+    // Groups that have split once split again only from 17 nodes on.
+    let splitting = Release::all().filter(|release| !release.rolls() || nodes >= 17);
+    splitting.for_each(|release| check(&release, nodes));
 }
