@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::calls::RaftNetwork;
 use crate::config::{GroupKind, Settings, raft_config};
 use crate::errors::RaftError;
 use crate::fatal::Fatal;
@@ -27,7 +28,7 @@ use crate::incoming;
 use crate::log_store::RocksLog;
 use crate::log_store_memory::MemoryLog;
 use crate::monitor::{self, LastPosition};
-use crate::network::{Callers, RaftNetwork};
+use crate::network::Callers;
 use crate::pacing::Pacing;
 use crate::proposer::{self, OldestProposal};
 use crate::purge_pause::Transfer;

@@ -28,6 +28,7 @@
 //! the process: the kernel may report a failed sync only once, so nothing after it can be trusted.
 //! So is a group that ends by itself, as after a panic.
 
+mod calls;
 mod commit_coalescing;
 mod config;
 mod convert;
@@ -39,7 +40,6 @@ mod groups;
 mod heartbeats;
 mod incoming;
 mod log_cache;
-mod log_damage;
 mod log_record;
 mod log_store;
 mod log_store_memory;
@@ -63,16 +63,16 @@ mod suspension;
 mod type_config;
 mod watermark;
 
+pub use calls::RaftNetwork;
 pub use config::{Compaction, GroupKind, Settings, Timings};
 pub use errors::{LogError, NetworkError, ProposeError, RaftError, ReadError, StateError};
 pub use fatal::Fatal;
 pub use group::{Group, Proposed};
 pub use groups::{Groups, NodeLog};
-pub use log_damage::LogSpan;
+pub use log_store::LogSpan;
 pub use log_store::RocksLog;
 pub use log_store_memory::MemoryLog;
 pub use ministry_wire::raft::{Applied, Body, Membership, StoredMembership};
-pub use network::RaftNetwork;
 pub use refill::FetchedState;
 pub use snapshot_spool::{
     FileSpool, FinishedSpool, MemorySpool, SnapshotSpool, SpoolWriter, SpooledSnapshot,

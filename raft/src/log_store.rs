@@ -12,6 +12,8 @@
 //!
 //! A failed read or write is reported to [`Fatal`], and openraft stops the group.
 
+mod damage;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io;
@@ -33,12 +35,12 @@ use crate::convert;
 use crate::errors::{LogError, StateError};
 use crate::fatal::Fatal;
 use crate::log_cache::{Tail, cut_to_bytes, entry_bytes, is_contiguous};
-use crate::log_damage::{self, LogSpan};
 use crate::log_record::{self, Kind};
 use crate::log_writer::{Operation, QUEUE_MAX, Step, Writer};
 use crate::state_machine::Committed;
 use crate::type_config::{Entry, LogId, TypeConfig, Vote};
 use crate::watermark::Watermark;
+pub use damage::LogSpan;
 
 /// Number of entries that [`RocksLog::replay`] passes on together.
 const REPLAYED_AT_ONCE: usize = 256;
@@ -102,7 +104,7 @@ fn size_thread_pools() -> Result<(), rocksdb::Error> {
     Ok(())
 }
 
-pub(crate) fn reading_options() -> Options {
+fn reading_options() -> Options {
     let mut options = options();
     options.create_if_missing(false);
     options
@@ -128,7 +130,7 @@ impl RocksLog {
         let acknowledged = acknowledged
             .ok_or_else(|| LogError::Damaged("the file 'watermark' is damaged".to_owned()))?;
         if exists {
-            log_damage::open_complete(folder, acknowledged)?;
+            damage::open_complete(folder, acknowledged)?;
         } else if acknowledged > 0 {
             return Err(LogError::Shorter { found: 0, acknowledged });
         }
@@ -146,7 +148,7 @@ impl RocksLog {
     ///
     /// [`LogError::Disk`] is no sign of damage. The others are.
     pub fn examine(folder: &Path) -> Result<BTreeMap<GroupId, LogSpan>, LogError> {
-        log_damage::examine(folder)
+        damage::examine(folder)
     }
 
     fn start(db: Arc<DB>, watermark: Watermark, fatal: Fatal) -> io::Result<RocksLog> {
@@ -222,7 +224,7 @@ impl RocksLog {
 }
 
 /// Returns the groups that have any record.
-pub(crate) fn groups_in(db: &DB) -> Result<BTreeSet<GroupId>, rocksdb::Error> {
+fn groups_in(db: &DB) -> Result<BTreeSet<GroupId>, rocksdb::Error> {
     let (mut groups, mut records) = (BTreeSet::new(), db.raw_iterator());
     records.seek_to_first();
     while let Some(group) = records.key().and_then(log_record::group_of) {
@@ -233,7 +235,7 @@ pub(crate) fn groups_in(db: &DB) -> Result<BTreeSet<GroupId>, rocksdb::Error> {
 }
 
 /// Reads a record that exists once in a group.
-pub(crate) fn mark<T>(
+fn mark<T>(
     db: &DB,
     group: GroupId,
     kind: Kind,
@@ -245,7 +247,7 @@ pub(crate) fn mark<T>(
 }
 
 /// Visits the entries of a group from `start` to `end` (excluded), until `visit` returns `Break`.
-pub(crate) fn scan(
+fn scan(
     db: &DB,
     group: GroupId,
     start: u64,

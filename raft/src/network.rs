@@ -34,6 +34,7 @@ use openraft::{EmptyNode, StorageError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::calls::RaftNetwork;
 use crate::commit_coalescing;
 use crate::config::Timings;
 use crate::convert;
@@ -46,18 +47,6 @@ use crate::snapshot_window::Window;
 use crate::state_machine::Blocks;
 use crate::state_machine_adapter::{SnapshotData, run_blocking};
 use crate::type_config::{Peer, TypeConfig, Vote};
-
-/// Sends requests to other nodes.
-pub trait RaftNetwork: Send + Sync + 'static {
-    /// Sends a request and waits up to `timeout` for its reply. Dropping the future cancels it.
-    fn call(
-        &self,
-        to: NodeId,
-        group: GroupId,
-        request: RaftRequest,
-        timeout: Duration,
-    ) -> BoxFuture<'static, Result<RaftReply, NetworkError>>;
-}
 
 /// Members that did not answer their last call, shared by all callers of a group. A member that is
 /// down gets ten calls per second, and only the first failure is worth a log line.

@@ -23,8 +23,8 @@ use ministry_wire::raft::{RaftRefusal, RaftReply, RaftRequest};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::calls::RaftNetwork;
 use crate::errors::RaftError;
-use crate::network::RaftNetwork;
 use crate::snapshot_spool::{FinishedSpool, SnapshotSpool, SpoolWriter};
 use crate::state_machine::{Snapshot, StateMachine};
 use crate::state_machine_adapter::run_blocking;

@@ -32,9 +32,9 @@ use ministry_wire::raft::{RaftRefusal, RaftReply, RaftRequest, Vote};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::calls::RaftNetwork;
 use crate::config::Timings;
 use crate::monitor::LastPosition;
-use crate::network::RaftNetwork;
 
 /// How long after its start a member waits for a voter that does not answer. Nodes do not start at the same moment.
 const SILENT_FOR: Duration = Duration::from_secs(2);

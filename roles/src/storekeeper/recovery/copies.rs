@@ -1,6 +1,7 @@
 //! A master's access to the copies of an object: its own, and those of the other members.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -8,17 +9,20 @@ use ministry_storage::Digest;
 use ministry_transport::data_stream::{ANSWER_WITHIN, DataStreamError};
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::stores::Replica;
-use ministry_types::{Epoch, NodeId, ObjectId, PgId};
+use ministry_types::{Epoch, NodeId, ObjectId, PgId, mutant};
 use ministry_wire::data::{
-    DataAction, DataError, DataOutcome, DataRequest, Forwarded, Mend, checksums,
+    Alignment, DataAction, DataError, DataOutcome, DataRequest, Forwarded, Mend, checksums,
 };
 
 use super::Recovery;
 use super::failure::Failure;
-use super::levelling;
+use crate::storekeeper::disk::local::Digested;
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
 use crate::storekeeper::replication::loans::lend;
+
+/// For [`DataAction::Spoil`], if no checksum is known to be right.
+pub(super) const NO_CHECKSUM: u32 = 0x5555_5555;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -57,6 +61,41 @@ pub(super) async fn ask(
         Err(DataStreamError::Unsendable(_)) => Ok(None),
         Err(error) => Err(waiting(error.to_string())),
     }
+}
+
+/// Tells a returning member that the object exists. If it has no files, it is then compared as a whole.
+pub(super) async fn expect(
+    replication: &Replication,
+    since: Epoch,
+    object: ObjectId,
+    node: NodeId,
+) -> Result<(), DataError> {
+    if mutant!("returning-member-begins-a-lost-object-anew") {
+        return Ok(());
+    }
+    let action = DataAction::Mend(Mend::Expect);
+    let request = DataRequest::new(replication.view.group_of(object), object, since, action);
+    let delivery = Delivery { replication, node, since, number: 0 };
+    deliver(&delivery, request, &Bytes::new(), |_| {}).await.map(drop)
+}
+
+/// Answers a master that compares a range of blocks.
+pub async fn answer_compare(
+    replication: &Replication,
+    request: &DataRequest,
+    offset: u64,
+    blocks: u32,
+    align: Option<Alignment>,
+) -> Result<(DataOutcome, Bytes), DataError> {
+    let (object, standing) = (request.object(), replication.view.standing(request.pg));
+    let changes = Arc::clone(&replication.changes);
+    let record = move || changes.align(object, standing);
+    let compared =
+        replication.local.compare(request, offset, blocks, align, standing.is_in_sync, record);
+    let Digested { digests, next, .. } = compared.await?;
+    let was_aligned = replication.changes.is_aligned(object);
+    let payload = digests.as_flattened().to_vec();
+    Ok((DataOutcome::Compared { next, was_aligned }, payload.into()))
 }
 
 /// The digests of a region at one node.
@@ -103,7 +142,7 @@ impl Copies<'_> {
         let reply = match request.action {
             _ if node != self.me() => ask(replication, self.since, node, request).await,
             DataAction::Compare { offset, blocks, align } => {
-                levelling::answer(replication, &request, offset, blocks, align).await.map(Some)
+                answer_compare(replication, &request, offset, blocks, align).await.map(Some)
             }
             DataAction::Fetch { offset, length } => {
                 local.fetch(&request, offset, length).await.map(Some)

@@ -16,6 +16,7 @@ use ministry_wire::data::DataError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::walk::span;
 use super::{Recovery, scrub};
 use crate::storekeeper::replication::Replication;
 
@@ -33,13 +34,6 @@ struct Dispute {
     /// From the first to the last block that differs.
     bytes: Range<u64>,
     found: Instant,
-}
-
-/// Returns the shortest range that contains both.
-pub(super) fn span(one: Option<Range<u64>>, other: Option<Range<u64>>) -> Option<Range<u64>> {
-    one.into_iter()
-        .chain(other)
-        .reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))
 }
 
 impl Disputes {

@@ -36,7 +36,6 @@
 //! hole at all members.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -50,13 +49,13 @@ use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark, mutant};
 use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 use parking_lot::Mutex;
 
-use super::copies::{Ballot, Copies};
+use super::copies::{self, Ballot, Copies, NO_CHECKSUM};
 use super::failure::{Failure, Victim};
 use super::pacing::{Cost, Priority};
 use super::vote::{self, Findings, Voted, Voters};
 use super::walk::Walk;
-use super::{Recovery, presence, refill, repair};
-use crate::storekeeper::disk::local::{ALL_BYTES, Blocks, Digested, Local};
+use super::{Recovery, refill, repair};
+use crate::storekeeper::disk::local::{ALL_BYTES, Blocks, Local};
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
 use crate::storekeeper::replication::loans::round_trip;
@@ -71,8 +70,6 @@ const RUNS_AT_ONCE: usize = 8;
 /// Pause before another attempt to enter a full queue.
 const QUEUE_PAUSE: Duration = Duration::from_millis(5);
 
-/// For [`DataAction::Spoil`], if no checksum is known to be right.
-pub(super) const NO_CHECKSUM: u32 = 0x5555_5555;
 /// Refills of one object after which its levelling fails.
 const REFILLS_MAX: usize = 2;
 
@@ -286,7 +283,7 @@ impl<'a> Levelling<'a> {
             return Ok(());
         }
         for node in members {
-            presence::expect(&self.recovery.replication, self.since, self.object, node).await?;
+            copies::expect(&self.recovery.replication, self.since, self.object, node).await?;
         }
         Ok(())
     }
@@ -797,25 +794,6 @@ impl<'a> Levelling<'a> {
             .await
             .map_err(|error| Failure::at(node, error))
     }
-}
-
-/// Answers a master that compares a range of blocks.
-pub async fn answer(
-    replication: &Replication,
-    request: &DataRequest,
-    offset: u64,
-    blocks: u32,
-    align: Option<Alignment>,
-) -> Result<(DataOutcome, Bytes), DataError> {
-    let (object, standing) = (request.object(), replication.view.standing(request.pg));
-    let changes = Arc::clone(&replication.changes);
-    let record = move || changes.align(object, standing);
-    let compared =
-        replication.local.compare(request, offset, blocks, align, standing.is_in_sync, record);
-    let Digested { digests, next, .. } = compared.await?;
-    let was_aligned = replication.changes.is_aligned(object);
-    let payload = digests.as_flattened().to_vec();
-    Ok((DataOutcome::Compared { next, was_aligned }, payload.into()))
 }
 
 /// Returns the lower of two offsets at which data may begin.

@@ -8,22 +8,24 @@
 //!  presence: finds objects that a member has lost ─────────┘   ├─ pacing: lets clients go first
 //!                                                              └─ walk: chooses the regions
 //!  disputes: refuses to read what differs without a majority
+//!  on_demand: repairs and refills what a request needs
 //!  tenure: remembers since when this process is in sync
 //!  leftovers: removes the objects of groups that this node has left
 //! ```
 
 pub mod catch_up;
-mod copies;
+pub mod copies;
 pub mod disputes;
 mod failure;
 pub mod leftovers;
-pub mod levelling;
+mod levelling;
 mod majority;
 pub mod master_tasks;
+pub mod on_demand;
 mod pacing;
 pub mod presence;
 mod refill;
-pub mod repair;
+mod repair;
 mod restart;
 pub mod scrub;
 pub mod takeover;
@@ -42,9 +44,9 @@ use tokio::sync::Semaphore;
 use super::replication::Replication;
 use super::tasks::Tasks;
 use disputes::Disputes;
+use on_demand::Refills;
 use pacing::Pacing;
 use presence::Presence;
-use refill::Refills;
 use scrub::Scrub;
 use tenure::Tenures;
 

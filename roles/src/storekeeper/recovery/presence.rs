@@ -16,10 +16,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, mutant};
-use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Mend};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 use parking_lot::Mutex;
 
-use super::{Recovery, copies, refill};
+use super::{Recovery, copies, on_demand};
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
 
@@ -109,27 +109,11 @@ pub async fn before_change(
     let window = agreed(recovery, since, object, members).await?;
     for node in members {
         if window.known.lock().lacking.contains(&(*node, object.inode)) {
-            expect(&recovery.replication, since, object, *node).await?;
+            copies::expect(&recovery.replication, since, object, *node).await?;
             window.known.lock().lacking.remove(&(*node, object.inode));
         }
     }
     Ok(())
-}
-
-/// Tells a returning member that the object exists. If it has no files, it is then compared as a whole.
-pub(super) async fn expect(
-    replication: &Replication,
-    since: Epoch,
-    object: ObjectId,
-    node: NodeId,
-) -> Result<(), DataError> {
-    if mutant!("returning-member-begins-a-lost-object-anew") {
-        return Ok(());
-    }
-    let action = DataAction::Mend(Mend::Expect);
-    let request = DataRequest::new(replication.view.group_of(object), object, since, action);
-    let delivery = Delivery { replication, node, since, number: 0 };
-    deliver(&delivery, request, &Bytes::new(), |_| {}).await.map(drop)
 }
 
 async fn agreed(
@@ -145,7 +129,7 @@ async fn agreed(
         Box::pin(compare(recovery, pg, &window, object, members)).await?;
     }
     let is_suspect = window.known.lock().suspects.contains(&object.inode);
-    if is_suspect { Err(refill::for_request(recovery, since, object)) } else { Ok(window) }
+    if is_suspect { Err(on_demand::refill(recovery, since, object)) } else { Ok(window) }
 }
 
 /// Returns the nodes whose lists have not been compared yet.
@@ -220,7 +204,7 @@ async fn refill_all(recovery: &Recovery, window: &Window, neighbour: ObjectId) {
     for inode in suspects {
         let is_due = window.known.lock().suspects.contains(&inode);
         let object = ObjectId { inode, ..neighbour };
-        if is_due && refill::alone(recovery, window.since, object).await.is_err() {
+        if is_due && on_demand::refill_alone(recovery, window.since, object).await.is_err() {
             return;
         }
     }

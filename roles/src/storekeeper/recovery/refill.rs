@@ -9,87 +9,18 @@
 //!
 //! Requests for the object wait meanwhile. If no copy is usable, they fail.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
-
 use bytes::Bytes;
 use ministry_storage::{DAMAGED_DIGEST, HOLE_DIGEST};
 use ministry_types::limits::BLOCK_BYTES;
-use ministry_types::placement::PlacementGroup;
 use ministry_types::stores::Replica;
-use ministry_types::{Epoch, NodeId, ObjectId, mutant};
+use ministry_types::{NodeId, mutant};
 use ministry_wire::data::{DataAction, DataError, Mend};
-use parking_lot::Mutex;
-use tokio::time::Instant;
 
-use super::Recovery;
-use super::copies::{Ballot, Copies};
+use super::copies::{Ballot, Copies, NO_CHECKSUM};
 use super::failure::{Failure, Victim};
-use super::levelling::{Levelling, NO_CHECKSUM, Purpose};
 use super::vote::Findings;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// Objects that are refilled for requests at the same time. Other requests are repeated.
-const AT_ONCE: usize = 16;
-/// Time for which requests get the error of a failed attempt.
-const FAILED_FOR: Duration = Duration::from_secs(2);
-const FAILURES_MAX: usize = 1024;
-
-/// The refills that requests wait for.
-#[derive(Debug, Default)]
-pub(super) struct Refills(Mutex<BTreeMap<ObjectId, Option<(Instant, DataError)>>>);
-
-/// Begins to refill an object for a request, and returns the error with which that is answered.
-pub(super) fn for_request(recovery: &Arc<Recovery>, since: Epoch, object: ObjectId) -> DataError {
-    let mut all = recovery.refills.0.lock();
-    all.retain(|_, failed| failed.as_ref().is_none_or(|(at, _)| at.elapsed() < FAILED_FOR));
-    let running = all.values().filter(|failed| failed.is_none()).count();
-    match all.get(&object) {
-        Some(Some((_, error))) => return error.clone(),
-        None if running < AT_ONCE => {
-            all.insert(object, None);
-            let here = Arc::clone(recovery);
-            recovery.tasks.spawn(async move { run_for_request(&here, since, object).await });
-        }
-        _ => {}
-    }
-    DataError::Waiting(format!("a replica of file {} is being replaced", object.inode))
-}
-
-async fn run_for_request(recovery: &Recovery, since: Epoch, object: ObjectId) {
-    let view = &recovery.replication.view;
-    let error = match alone(recovery, since, object).await {
-        Err(Failure::NoSpace) => Some(DataError::NoSpace),
-        // Otherwise a member that is not in sync may have a good copy.
-        Err(Failure::Unusable(_, error))
-            if view.map().pgs.get(view.group_of(object)).is_some_and(PlacementGroup::is_whole) =>
-        {
-            Some(error)
-        }
-        Err(failure @ Failure::Unusable(..)) => Some(DataError::Waiting(failure.to_string())),
-        _ => None,
-    };
-    let mut all = recovery.refills.0.lock();
-    match error.filter(|_| all.len() < FAILURES_MAX) {
-        Some(error) => all.insert(object, Some((Instant::now(), error))),
-        None => all.remove(&object),
-    };
-}
-
-/// Takes the lock of an object, and refills it where that is needed.
-pub(super) async fn alone(
-    recovery: &Recovery,
-    since: Epoch,
-    object: ObjectId,
-) -> Result<(), Failure> {
-    let levelling = Levelling::new(recovery, since, object, Purpose::Refill, None);
-    let result = levelling.refill(None).await;
-    if let Err(failure) = &result {
-        tracing::warn!(inode = %object.inode, reason = %failure, "a replica could not be replaced");
-    }
-    result
-}
 
 /// The copies of an object after a refill.
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! Repairs damaged blocks of a master with the copies of the other members.
 //!
-//! `serve::job` calls it when a read or a write meets a damaged block, [`super::levelling`] when a
+//! [`super::on_demand`] calls it when a read or a write meets a damaged block, [`super::levelling`] when a
 //! comparison does. Damaged blocks of other members are replaced by a comparison.
 //!
 //! # Invariants
@@ -10,8 +10,6 @@
 //! must confirm one. So it must for members that are not in sync, unless all other members agree: each synced write is
 //! at one of them.
 
-use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,9 +17,9 @@ use ministry_types::government::NodeCondition;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark, mutant};
-use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Extent, checksums};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, checksums};
 
-use super::{Recovery, copies, refill};
+use super::{Recovery, copies};
 use crate::storekeeper::replication::Replication;
 
 /// Time for which a master without slaves hopes for the copy of a member that is down. It covers a reboot.
@@ -113,65 +111,4 @@ async fn replace(
         "repaired a damaged block");
     metrics::counter!("ministry_storekeeper_repaired_blocks_total").increment(1);
     Ok(true)
-}
-
-/// As [`block`], for the request of a client. Fails if no member has a good copy. The client must wait if a member
-/// that is not in sync may have one. A list fails at once, so that its other extents are written without it.
-///
-/// If the whole object is unusable, it is refilled, and the client repeats its request.
-pub async fn for_client(
-    recovery: &Arc<Recovery>,
-    since: Epoch,
-    request: &DataRequest,
-    damaged: u64,
-) -> Result<(), DataError> {
-    let (replication, object) = (&recovery.replication, request.object());
-    if replication.local.is_unusable(object).await {
-        return Err(refill::for_request(recovery, since, object));
-    }
-    let is_whole = replication.view.map().pgs.get(request.pg).is_none_or(PlacementGroup::is_whole);
-    let is_list = matches!(request.action, DataAction::WriteList { .. });
-    match block(replication, since, object, damaged, &request.truncates).await? {
-        true => Ok(()),
-        false if is_whole || is_list => Err(DataError::Damaged { block: damaged }),
-        false => Err(DataError::Waiting(format!(
-            "block {damaged} is damaged, and a member that is not in sync may have a good copy"
-        ))),
-    }
-}
-
-/// Repairs the blocks of which a request changes only a part, before it goes to a member that is not in sync. After the
-/// change, the master could no longer confirm the copy of that member.
-pub async fn before_change(
-    recovery: &Arc<Recovery>,
-    since: Epoch,
-    request: &DataRequest,
-    payload: usize,
-) -> Result<(), DataError> {
-    let (object, size) = (request.object(), BLOCK_BYTES as u64);
-    let edges = written_ranges(&request.action, payload)
-        .into_iter()
-        .flat_map(|bytes| [bytes.start, bytes.end]);
-    for edge in edges.filter(|edge| !edge.is_multiple_of(size)) {
-        let first = edge / size * size;
-        if let Err(DataError::Damaged { block }) =
-            recovery.replication.local.read_blocks(object, first..first + size).await
-        {
-            Box::pin(for_client(recovery, since, request, block)).await?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the bytes that a write or a change of space replaces. Other requests have none.
-fn written_ranges(action: &DataAction, payload: usize) -> Vec<Range<u64>> {
-    let only = match action {
-        DataAction::Write { offset, .. } => Some(*offset..offset + payload as u64),
-        DataAction::Space { offset, length, .. } => Some(*offset..offset + length),
-        DataAction::WriteList { extents, .. } => {
-            return extents.iter().map(Extent::bytes).collect();
-        }
-        _ => None,
-    };
-    Vec::from_iter(only)
 }

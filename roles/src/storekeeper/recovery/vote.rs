@@ -18,9 +18,9 @@ use ministry_types::{NodeId, mutant};
 use ministry_wire::data::{DataError, Mend};
 
 use super::copies::{Ballot, Copies};
-use super::disputes::span;
 use super::failure::{Failure, Victim};
 use super::majority::{Verdict, count, merge_sectors, reads_same};
+use super::walk::span;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 

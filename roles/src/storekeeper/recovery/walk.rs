@@ -11,6 +11,13 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Bytes that are compared at a time.
 const REGION_BYTES: u64 = 1 << 20;
 
+/// Returns the shortest range that contains both.
+pub(super) fn span(one: Option<Range<u64>>, other: Option<Range<u64>>) -> Option<Range<u64>> {
+    one.into_iter()
+        .chain(other)
+        .reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))
+}
+
 /// Returns the end of the region that has this byte.
 pub(super) fn region_end(at: u64) -> u64 {
     ((at / REGION_BYTES + 1) * REGION_BYTES).min(FILE_BYTES_MAX)

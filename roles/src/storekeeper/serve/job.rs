@@ -25,7 +25,7 @@ use super::answer::{Answer, GaugeGuard};
 use super::senders::Caller;
 use super::validation::{Role, check_role};
 use super::{Serving, copy, reads, replica_reads};
-use crate::storekeeper::recovery::{Recovery, catch_up, levelling, presence, repair, takeover};
+use crate::storekeeper::recovery::{Recovery, catch_up, copies, on_demand, presence, takeover};
 use crate::storekeeper::replication::forwarding::{Delivery, Missing, Share, forward};
 use crate::storekeeper::replication::loans::confirm;
 use crate::storekeeper::replication::range_locks::{Place, claim};
@@ -245,7 +245,7 @@ async fn carry_out(
         }
         (DataAction::Compare { offset, blocks, align }, _) => {
             record(replication, work);
-            return levelling::answer(replication, request, *offset, *blocks, *align).await;
+            return copies::answer_compare(replication, request, *offset, *blocks, *align).await;
         }
         (DataAction::Review, _) => return catch_up::answer_review(replication, request.pg),
         (DataAction::Remember, _) => {
@@ -290,7 +290,7 @@ async fn carry_out(
                 presence::before_change(recovery, since, request.object(), &members).await?;
             }
             if turn.shares.len() > replication.view.in_sync_slaves(request.pg, since).len() {
-                repair::before_change(recovery, since, request, payload.len()).await?;
+                on_demand::before_change(recovery, since, request, payload.len()).await?;
             }
             return change_all(recovery, request, payload, since, &turn.shares, missing)
                 .await
@@ -424,7 +424,7 @@ async fn change_all(
     }
     if let Err(DataError::Damaged { block }) = here {
         // The change covers a part of the block.
-        Box::pin(repair::for_client(recovery, since, request, block)).await?;
+        Box::pin(on_demand::repair_block(recovery, since, request, block)).await?;
     }
     if mutant!("replaced-master-confirms-truncations") {
         here.clone()?;

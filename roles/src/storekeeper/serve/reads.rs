@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ministry_types::Epoch;
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 
-use crate::storekeeper::recovery::{Recovery, disputes, presence, repair};
+use crate::storekeeper::recovery::{Recovery, disputes, on_demand, presence};
 
 /// Answers a read or a search, as master since this epoch. The request has its turn.
 pub(super) async fn answer(
@@ -30,7 +30,7 @@ pub(super) async fn answer(
         match done {
             Err(DataError::Damaged { block }) if repaired != Some(block) => {
                 repaired = Some(block);
-                Box::pin(repair::for_client(recovery, since, request, block)).await?;
+                Box::pin(on_demand::repair_block(recovery, since, request, block)).await?;
             }
             Ok(done) => {
                 return presence::before_reply(recovery, since, request.object())

@@ -12,10 +12,10 @@ use std::path::Path;
 use ministry_types::{GroupId, LogPosition, mutant};
 use rocksdb::{DB, ErrorKind, IteratorMode};
 
+use super::{groups_in, mark, reading_options, scan};
 use crate::convert;
 use crate::errors::LogError;
 use crate::log_record::{self, Kind};
-use crate::log_store::{groups_in, mark, reading_options, scan};
 use crate::watermark::Watermark;
 
 /// A write-ahead log consists of blocks of this size. No header crosses their borders.
@@ -65,7 +65,7 @@ fn unreadable(folder: &Path, error: impl ToString) -> LogError {
 }
 
 /// Opens the database for reading, if it has all writes up to this sequence number.
-pub(crate) fn open_complete(folder: &Path, acknowledged: u64) -> Result<DB, LogError> {
+pub(super) fn open_complete(folder: &Path, acknowledged: u64) -> Result<DB, LogError> {
     let database = folder.join("db");
     let open = |options| {
         DB::open_for_read_only(&options, &database, false).map_err(|error| classify(folder, error))
@@ -136,7 +136,7 @@ fn read_batches(mut file: impl io::Read, batches: &mut Vec<Range<u64>>) -> io::R
 }
 
 /// Reads a whole log, and returns what it has of each group.
-pub(crate) fn examine(folder: &Path) -> Result<BTreeMap<GroupId, LogSpan>, LogError> {
+pub(super) fn examine(folder: &Path) -> Result<BTreeMap<GroupId, LogSpan>, LogError> {
     let watermark = Watermark::open(&folder.join("watermark"));
     let acknowledged = watermark.and_then(|file| file.map_or(Ok(None), |file| file.read()));
     let acknowledged =
