@@ -72,6 +72,7 @@ pub(crate) struct Shared {
     pub pacing: Arc<Pacing>,
     pub purge_pause: Arc<PurgePause>,
     pub roll_call: Arc<RollCall>,
+    pub fatal: crate::fatal::Fatal,
 }
 
 type MemberResult = Result<

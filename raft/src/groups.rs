@@ -514,6 +514,7 @@ impl Inner {
             silent,
             pacing,
             roll_call,
+            fatal: self.fatal.clone(),
         };
         Ok(Running {
             group: Group { shared: Arc::new(shared) },

@@ -18,6 +18,7 @@ use openraft::raft::{
 };
 use tokio::time::{Instant, timeout};
 
+use crate::contradiction;
 use crate::convert;
 use crate::group::Group;
 use crate::refill::StateSource;
@@ -152,6 +153,7 @@ async fn append(
     if let Some(successor) = roll_call.successor_of(&leader).await {
         return Ok(RaftReply::Append(AppendOutcome::HigherVote(successor)));
     }
+    check_applied(group, &request, &leader)?;
     let response = group.shared.raft.append_entries(request).await.map_err(stopped)?;
     if response.is_ok() {
         roll_call.note_accepted(&leader, committed);
@@ -166,6 +168,25 @@ async fn append(
         ),
         Err(AppendError::HigherVote(vote)) => AppendOutcome::HigherVote(convert::vote(&vote)),
     }))
+}
+
+/// Ends the node if the leader's log lacks what this member has applied.
+fn check_applied(
+    group: &Group,
+    request: &AppendEntriesRequest<TypeConfig>,
+    leader: &Vote,
+) -> Result<(), RaftRefusal> {
+    let shared = &group.shared;
+    let Some(applied) = shared.raft.metrics().borrow_watched().last_applied else { return Ok(()) };
+    let theirs =
+        request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));
+    let theirs = theirs.map(convert::position);
+    let Some(reason) = contradiction::find(shared.id, convert::position(&applied), leader, theirs)
+    else {
+        return Ok(());
+    };
+    shared.fatal.report(&reason);
+    Err(stopped(reason))
 }
 
 /// `transfer` is `None` for a pre-vote.

@@ -31,6 +31,7 @@
 mod calls;
 mod commit_coalescing;
 mod config;
+mod contradiction;
 mod convert;
 mod errors;
 mod fatal;
@@ -65,6 +66,7 @@ mod watermark;
 
 pub use calls::RaftNetwork;
 pub use config::{Compaction, GroupKind, Settings, Timings};
+pub use contradiction::is_contradiction;
 pub use errors::{LogError, NetworkError, ProposeError, RaftError, ReadError, StateError};
 pub use fatal::Fatal;
 pub use group::{Group, Proposed};

@@ -94,6 +94,49 @@ fn after_a_restart_of_all_nodes_one_older_folder_loses_no_synced_name() {
     cluster.assert_all_run();
 }
 
+fn start_until_refilled(cluster: &mut Cluster, node: usize) {
+    let old = cluster.id(node).to_owned();
+    cluster.start_node(node);
+    wait::until_true(3 * MINUTE, "the node is refilled", || {
+        if !cluster.runs(node) {
+            // As its service manager does.
+            cluster.kill_node(node);
+            cluster.start_node(node);
+        }
+        let status = cluster.json(&["status"]);
+        let nodes = status["nodes"].as_array().unwrap();
+        let is_gone = nodes.iter().all(|one| one["node"] != old.as_str());
+        is_gone && nodes.len() == 3 && status["healthy"] == true
+    });
+}
+
+#[test]
+fn a_node_that_has_applied_entries_which_the_others_have_lost_is_refilled() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let holder = cluster.minister(1);
+    let (lagging, reverted) = ((holder + 1) % 3, (holder + 2) % 3);
+    let older = cluster.scratch().join("older");
+    cluster.stop_node(reverted);
+    copy(&cluster.data(reverted).join("log"), &older);
+    copy(&cluster.data(reverted).join("state"), &older.with_extension("state"));
+    cluster.start_node(reverted);
+    cluster.wait_until_healthy();
+    cluster.stop_node(lagging);
+    sync_files(&cluster, "lost");
+    cluster.stop_node(holder);
+    cluster.kill_all(true);
+    copy(&older, &cluster.data(reverted).join("log"));
+    copy(&older.with_extension("state"), &cluster.data(reverted).join("state"));
+    cluster.start_node(lagging);
+    cluster.start_node(reverted);
+    let fresh = cluster.add_mount();
+    assert!(!cluster.mount(fresh).join("lost-0").exists(), "only the absent node has it");
+
+    start_until_refilled(&mut cluster, holder);
+    assert!(cluster.log_of(holder).contains("have lost entries that this node has applied"));
+    assert!(cluster.data(holder).join("damaged/log").exists());
+}
+
 fn manifest(data: &Path) -> PathBuf {
     let current = fs::read_to_string(data.join("log/db/CURRENT")).unwrap();
     data.join("log/db").join(current.trim())
@@ -120,19 +163,7 @@ fn a_log_with_a_cut_manifest_is_not_called_valid_and_is_refilled() {
     assert_eq!(ended.status.code(), Some(3), "{ended}");
     assert!(ended.err.contains("'log' is damaged"), "{ended}");
 
-    let old = cluster.id(node).to_owned();
-    cluster.start_node(node);
-    wait::until_true(3 * MINUTE, "the node is refilled", || {
-        if !cluster.runs(node) {
-            // As its service manager does.
-            cluster.kill_node(node);
-            cluster.start_node(node);
-        }
-        let status = cluster.json(&["status"]);
-        let nodes = status["nodes"].as_array().unwrap();
-        let is_gone = nodes.iter().all(|one| one["node"] != old.as_str());
-        is_gone && nodes.len() == 3 && status["healthy"] == true
-    });
+    start_until_refilled(&mut cluster, node);
     assert!(data.join("damaged/log").exists());
     let fresh = cluster.add_mount();
     tree::compare(&expected, &tree::read(&cluster.mount(fresh).join("tree")));

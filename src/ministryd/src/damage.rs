@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use ministry_raft::{FileSpool, LogError, LogSpan, RocksLog};
+use ministry_raft::{FileSpool, LogError, LogSpan, RocksLog, is_contradiction};
 use ministry_roles::stored_state;
 use ministry_storage::RocksKv;
 use ministry_types::GroupId;
+
+use crate::folder::last_failure;
 
 /// Reads these stores of a data folder whole, and returns what is damaged. Errors of the operating system are no damage.
 /// Blocks.
@@ -28,6 +30,7 @@ pub fn find(folder: &Path) -> Option<String> {
     examine("state", RocksKv::find_damage)
         .or_else(|| examine("snapshots", FileSpool::find_damage))
         .or_else(|| misfit(folder, spans))
+        .or_else(|| last_failure(folder).filter(|reason| is_contradiction(reason)))
 }
 
 /// Finds a group whose state and log are of different moments, so that it cannot start.

@@ -101,6 +101,11 @@ pub fn inspect(path: &Path) -> Result<Inspected, Failure> {
     Ok(Inspected { identity, node, is_new })
 }
 
+/// Returns the storage failure with which the last process ended.
+pub fn last_failure(path: &Path) -> Option<String> {
+    fs::File::open(path.join(FAILED_FILE)).and_then(ministry_types::small_file::text).ok()
+}
+
 /// Returns whether a folder has complete stores in the present format.
 pub fn has_readable_stores(path: &Path) -> bool {
     path.join(STORES_MADE_FILE).exists()
@@ -160,10 +165,14 @@ impl DataFolder {
         self.path.join(FAILED_FILE).exists()
     }
 
-    /// Records whether the next start must examine the stores. Best effort: damage that stays leads to another failure.
-    pub fn set_failed(&self, has_failed: bool) {
+    /// Records why the next start must examine the stores, or that it need not. Best effort: damage that stays leads to
+    /// another failure.
+    pub fn set_failed(&self, reason: Option<&str>) {
         let path = self.path.join(FAILED_FILE);
-        let _ = if has_failed { fs::write(path, "") } else { fs::remove_file(path) };
+        let _ = match reason {
+            Some(reason) => fs::write(path, reason),
+            None => fs::remove_file(path),
+        };
     }
 
     /// Saves the identity that the folder gets when it is opened the next time. The marker comes last and commits that.

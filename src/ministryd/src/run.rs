@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use metrics::gauge;
-use ministry_raft::{Fatal, FileSpool, NodeLog, RocksLog, Settings};
+use ministry_raft::{Fatal, FileSpool, NodeLog, RocksLog, Settings, is_contradiction};
 use ministry_roles::clock::Clock;
 use ministry_roles::load::CpuSource;
 use ministry_roles::node::StartError;
@@ -86,14 +86,17 @@ pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Re
         never = file_tree::run(&node, &folder, &settings) => match never {},
     };
     if let Ended::Failed(reason) = &ended {
+        let reason = reason.clone();
         // Flush nothing: after a disk error, the state in memory cannot be trusted.
-        tracing::error!(reason, "the disk failed: exiting without flushing");
-        eprintln!(
-            "ministryd: {}",
-            Failure::from(anyhow!("the disk of {} failed: {reason}", data.text()))
-        );
-        let _ =
-            timeout(FAILURE_NOTE_TIMEOUT, spawn_blocking(move || folder.set_failed(true))).await;
+        let failure = if is_contradiction(&reason) {
+            anyhow!("{reason}; start this node again, and it is refilled")
+        } else {
+            tracing::error!(reason, "the disk failed: exiting without flushing");
+            anyhow!("the disk of {} failed: {reason}", data.text())
+        };
+        eprintln!("ministryd: {}", Failure::from(failure));
+        let noted = spawn_blocking(move || folder.set_failed(Some(&reason)));
+        let _ = timeout(FAILURE_NOTE_TIMEOUT, noted).await;
         std::process::exit(1);
     }
     *health.lock() = health::stopping(folder.node);
@@ -156,7 +159,7 @@ async fn start_or_rejoin(
     };
     // A start reads only a part of the stores, so it may succeed in spite of the damage.
     let has_rejoined = folder.has_failed() && rejoins().await?;
-    folder.set_failed(false);
+    folder.set_failed(None);
     if !has_rejoined {
         match start(&folder, settings).await {
             Ok(node) => return Ok((folder, node)),
