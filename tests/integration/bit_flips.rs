@@ -150,7 +150,10 @@ fn flipped_bits_in_data_and_checksums_are_never_served_and_one_scrub_repairs_all
     let partial = cluster.ctl(&["scrub", "--wait"]).within(2 * MINUTE).fails();
     assert!(partial.out.contains("64 placement groups"), "it has not verified the absent node");
     cluster.start_node(1);
-    wait::until_true(MINUTE, "the node is master again", || masters(&cluster) == preferred);
+    let id = cluster.id(1)[..8].to_owned();
+    wait::until_true(MINUTE, "the node is named for its damage", || {
+        cluster.json(&["status"])["warnings"].to_string().contains(&id)
+    });
     cluster.wait_until_healthy();
     let fresh = cluster.add_mount();
     for number in 0..files / 2 {
