@@ -52,9 +52,10 @@ use parking_lot::Mutex;
 use super::copies::{self, Ballot, Copies, NO_CHECKSUM};
 use super::failure::{Failure, Victim};
 use super::pacing::{Cost, Priority};
+use super::repair::{self, Repair};
 use super::vote::{self, Findings, Voted, Voters};
 use super::walk::Walk;
-use super::{Recovery, refill, repair};
+use super::{Recovery, refill};
 use crate::storekeeper::disk::local::{ALL_BYTES, Blocks, Local};
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
@@ -70,6 +71,8 @@ const RUNS_AT_ONCE: usize = 8;
 /// Pause before another attempt to enter a full queue.
 const QUEUE_PAUSE: Duration = Duration::from_millis(5);
 
+/// Time for which a master without slaves hopes for the copy of a member that is down. It covers a reboot.
+const AWAITED_FOR: Duration = Duration::from_secs(300);
 /// Refills of one object after which its levelling fails.
 const REFILLS_MAX: usize = 2;
 
@@ -693,23 +696,21 @@ impl<'a> Levelling<'a> {
         truncates: &[TruncateMark],
     ) -> Result<u64, Failure> {
         let replication = &self.recovery.replication;
-        let awaited = || repair::awaited(self.recovery, self.pg());
+        let may_wait = matches!(self.purpose, Purpose::CatchUp { .. })
+            && self.recovery.tenures.alone_for(self.pg()).is_some_and(|time| time < AWAITED_FOR)
+            && !mutant!("last-good-copies-are-spoiled-in-turn");
         let mut repaired = 0;
         for block in damaged(bytes, mine) {
-            // Before and after, because the member may come or go while the others are asked.
-            let before = awaited();
-            let is_repaired =
-                repair::block(replication, self.since, self.object, block, truncates).await?;
-            if !is_repaired
-                && matches!(self.purpose, Purpose::CatchUp { .. })
-                && let Some(node) = before.or_else(awaited)
-            {
-                let node = node.short();
-                return Err(Failure::Failed(format!(
-                    "block {block} is damaged, and node {node}, which is down, may have a good copy"
-                )));
+            match repair::block(replication, self.since, self.object, block, truncates).await? {
+                Repair::Done => repaired += BLOCK,
+                Repair::Failed { unanswered: Some(node) } if may_wait => {
+                    return Err(Failure::Failed(format!(
+                        "block {block} is damaged, and node {} may have a good copy, but does not answer",
+                        node.short()
+                    )));
+                }
+                Repair::Failed { .. } => {}
             }
-            repaired += u64::from(is_repaired) * BLOCK;
         }
         Ok(repaired)
     }

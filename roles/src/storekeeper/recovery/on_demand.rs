@@ -12,9 +12,10 @@ use ministry_wire::data::{DataAction, DataError, DataRequest, Extent};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Recovery;
 use super::failure::Failure;
 use super::levelling::{Levelling, Purpose};
-use super::{Recovery, repair};
+use super::repair::{self, Repair};
 
 /// Objects that are refilled for requests at the same time. Other requests are repeated.
 const AT_ONCE: usize = 16;
@@ -94,9 +95,9 @@ pub async fn repair_block(
     let is_whole = replication.view.map().pgs.get(request.pg).is_none_or(PlacementGroup::is_whole);
     let is_list = matches!(request.action, DataAction::WriteList { .. });
     match repair::block(replication, since, object, damaged, &request.truncates).await? {
-        true => Ok(()),
-        false if is_whole || is_list => Err(DataError::Damaged { block: damaged }),
-        false => Err(DataError::Waiting(format!(
+        Repair::Done => Ok(()),
+        _ if is_whole || is_list => Err(DataError::Damaged { block: damaged }),
+        _ => Err(DataError::Waiting(format!(
             "block {damaged} is damaged, and a member that is not in sync may have a good copy"
         ))),
     }

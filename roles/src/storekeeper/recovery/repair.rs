@@ -10,43 +10,36 @@
 //! must confirm one. So it must for members that are not in sync, unless all other members agree: each synced write is
 //! at one of them.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark, mutant};
+use ministry_types::{Epoch, NodeId, ObjectId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, checksums};
 
-use super::{Recovery, copies};
+use super::copies;
 use crate::storekeeper::replication::Replication;
 
-/// Time for which a master without slaves hopes for the copy of a member that is down. It covers a reboot.
-const AWAITED_FOR: Duration = Duration::from_secs(300);
-
-/// Returns a member that is down, and whose copy could confirm that of a returning one.
-pub(super) fn awaited(recovery: &Recovery, pg: PgId) -> Option<NodeId> {
-    let is_due = recovery.tenures.alone_for(pg).is_some_and(|time| time < AWAITED_FOR);
-    let map = recovery.replication.view.map();
-    let is_down = |node: &NodeId| {
-        map.nodes.get(node).is_some_and(|entry| entry.condition == NodeCondition::Down)
-    };
-    let down = map.pgs.get(pg)?.away.keys().copied().find(is_down);
-    down.filter(|_| is_due && !mutant!("last-good-copies-are-spoiled-in-turn"))
+/// The result of an attempt to repair a block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repair {
+    Done,
+    /// No member has a copy that counts. `unanswered` could not be asked.
+    Failed {
+        unanswered: Option<NodeId>,
+    },
 }
 
-/// Replaces a damaged block by the copy of another member. Returns `false` if no member has a good
-/// one. `truncates`: those that the members may not have made yet.
+/// Replaces a damaged block by the copy of another member. `truncates`: those that the members may not have made yet.
 pub(super) async fn block(
     replication: &Replication,
     since: Epoch,
     object: ObjectId,
     block: u64,
     truncates: &[TruncateMark],
-) -> Result<bool, DataError> {
+) -> Result<Repair, DataError> {
     if mutant!("damaged-block-is-not-repaired") {
-        return Ok(false);
+        return Ok(Repair::Failed { unanswered: None });
     }
     let (view, offset) = (&replication.view, block * BLOCK_BYTES as u64);
     let (map, pg) = (view.map(), view.group_of(object));
@@ -57,6 +50,7 @@ pub(super) async fn block(
     };
     let away = others.iter().filter(|node| !in_sync.contains(node)).filter(is_alive);
     let (mut current, mut unconfirmed) = (Vec::new(), Vec::new());
+    let mut unanswered = others.iter().find(|node| !is_alive(node)).copied();
     for &node in in_sync.iter().chain(away) {
         if !in_sync.contains(&node) && !current.is_empty() {
             break;
@@ -73,6 +67,10 @@ pub(super) async fn block(
                 copy
             }
             Err(error @ DataError::WrongEpoch { .. }) => return Err(error),
+            Err(DataError::Waiting(_)) => {
+                unanswered = Some(node);
+                continue;
+            }
             _ => continue,
         };
         // For an in-sync member, that is only a shortcut: the checksum may be the damaged part.
@@ -96,7 +94,7 @@ pub(super) async fn block(
     }
     tracing::error!(inode = %object.inode, block, unconfirmed = current.len() + unconfirmed.len(),
         "no member has a good copy of a damaged block");
-    Ok(false)
+    Ok(Repair::Failed { unanswered })
 }
 
 async fn replace(
@@ -104,11 +102,11 @@ async fn replace(
     object: ObjectId,
     block: u64,
     (from, copy): (NodeId, Bytes),
-) -> Result<bool, DataError> {
+) -> Result<Repair, DataError> {
     replication.effects.forget(object);
     let is_replaced = replication.local.repair(object, block, copy).await?;
     tracing::warn!(inode = %object.inode, block, from = from.short(), is_replaced,
         "repaired a damaged block");
     metrics::counter!("ministry_storekeeper_repaired_blocks_total").increment(1);
-    Ok(true)
+    Ok(Repair::Done)
 }
