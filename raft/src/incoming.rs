@@ -198,7 +198,8 @@ async fn ask_vote(
     transfer: Option<Option<Vote>>,
 ) -> Answer {
     check_own(from, &vote)?;
-    if transfer.is_some() || !roll_call::is_question(&vote) {
+    let is_question = transfer.is_none() && roll_call::is_question(&vote);
+    if !is_question {
         if transfer.flatten().is_none() && Instant::now() < group.shared.votes_from {
             return Err(RaftRefusal::JustStarted);
         }
@@ -218,7 +219,11 @@ async fn ask_vote(
     .map_err(stopped)?;
     Ok(RaftReply::Vote {
         vote: convert::vote(&response.vote),
-        granted: response.vote_granted,
+        granted: if is_question {
+            group.shared.roll_call.is_fresh()
+        } else {
+            response.vote_granted
+        },
         last: response.last_log_id.as_ref().map(convert::position),
     })
 }

@@ -10,7 +10,8 @@
 //!
 //! And it never supports a candidate that lacks an entry which a leader has called committed.
 //!
-//! The question is a pre-vote for term 0. Every release answers that, and it changes nothing.
+//! The question is a pre-vote for term 0. Every release answers that, and it changes nothing. A voter *grants* it to say that
+//! it has not been part of a working group since its own start, so that its log proves little.
 //!
 //! # Invariants
 //!
@@ -19,11 +20,11 @@
 //!
 //! # Failure modes
 //!
-//! A voter that stays silent for [`SILENT_FOR`] is passed over. If only it has an entry that this member has forgotten,
-//! that entry can be lost.
+//! A voter that stays silent for [`SILENT_FOR`] is passed over. If all that answer have just started too, it gets
+//! [`AHEAD_FOR`]. If only it has an entry that this member has forgotten, that entry can be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{join, join_all};
@@ -61,12 +62,18 @@ struct Heard {
     committed: Option<LogPosition>,
     /// The newest leader that another voter has followed, or has been.
     leader: Option<(Term, NodeId)>,
+    /// Whether all voters that have answered have just started too. `None`: none has answered.
+    are_all_fresh: Option<bool>,
+    /// This member has accepted a message of a leader.
+    has_followed: bool,
 }
 
 /// What one member has heard of the others since its start.
 pub(crate) struct RollCall {
     heard: watch::Sender<Heard>,
     last: LastPosition,
+    /// The end of the log at the start.
+    first_end: OnceLock<Option<LogPosition>>,
     timings: Timings,
 }
 
@@ -91,7 +98,7 @@ fn newest_leader(vote: Vote, last: Option<LogPosition>) -> Option<(Term, NodeId)
 impl RollCall {
     /// `last` reads the end of this member's log.
     pub fn new(last: LastPosition, timings: Timings) -> RollCall {
-        RollCall { heard: watch::Sender::default(), last, timings }
+        RollCall { heard: watch::Sender::default(), last, first_end: OnceLock::new(), timings }
     }
 
     /// Begins to wait for these voters. The future asks them, and ends when none is waited for.
@@ -100,6 +107,7 @@ impl RollCall {
         line: Line,
         mut voters: BTreeSet<NodeId>,
     ) -> impl Future<Output = ()> + use<> {
+        self.first_end.get_or_init(|| (self.last)());
         voters.retain(|voter| *voter != line.me && !mutant!("started-member-asks-nobody"));
         let asked = voters.iter().map(|voter| (*voter, Awaited::Asked)).collect();
         self.heard.send_modify(|heard| heard.awaited = asked);
@@ -128,6 +136,14 @@ impl RollCall {
             let question = RaftRequest::PreVote { vote, last: None };
             let reply = timeout(limit, line.network.call(voter, line.group, question, limit)).await;
             let unheard = |patience| (began.elapsed() < patience).then_some(Awaited::Unheard);
+            if let Ok(Ok(RaftReply::Vote { granted, .. })) = reply {
+                self.heard.send_modify(|heard| {
+                    heard.are_all_fresh = Some(granted && heard.are_all_fresh != Some(false));
+                });
+            }
+            let is_cold_start = self.heard.borrow().are_all_fresh == Some(true)
+                && !mutant!("late-voter-is-passed-over");
+            let unheard = |patience| unheard(if is_cold_start { AHEAD_FOR } else { patience });
             let (awaited, leader) = match reply {
                 Ok(Ok(RaftReply::Vote { vote, last, .. })) => (
                     last.filter(|_| last > (self.last)()).map(Awaited::Ahead),
@@ -147,6 +163,12 @@ impl RollCall {
             });
             sleep(self.timings.heartbeat).await;
         }
+    }
+
+    /// Returns whether this member has neither followed nor led since its start.
+    pub fn is_fresh(&self) -> bool {
+        let end = (self.last)();
+        !self.heard.borrow().has_followed && self.first_end.get().is_none_or(|first| *first == end)
     }
 
     /// Returns why this member must not support a candidate whose log ends at `last`. That may be itself.
@@ -189,6 +211,11 @@ impl RollCall {
 
     /// Records that this member has accepted a message of a leader. Ends the roll call if it has all committed entries.
     pub fn note_accepted(&self, leader: &Vote, committed: Option<LogPosition>) {
+        self.heard.send_if_modified(|heard| {
+            heard.has_followed = true;
+            // Nobody waits for this.
+            false
+        });
         // A leader knows all that is committed only once an entry of its own is.
         let is_complete =
             committed.is_some_and(|last| (last.term, last.leader) == (leader.term, leader.node));

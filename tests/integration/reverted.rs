@@ -69,8 +69,8 @@ fn a_clerk_with_an_older_log_or_folder_is_named_and_refilled() {
     cluster.assert_all_run();
 }
 
-#[test]
-fn after_a_restart_of_all_nodes_one_older_folder_loses_no_synced_name() {
+/// Stops all nodes and puts an older folder back at one. Returns the only node that then has the files "synced".
+fn revert_while_all_are_down() -> (Cluster, usize) {
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let holder = cluster.minister(1);
     let (lagging, reverted) = ((holder + 1) % 3, (holder + 2) % 3);
@@ -83,6 +83,23 @@ fn after_a_restart_of_all_nodes_one_older_folder_loses_no_synced_name() {
     sync_files(&cluster, "synced");
     cluster.kill_all(false);
     copy(&older, &cluster.data(reverted));
+    (cluster, holder)
+}
+
+#[test]
+fn after_a_restart_of_all_nodes_the_one_with_the_synced_names_may_be_late() {
+    let (mut cluster, holder) = revert_while_all_are_down();
+    (0..3).filter(|node| *node != holder).for_each(|node| cluster.start_node(node));
+    std::thread::sleep(std::time::Duration::from_secs(8));
+    cluster.start_all();
+    let fresh = cluster.add_mount();
+    assert_has_files(cluster.mount(fresh), &["synced"]);
+    cluster.assert_all_run();
+}
+
+#[test]
+fn after_a_restart_of_all_nodes_one_older_folder_loses_no_synced_name() {
+    let (mut cluster, holder) = revert_while_all_are_down();
     // The node with the entries is there when the others start, but cannot lead alone.
     cluster.start_node(holder);
     wait::until_true(MINUTE, "the first node runs", || {
@@ -129,6 +146,12 @@ fn a_node_that_has_applied_entries_which_the_others_have_lost_is_refilled() {
     copy(&older.with_extension("state"), &cluster.data(reverted).join("state"));
     cluster.start_node(lagging);
     cluster.start_node(reverted);
+    wait::until_true(MINUTE, "they go on without the third node", || {
+        [lagging, reverted].iter().any(|node| {
+            let log = cluster.log_of(*node);
+            log.rsplit("node started").next().unwrap().contains("the reign has begun")
+        })
+    });
     let fresh = cluster.add_mount();
     assert!(!cluster.mount(fresh).join("lost-0").exists(), "only the absent node has it");
 

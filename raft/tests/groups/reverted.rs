@@ -90,7 +90,7 @@ async fn after_a_restart_of_all_a_reverted_member_and_one_that_lags_elect_nobody
         cluster.nodes.insert(2, copy);
         cluster.restart(2).await;
         cluster.restart(3).await;
-        cluster.stand_in_vain([2, 3], Duration::from_secs(1)).await;
+        cluster.stand_in_vain([2, 3], Duration::from_secs(10)).await;
         cluster.restart(1).await;
         cluster.stand_in_vain([2, 3], SOON).await;
         cluster.appoint(1).await;
@@ -111,7 +111,7 @@ async fn a_voter_that_is_away_or_never_stands_holds_up_an_election_only_for_a_ti
         for number in ALL.into_iter().skip(usize::from(is_away)) {
             cluster.restart(number).await;
         }
-        cluster.stand_in_vain([2, 3], Duration::from_secs(if is_away { 1 } else { 18 })).await;
+        cluster.stand_in_vain([2, 3], Duration::from_secs(18)).await;
         cluster.appoint(2).await;
         cluster.propose(2, 5..6).await;
     }
