@@ -100,13 +100,13 @@ async fn costs(
     check_at_most("round trips of the changes", changes.await?, MANY / 2);
     directory.look_up(reader, 1).await?;
     files.sort_unstable();
-    let stats = round_trips(async {
-        // The second pass needs no message.
-        for file in &files[FILES - FEW..].repeat(2) {
-            reader.getattr(&me(), *file).await?;
-        }
-        Ok(())
-    });
-    check_at_most("round trips of the reader afterwards", stats.await?, FEW * 7 / 4);
+    let mut stats = 0;
+    // The second pass needs no message.
+    for file in &files[FILES - FEW..].repeat(2) {
+        let stat = round_trips(async { reader.getattr(&me(), *file).await.map(drop) });
+        // The network delays a few messages for several round trips.
+        stats += stat.await?.min(2);
+    }
+    check_at_most("round trips of the reader afterwards", stats, FEW * 5 / 4);
     Ok(())
 }
