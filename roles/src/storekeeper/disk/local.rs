@@ -168,7 +168,10 @@ impl Local {
         let describe =
             move |store: &ChunkStore| store.verify_length(object).and(store.describe(object));
         let probe = move |store: &ChunkStore| match describe(store) {
-            Ok(Some(found)) if found.end == 0 => Ok(StoredObject::Empty(found.truncate_sequence)),
+            // A loss of power can leave a length without any data.
+            Ok(Some(found)) if matches!(store.has_data(object), Ok(false)) => {
+                Ok(StoredObject::Empty(found.truncate_sequence))
+            }
             Ok(Some(found)) => Ok(StoredObject::Present(found.truncate_sequence)),
             Ok(None) => Ok(StoredObject::Absent),
             Err(ChunkError::Purged) => Ok(StoredObject::Purged),

@@ -113,6 +113,15 @@ impl ChunkStore {
         })
     }
 
+    /// Returns whether any block of an object is no hole. Reads only checksums.
+    pub fn has_data(&self, object: ObjectId) -> Result<bool, ChunkError> {
+        self.watched(|| {
+            let object = self.objects.get(object);
+            let state = self.settled(&object, Sender::Levels)?;
+            state.files.as_ref().map_or(Ok(false), |files| files.has_data())
+        })
+    }
+
     /// Fails with [`ChunkError::Damaged`] if the data file was lost or cut short, and its checksums are left.
     pub fn verify_length(&self, object: ObjectId) -> Result<(), ChunkError> {
         self.watched(|| {
