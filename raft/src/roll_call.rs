@@ -141,7 +141,9 @@ impl RollCall {
                     heard.are_all_fresh = Some(granted && heard.are_all_fresh != Some(false));
                 });
             }
+            // A group that is only being formed has nothing to lose.
             let is_cold_start = self.heard.borrow().are_all_fresh == Some(true)
+                && (self.last)().is_some_and(|last| last.index.0 > 0)
                 && !mutant!("late-voter-is-passed-over");
             let unheard = |patience| unheard(if is_cold_start { AHEAD_FOR } else { patience });
             let (awaited, leader) = match reply {

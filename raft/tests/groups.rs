@@ -725,6 +725,8 @@ fn trace(seed: u64) -> Vec<String> {
         for number in &rest {
             cluster.restart(*number).await;
         }
+        // They wait for the fifth member.
+        sleep(Duration::from_secs(19)).await;
         trace.push(format!("{} {:?}", cluster.leader(&rest).await, started.elapsed()));
         trace
     })

@@ -134,6 +134,8 @@ async fn a_member_that_has_forgotten_its_vote_does_not_follow_the_replaced_leade
     cluster.switch.cut_off(id(1), false);
     sleep(SOON).await;
     assert!(cluster.nobody_leads(&[1]), "it could commit other entries at the same indexes");
+    // Both have just started, so they wait for the member that one of them does not reach.
+    sleep(Duration::from_secs(15)).await;
     cluster.appoint(3).await;
     cluster.all_have(&[2, 3], 10).await;
 }
