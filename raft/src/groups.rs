@@ -154,6 +154,14 @@ impl Groups {
         self.inner.reverted.recent()
     }
 
+    /// Waits, for a few seconds after the start at most, until the leaders have checked this node's logs against theirs.
+    /// Before that, the node may still have to end ([`crate::is_contradiction`]). Cancel safe.
+    pub async fn until_checked(&self) {
+        for group in self.all() {
+            group.shared.roll_call.until_checked().await;
+        }
+    }
+
     /// Starts a group on this node. Repeats an interrupted snapshot install, applies the entries
     /// known to be committed, then joins the group. A group without members waits for
     /// [`Group::initialize`] or for a leader that adds this node.

@@ -206,6 +206,26 @@ impl RocksLog {
         if batch.is_empty() { Ok(()) } else { apply(batch).map_err(failed) }
     }
 
+    /// Returns the last entry of a group that this node has recorded as committed. Blocks.
+    pub fn last_committed(&self, group: GroupId) -> Result<Option<LogPosition>, LogError> {
+        let committed = mark(&self.shared.db, group, Kind::Committed, log_record::decode_position)?;
+        Ok(committed.as_ref().map(convert::position))
+    }
+
+    /// Returns the position of the entry with this index, if the log has it. Blocks.
+    pub fn position_at(
+        &self,
+        group: GroupId,
+        index: LogIndex,
+    ) -> Result<Option<LogPosition>, LogError> {
+        let mut found = None;
+        scan(&self.shared.db, group, index.0, u64::MAX, |entry| {
+            found = Some(convert::position(&entry.log_id)).filter(|at| at.index == index);
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(found)
+    }
+
     fn load(&self, group: GroupId) -> Result<Tail, LogError> {
         let mut tail = Tail::default();
         tail.vote = mark(&self.shared.db, group, Kind::Vote, log_record::decode_vote)?;

@@ -31,7 +31,7 @@ use futures::future::{join, join_all};
 use ministry_types::{GroupId, LogPosition, NodeId, Term, mutant};
 use ministry_wire::raft::{RaftRefusal, RaftReply, RaftRequest, Vote};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::calls::RaftNetwork;
 use crate::config::Timings;
@@ -43,6 +43,8 @@ const SILENT_FOR: Duration = Duration::from_secs(2);
 const OPENING_FOR: Duration = Duration::from_secs(6);
 /// The same for a voter with a longer log. The president has time to try each member.
 const AHEAD_FOR: Duration = Duration::from_secs(20);
+/// How long after its start a member hopes for the entries of a newer leader.
+const CHECKED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Why a voter is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +76,7 @@ pub(crate) struct RollCall {
     last: LastPosition,
     /// The end of the log at the start.
     first_end: OnceLock<Option<LogPosition>>,
+    began: Instant,
     timings: Timings,
 }
 
@@ -98,7 +101,13 @@ fn newest_leader(vote: Vote, last: Option<LogPosition>) -> Option<(Term, NodeId)
 impl RollCall {
     /// `last` reads the end of this member's log.
     pub fn new(last: LastPosition, timings: Timings) -> RollCall {
-        RollCall { heard: watch::Sender::default(), last, first_end: OnceLock::new(), timings }
+        RollCall {
+            heard: watch::Sender::default(),
+            last,
+            first_end: OnceLock::new(),
+            began: Instant::now(),
+            timings,
+        }
     }
 
     /// Begins to wait for these voters. The future asks them, and ends when none is waited for.
@@ -171,6 +180,22 @@ impl RollCall {
     pub fn is_fresh(&self) -> bool {
         let end = (self.last)();
         !self.heard.borrow().has_followed && self.first_end.get().is_none_or(|first| *first == end)
+    }
+
+    /// Waits while another voter may have entries of a leader whose log this member has not got yet. That log can
+    /// contradict what this member has applied ([`crate::contradiction`]). Cancel safe.
+    pub async fn until_checked(&self) {
+        let leader = |entry: LogPosition| (entry.term, entry.leader);
+        let is_checked = |heard: &Heard| {
+            heard.awaited.values().all(|why| match why {
+                Awaited::Asked => false,
+                Awaited::Unheard => heard.are_all_fresh.is_some(),
+                Awaited::Ahead(end) => Some(leader(*end)) <= (self.last)().map(leader),
+            })
+        };
+        let mut heard = self.heard.subscribe();
+        let _in_time =
+            timeout_at(self.began + CHECKED_WITHIN, heard.wait_for(is_checked)).await.is_ok();
     }
 
     /// Returns why this member must not support a candidate whose log ends at `last`. That may be itself.

@@ -216,6 +216,7 @@ impl Node {
             usage: usage.clone(),
             client_reports: Arc::default(),
             folder_level: Arc::default(),
+            has_rejoined: false.into(),
             meter: load,
         });
         let calls = Arc::new(NodeCalls {
@@ -353,6 +354,11 @@ impl Node {
     /// See [`Groups::reverted_members`].
     pub fn reverted_members(&self) -> BTreeMap<NodeId, std::time::Duration> {
         self.groups.reverted_members()
+    }
+
+    /// Sets whether the data folder still has the damaged stores of an earlier identity, for `doctor`.
+    pub fn set_rejoined(&self, has_rejoined: bool) {
+        self.calls.reporter.has_rejoined.store(has_rejoined, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Waits for a disk failure and returns the reason. The program must then end.

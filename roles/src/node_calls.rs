@@ -69,7 +69,7 @@ impl NodeCalls {
         ended: &BTreeSet<Incarnation>,
     ) -> Result<Checkup, CallError> {
         if to == self.me {
-            return Ok(self.reporter.checkup(ended));
+            return Ok(self.reporter.checkup(ended).await);
         }
         self.call_since(
             WIRE_VERSION_OF_LEVEL_3,

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ministry_raft::Groups;
 use ministry_types::Incarnation;
@@ -47,6 +48,8 @@ pub struct Reporter {
     pub client_reports: Arc<ClientReports>,
     pub meter: Arc<NodeMeter>,
     pub folder_level: Arc<FolderLevel>,
+    /// See [`NodeHealth::has_rejoined`].
+    pub has_rejoined: AtomicBool,
 }
 
 impl Reporter {
@@ -73,7 +76,11 @@ impl Reporter {
     }
 
     /// Returns the node's health, and what its store knows of these processes.
-    pub fn checkup(&self, ended: &BTreeSet<Incarnation>) -> Checkup {
+    pub async fn checkup(&self, ended: &BTreeSet<Incarnation>) -> Checkup {
+        // The answer can make this node the only in-sync member of a group. It could then not be retired.
+        if !ended.is_empty() {
+            self.groups.until_checked().await;
+        }
         let mut history =
             if ended.is_empty() { StoreHistory::default() } else { self.storekeeper.history() };
         history.processes.retain(|(process, _)| ended.contains(process));
@@ -82,6 +89,7 @@ impl Reporter {
             store: self.storekeeper.health(),
             clock: self.log.clock.state(),
             reverted: self.groups.reverted_members().into_keys().collect(),
+            has_rejoined: self.has_rejoined.load(Ordering::Relaxed),
         };
         Checkup { incarnation: self.incarnation, health, history }
     }

@@ -155,6 +155,15 @@ fn a_node_that_has_applied_entries_which_the_others_have_lost_is_refilled() {
     let fresh = cluster.add_mount();
     assert!(!cluster.mount(fresh).join("lost-0").exists(), "only the absent node has it");
 
+    let (running, target) = (cluster.scratch().join("running"), cluster.scratch().join("rescued"));
+    cluster.pause_node(lagging);
+    copy(&cluster.data(lagging), &running);
+    cluster.resume_node(lagging);
+    let rescue = cluster.ministryd(&["rescue", "--to", text(&target), "--from", text(&running)]);
+    let ended = rescue.arg(cluster.data(holder)).fails();
+    let named = format!("ministry 1 lacks changes that only {} has", text(&cluster.data(holder)));
+    assert!(ended.out.contains(&named), "{ended}");
+
     start_until_refilled(&mut cluster, holder);
     assert!(cluster.log_of(holder).contains("have lost entries that this node has applied"));
     assert!(cluster.data(holder).join("damaged/log").exists());
@@ -180,6 +189,15 @@ fn a_log_with_a_cut_manifest_is_not_called_valid_and_is_refilled() {
     cluster.stop_node(node);
     assert!(check(&cluster).ok().contains("the data folder is valid"));
 
+    for log in ["processes", "tombstones", "intents"] {
+        let path = data.join("chunks").join(log);
+        let intact = fs::read(&path).unwrap();
+        fs::write(&path, [7; 64]).unwrap();
+        let ended = check(&cluster).fails();
+        assert!(ended.err.contains(&format!("first record of {log} is damaged")), "{ended}");
+        fs::write(&path, intact).unwrap();
+    }
+
     let file = File::options().write(true).open(manifest(&data)).unwrap();
     file.set_len(file.metadata().unwrap().len() * 4 / 5).unwrap();
     let ended = check(&cluster).fails();
@@ -188,6 +206,10 @@ fn a_log_with_a_cut_manifest_is_not_called_valid_and_is_refilled() {
 
     start_until_refilled(&mut cluster, node);
     assert!(data.join("damaged/log").exists());
+    let is_named = || cluster.ctl(&["doctor"]).run().out.contains("has joined again, because");
+    wait::until_true(MINUTE, "doctor names the node", is_named);
+    fs::remove_dir_all(data.join("damaged")).unwrap();
+    wait::until_true(MINUTE, "doctor no longer names it", || !is_named());
     let fresh = cluster.add_mount();
     tree::compare(&expected, &tree::read(&cluster.mount(fresh).join("tree")));
 }

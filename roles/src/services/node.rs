@@ -267,7 +267,7 @@ impl Node for NodeService {
     }
 
     async fn checkup(self, _: Context, ended: BTreeSet<Incarnation>) -> Checkup {
-        self.reporter.checkup(&ended)
+        self.reporter.checkup(&ended).await
     }
 
     async fn time(self, _: Context) -> Timestamp {

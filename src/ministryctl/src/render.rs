@@ -233,7 +233,7 @@ pub fn nodes(all: &[NodeOut]) -> String {
 
 /// `scrub`.
 pub fn scrub(all: &[ScrubbedOut]) -> String {
-    let mut table = table(&["NODE", "STATE", "FILES", "REPAIRED", "FAILED"]);
+    let mut table = table(&["MASTER", "STATE", "FILES", "REPAIRED", "FAILED"]);
     for node in all {
         let state = match node.running {
             Some(true) => "running",

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
-use ministry_storage::FolderLock;
+use ministry_storage::{FolderLock, chunk_store};
 use ministry_types::text::PathText;
 
 use crate::cli::{CheckArgs, SettingFlags};
@@ -35,6 +35,12 @@ pub fn check(args: &CheckArgs) -> Result<(), Failure> {
 }
 
 fn check_stores(data: &Path) -> Result<(), Failure> {
+    if let Some(why) = chunk_store::find_damage(&data.join("chunks")) {
+        return Err(Failure::folder(anyhow!(
+            "the store 'chunks' is damaged ({why}): if the other nodes work, let this machine join \
+             with an empty folder, and replace the old id"
+        )));
+    }
     // The files of a running node change while they are read. It may also start meanwhile.
     let found = (!FolderLock::is_held(data)).then(|| damage::find(data));
     match found.filter(|_| !FolderLock::is_held(data)) {

@@ -13,10 +13,12 @@
 //! If the president refuses or does not answer, the node ends, and its next start tries again. A node rejoins only once
 //! until an operator removes the folder `damaged`, so a bad disk is not refilled again and again.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use ministry_roles::node::Node;
 use ministry_transport::join::enroll;
 use ministry_transport::{
     Dialer, JoinToken, Peers, PrivateKey, Revocations, Role, Security, Service, TcpConnector,
@@ -34,6 +36,8 @@ use crate::folder::{DAMAGED_FOLDER, DataFolder};
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(200);
+/// Interval at which a node looks whether its damaged stores are still there.
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reads all stores except the file data. If one is damaged, gets a new identity and returns `true`. The folder must
 /// then be opened again.
@@ -51,6 +55,19 @@ pub async fn if_damaged(folder: &Arc<DataFolder>) -> anyhow::Result<bool> {
         "this node joins again as a new one: check its disk, then remove the folder 'damaged'"
     );
     Ok(true)
+}
+
+/// Lets `doctor` name this node until an operator has removed the damaged stores. Cancel safe.
+pub async fn report(node: &Node, folder: &DataFolder) -> Infallible {
+    loop {
+        let damaged = folder.store(DAMAGED_FOLDER);
+        let exists = spawn_blocking(move || damaged.exists()).await.unwrap_or(false);
+        node.set_rejoined(exists);
+        if !exists {
+            return std::future::pending().await;
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
 }
 
 async fn rejoin(folder: &Arc<DataFolder>, damage: &str) -> anyhow::Result<()> {

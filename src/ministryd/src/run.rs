@@ -83,6 +83,7 @@ pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Re
     let ended = tokio::select! {
         ended = watch(&node, &folder, &health, &mut signals) => ended,
         never = certificate::keep_fresh(renewal, &node, &folder) => match never {},
+        never = rejoin::report(&node, &folder) => match never {},
         never = file_tree::run(&node, &folder, &settings) => match never {},
     };
     if let Ended::Failed(reason) = &ended {

@@ -46,6 +46,7 @@
 
 mod block_files;
 mod checksums;
+mod damage;
 mod folders;
 mod generations;
 mod index;
@@ -67,6 +68,7 @@ mod spoiled;
 mod tests;
 mod tombstones;
 
+pub use damage::find_damage;
 pub use generations::read_history;
 pub use scrub_state::ScrubState;
 

@@ -33,6 +33,8 @@ pub struct NodeHealth {
     pub clock: ClockState,
     /// Other nodes whose logs the leaders on this node have seen go back, within a day.
     pub reverted: BTreeSet<NodeId>,
+    /// It has joined again because its log or state was damaged, and no operator has removed the damaged stores yet.
+    pub has_rejoined: bool,
 }
 
 /// The reply to [`crate::node::Node::checkup`].

@@ -91,18 +91,25 @@ impl Metadata {
         }
         let governments = stores.iter().filter_map(|(source, stores)| {
             let machine = GovernmentMachine::open(Arc::clone(&stores.state)).ok()?;
-            Some((stores.catch_up(GroupId::CLUSTER, &machine)?, *source, machine))
+            Member::caught_up(source, stores, GroupId::CLUSTER, machine)
         });
-        let (government, behind) = newest(governments).ok_or_else(|| {
+        let (government, others) = newest(GroupId::CLUSTER, governments).ok_or_else(|| {
             anyhow!("no data folder has the state of the cluster: name the folders of other nodes")
         })?;
         let map = government.map().borrow().clone();
         let (mut ministries, mut outdated) = (BTreeMap::new(), Vec::new());
-        let mut check = |what: String, machine: &dyn StateMachine, behind: &[&Source]| {
+        let mut check = |what: String, machine: &dyn StateMachine, others: &Others<'_>| {
+            for source in &others.forked {
+                outdated.push(format!(
+                    "{what} lacks changes that only {} has, because the other nodes had lost them and went on: \
+                     rescue that folder alone too",
+                    source.path.text()
+                ));
+            }
             let voters = machine.applied()?.membership.membership.voters();
             // An older copy of a folder has forgotten what its node has acknowledged.
             let is_older = |source: &Source| {
-                behind.iter().any(|other| std::ptr::eq(*other, source))
+                others.behind.iter().any(|other| std::ptr::eq(*other, source))
                     && source.has_gone_back(sources, &map)
             };
             let members = stores.iter().map(|(source, _)| *source);
@@ -116,17 +123,17 @@ impl Metadata {
             }
             anyhow::Ok(())
         };
-        check("the state of the cluster".to_owned(), &government, &behind)?;
+        check("the state of the cluster".to_owned(), &government, &others)?;
         // A removed ministry may have inodes that an old state of its successor lacks.
         let (mut id, mut last) = (MinistryId::ROOT, government.routing().borrow().last_ministry);
         while id.0 <= last.0 + MINISTRIES_AHEAD {
             let copies = stores.iter().filter_map(|(source, stores)| {
                 let machine = NamespaceMachine::open(id, Arc::clone(&stores.state)).ok()?;
-                Some((stores.catch_up(id.group(), &machine)?, *source, machine))
+                Member::caught_up(source, stores, id.group(), machine)
             });
-            if let Some((machine, behind)) = newest(copies) {
+            if let Some((machine, others)) = newest(id.group(), copies) {
                 if map.ministries.contains_key(&id) {
-                    check(format!("the state of ministry {id}"), &machine, &behind)?;
+                    check(format!("the state of ministry {id}"), &machine, &others)?;
                 }
                 ministries.insert(id, machine);
                 last = last.max(id);
@@ -240,15 +247,59 @@ impl Stores {
     }
 }
 
-/// Returns the newest of the states of a group, and the folders with an older one.
-fn newest<'a, M>(
-    states: impl Iterator<Item = (LogPosition, &'a Source, M)>,
-) -> Option<(M, Vec<&'a Source>)> {
-    let mut states = Vec::from_iter(states);
-    states.sort_by_key(|(position, ..)| *position);
-    let (last, _, machine) = states.pop()?;
-    let behind = states.into_iter().filter(|(position, ..)| *position < last);
-    Some((machine, behind.map(|(_, source, _)| source).collect()))
+/// The state of a group in one folder.
+struct Member<'a, M> {
+    source: &'a Source,
+    log: Option<&'a RocksLog>,
+    machine: M,
+    /// The last entry that is known to be committed.
+    committed: Option<LogPosition>,
+    last: LogPosition,
+}
+
+impl<'a, M: StateMachine> Member<'a, M> {
+    /// Returns `None` if the folder has no state of the group.
+    fn caught_up(
+        source: &'a Source,
+        stores: &'a Stores,
+        group: GroupId,
+        machine: M,
+    ) -> Option<Self> {
+        let log = stores.log.as_ref();
+        let applied = machine.applied().ok().and_then(|applied| applied.position);
+        let committed = applied.max(log.and_then(|log| log.last_committed(group).ok()?));
+        let last = stores.catch_up(group, &machine)?;
+        Some(Member { source, log, machine, committed, last })
+    }
+
+    /// Returns whether this state certainly lacks an entry.
+    fn lacks(&self, group: GroupId, entry: LogPosition) -> bool {
+        let own = self.log.and_then(|log| log.position_at(group, entry.index).ok()?);
+        entry.index > self.last.index || own.is_some_and(|own| own != entry)
+    }
+}
+
+/// The folders whose state of a group is not the newest.
+struct Others<'a> {
+    behind: Vec<&'a Source>,
+    /// Those with committed entries that the newest state lacks.
+    forked: Vec<&'a Source>,
+}
+
+/// Returns the newest of the states of a group.
+fn newest<'a, M: StateMachine>(
+    group: GroupId,
+    members: impl Iterator<Item = Member<'a, M>>,
+) -> Option<(M, Others<'a>)> {
+    let mut members = Vec::from_iter(members);
+    members.sort_by_key(|member| member.last);
+    let newest = members.pop()?;
+    members.retain(|member| member.last < newest.last);
+    let is_forked =
+        |member: &&Member<'_, M>| member.committed.is_some_and(|entry| newest.lacks(group, entry));
+    let forked = members.iter().filter(is_forked).map(|member| member.source).collect();
+    let behind = members.iter().map(|member| member.source).collect();
+    Some((newest.machine, Others { behind, forked }))
 }
 
 /// Copies a folder with its subfolders.

@@ -149,6 +149,15 @@ fn of_logs(health: &ClusterHealth, found: &mut Findings) {
             None,
         );
     }
+    for (node, _) in health.nodes.iter().filter(|(_, health)| health.has_rejoined) {
+        found.add(
+            Urgency::Notice,
+            format!("node {} has joined again, because its log or state was damaged", node.short()),
+            "It is refilled. Its log file names the damage. Check the disk of that machine, then remove 'damaged' from its \
+             data folder, or it will not be refilled a second time.",
+            None,
+        );
+    }
     for (node, time) in health.stuck_electors.iter().filter(|(_, time)| **time >= LAG_SHOWN) {
         found.add(
             Urgency::Act,

@@ -206,25 +206,28 @@ pub(super) fn replace(
     Ok(file)
 }
 
+/// Returns why a log that begins with these bytes cannot be opened.
+pub(super) fn why_unreadable(bytes: &[u8], path: &str, kind: u32) -> Option<String> {
+    // The file was renamed into place when it was complete, so its first record must be valid.
+    match bytes.first_chunk().and_then(|first| decode(kind, first)) {
+        Some([FORMAT, 0, 0]) => None,
+        Some([format, 0, 0]) => Some(format!(
+            "{path} has format {format}, but this version of ministryd needs {FORMAT}"
+        )),
+        _ => Some(format!("the first record of {path} is damaged")),
+    }
+}
+
 fn read_all(file: &dyn DiskFile, path: &str, kind: u32) -> Result<Vec<Record>, ChunkError> {
     let size = file.size().map_err(ChunkError::from_io("stat", path))?;
     let size = usize::try_from(size)
         .map_err(|_| ChunkError::DamagedStore(format!("{path} has {size} bytes")))?;
     let mut bytes = Vec::new();
     file.read_into(&mut bytes, 0, size).map_err(ChunkError::from_io("read", path))?;
-    let (slots, _) = bytes.as_chunks::<RECORD_BYTES>();
-    // The file was renamed into place when it was complete, so its first record must be valid.
-    match slots.first().and_then(|first| decode(kind, first)) {
-        Some([FORMAT, 0, 0]) => {}
-        Some([format, 0, 0]) => {
-            return Err(ChunkError::DamagedStore(format!(
-                "{path} has format {format}, but this version of ministryd needs {FORMAT}"
-            )));
-        }
-        _ => {
-            return Err(ChunkError::DamagedStore(format!("the first record of {path} is damaged")));
-        }
+    if let Some(why) = why_unreadable(&bytes, path, kind) {
+        return Err(ChunkError::DamagedStore(why));
     }
+    let (slots, _) = bytes.as_chunks::<RECORD_BYTES>();
     let rest = slots.get(1..).unwrap_or(&[]);
     let records: Vec<Record> = rest.iter().filter_map(|slot| decode(kind, slot)).collect();
     if records.len() < rest.len() {
