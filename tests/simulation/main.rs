@@ -430,7 +430,7 @@ fn placement_groups_split_under_load_and_faults() {
 
 #[test]
 fn one_bad_node_costs_no_data() {
-    // The first ten seeds have fixed plans.
+    // The first eleven seeds have fixed plans.
     play_seeds(Scenario::BadNode, ministry_tests::sizes::size(SCENARIO_SEEDS, 12, 300));
 }
 

@@ -450,9 +450,11 @@ impl Local {
         block: u64,
         copy: Bytes,
     ) -> Result<bool, DataError> {
-        let repair = move |store: &ChunkStore| store.repair(object, block, &copy);
-        let is_replaced = self.run(&self.work, Some(object.inode), repair).await?;
-        if is_replaced {
+        let repair = move |store: &ChunkStore| {
+            Ok((is_to_blame(store, object, block), store.repair(object, block, &copy)?))
+        };
+        let (is_to_blame, is_replaced) = self.run(&self.work, Some(object.inode), repair).await?;
+        if is_replaced && is_to_blame {
             self.damage.note(object);
         }
         Ok(is_replaced)
@@ -682,6 +684,11 @@ fn blocks(store: &ChunkStore, object: ObjectId, bytes: Range<u64>) -> Result<Blo
     Ok((DataAction::Restore { offset, length, checksums: read.checksums, end }, read.data))
 }
 
+/// Returns whether this node's disk has caused the damage of a block.
+fn is_to_blame(store: &ChunkStore, object: ObjectId, block: u64) -> bool {
+    !store.is_spoiled(object, block).unwrap_or(false)
+}
+
 /// Returns the digests of a range of blocks.
 fn digested(
     store: &ChunkStore,
@@ -693,7 +700,9 @@ fn digested(
     let (sequence, end) =
         found.map_or((None, 0), |found| (Some(found.truncate_sequence), found.end));
     let digests = store.digests_or_damage(object, bytes.start / BLOCK..bytes.end / BLOCK)?;
-    if digests.contains(&DAMAGED_DIGEST) {
+    let mut blocks = (bytes.start / BLOCK..).zip(&digests);
+    if blocks.any(|(block, digest)| *digest == DAMAGED_DIGEST && is_to_blame(store, object, block))
+    {
         damage.note(object);
     }
     Ok(Digested { digests, sequence, next: store.next_data(object, bytes.end)?, end })

@@ -9,14 +9,14 @@
 //!    may have synced it before.
 //! 5. The node offers the member to the president, who adds it to the in-sync sets.
 //!
-//! These regions may differ:
+//! These regions may differ ([`super::knowledge`]):
 //!
 //! * What changed while the member was away. Each member that has been in sync since then has a record
 //!   (`replication::missed`).
 //! * What the member did not complete with the others, and what it was writing at an unclean stop. Its
 //!   disk has a record ([`ministry_storage::ChunkStore::uncertain`]).
 //!
-//! All objects of both nodes are compared if a record is missing: the member is new, its disk was
+//! All objects of the group are compared if a record is missing: the member is new, its disk was
 //! replaced or has gone back in time, or no member was in sync all the time.
 //!
 //! # Invariants
@@ -33,26 +33,26 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
 use ministry_types::government::ClusterMap;
-use ministry_types::limits::DATA_FRAME_BYTES_MAX;
 use ministry_types::{
     Epoch, GroupRange, Incarnation, InodeId, NodeId, ObjectId, PgId, UncertainRegions, mutant,
 };
-use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Returning};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Recovery;
 use super::failure::Failure;
-use super::levelling::{Levelling, Purpose};
+use super::knowledge::{Knowledge, Returner};
+use super::levelling::Levelling;
 use super::pacing::FLIGHT_STEPS_MAX;
-use crate::storekeeper::disk::local::{ALL_BYTES, ALL_INODES, PAGE_OBJECTS};
+use super::purpose::{Gap, Purpose};
+use super::{Recovery, presence};
+use crate::storekeeper::disk::local::{ALL_BYTES, PAGE_OBJECTS};
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
 use crate::storekeeper::replication::loans::{Lent, lend};
 use crate::storekeeper::replication::missed::Missed;
@@ -85,11 +85,9 @@ pub(super) async fn bring_back(
         if let (Some(group), Some(process)) = (group, process) {
             let (since, objects, epoch) =
                 (group.master_since, map.pools.range(pg), Mutex::new(group.epoch));
-            let is_known = AtomicBool::new(false);
-            copied =
-                Return { recovery, node, process, pg, objects, since, epoch, is_known, progress }
-                    .attempt()
-                    .await;
+            copied = Return { recovery, node, process, pg, objects, since, epoch, progress }
+                .attempt()
+                .await;
         }
         replication.groups.end_return(pg, node);
         copied
@@ -160,8 +158,6 @@ struct Return<'a> {
     since: Epoch,
     /// The newest epoch in which the member was seen to get all changes.
     epoch: Mutex<Epoch>,
-    /// The records of this master tell what the member has missed.
-    is_known: AtomicBool,
     progress: &'a Progress,
 }
 
@@ -187,11 +183,16 @@ impl Return<'_> {
         let Return { pg, node, process, .. } = *self;
         groups.join(pg, node, process);
         ranges.drained(self.objects).await;
-        let mut rest = match changes.resume(pg, node, process, view.standing(pg)) {
+        let resumed = changes.resume(pg, node, process, view.standing(pg));
+        let knowledge = self.returner().knowledge().await.map_err(reason)?;
+        let mut rest = match resumed {
             Some(rest) if !mutant!("comparison-begins-again") => rest,
-            _ => self.differences().await?,
+            _ => knowledge.differences(),
         };
-        let result = self.complete(&mut rest).await;
+        if !rest.is_empty() {
+            self.returner().await_returning_witness().await;
+        }
+        let result = self.complete(&mut rest, &knowledge).await;
         match result {
             Ok(_) => groups.offer(pg, node),
             Err(_) => changes.suspend(pg, node, (process, *self.epoch.lock()), rest),
@@ -211,46 +212,12 @@ impl Return<'_> {
         is_needed
     }
 
-    /// Returns what may differ: what the member has missed, and what either node is not sure of.
-    async fn differences(&self) -> Result<Missed, String> {
-        let Replication { view, local, changes, .. } = &*self.recovery.replication;
-        let map = view.map();
-        let absence = map.pgs.get(self.pg).and_then(|group| group.away.get(&self.node));
-        let seen = absence
-            .and_then(|absence| local.store_history().witnessed.remove_entry(&absence.process));
-        if let Some((process, generation)) = seen {
-            self.send(DataAction::Witness { process, generation }).await?;
-        }
-        let (_, payload) = self.send(DataAction::Review).await?;
-        let theirs: Returning =
-            postcard::from_bytes(&payload).map_err(|error| error.to_string())?;
-        let is_known = absence.is_some_and(|absence| {
-            (absence.witnesses.contains(&view.me) && theirs.processes.contains(&absence.process))
-                || mutant!("replaced-disk-is-not-noticed")
-        });
-        if !is_known {
-            let mut all = Missed::default();
-            all.add_spans([ALL_INODES]);
-            return Ok(all);
-        }
-        self.is_known.store(true, Ordering::Relaxed);
-        let mut differences = changes.missed(self.pg);
-        // If all members were restarted, this node's own data may differ too, until it has been in sync with the member.
-        let were_equal = (self.recovery.departures)(self.pg, self.node)
-            .is_some_and(|left| self.recovery.tenures.began_before(self.pg, left))
-            && !mutant!("master-doubts-its-start-for-ever");
-        let mine = if were_equal { &UncertainRegions::default() } else { local.history().1 };
-        for (object, bytes) in mine.objects.iter().chain(&theirs.regions.objects) {
-            if self.objects.contains(*object) {
-                differences.add_bytes(object.inode, bytes.clone());
-            }
-        }
-        differences.add_spans(mine.inodes.iter().cloned().chain(theirs.regions.inodes));
-        Ok(differences)
+    fn returner(&self) -> Returner<'_> {
+        Returner { recovery: self.recovery, pg: self.pg, since: self.since, node: self.node }
     }
 
     /// Makes the member equal and durable. Removes from `rest` what is done. Returns the number of copied bytes.
-    async fn complete(&self, rest: &mut Missed) -> Result<u64, String> {
+    async fn complete(&self, rest: &mut Missed, knowledge: &Knowledge) -> Result<u64, String> {
         let replication = &self.recovery.replication;
         self.progress.expect(rest.files(usize::MAX).len() as u64);
         for span in rest.spans() {
@@ -267,8 +234,9 @@ impl Return<'_> {
                 rest.resolve(end, found);
             } else if !files.is_empty() {
                 let rest = Mutex::new(&mut *rest);
-                let compared =
-                    files.into_iter().map(|(inode, ranges)| self.compare(inode, ranges, &rest));
+                let compared = files.into_iter().map(|(inode, ranges)| {
+                    self.compare(inode, ranges, knowledge.gap(inode), &rest)
+                });
                 let mut compared =
                     futures::stream::iter(compared).buffer_unordered(FLIGHT_STEPS_MAX);
                 while let Some(more) = compared.next().await {
@@ -287,18 +255,25 @@ impl Return<'_> {
         Ok(copied)
     }
 
-    /// Lists the first of these inodes that have an object at either node. Also returns where the listed part ends.
+    /// Lists the first of these inodes that have an object at the master, at the member, or at a node from which the master
+    /// can refill one that it has lost. Also returns where the listed part ends.
     async fn list(&self, inodes: Range<u64>) -> Result<(u64, Vec<InodeId>), String> {
+        let Return { recovery, since, pg, node, .. } = *self;
         let mut found = self.list_here(inodes.clone(), PAGE_OBJECTS).await?;
-        let inodes = inodes.start..page_end(&found, &inodes);
-        let (outcome, payload) = self.send(DataAction::List { inodes }).await?;
-        let DataOutcome::Listed { end } = outcome else {
-            return Err(format!("unexpected reply {outcome:?} to a listing"));
-        };
-        let theirs: Vec<InodeId> =
-            postcard::from_bytes(&payload).map_err(|error| error.to_string())?;
+        let mut end = page_end(&found, &inodes);
+        let list = |node| presence::list(&recovery.replication, since, pg, node, inodes.start..end);
+        let mut others = recovery.references(pg, since);
+        others.retain(|other| *other != node && !mutant!("catch-up-lists-only-two-members"));
+        let more = join_all(
+            others.into_iter().map(|other| self.returner().patiently(move || list(other))),
+        );
+        let (theirs, more) = tokio::join!(list(node), more);
+        let theirs = theirs.map_err(reason)?.ok_or(NOT_NEEDED)?;
+        for (reached, page) in more.into_iter().flatten().chain([theirs]) {
+            end = end.min(reached);
+            found.extend(page);
+        }
         found.retain(|inode| inode.0 < end);
-        found.extend(theirs);
         Ok((end, found))
     }
 
@@ -313,17 +288,17 @@ impl Return<'_> {
         &self,
         inode: InodeId,
         ranges: Vec<Range<u64>>,
+        gap: Gap,
         rest: &Mutex<&mut Missed>,
     ) -> u64 {
         let Return { recovery, since, pg, node, .. } = *self;
         let object = ObjectId { inode, shard: self.objects.shard };
-        let levelling = Levelling::new(
-            recovery,
-            since,
-            object,
-            Purpose::CatchUp { is_known: self.is_known.load(Ordering::Relaxed) },
-            Some(self.progress),
-        );
+        if gap == Gap::Unknown {
+            // The last slave may have left since this attempt began.
+            self.returner().await_absent_witness().await;
+        }
+        let levelling =
+            Levelling::new(recovery, since, object, Purpose::CatchUp(gap), Some(self.progress));
         let members = || Vec::from_iter(self.is_needed().then_some(node));
         // Requests to a member that has failed end without an error.
         let mut done = 0;
@@ -359,13 +334,17 @@ impl Return<'_> {
     async fn send(&self, action: DataAction) -> Result<(DataOutcome, Bytes), String> {
         let Return { recovery, since, pg, node, .. } = *self;
         let delivery = Delivery { replication: &recovery.replication, node, since, number: 0 };
-        match deliver(&delivery, DataRequest::of_group(pg, since, action), &Bytes::new(), |_| {})
-            .await
-        {
-            Ok(Some(answer)) => Ok(answer),
-            Ok(None) | Err(DataError::WrongEpoch { .. }) => Err(NOT_NEEDED.to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
+        let request = DataRequest::of_group(pg, since, action);
+        let answer = deliver(&delivery, request, &Bytes::new(), |_| {}).await.map_err(reason)?;
+        answer.ok_or_else(|| NOT_NEEDED.to_owned())
+    }
+}
+
+/// Returns why an attempt has failed.
+fn reason(error: DataError) -> String {
+    match error {
+        DataError::WrongEpoch { .. } => NOT_NEEDED.to_owned(),
+        error => error.to_string(),
     }
 }
 
@@ -401,31 +380,6 @@ pub fn uncertain(replication: &Replication) -> UncertainRegions {
         uncertain.inodes.clone_from(&left.inodes);
     }
     uncertain
-}
-
-/// Answers the question of a master where this node's data may differ.
-pub fn answer_review(
-    replication: &Replication,
-    pg: PgId,
-) -> Result<(DataOutcome, Bytes), DataError> {
-    let (mut processes, left) = replication.local.history();
-    let (view, history) = (&replication.view, replication.local.store_history());
-    processes.retain(|process| history.is_current(*process, []));
-    let absence = view.map().pgs.get(pg).and_then(|group| Some(group.away.get(&view.me)?.process));
-    if absence.is_some_and(|process| !history.is_current(process, [])) {
-        replication.local.damage.note_went_back();
-    }
-    let (mut regions, objects) = (left.clone(), replication.view.range(pg));
-    regions.objects.retain(|(object, _)| objects.contains(*object));
-    regions.objects.extend(replication.changes.doubts(pg, replication.view.standing(pg)));
-    let encode = |returning: &Returning| {
-        Bytes::from(postcard::to_stdvec(returning).expect("plain data always encodes"))
-    };
-    let mut payload = encode(&Returning { processes, regions });
-    if payload.len() > DATA_FRAME_BYTES_MAX {
-        payload = encode(&Returning::default());
-    }
-    Ok((DataOutcome::Done, payload))
 }
 
 /// Answers the request of a master for a page of a group's objects.

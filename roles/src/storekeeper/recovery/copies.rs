@@ -63,6 +63,21 @@ pub(super) async fn ask(
     }
 }
 
+/// As [`ask`], but a member that is being brought up to date is asked until it replies too, and an error ends its return.
+pub(super) async fn ask_of_group(
+    replication: &Replication,
+    since: Epoch,
+    pg: PgId,
+    node: NodeId,
+    action: DataAction,
+) -> Result<Reply, DataError> {
+    let request = DataRequest::of_group(pg, since, action);
+    if !replication.groups.is_joining(pg, node) {
+        return ask(replication, since, node, request).await;
+    }
+    deliver(&Delivery { replication, node, since, number: 0 }, request, &Bytes::new(), |_| {}).await
+}
+
 /// Tells a returning member that the object exists. If it has no files, it is then compared as a whole.
 pub(super) async fn expect(
     replication: &Replication,

@@ -1,12 +1,14 @@
 //! Makes members equal again after a failure. Uses [`super::disk`] and [`super::replication`].
 //!
 //! ```text
-//!  master_tasks ─┬─ takeover: this node has become master ─┬─ levelling: copies what differs
+//!  master_tasks ─┬─ takeover: this node has become master ─┬─ levelling: makes an object equal, for a purpose
 //!                │   └─ restart: after a loss of power ────┤   ├─ vote, majority: find the right blocks
-//!                └─ catch_up: a member is not in sync ─────┤   ├─ refill: replaces a whole object
-//!  scrub: verifies all replicas from time to time ─────────┤   ├─ repair: replaces a damaged block
-//!  presence: finds objects that a member has lost ─────────┘   ├─ pacing: lets clients go first
+//!                └─ catch_up: a member is not in sync ─────┤   ├─ transfer: copies the blocks that differ
+//!  scrub: verifies all replicas from time to time ─────────┤   ├─ refill: replaces a whole object
+//!  presence: finds objects that a member has lost ─────────┘   ├─ repair: replaces a damaged block
+//!                                                              ├─ pacing: lets clients go first
 //!                                                              └─ walk: chooses the regions
+//!  knowledge, review: find out where a member that has left may differ
 //!  disputes: refuses to read what differs without a majority
 //!  on_demand: repairs and refills what a request needs
 //!  tenure: remembers since when this process is in sync
@@ -17,6 +19,7 @@ pub mod catch_up;
 pub mod copies;
 pub mod disputes;
 mod failure;
+mod knowledge;
 pub mod leftovers;
 mod levelling;
 mod majority;
@@ -24,12 +27,15 @@ pub mod master_tasks;
 pub mod on_demand;
 mod pacing;
 pub mod presence;
+mod purpose;
 mod refill;
 mod repair;
 mod restart;
+pub mod review;
 pub mod scrub;
 pub mod takeover;
 mod tenure;
+mod transfer;
 mod vote;
 mod walk;
 
@@ -37,6 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ministry_types::government::NodeCondition;
+use ministry_types::placement::PlacementGroup;
 use ministry_types::stores::StoreHealth;
 use ministry_types::{Epoch, NodeId, PgId};
 use tokio::sync::Semaphore;
@@ -95,23 +102,33 @@ impl Recovery {
     /// ones that have left last, as far as they are alive, because they have all synced data too.
     fn references(&self, pg: PgId, since: Epoch) -> Vec<NodeId> {
         let view = &self.replication.view;
-        let (in_sync, map) = (view.in_sync_slaves(pg, since), view.map());
-        let Some(group) =
-            map.pgs.get(pg).filter(|group| in_sync.is_empty() && group.master_since == since)
-        else {
+        let in_sync = view.in_sync_slaves(pg, since);
+        if !in_sync.is_empty() || view.map().pgs.get(pg).is_none_or(|of| of.master_since != since) {
             return in_sync;
+        }
+        self.last_to_leave(pg, |condition| condition == NodeCondition::Alive)
+    }
+
+    /// Returns the members that have left the in-sync set last, as far as their condition is wanted.
+    fn last_to_leave(&self, pg: PgId, is_wanted: impl Fn(NodeCondition) -> bool) -> Vec<NodeId> {
+        let map = self.replication.view.map();
+        let away = || map.pgs.get(pg).into_iter().flat_map(|group| group.away.keys().copied());
+        let last = away().map(|node| (self.departures)(pg, node)).max();
+        let counts = |node: &NodeId| {
+            Some((self.departures)(pg, *node)) == last
+                && map.nodes.get(node).is_some_and(|entry| is_wanted(entry.condition))
         };
-        let departure = |node: &NodeId| (self.departures)(pg, *node);
-        let last = group.away.keys().map(departure).max();
-        let is_alive = |node: &NodeId| {
-            map.nodes.get(node).is_some_and(|entry| entry.condition == NodeCondition::Alive)
+        away().filter(counts).collect()
+    }
+
+    /// Returns the other members if this master has no slave, and all of them, at least two, have left together and are
+    /// alive. Otherwise none. Each change that was acknowledged since is at one of them.
+    fn jury(&self, pg: PgId, since: Epoch) -> Vec<NodeId> {
+        let (last, map) = (self.references(pg, since), self.replication.view.map());
+        let are_all = |group: &PlacementGroup| {
+            group.in_sync.len() == 1 && last.len() >= 2 && last.len() + 1 == group.members.len()
         };
-        group
-            .away
-            .keys()
-            .copied()
-            .filter(|node| Some(departure(node)) == last && is_alive(node))
-            .collect()
+        if map.pgs.get(pg).is_some_and(are_all) { last } else { Vec::new() }
     }
 
     /// Returns what this node has found wrong with file data.

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 use super::Recovery;
 use super::failure::Failure;
-use super::levelling::{Levelling, Purpose};
+use super::levelling::Levelling;
+use super::purpose::Purpose;
 use super::repair::{self, Repair};
 
 /// Objects that are refilled for requests at the same time. Other requests are repeated.

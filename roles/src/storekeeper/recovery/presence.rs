@@ -13,15 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::future::try_join_all;
 use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, mutant};
-use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
+use ministry_wire::data::{DataAction, DataError, DataOutcome};
 use parking_lot::Mutex;
 
 use super::{Recovery, copies, on_demand};
 use crate::storekeeper::replication::Replication;
-use crate::storekeeper::replication::forwarding::{Delivery, deliver};
 
 /// Inode numbers in a window. A member that has just started must list 16 folders for one.
 const WINDOW_INODES: u64 = 4096;
@@ -219,13 +217,8 @@ pub(super) async fn list(
     node: NodeId,
     inodes: Range<u64>,
 ) -> Result<Option<(u64, Vec<InodeId>)>, DataError> {
-    let request = DataRequest::of_group(pg, since, DataAction::List { inodes });
-    let reply = if replication.groups.is_joining(pg, node) {
-        deliver(&Delivery { replication, node, since, number: 0 }, request, &Bytes::new(), |_| {})
-            .await?
-    } else {
-        copies::ask(replication, since, node, request).await?
-    };
+    let reply =
+        copies::ask_of_group(replication, since, pg, node, DataAction::List { inodes }).await?;
     let Some((outcome, payload)) = reply else { return Ok(None) };
     match (outcome, postcard::from_bytes(&payload)) {
         (DataOutcome::Listed { end }, Ok(page)) => Ok(Some((end, page))),

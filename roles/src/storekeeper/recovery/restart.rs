@@ -6,16 +6,17 @@
 //!
 //! # Failure modes
 //!
-//! If only one of them answers, the master's intact blocks stay.
+//! A store that has gone back in time has no vote. If only one other member votes, the master's intact blocks stay.
 
 use std::collections::BTreeMap;
 
 use futures::StreamExt;
 use ministry_types::{Epoch, InodeId, ObjectId, PgId, mutant};
 
-use super::Recovery;
 use super::failure::Failure;
-use super::levelling::{Levelling, Purpose};
+use super::levelling::Levelling;
+use super::purpose::Purpose;
+use super::{Recovery, review};
 use crate::storekeeper::disk::local::ALL_BYTES;
 use crate::storekeeper::replication::Replication;
 
@@ -41,9 +42,19 @@ pub(super) async fn verify(recovery: &Recovery, pg: PgId, since: Epoch) -> Resul
         let new = local.objects(objects, inodes.clone(), usize::MAX).await?;
         files.extend(new.into_iter().map(|inode| (inode, vec![ALL_BYTES])));
     }
+    if files.is_empty() {
+        return Ok(());
+    }
+    let mut voters = Vec::new();
+    for node in recovery.references(pg, since) {
+        let is_current = review::of(&recovery.replication, since, pg, node).await?.is_some();
+        voters.extend((is_current || mutant!("old-store-votes")).then_some(node));
+    }
+    let voters = &voters;
     let verified = files.into_iter().map(|(inode, ranges)| async move {
         let object = ObjectId { inode, shard: objects.shard };
-        let levelling = Levelling::new(recovery, since, object, Purpose::Restart, None);
+        let levelling =
+            Levelling::new(recovery, since, object, Purpose::Restart(voters.clone()), None);
         (inode, levelling.run(&ranges, Vec::new).await)
     });
     let mut verified = futures::stream::iter(verified).buffer_unordered(FILES_AT_ONCE);

@@ -29,8 +29,9 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::failure::Failure;
-use super::levelling::{Levelling, Purpose};
+use super::levelling::Levelling;
 use super::pacing::FLIGHT_STEPS_MAX;
+use super::purpose::Purpose;
 use super::{Recovery, presence};
 use crate::clock::Clock;
 use crate::storekeeper::disk::local::{ALL_BYTES, ALL_INODES, PAGE_OBJECTS};

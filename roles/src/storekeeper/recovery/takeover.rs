@@ -41,7 +41,8 @@ use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Unfin
 use tokio::time::{Instant, timeout_at};
 
 use super::failure::Failure;
-use super::levelling::{Levelling, Purpose};
+use super::levelling::Levelling;
+use super::purpose::Purpose;
 use super::{Recovery, restart};
 use crate::storekeeper::replication::loans::until_known;
 use crate::storekeeper::replication::{Replication, effects};
@@ -78,7 +79,7 @@ pub(super) async fn take_over(recovery: &Recovery, pg: PgId, since: Epoch) {
     let files = by_file(&interrupted.changes).into_iter();
     let levelled = files.map(|(inode, (truncates, ranges))| async move {
         let object = ObjectId { inode, shard: replication.view.range(pg).shard };
-        let purpose = Purpose::Interrupted(truncates);
+        let purpose = Purpose::Interrupted { ranges: ranges.clone(), truncates };
         let members = || replication.groups.slaves_for_levelling(pg, since);
         let levelling = Levelling::new(recovery, since, object, purpose, None);
         let levelled = levelling.run(&ranges, members).await;

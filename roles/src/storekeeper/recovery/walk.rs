@@ -18,6 +18,11 @@ pub(super) fn span(one: Option<Range<u64>>, other: Option<Range<u64>>) -> Option
         .reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))
 }
 
+/// Returns the lower of two offsets at which data may begin.
+pub(super) fn earlier(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    one.into_iter().chain(other).min()
+}
+
 /// Returns the end of the region that has this byte.
 pub(super) fn region_end(at: u64) -> u64 {
     ((at / REGION_BYTES + 1) * REGION_BYTES).min(FILE_BYTES_MAX)

@@ -170,6 +170,14 @@ impl Groups {
         self.state.lock().joining.contains_key(&(pg, node))
     }
 
+    /// Returns whether a returning member is equal to this master, and will soon be in sync.
+    pub fn has_levelled_member(&self, pg: PgId) -> bool {
+        self.state
+            .lock()
+            .joining(pg)
+            .any(|(_, stage)| matches!(stage, Stage::Flushing | Stage::Offered))
+    }
+
     /// Returns the process of a member that is being brought up to date.
     pub fn joining_process(&self, pg: PgId, node: NodeId) -> Option<Incarnation> {
         self.state.lock().joining.get(&(pg, node)).map(|joining| joining.incarnation)

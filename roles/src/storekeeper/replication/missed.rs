@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ministry_types::regions::join_ranges;
-use ministry_types::{InodeId, mutant};
+use ministry_types::{GroupRange, InodeId, UncertainRegions, mutant};
 use ministry_wire::data::Unfinished;
 
 use crate::storekeeper::disk::local::ALL_BYTES;
@@ -67,6 +67,14 @@ impl Missed {
         if self.ranges.len() > RANGES_MAX {
             self.coarsen();
         }
+    }
+
+    /// Adds the regions that belong to these objects.
+    pub fn add_regions(&mut self, regions: &UncertainRegions, objects: GroupRange) {
+        for (object, bytes) in regions.objects.iter().filter(|(of, _)| objects.contains(*of)) {
+            self.add_bytes(object.inode, bytes.clone());
+        }
+        self.add_spans(regions.inodes.iter().cloned());
     }
 
     /// Adds all objects of these inodes.
@@ -124,6 +132,16 @@ impl Missed {
         let before = self.ranges.range((inode, 0)..=(inode, byte)).next_back();
         before.is_some_and(|(_, end)| byte < *end)
             || self.spans.iter().any(|span| span.contains(&inode.0))
+    }
+
+    /// Returns whether any part of a file must be compared.
+    pub fn contains_file(&self, inode: InodeId) -> bool {
+        self.ranges.range((inode, 0)..=(inode, u64::MAX)).next().is_some()
+            || self.spans.iter().any(|span| span.contains(&inode.0))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.ranges.is_empty() && self.spans.is_empty()
     }
 
     pub fn spans(&self) -> &[Range<u64>] {

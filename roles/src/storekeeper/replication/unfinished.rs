@@ -116,6 +116,8 @@ struct OfGroup {
     standing: Standing,
     /// What members lack that are not in sync.
     missed: Missed,
+    /// The last epoch in which the group was seen to have a slave, and the part of `missed` that came after it.
+    since_slave: (Epoch, Missed),
     /// For each member that this master has begun to compare.
     checkpoints: BTreeMap<NodeId, Checkpoint>,
     /// Files that got a truncate sequence from their master while this process was not in sync.
@@ -141,6 +143,9 @@ impl OfGroup {
             self.missed = Missed::default();
             self.checkpoints.clear();
         }
+        if now.has_slave {
+            self.since_slave = (now.epoch, Missed::default());
+        }
         if now.is_in_sync {
             self.aligned.clear();
         }
@@ -156,6 +161,9 @@ impl OfGroup {
     /// Records a change that members may lack.
     fn miss(&mut self, change: &Unfinished) {
         self.missed.add(change);
+        if !self.standing.has_slave {
+            self.since_slave.1.add(change);
+        }
         if !mutant!("resumed-comparison-ignores-changes") {
             self.checkpoints.values_mut().for_each(|checkpoint| checkpoint.rest.add(change));
         }
@@ -333,13 +341,21 @@ impl Changes {
         Interrupted { changes, given_up }
     }
 
-    /// Returns what members may lack that are not in sync.
-    pub fn missed(&self, pg: PgId) -> Missed {
+    /// Returns what a member may lack that is not in sync. `left`: the epoch in which it has left, if that is known.
+    ///
+    /// The last slave does not get what only others lack. Nobody could confirm it, and it would replace a good copy.
+    pub fn missed(&self, pg: PgId, left: Option<Epoch>) -> Missed {
         let interrupted = self.interrupted(pg).changes;
         let mut inner = self.lock();
-        let missed = &mut inner.groups.entry(pg).or_default().missed;
-        interrupted.iter().for_each(|change| missed.add(change));
-        missed.clone()
+        let OfGroup { missed, since_slave: (with_slave, recent), .. } =
+            inner.groups.entry(pg).or_default();
+        for change in &interrupted {
+            missed.add(change);
+            recent.add(change);
+        }
+        let was_last =
+            left > Some(*with_slave) && !mutant!("last-slave-gets-what-others-have-missed");
+        if was_last { recent.clone() } else { missed.clone() }
     }
 
     /// Begins to record what a member misses from now on. Returns what is left to compare, if an earlier attempt can go on.
@@ -439,6 +455,14 @@ impl Changes {
         of_group.is_some_and(|group| group.missed.contains(object.inode, byte))
     }
 
+    /// Returns whether any member may lack a change of the object that this process has made.
+    pub fn may_be_missed(&self, object: ObjectId) -> bool {
+        let is_given_up = self.has_given_up_of(object);
+        let inner = self.lock();
+        let of_group = inner.groups.get(&inner.pools.group_of(object));
+        is_given_up || of_group.is_some_and(|group| group.missed.contains_file(object.inode))
+    }
+
     /// Removes changes whose bytes this node has levelled as master. Members that are away may have
     /// them.
     pub fn levelled(&self, pg: PgId, interrupted: &Interrupted, standing: Standing) {
@@ -502,7 +526,8 @@ mod tests {
     }
 
     const PG: PgId = PgId(3);
-    const WHOLE: Standing = Standing { epoch: Epoch(5), is_whole: true, is_in_sync: true };
+    const WHOLE: Standing =
+        Standing { epoch: Epoch(5), is_whole: true, is_in_sync: true, has_slave: true };
 
     fn change(inode: u64) -> Record {
         vec![Unfinished { inode: InodeId(inode), start: 0, end: 10, truncates: Vec::new() }]
@@ -555,7 +580,7 @@ mod tests {
             let to = Incarnation(1);
             let forwarded = Forwarded { to, number, complete_below: number };
             changes.receive(master, (PG, change(number)), &forwarded, false, standing);
-            let missed = changes.missed(PG).files(usize::MAX);
+            let missed = changes.missed(PG, None).files(usize::MAX);
             missed.into_keys().map(|inode| inode.0).collect::<Vec<_>>()
         };
         let one_away = Standing { epoch: Epoch(6), is_whole: false, ..WHOLE };
@@ -569,7 +594,7 @@ mod tests {
     #[test]
     fn a_process_that_is_not_in_sync_forgets_nothing_that_it_has_begun() {
         let (changes, first) = (Arc::new(Changes::default()), (NodeId([1; 32]), 7));
-        let away = Standing { epoch: Epoch(6), is_whole: false, is_in_sync: false };
+        let away = Standing { epoch: Epoch(6), is_whole: false, is_in_sync: false, ..WHOLE };
         drop(changes.order(PG, change(1), WHOLE));
         let forwarded = Forwarded { to: Incarnation(1), number: 2, complete_below: 2 };
         changes.receive(first, (PG, change(2)), &forwarded, false, away);
@@ -585,7 +610,7 @@ mod tests {
         };
         assert_eq!(doubts(&changes), [1, 2, 3, 4]);
         assert!(changes.is_aligned(object(4)) && !changes.is_aligned(object(3)));
-        let back = Standing { epoch: Epoch(7), is_whole: true, is_in_sync: true };
+        let back = Standing { epoch: Epoch(7), ..WHOLE };
         let forwarded = Forwarded { number: 4, complete_below: 4, ..forwarded };
         changes.receive((NodeId([2; 32]), 8), (PG, change(5)), &forwarded, false, back);
         assert_eq!(doubts(&changes), [5]);

@@ -28,6 +28,8 @@ pub struct Standing {
     pub is_whole: bool,
     /// This process is in sync.
     pub is_in_sync: bool,
+    /// At least two members are in sync.
+    pub has_slave: bool,
 }
 
 impl ClusterView {
@@ -76,6 +78,7 @@ impl ClusterView {
         Standing {
             epoch: group.epoch,
             is_whole: group.is_whole(),
+            has_slave: group.in_sync.len() > 1,
             is_in_sync: group.in_sync.get(&self.me) == Some(&self.incarnation),
         }
     }

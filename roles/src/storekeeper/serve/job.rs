@@ -25,7 +25,9 @@ use super::answer::{Answer, GaugeGuard};
 use super::senders::Caller;
 use super::validation::{Role, check_role};
 use super::{Serving, copy, reads, replica_reads};
-use crate::storekeeper::recovery::{Recovery, catch_up, copies, on_demand, presence, takeover};
+use crate::storekeeper::recovery::{
+    Recovery, catch_up, copies, on_demand, presence, review, takeover,
+};
 use crate::storekeeper::replication::forwarding::{Delivery, Missing, Share, forward};
 use crate::storekeeper::replication::loans::confirm;
 use crate::storekeeper::replication::range_locks::{Place, claim};
@@ -247,7 +249,7 @@ async fn carry_out(
             record(replication, work);
             return copies::answer_compare(replication, request, *offset, *blocks, *align).await;
         }
-        (DataAction::Review, _) => return catch_up::answer_review(replication, request.pg),
+        (DataAction::Review, _) => return review::answer(replication, request.pg),
         (DataAction::Remember, _) => {
             return effects::answer(replication, request.pg, payload).map(no_payload);
         }

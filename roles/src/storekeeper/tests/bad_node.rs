@@ -3,11 +3,14 @@
 use ministry_storage::chunk_store::data_path;
 use ministry_storage::{Disk, MemoryDisk};
 use ministry_types::NodeId;
+use ministry_types::placement::GroupChange;
 use ministry_types::stores::ScrubFindings;
 use ministry_wire::admin::ScrubPart;
 use ministry_wire::data::CopySource;
 
+use super::cluster::Latency;
 use super::*;
+use crate::government::Order;
 use crate::storekeeper::recovery::catch_up::uncertain;
 use crate::storekeeper::{Storekeeper, Threads};
 
@@ -30,7 +33,11 @@ struct Bench {
 
 impl Bench {
     async fn new() -> Bench {
-        let mut cluster = Cluster::new(3);
+        Bench::among(3).await
+    }
+
+    async fn among(nodes: u8) -> Bench {
+        let mut cluster = Cluster::new(nodes);
         cluster.environment.threads = Threads::InPlace;
         let (object, members) =
             (ObjectId { inode: cluster.inode_in(0), shard: ShardId(0) }, cluster.members(0));
@@ -69,7 +76,7 @@ impl Bench {
                 .cluster
                 .stores
                 .get(id)
-                .map(|store| store.read(self.object, 0, LENGTH, &self.marks));
+                .map(|store| store.read(self.object, 0, self.bytes.len(), &self.marks));
             read.is_some_and(|read| read.is_ok_and(|read| read.data == self.bytes))
         };
         self.members.iter().map(is_right).collect()
@@ -110,6 +117,17 @@ impl Bench {
         self.stop(member).await;
         self.put_back(member, &self.earlier[member]);
         self.start(member).await;
+    }
+
+    /// Restarts both slaves, and keeps them from returning.
+    async fn leave_master_alone(&mut self) {
+        for slave in [1, 2].map(|member| self.members[member]) {
+            self.cluster.network.cut(self.members[0], slave);
+            self.cluster.kill(slave);
+            self.cluster.start(slave);
+        }
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(self.cluster.map.borrow().pgs.groups[0].in_sync.len(), 1);
     }
 
     /// Lets the master scrub everything, or the object with a preferred copy.
@@ -205,6 +223,124 @@ async fn healing_makes_no_majority_of_a_wrong_master() {
     assert!(bench.scrub(None).await.disputed.contains_key(&bench.object.inode));
     assert_eq!(bench.are_right(), [false, true, false]);
     bench.scrub(Some(1)).await;
+    assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], vec![0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_takeover_copies_only_the_bytes_of_an_interrupted_change() {
+    for (bad, good) in [(1, 2), (2, 1)] {
+        let mut bench = Bench::new().await;
+        bench.make_outdated(bad).await;
+        bench.write(100, bytes(3, 4)).await;
+        bench.stop(0).await;
+        assert!(bench.are_right()[good], "member {bad} is bad");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_have_left_together_outvote_a_master_without_a_record() {
+    for is_truncated in [false, true] {
+        let mut bench = Bench::new().await;
+        if is_truncated {
+            bench.marks = vec![mark(2, 0)];
+            bench.write(0, bytes(3, LENGTH)).await;
+            sleep(REST).await;
+        }
+        bench.make_outdated(0).await;
+        sleep(REST).await;
+        bench.leave_master_alone().await;
+        bench.stop(0).await;
+        bench.cluster.network.heal();
+        bench.start(0).await;
+        assert_eq!(bench.are_right(), [true; 3], "truncated: {is_truncated}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_member_that_has_left_last_is_the_witness_for_the_next() {
+    let mut bench = Bench::new().await;
+    bench.make_outdated(0).await;
+    bench.stop(2).await;
+    bench.write(50_000, bytes(3, 4)).await;
+    sleep(REST).await;
+    bench.stop(1).await;
+    // The witness needs longer to return.
+    bench.cluster.network.set_latency(Latency::Each(Duration::from_millis(250)));
+    bench.cluster.start(bench.members[1]);
+    let groups = &bench.keeper(0).replication.groups;
+    while !groups.is_joining(PgId(0), bench.members[1]) {
+        sleep(Duration::from_millis(10)).await;
+    }
+    bench.cluster.network.set_latency(Latency::None);
+    bench.start(2).await;
+    bench.scrub(None).await;
+    assert!(bench.are_right()[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_without_slaves_waits_for_a_witness_before_it_fills_a_new_disk() {
+    for is_back in [true, false] {
+        let mut bench = Bench::new().await;
+        bench.make_outdated(0).await;
+        bench.stop(2).await;
+        bench.stop(1).await;
+        bench.cluster.disks.insert(bench.members[2], MemoryDisk::default());
+        bench.cluster.start(bench.members[2]);
+        sleep(Duration::from_secs(20)).await;
+        if is_back {
+            bench.start(1).await;
+            bench.scrub(None).await;
+            assert!(bench.are_right()[1]);
+        } else {
+            sleep(Duration::from_secs(15)).await;
+            assert_eq!(bench.cluster.map.borrow().pgs.groups[0].in_sync.len(), 2);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_disk_gets_the_objects_that_its_master_has_lost() {
+    let mut bench = Bench::new().await;
+    bench.lose_while_down(0).await;
+    bench.stop(2).await;
+    bench.cluster.disks.insert(bench.members[2], MemoryDisk::default());
+    bench.start(2).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_gets_the_end_that_an_outvoted_master_has_lacked() {
+    let mut bench = Bench::among(4).await;
+    bench.earlier[0] = bench.disk(0).copy();
+    bench.bytes.resize(LENGTH + 9_000, 0);
+    bench.write(LENGTH - 4, bytes(3, 9_004)).await;
+    sleep(REST).await;
+    bench.make_outdated(0).await;
+    bench.cluster.president.moves_groups.store(true, std::sync::atomic::Ordering::Relaxed);
+    bench.cluster.drain(&[bench.members[2]]).await;
+    bench.members = bench.cluster.members(0);
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_stores_do_not_outvote_the_current_one_after_a_blackout() {
+    let mut bench = Bench::new().await;
+    bench.write(0, bytes(3, 9_000)).await;
+    for (member, id) in bench.members.clone().into_iter().enumerate() {
+        bench.cluster.kill(id);
+        bench.disk(member).crash(None);
+        if member > 0 {
+            bench.disk(member).put_back(&bench.earlier[member], |_| true);
+        }
+    }
+    bench.members.clone().into_iter().for_each(|id| bench.cluster.start(id));
+    // This president knows no histories of stores.
+    let (master, pg) = (bench.members[0], PgId(0));
+    let group = bench.cluster.map.borrow().pgs.groups[0].clone();
+    let in_sync = [(master, bench.cluster.incarnation(master))].into();
+    let change = GroupChange { pg, from: group.epoch, members: group.members, master, in_sync };
+    bench.cluster.give(Order::ChangeGroups { changes: vec![change], losses: [pg].into() });
+    bench.cluster.until_whole().await;
     assert_eq!(bench.are_right(), [true; 3]);
 }
 

@@ -301,9 +301,12 @@ impl Cluster {
         let in_sync = in_sync.iter().map(|node| (*node, self.incarnation(*node))).collect();
         let (members, from) = (group.members, group.epoch);
         let change = GroupChange { pg: PgId(pg), from, members, master, in_sync };
-        let reply = self
-            .president
-            .give(Order::ChangeGroups { changes: vec![change], losses: Default::default() });
+        self.give(Order::ChangeGroups { changes: vec![change], losses: Default::default() });
+    }
+
+    /// Gives an order that changes groups, and sends the map to all.
+    pub(super) fn give(&self, order: Order) {
+        let reply = self.president.give(order);
         assert!(matches!(reply, OrderReply::Epoch(_)), "{reply:?}");
         self.publish();
     }

@@ -127,6 +127,11 @@ impl BlockFiles {
         Ok(self.read_sums(block, block + 1)?.first().copied().unwrap_or(HOLE))
     }
 
+    /// Returns whether a block was made unreadable on purpose.
+    pub(super) fn is_spoiled(&self, block: u64) -> Result<bool, ChunkError> {
+        Ok(is_spoiled(&self.unverified(block)?, &self.path, block))
+    }
+
     /// Returns the data of a block, without verifying it. It is empty if the disk cannot read it.
     fn unverified(&self, block: u64) -> Result<Vec<u8>, ChunkError> {
         let mut data = Vec::with_capacity(BLOCK_BYTES);

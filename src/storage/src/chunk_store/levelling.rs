@@ -329,6 +329,16 @@ impl ChunkStore {
         })
     }
 
+    /// Returns whether a block was [spoiled](ChunkStore::spoil), so that the disk is not to blame for its damage.
+    pub fn is_spoiled(&self, id: ObjectId, block: u64) -> Result<bool, ChunkError> {
+        self.watched(|| {
+            check_range(block.saturating_mul(BLOCK), BLOCK as usize)?;
+            let object = self.objects.get(id);
+            let state = self.settled(&object, Sender::Levels)?;
+            state.files.as_ref().map_or(Ok(false), |files| files.is_spoiled(block))
+        })
+    }
+
     /// Returns whether the checksum of a damaged block confirms a copy. That is wrong only if the disk has lost a write of
     /// the checksum.
     pub fn is_original(&self, id: ObjectId, block: u64, copy: &[u8]) -> Result<bool, ChunkError> {

@@ -27,6 +27,8 @@ pub enum Job {
     Append,
     /// One of several kinds of change, or none.
     Mix,
+    /// Punches a hole from its start on.
+    Punch,
     /// Copies it with `copy_file_range`, and reads the copy.
     Copy,
     /// Reads it, and searches for its data.
@@ -105,6 +107,7 @@ async fn work(
         (Job::Mix, 2) => Change::Write { offset, length },
         (Job::Mix, 3) => Change::Resize(rng.random_range(SIZES)),
         (Job::Mix, 4) => Change::Punch { offset, length },
+        (Job::Punch, _) => Change::Punch { offset: 0, length },
         (Job::Copy, _) => return copy(client, file, rng).await,
         (Job::Read, _) => return read(client, file).await,
         _ => {

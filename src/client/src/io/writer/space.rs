@@ -213,7 +213,11 @@ impl Space {
         let mut chunks_max = REPORT_CHUNKS_MAX;
         if change.change == SpaceChange::Punch {
             chunks_max = PUNCH_CHUNKS_MAX;
-            // Skips existing holes, so that their size does not matter.
+        }
+        // Skips existing holes, so that their size does not matter. Only in long ranges: one disk is believed for that,
+        // and the other replicas would keep data that it has lost.
+        let is_long = (bytes.end - from) / place.chunk_bytes >= chunks_max;
+        if change.change == SpaceChange::Punch && (is_long || mutant!("punch-believes-a-hole")) {
             match self.data.seek(place, bytes.clone(), false).await? {
                 Some(data) => from = data,
                 None => return Ok((bytes, Vec::new())),
