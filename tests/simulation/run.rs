@@ -43,8 +43,9 @@ pub const CLIENTS: usize = 3;
 const OPERATIONS_MIN: u64 = 1_500;
 /// Duration of the faults in milliseconds.
 const TROUBLE: u64 = 24_000;
-/// Additional time for faults that wait for a victim, in units of ten milliseconds.
-const LATE: u64 = 1_500;
+/// Additional time for faults that wait for a victim, in units of ten milliseconds. After a blackout, the groups may wait 20 s
+/// for a voter that was wiped.
+const LATE: u64 = 3_500;
 /// Timeout for the start of a cluster without faults.
 const COMES_UP: u64 = 30_000;
 /// Timeout for the recovery after the faults.

@@ -341,9 +341,16 @@ impl<'a> Planner<'a> {
             ended
                 .is_some_and(|(report, process)| !report.storage.unsynced.contains(shard, *process))
         };
-        let complete = self.successor(&qualified.iter().copied().filter(has_all).collect());
-        let master = complete.or_else(|| self.successor(&qualified))?;
-        if complete.is_none() && !mutant!("lost-group-keeps-its-verifier") {
+        let complete = BTreeSet::from_iter(qualified.iter().copied().filter(has_all));
+        let master = self.successor(&complete).or_else(|| self.successor(&qualified))?;
+        // A disk that has lost its last second has an empty intent log too. The others must be free to outvote it.
+        let closed_by =
+            self.view.report(master).and_then(|report| report.storage.unsynced.closed_by);
+        let is_doubted = complete.len() == 1
+            && qualified.len() > 2
+            && closed_by != group.in_sync.get(&master).copied()
+            && !mutant!("one-empty-intent-log-is-believed");
+        if (complete.is_empty() || is_doubted) && !mutant!("lost-group-keeps-its-verifier") {
             self.losses.insert(pg);
         }
         *self.masterships.entry(master).or_default() += 1;

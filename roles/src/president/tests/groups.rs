@@ -106,20 +106,23 @@ fn a_group_whose_last_replica_is_revoked_goes_on_with_the_member_that_left_last(
 }
 
 #[test]
-fn a_group_gets_a_new_verifier_only_if_no_restarted_member_has_all_changes() {
+fn a_group_gets_a_new_verifier_unless_two_restarted_members_have_all_changes() {
     let (mut world, ..) = World::governed();
     for i in 0..5 {
         world.restart(i, 2);
         let report = world.last_reports.get_mut(&node(i)).and_then(|last| last.report_mut());
-        report.expect("it answers").storage.unsynced.all = i != 4;
+        report.expect("it answers").storage.unsynced.all = i < 3;
     }
     world.settle();
     let map = world.government.map();
     for (pg, group) in map.pgs.iter() {
-        match group.members.contains(&node(4)) {
-            true => assert_eq!((group.master, map.verifier(pg)), (node(4), Epoch(0))),
-            false => assert_eq!(map.verifier(pg), group.master_since),
-        }
+        let complete =
+            Vec::from_iter([3, 4].map(node).into_iter().filter(|of| group.members.contains(of)));
+        assert!(complete.is_empty() || complete.contains(&group.master));
+        assert_eq!(
+            map.verifier(pg),
+            if complete.len() == 2 { Epoch(0) } else { group.master_since }
+        );
     }
 }
 

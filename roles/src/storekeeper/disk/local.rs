@@ -77,9 +77,14 @@ impl Threads {
     }
 }
 
+/// The checksum of a block that was spoiled because no copy of it was known to be right. One other copy does not repair it.
+pub const NO_CHECKSUM: u32 = 0x5555_5555;
+
 /// Digests of a range of an object.
 pub struct Digested {
     pub digests: Vec<Digest>,
+    /// The places of the damaged blocks that have [`NO_CHECKSUM`].
+    pub tied: Vec<usize>,
     /// Sequence of the last truncation. `None`: the object has no files.
     pub sequence: Option<u64>,
     /// Where data may begin next behind the range. `None`: nowhere.
@@ -700,12 +705,16 @@ fn digested(
     let (sequence, end) =
         found.map_or((None, 0), |found| (Some(found.truncate_sequence), found.end));
     let digests = store.digests_or_damage(object, bytes.start / BLOCK..bytes.end / BLOCK)?;
-    let mut blocks = (bytes.start / BLOCK..).zip(&digests);
-    if blocks.any(|(block, digest)| *digest == DAMAGED_DIGEST && is_to_blame(store, object, block))
-    {
+    let (mut tied, mut is_damaged) = (Vec::new(), false);
+    for at in (0..digests.len()).filter(|at| digests[*at] == DAMAGED_DIGEST) {
+        let block = bytes.start / BLOCK + at as u64;
+        is_damaged = is_damaged || is_to_blame(store, object, block);
+        tied.extend((store.stored_checksum(object, block) == Ok(NO_CHECKSUM)).then_some(at));
+    }
+    if is_damaged {
         damage.note(object);
     }
-    Ok(Digested { digests, sequence, next: store.next_data(object, bytes.end)?, end })
+    Ok(Digested { digests, tied, sequence, next: store.next_data(object, bytes.end)?, end })
 }
 
 fn to_wire(error: ChunkError) -> DataError {

@@ -39,6 +39,8 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
 use ministry_types::government::ClusterMap;
+use ministry_types::placement::PlacementGroup;
+use ministry_types::pools::COPIES_MIN;
 use ministry_types::{
     Epoch, GroupRange, Incarnation, InodeId, NodeId, ObjectId, PgId, UncertainRegions, mutant,
 };
@@ -307,13 +309,19 @@ impl Return<'_> {
                 done = end;
             }
         };
-        let levelled = match self.objects.contains(object) {
+        let mut levelled = match self.objects.contains(object) {
             true => levelling.run_noting(&ranges, members, reached).await,
             // The record is from before a split.
             false => Ok(0),
         };
         if let Some(disputed) = levelling.into_findings().disputed {
             recovery.disputes.note(object, since, 0..0, Some(disputed));
+            if self.replaces_a_voter() {
+                levelled = Err(Failure::Failed(
+                    "its replicas differ without a majority, so none may be removed".to_owned(),
+                ));
+                done = 0;
+            }
         }
         if let Err(failure) = &levelled {
             let reason = format!("file {inode}: {failure}");
@@ -329,6 +337,19 @@ impl Return<'_> {
             rest.lock().remove_below(inode, done);
         }
         levelled.unwrap_or(0)
+    }
+
+    /// Returns whether the member is new, and an in-sync member may be removed for it.
+    fn replaces_a_voter(&self) -> bool {
+        let map = self.recovery.replication.view.map();
+        let is_draining = |node: &NodeId| map.nodes.get(node).is_some_and(|entry| entry.draining);
+        let replaces = |group: &PlacementGroup| {
+            let are_others_in_sync = group.in_sync.len() + 1 == group.members.len();
+            !group.away.contains_key(&self.node)
+                && group.in_sync.len() > COPIES_MIN
+                && (are_others_in_sync || group.in_sync.keys().any(is_draining))
+        };
+        map.pgs.get(self.pg).is_some_and(replaces) && !mutant!("disputed-replica-is-moved-away")
     }
 
     async fn send(&self, action: DataAction) -> Result<(DataOutcome, Bytes), String> {

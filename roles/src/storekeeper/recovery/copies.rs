@@ -1,11 +1,12 @@
 //! A master's access to the copies of an object: its own, and those of the other members.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use ministry_storage::Digest;
+use ministry_storage::{DAMAGED_DIGEST, Digest};
 use ministry_transport::data_stream::{ANSWER_WITHIN, DataStreamError};
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::stores::Replica;
@@ -21,8 +22,9 @@ use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
 use crate::storekeeper::replication::loans::lend;
 
-/// For [`DataAction::Spoil`], if no checksum is known to be right.
-pub(super) const NO_CHECKSUM: u32 = 0x5555_5555;
+/// Stands for a damaged block with [`NO_CHECKSUM`](crate::storekeeper::disk::local::NO_CHECKSUM) in the reply to a comparison. A master
+/// of an earlier release takes it for a block that differs.
+const TIED_DIGEST: Digest = [0xfe; 16];
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -107,10 +109,20 @@ pub async fn answer_compare(
     let record = move || changes.align(object, standing);
     let compared =
         replication.local.compare(request, offset, blocks, align, standing.is_in_sync, record);
-    let Digested { digests, next, .. } = compared.await?;
+    let Digested { mut digests, tied, next, .. } = compared.await?;
+    tied.into_iter().for_each(|at| digests[at] = TIED_DIGEST);
     let was_aligned = replication.changes.is_aligned(object);
     let payload = digests.as_flattened().to_vec();
     Ok((DataOutcome::Compared { next, was_aligned }, payload.into()))
+}
+
+/// Returns the digests in the reply to a comparison, and the places of the blocks that wait for the end of a dispute.
+pub(super) fn digests_in(payload: &[u8]) -> (Vec<Digest>, BTreeSet<usize>) {
+    let mut digests: Vec<Digest> = payload.as_chunks().0.to_vec();
+    let mut tied = BTreeSet::from_iter((0..digests.len()).filter(|at| digests[*at] == TIED_DIGEST));
+    tied.iter().for_each(|at| digests[*at] = DAMAGED_DIGEST);
+    tied.retain(|_| !mutant!("one-copy-ends-a-dispute"));
+    (digests, tied)
 }
 
 /// The digests of a region at one node.
@@ -118,6 +130,8 @@ pub async fn answer_compare(
 pub(super) struct Ballot {
     pub node: NodeId,
     pub digests: Vec<Digest>,
+    /// The places of the blocks that it has not got because they were disputed.
+    pub tied: BTreeSet<usize>,
     /// Where its next data may begin behind the region.
     pub next: Option<u64>,
 }
@@ -233,9 +247,9 @@ impl Copies<'_> {
                 Some((DataOutcome::Compared { next, .. }, payload))
                     if payload.len() == blocks as usize * size_of::<Digest>() =>
                 {
-                    let digests = payload.as_chunks().0.to_vec();
+                    let (digests, tied) = digests_in(&payload);
                     let counts = !was_in_sync || self.is_in_sync(node);
-                    ballots.extend(counts.then_some(Ballot { node, digests, next }));
+                    ballots.extend(counts.then_some(Ballot { node, digests, tied, next }));
                 }
                 Some((other, _)) => return Err(Failure::unexpected(&other)),
                 None => {}

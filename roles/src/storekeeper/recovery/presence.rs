@@ -226,7 +226,8 @@ pub(super) async fn list(
     }
 }
 
-async fn list_all(
+/// As [`list`], for all of these inodes.
+pub(super) async fn list_all(
     replication: &Replication,
     since: Epoch,
     pg: PgId,

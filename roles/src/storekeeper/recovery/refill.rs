@@ -16,9 +16,10 @@ use ministry_types::stores::Replica;
 use ministry_types::{NodeId, mutant};
 use ministry_wire::data::{DataAction, DataError, Mend};
 
-use super::copies::{Ballot, Copies, NO_CHECKSUM};
+use super::copies::{Ballot, Copies};
 use super::failure::{Failure, Victim};
 use super::vote::Findings;
+use crate::storekeeper::disk::local::NO_CHECKSUM;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 

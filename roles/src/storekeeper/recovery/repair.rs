@@ -18,6 +18,7 @@ use ministry_types::{Epoch, NodeId, ObjectId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, checksums};
 
 use super::copies;
+use crate::storekeeper::disk::local::NO_CHECKSUM;
 use crate::storekeeper::replication::Replication;
 
 /// The result of an attempt to repair a block.
@@ -86,7 +87,13 @@ pub(super) async fn block(
         return Err(DataError::WrongEpoch { current: view.standing(pg).epoch });
     }
     let are_all = others.len() >= 2 && unconfirmed.len() == others.len();
-    let copies = if are_all { &unconfirmed } else { &current };
+    let mut copies = if are_all { &unconfirmed[..] } else { &current[..] };
+    if copies.len() == 1
+        && replication.local.stored_checksum(object, block).await == Ok(NO_CHECKSUM)
+        && !mutant!("one-copy-ends-a-dispute")
+    {
+        copies = &[];
+    }
     if let Some(first) =
         copies.first().filter(|(_, first)| copies.iter().all(|(_, copy)| copy == first))
     {

@@ -23,12 +23,12 @@ use ministry_types::{NodeId, mutant};
 use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, checksums};
 use tokio::time::Instant;
 
-use super::copies::{Ballot, Copies, NO_CHECKSUM};
+use super::copies::{Ballot, Copies, digests_in};
 use super::failure::Failure;
 use super::purpose::{Gap, Purpose};
 use super::repair::{self, Repair};
 use super::walk::earlier;
-use crate::storekeeper::disk::local::{Blocks, Local};
+use crate::storekeeper::disk::local::{Blocks, Local, NO_CHECKSUM};
 use crate::storekeeper::replication::Replication;
 use crate::storekeeper::replication::forwarding::{Delivery, deliver};
 
@@ -208,12 +208,18 @@ impl Transfer<'_> {
         let asked = members.iter().map(|node| self.send(*node, action.clone(), Bytes::new()));
         region.round_trips = 1;
         let (answers, witness) = tokio::join!(join_all(asked), self.witness(check));
-        if let Some(witness) = witness? {
+        let witness = witness?;
+        if let Some(witness) = &witness {
             if witness.digests != mine.digests {
                 return Ok(Copied::Contradicted);
             }
             region.next = earlier(region.next, witness.next);
         }
+        let replies = answers.iter().flatten().flatten().map(|(_, payload)| digests_in(payload).0);
+        let replies = Vec::from_iter(replies);
+        let is_confirmed = |at: usize| {
+            witness.is_some() || replies.iter().any(|of| of.get(at) == mine.digests.get(at))
+        };
         for (node, answer) in members.iter().zip(answers) {
             let Some((outcome, payload)) = answer? else { continue };
             let DataOutcome::Compared { next: theirs, was_aligned } = outcome else {
@@ -222,7 +228,8 @@ impl Transfer<'_> {
             region.was_aligned |= was_aligned;
             region.empty_until = region.empty_until.min(theirs.unwrap_or(u64::MAX));
             region.next = earlier(region.next, theirs);
-            let (theirs, _) = payload.as_chunks::<{ size_of::<Digest>() }>();
+            let (theirs, tied) = digests_in(&payload);
+            let theirs = &theirs[..];
             if self.purpose.is_catch_up() && !mutant!("outdated-block-is-not-spoiled") {
                 self.spoil(*node, &damaged(bytes, &mine.digests), disputed).await?;
             }
@@ -233,7 +240,15 @@ impl Transfer<'_> {
                 let part = start..start + run.len() as u64 * BLOCK;
                 async move { (start, theirs, self.restore(*node, part, is_hole, theirs).await) }
             };
-            let wanted = self.patch_edges(*node, &mine.digests, theirs).await?;
+            let mut wanted = self.patch_edges(*node, &mine.digests, theirs).await?;
+            // The master's word must not end a dispute.
+            for (_, digest) in wanted
+                .iter_mut()
+                .enumerate()
+                .filter(|(at, _)| tied.contains(at) && !is_confirmed(*at))
+            {
+                *digest = DAMAGED_DIGEST;
+            }
             let at_once = if self.purpose.gives_way() { RUNS_AT_ONCE } else { 1 };
             for runs in different(&wanted, theirs).chunks(at_once) {
                 region.round_trips += 1;

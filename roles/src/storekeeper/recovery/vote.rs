@@ -200,7 +200,16 @@ impl Poll<'_> {
         }
         let preferred =
             self.ballots.iter().position(|ballot| self.voters == Voters::InSync(Some(ballot.node)));
-        let winner = match count(&digests, preferred) {
+        let is_tied =
+            self.ballots.iter().any(|of| of.tied.contains(&((block - self.first_block) as usize)));
+        let verdict = match count(&digests, preferred) {
+            // The other copy of the dispute is away.
+            Verdict::Won(only) if is_tied && intact().count() == 1 && preferred != Some(only) => {
+                Verdict::Disputed
+            }
+            verdict => verdict,
+        };
+        let winner = match verdict {
             Verdict::Won(winner) => winner,
             Verdict::Disputed if self.may_be_cut(block) => return Ok(Vec::new()),
             Verdict::Disputed => {

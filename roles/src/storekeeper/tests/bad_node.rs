@@ -132,7 +132,11 @@ impl Bench {
 
     /// Lets the master scrub everything, or the object with a preferred copy.
     async fn scrub(&self, preferred: Option<usize>) -> ScrubFindings {
-        let keeper = self.keeper(0);
+        self.scrub_at(0, preferred).await
+    }
+
+    async fn scrub_at(&self, master: usize, preferred: Option<usize>) -> ScrubFindings {
+        let keeper = self.keeper(master);
         match preferred.map(|member| self.members[member]) {
             Some(node) => {
                 assert!(keeper.scrub_part(ScrubPart::Prefer { node, objects: vec![self.object] }))
@@ -263,12 +267,15 @@ async fn the_member_that_has_left_last_is_the_witness_for_the_next() {
     bench.stop(2).await;
     bench.write(50_000, bytes(3, 4)).await;
     sleep(REST).await;
+    bench.write(LENGTH - 4, bytes(4, 4)).await;
     bench.stop(1).await;
     // The witness needs longer to return.
-    bench.cluster.network.set_latency(Latency::Each(Duration::from_millis(250)));
+    bench.cluster.network.set_latency(Latency::Each(Duration::from_millis(200)));
     bench.cluster.start(bench.members[1]);
     let groups = &bench.keeper(0).replication.groups;
+    let begun = tokio::time::Instant::now();
     while !groups.is_joining(PgId(0), bench.members[1]) {
+        assert!(begun.elapsed() < REST, "the witness does not return");
         sleep(Duration::from_millis(10)).await;
     }
     bench.cluster.network.set_latency(Latency::None);
@@ -341,6 +348,66 @@ async fn old_stores_do_not_outvote_the_current_one_after_a_blackout() {
     let change = GroupChange { pg, from: group.epoch, members: group.members, master, in_sync };
     bench.cluster.give(Order::ChangeGroups { changes: vec![change], losses: [pg].into() });
     bench.cluster.until_whole().await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_loses_its_last_synced_writes_in_a_blackout_is_outvoted() {
+    for (bad, is_new) in (0..3).flat_map(|bad| [(bad, false), (bad, true)]) {
+        let mut bench = Bench::new().await;
+        if is_new {
+            let is_near =
+                |inode: &InodeId| bench.cluster.map.borrow().group_of(*inode, 0) == Some(PgId(0));
+            bench.object.inode = (bench.object.inode.0 + 1..).map(InodeId).find(is_near).unwrap();
+        }
+        let before = bench.disk(bad).copy();
+        bench.write(0, bytes(3, LENGTH)).await;
+        for id in bench.members.clone() {
+            bench.cluster.kill(id);
+            bench.cluster.disks[&id].crash(None);
+        }
+        bench.disk(bad).put_back(&before, |_| true);
+        bench.members.clone().into_iter().for_each(|id| bench.cluster.start(id));
+        bench.assert_read().await;
+        bench.cluster.until_whole().await;
+        assert_eq!(bench.are_right(), [true; 3], "member {bad}, new: {is_new}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dispute_outlasts_the_absence_of_the_good_copy() {
+    for (bad, good, new) in [(0, 1, 2), (2, 1, 0), (1, 0, 2)] {
+        let mut bench = Bench::new().await;
+        bench.make_outdated(bad).await;
+        bench.stop(new).await;
+        bench.cluster.disks.insert(bench.members[new], MemoryDisk::default());
+        bench.start(new).await;
+        bench.stop(good).await;
+        let (client, inode) = (bench.cluster.client(2), bench.object.inode);
+        let _may_fail = client.read(inode, 0, 9_000, CHUNK, &bench.marks, soon()).await;
+        let master = bench.cluster.map.borrow().pgs.groups[0].master;
+        bench.scrub_at(bench.members.iter().position(|id| *id == master).unwrap(), None).await;
+        bench.start(good).await;
+        assert!(!bench.scrub(None).await.disputed.is_empty(), "member {bad} is bad");
+        bench.scrub(Some(good)).await;
+        assert_eq!(bench.are_right(), [true; 3], "member {bad} is bad");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_waits_while_two_copies_differ_without_a_majority() {
+    let mut bench = Bench::among(4).await;
+    bench.make_outdated(0).await;
+    bench.stop(2).await;
+    bench.cluster.disks.insert(bench.members[2], MemoryDisk::default());
+    bench.start(2).await;
+    bench.cluster.president.moves_groups.store(true, std::sync::atomic::Ordering::Relaxed);
+    let good = [bench.members[1]];
+    let mut drain = Box::pin(bench.cluster.drain(&good));
+    assert!(tokio::time::timeout(2 * REST, &mut drain).await.is_err(), "the good copy is gone");
+    bench.scrub(Some(1)).await;
+    drain.await;
+    bench.members = bench.cluster.members(0);
     assert_eq!(bench.are_right(), [true; 3]);
 }
 

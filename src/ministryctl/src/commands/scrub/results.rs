@@ -132,7 +132,7 @@ pub fn page(out: &ScrubOut, has_preferred: bool) -> String {
     }
     if !out.disputed.is_empty() {
         lines.push(
-            "  to do: start the missing nodes and scrub again, or choose with 'ministryctl scrub \
+            "  to do: start any node that is down and scrub again, or choose with 'ministryctl scrub \
              --prefer NODE PATH'"
                 .into(),
         );
