@@ -15,6 +15,9 @@ pub const STATE_FOLDER: &str = ".ministry-mirror";
 /// The unit of hashing.
 pub const BLOCK_BYTES: u64 = 4 << 20;
 
+/// The mark in [`Id::device`].
+pub const MOUNT_ROOT: u64 = 1 << 63;
+
 /// A SHA-256.
 pub type Hash = [u8; 32];
 
@@ -25,7 +28,8 @@ pub type Blocks = BTreeMap<u64, Hash>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Id {
-    /// 0 for the file system of the top, whose number may change with each boot.
+    /// 0 for the file system of the top, whose number may change with each boot. The highest bit marks the root of a mount
+    /// below the top.
     pub device: u64,
     /// The inode number.
     pub inode: u64,
@@ -60,6 +64,10 @@ pub struct Stat {
 impl Stat {
     pub(crate) fn is_directory(&self) -> bool {
         self.kind == FileKind::Directory
+    }
+
+    pub(crate) fn is_mount_root(&self) -> bool {
+        self.id.device & MOUNT_ROOT != 0
     }
 
     /// Recognizes an object that two trees reach in different ways, as a mount and a client do.

@@ -47,6 +47,21 @@ pub enum Error {
     /// The top of a tree was removed.
     #[error("{0} no longer exists")]
     Gone(String),
+    /// The path of a tree leads to another directory by now, or to none.
+    #[error("{0} was moved or replaced")]
+    Replaced(String),
+    /// A file system is missing at this path of the source.
+    #[error(
+        "{}: the file system that was mounted here is gone or empty, so its copy stays: mount it, or give --forget-unmounted",
+        .0.text()
+    )]
+    Unmounted(PathBuf),
+    /// The target takes the first path for the second one.
+    #[error("{}: the target ignores case, and has {} in its place", .0.text(), .1.text())]
+    Collision(PathBuf, PathBuf),
+    /// The content is copied, but the target has refused the attribute that the text names.
+    #[error("{}: copied without its {} (see --ignore-refused-attributes)", .0.text(), .1)]
+    Refused(PathBuf, String),
     /// More files would be deleted than is allowed.
     #[error("{0} files would be deleted: check the source, then repeat with --max-delete {0}")]
     TooManyDeletions(u64),
@@ -64,6 +79,12 @@ impl Error {
         }
     }
 
+    /// Returns whether a tree has no room.
+    pub fn is_full(&self) -> bool {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        matches!(self, Error::Io(_, _, error) if matches!(error.kind(), StorageFull | QuotaExceeded))
+    }
+
     /// Returns the affected path if the run can continue with the others.
     pub(crate) fn path(&self) -> Option<&Path> {
         use io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull, TimedOut};
@@ -72,7 +93,11 @@ impl Error {
                 TimedOut | StorageFull | QuotaExceeded | ReadOnlyFilesystem => None,
                 _ => Some(path),
             },
-            Error::Changed(path) | Error::NoContent(path, _) => Some(path),
+            Error::Changed(path)
+            | Error::NoContent(path, _)
+            | Error::Unmounted(path)
+            | Error::Collision(path, _)
+            | Error::Refused(path, _) => Some(path),
             _ => None,
         }
     }

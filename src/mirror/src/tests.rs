@@ -1,5 +1,7 @@
 //! Mirrors between local folders, with `rsync` as the judge.
 
+mod hazards;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

@@ -37,6 +37,15 @@ pub struct MirrorArgs {
     /// Fail rather than delete more files than this; with --follow, between two rescans.
     #[arg(long, value_name = "COUNT")]
     pub max_delete: Option<u64>,
+    /// Remove what SOURCE lacks before anything is copied, to free space. Moved files are then copied again.
+    #[arg(long, conflicts_with = "manifest")]
+    pub delete_before: bool,
+    /// Remove the copies of file systems that are no longer mounted below SOURCE.
+    #[arg(long, conflicts_with = "follow")]
+    pub forget_unmounted: bool,
+    /// Do not count it as a failure if TARGET refuses an owner, a mode, a time or an attribute.
+    #[arg(long)]
+    pub ignore_refused_attributes: bool,
     /// Read all files on both sides, whatever their times say.
     #[arg(long)]
     pub checksum: bool,

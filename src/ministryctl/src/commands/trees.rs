@@ -139,6 +139,12 @@ fn cannot_open(argument: &Path) -> impl FnOnce(io::Error) -> Failure {
 pub fn explain(error: Error) -> Failure {
     let kind = match error {
         _ if error.is_outage() => Kind::Unreachable,
+        _ if error.is_full() => {
+            return Failure::text(
+                Kind::Failed,
+                format!("{error}; --delete-before frees the space of removed files first"),
+            );
+        }
         Error::Overlap => Kind::Usage,
         _ => Kind::Failed,
     };

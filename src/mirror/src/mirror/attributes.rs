@@ -1,6 +1,7 @@
 //! Decides which calls give a copy the attributes of its original.
 
 use ministry_types::FileKind;
+use ministry_types::text::from_bytes;
 
 use crate::entry::Entry;
 use crate::trees::Setting;
@@ -9,6 +10,25 @@ const SET_IDS: u32 = 0o6000;
 
 fn is_acl(name: &[u8]) -> bool {
     name.starts_with(b"system.posix_acl_")
+}
+
+/// Names a setting in a message.
+pub fn describe(setting: &Setting) -> String {
+    match setting {
+        Setting::Owner(..) => "owner".to_owned(),
+        Setting::Xattr(name, _) => format!("attribute {}", from_bytes(name)),
+        Setting::Mode(_) => "permissions".to_owned(),
+        Setting::Mtime(_) => "time".to_owned(),
+    }
+}
+
+/// Returns the bits of a mode that would give others too much, if the target has refused this setting.
+pub fn unsafe_bits(refused: &Setting) -> u32 {
+    match refused {
+        Setting::Owner(..) => SET_IDS | 0o070,
+        Setting::Xattr(name, _) if is_acl(name) => 0o077,
+        _ => 0,
+    }
 }
 
 /// Returns the calls in an order in which none undoes another. Without `is_root`, the copy keeps its owner.

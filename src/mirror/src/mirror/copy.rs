@@ -7,7 +7,7 @@ use ministry_types::FileKind;
 
 use super::index::Record;
 use super::source::{Fetcher, Source};
-use super::target::Target;
+use super::target::{Adjusted, Target};
 use crate::content::{Block, Buffers, Reading, block_range, extents};
 use crate::entry::{Blocks, Entry, Hash, Stat};
 use crate::error::{Locate, Result};
@@ -19,8 +19,7 @@ pub struct Job {
     pub entry: Entry,
     /// Its names in this batch.
     pub names: Vec<Name>,
-    /// Whether an existing copy got other attributes.
-    pub is_adjusted: bool,
+    pub adjusted: Adjusted,
 }
 
 pub struct Name {
@@ -70,10 +69,11 @@ impl Copier<'_> {
         }
         let mut old = self.old_copy(&job.entry).await?;
         if let Some(old) = &old
+            && (self.target.has_links || old.now.path == *path)
             && self.has_content(old, &job.entry, reading.as_ref()).await?
         {
             job.entry.blocks = old.record.blocks.clone();
-            job.is_adjusted = self.target.adjust(&old.now.path, &job.entry).await.at(tree, path)?;
+            job.adjusted = self.target.adjust(&old.now.path, &job.entry).await.at(tree, path)?;
             match self.link(&old.now.path, Some(old.now.stat), &mut job.names).await {
                 // The file was moved over a border of volumes or mounts in the target.
                 Err(error)
@@ -96,7 +96,7 @@ impl Copier<'_> {
             Some(new) => self.target.tree.create(temporary, new).await.at(tree, path)?,
             None => self.build(temporary, &mut job.entry, reading.as_ref(), old).await?,
         }
-        self.target.adjust(temporary, &job.entry).await.at(tree, path)?;
+        job.adjusted = self.target.adjust(temporary, &job.entry).await.at(tree, path)?;
         self.link(temporary, None, &mut job.names[1..]).await.at(tree, path)
     }
 
@@ -104,7 +104,8 @@ impl Copier<'_> {
     async fn old_copy(&self, entry: &Entry) -> Result<Option<Old>> {
         for copy in self.target.index.copies(entry.stat.id) {
             let (path, record) = copy?;
-            if let Some(stat) = self.target.tree.stat(&path).await?
+            if (self.target.has_links || path == entry.path || entry.stat.links == 1)
+                && let Some(stat) = self.target.tree.stat(&path).await?
                 && (stat.id, stat.kind) == (record.copy.id, entry.stat.kind)
             {
                 return Ok(Some(Old { now: Entry::bare(path, stat), record }));

@@ -7,9 +7,11 @@
 //! * A file of the target is the copy of one inode of the source, so two names are linked on both sides or on neither.
 
 mod attributes;
+mod case;
 mod copy;
 mod follow;
 mod index;
+mod mounts;
 mod pass;
 mod removal;
 mod run;

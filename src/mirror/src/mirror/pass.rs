@@ -10,11 +10,13 @@ use std::path::{Path, PathBuf};
 use futures::{FutureExt, StreamExt, stream};
 use ministry_types::mutant;
 
+use super::case::Claims;
 use super::copy::{Copier, Job, Name};
 use super::index::Record;
+use super::mounts;
 use super::removal::{Remover, refuse_source};
 use super::source::Source;
-use super::target::{Target, is_reserved, is_temporary};
+use super::target::{Adjusted, Target, is_reserved, is_temporary};
 use crate::content::{Buffers, FILES_AT_ONCE, Reading};
 use crate::entry::{Entry, Id, STATE_FOLDER, Stat, parent, top};
 use crate::error::{Error, Locate, Result};
@@ -78,6 +80,8 @@ struct Level {
     entry: Entry,
     /// The names in the target that the source has not reached yet.
     unmatched: PathList,
+    /// Only for a target that ignores case.
+    claims: Option<Claims>,
 }
 
 #[derive(Default)]
@@ -100,6 +104,8 @@ pub struct Pass<'p, 'a> {
     pub checksum: bool,
     /// What changes during this pass is reported, because no other one follows.
     pub is_last: bool,
+    /// An attribute that the target refuses is no problem.
+    pub is_lenient: bool,
 }
 
 impl<'p, 'a> Pass<'p, 'a> {
@@ -120,6 +126,7 @@ impl<'p, 'a> Pass<'p, 'a> {
             batch,
             checksum: false,
             is_last: false,
+            is_lenient: false,
         }
     }
 
@@ -190,6 +197,11 @@ impl<'p, 'a> Pass<'p, 'a> {
         }
         self.match_name(entry.path.file_name().map(Path::new)).await?;
         self.tally.with(|summary| summary.entries += 1);
+        if let Some(claims) = self.levels.last_mut().and_then(|level| level.claims.as_mut())
+            && let Err(collision) = claims.claim(&entry.path)
+        {
+            return self.tally.note(collision);
+        }
         let Batch { files, directories, versions, bytes } = &self.batch;
         let is_full = files.len() + directories.len() >= BATCH_ENTRIES || *bytes >= BATCH_BYTES;
         // Inode numbers are reused, so only equal attributes show that two names are one file.
@@ -207,6 +219,7 @@ impl<'p, 'a> Pass<'p, 'a> {
 
     async fn enter(&mut self, entry: Entry, is_listed: bool) -> Result<()> {
         let (tree, path, mut unmatched) = (self.target.tree, &entry.path, PathList::default());
+        self.remover.ensure_mounted(self.target, path).await?;
         match tree.stat(path).await? {
             Some(found) if found.is_directory() => {
                 refuse_source(self.source, &found).await?;
@@ -230,7 +243,15 @@ impl<'p, 'a> Pass<'p, 'a> {
                 tree.create(path, New::Directory).await.at(tree.name(), path)?;
             }
         }
-        self.levels.push(Level { entry, unmatched });
+        // At once, because this pass may be interrupted after the first files.
+        if entry.stat.is_mount_root() && !mounts::was_mounted(&self.target.index, path)? {
+            self.record(path, &entry, tree.stat(path).await?.map(unfinished))?;
+        }
+        let claims = match self.target.ignores_case {
+            true => Some(Claims::of(self.source, path).await?),
+            false => None,
+        };
+        self.levels.push(Level { entry, unmatched, claims });
         Ok(())
     }
 
@@ -247,7 +268,7 @@ impl<'p, 'a> Pass<'p, 'a> {
 
     /// Passes the target's names up to this one, or to the end. The source lacks those before it.
     async fn match_name(&mut self, name: Option<&Path>) -> Result<()> {
-        let Some(Level { entry, unmatched }) = self.levels.last_mut() else { return Ok(()) };
+        let Some(Level { entry, unmatched, .. }) = self.levels.last_mut() else { return Ok(()) };
         while unmatched.get(0).is_some_and(|next| name.is_none_or(|name| next <= name))
             && let Some(next) = unmatched.pop().filter(|next| Some(*next) != name)
         {
@@ -310,8 +331,11 @@ impl<'p, 'a> Pass<'p, 'a> {
             match found {
                 Ok(found) if self.is_current(&entry, found)? => {}
                 Ok(found) => {
+                    if !self.target.has_links {
+                        positions.clear();
+                    }
                     let position = *positions.entry(entry.stat.id).or_insert_with(|| {
-                        jobs.push(Job { entry, names: Vec::new(), is_adjusted: false });
+                        jobs.push(Job { entry, names: Vec::new(), adjusted: Adjusted::default() });
                         jobs.len() - 1
                     });
                     jobs[position].names.push(Name { path, found, temporary: None });
@@ -369,18 +393,18 @@ impl<'p, 'a> Pass<'p, 'a> {
                         continue;
                     }
                     changed.push(parent(path).to_owned());
-                } else if job.is_adjusted {
+                } else if job.adjusted.has_changed {
                     changed.push(path.clone());
                 }
-                published.push((path.clone(), &job.entry));
+                published.push((path.clone(), job));
             }
         }
         self.tally.with(|summary| summary.updated += changed.len() as u64);
         // Only now, because each rename changes `ctime`.
-        let (paths, entries): (Vec<_>, Vec<_>) = published.into_iter().unzip();
+        let (paths, jobs): (Vec<_>, Vec<_>) = published.into_iter().unzip();
         let copies = tree.stat_all(&paths).await.at(tree.name(), top())?;
-        for ((path, entry), copy) in paths.iter().zip(entries).zip(copies) {
-            self.record(path, entry, copy.at(tree.name(), path)?)?;
+        for ((path, job), copy) in paths.iter().zip(jobs).zip(copies) {
+            self.record_adjusted(path, &job.entry, copy.at(tree.name(), path)?, &job.adjusted)?;
         }
         Ok(changed)
     }
@@ -394,13 +418,28 @@ impl<'p, 'a> Pass<'p, 'a> {
         }
         let wanted = self.describe(directory).await?;
         let adjusted = self.target.adjust(path, &wanted).await.at(tree.name(), path);
-        // Events need the record even after a failure. Without links, it equals no directory.
-        let copy = match adjusted {
-            Ok(_) => tree.stat(path).await?,
-            Err(_) => found.map(|found| Stat { links: 0, ..found }),
-        };
-        self.record(path, &wanted, copy)?;
-        adjusted.map(|_| true)
+        match adjusted {
+            Ok(adjusted) => self
+                .record_adjusted(path, &wanted, tree.stat(path).await?, &adjusted)
+                .map(|()| true),
+            // Events need the record even after a failure.
+            Err(error) => self.record(path, &wanted, found.map(unfinished)).and(Err(error)),
+        }
+    }
+
+    /// Reports a refused attribute, also in later runs. It delays no removal, because the content is there.
+    fn record_adjusted(
+        &mut self,
+        path: &Path,
+        entry: &Entry,
+        mut copy: Option<Stat>,
+        adjusted: &Adjusted,
+    ) -> Result<()> {
+        if let Some(refused) = adjusted.refused.clone().filter(|_| !self.is_lenient) {
+            self.tally.note(Error::Refused(path.to_owned(), refused))?;
+            copy = copy.map(unfinished);
+        }
+        self.record(path, entry, copy)
     }
 
     fn record(&mut self, path: &Path, entry: &Entry, copy: Option<Stat>) -> Result<()> {
@@ -416,4 +455,9 @@ impl<'p, 'a> Pass<'p, 'a> {
         error.path().inspect(|path| scope.add(path, true));
         if has_changed && !self.is_last { Ok(()) } else { self.tally.note(error) }
     }
+}
+
+/// Returns attributes for the record of a copy that must be looked at again. Without links, they equal those of no object.
+fn unfinished(copy: Stat) -> Stat {
+    Stat { links: 0, ..copy }
 }

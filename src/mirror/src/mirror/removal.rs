@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::index::Record;
 use super::source::Source;
-use super::target::{Target, is_temporary};
+use super::target::{Target, is_reserved, is_temporary};
+use super::{case, mounts};
 use crate::entry::{Entry, Stat, parent, top};
 use crate::error::{Error, Locate, Result};
 use crate::path_list::PathList;
@@ -21,20 +22,36 @@ pub struct Remover<'a> {
     /// How many files may be deleted, and how many were.
     pub limit: Option<u64>,
     pub deleted: u64,
+    /// The copies of file systems that are no longer mounted may go.
+    pub forgets_unmounted: bool,
 }
 
 impl Remover<'_> {
     /// Removes the subtrees that the source still lacks, or none if they exceed the limit.
     pub async fn remove_all(&mut self, target: &mut Target<'_>, mut paths: PathList) -> Result<()> {
         let mut absent = PathList::default();
+        let aliases = match target.ignores_case {
+            true => case::aliases(self.source, &paths).await?,
+            false => Default::default(),
+        };
         while let Some(path) = paths.pop() {
             if let Some(live) = self.source.live()
                 && live.stat(path).await?.is_some()
             {
                 continue;
             }
-            self.deleted += self.count(target, path).await?;
-            absent.push(path);
+            if let Some(spelling) = aliases.get(path) {
+                let renamed = target.tree.rename(path, spelling).await.at(target.tree.name(), path);
+                renamed.or_else(|error| self.tally.note(error))?;
+                continue;
+            }
+            match self.count(target, path).await {
+                Err(error @ Error::Unmounted(_)) => self.tally.note(error)?,
+                count => {
+                    self.deleted += count?;
+                    absent.push(path);
+                }
+            }
         }
         if let Some(live) = self.source.live().filter(|_| absent.get(0).is_some())
             && !ministry_types::mutant!("mirror-trusts-a-vanished-source")
@@ -71,8 +88,34 @@ impl Remover<'_> {
     pub async fn make_room(&mut self, target: &mut Target<'_>, path: &Path) -> Result<()> {
         self.deleted += self.count(target, path).await?;
         self.check_limit()?;
+        if let Some(live) = self.source.live() {
+            live.ensure_in_place().await?;
+        }
         target.check_lock().await?;
         self.remove_tree(target, path).await
+    }
+
+    /// Fails if the source lacks a file system that was mounted at this path.
+    pub async fn ensure_mounted(&self, target: &Target<'_>, path: &Path) -> Result<()> {
+        match self.source.live().filter(|_| !self.forgets_unmounted) {
+            Some(live) => mounts::ensure_kept(live, target, path).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the subtrees of the target that the source lacks now.
+    pub async fn find_surplus(&self, target: &Target<'_>) -> Result<PathList> {
+        let (mut walk, mut surplus, mut last) =
+            (Walk::new(target.tree, top()), PathList::default(), None);
+        let Some(live) = self.source.live() else { return Ok(surplus) };
+        while let Some(Entry { path, .. }) = walk.next().await? {
+            let is_covered = last.as_ref().is_some_and(|last| path.starts_with(last));
+            if !is_covered && !is_reserved(&path) && live.stat(&path).await?.is_none() {
+                surplus.push(&path);
+                last = Some(path);
+            }
+        }
+        Ok(surplus)
     }
 
     fn check_limit(&self) -> Result<()> {
@@ -82,8 +125,12 @@ impl Remover<'_> {
         }
     }
 
-    /// Counts the files of a subtree that were not merely moved. Fails if it contains a source.
+    /// Counts the files of a subtree that were not merely moved. Fails if it contains a source, or has to do with a
+    /// file system that is no longer mounted.
     async fn count(&self, target: &Target<'_>, path: &Path) -> Result<u64> {
+        for above in path.ancestors().skip(1) {
+            self.ensure_mounted(target, above).await?;
+        }
         let (mut walk, mut count) = (Walk::new(target.tree, path), 0);
         while let Some(Entry { path, stat, .. }) = walk.next().await? {
             if !stat.is_directory() {
@@ -92,6 +139,7 @@ impl Remover<'_> {
                 count += u64::from(!is_moved && !is_temporary(&path));
             } else {
                 refuse_source(self.source, &stat).await?;
+                self.ensure_mounted(target, &path).await?;
             }
         }
         Ok(count)

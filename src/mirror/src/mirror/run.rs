@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use futures::FutureExt;
 
+use super::mounts;
 use super::pass::{Leftovers, Pass, Scope};
 use super::removal::Remover;
 use super::source::Source;
 use super::target::{self, Target};
 use crate::content::ATTEMPTS;
+use crate::entry::top;
 use crate::error::Result;
+use crate::path_list::PathList;
 use crate::tally::{Summary, Tally};
 use crate::trees::{File, Tree};
 
@@ -27,6 +30,12 @@ pub struct Options {
     pub max_delete: Option<u64>,
     /// The interval at which a mirror that follows passes over the whole tree, and begins to count deletions again.
     pub rescan: Duration,
+    /// Before the first pass, removes what a live source lacks. That frees space, but moved files are copied again.
+    pub deletes_first: bool,
+    /// Removes the copies of file systems that are no longer mounted in the source.
+    pub forgets_unmounted: bool,
+    /// An owner, a mode, a time or an attribute that the target refuses is no problem.
+    pub ignores_refused_attributes: bool,
 }
 
 impl Default for Options {
@@ -36,6 +45,9 @@ impl Default for Options {
             checksum: false,
             max_delete: None,
             rescan: Duration::from_hours(24),
+            deletes_first: false,
+            forgets_unmounted: false,
+            ignores_refused_attributes: false,
         }
     }
 }
@@ -86,7 +98,13 @@ impl<'a> Run<'a> {
     pub async fn open(mirror: &'a Mirror, marker: &'a dyn File) -> Result<Run<'a>> {
         let Mirror { source, target, options, tally } = mirror;
         let target = Target::open(source, &**target, marker, options.adopt).await?;
-        let remover = Remover { source, tally, limit: options.max_delete, deleted: 0 };
+        let remover = Remover {
+            source,
+            tally,
+            limit: options.max_delete,
+            deleted: 0,
+            forgets_unmounted: options.forgets_unmounted,
+        };
         Ok(Run { mirror, target, remover })
     }
 
@@ -95,23 +113,41 @@ impl<'a> Run<'a> {
         let Mirror { source: Source { manifest, .. }, options, tally, .. } = self.mirror;
         let expected = manifest.as_ref().map_or(self.target.index.records(), |of| of.entries);
         tally.with(|summary| summary.expected = expected);
+        if let Some(live) = self.mirror.source.live().filter(|_| options.deletes_first) {
+            let surplus = self.remover.find_surplus(&self.target).await?;
+            self.remove(surplus, mounts::is_empty(live, top()).await?).await?;
+        }
         let mut left = self.copy(Scope::whole()).await?;
         if left.failed.is_empty() && manifest.as_ref().is_none_or(|of| of.omitted == 0) {
-            // An empty source is more likely a missing mount than a wish.
             let is_empty = match (tally.with(|summary| summary.entries), self.mirror.source.live())
             {
                 (2, Some(live)) => live.stat("lost+found".as_ref()).await?.is_some(),
                 (entries, _) => entries <= 1,
             };
-            self.remover.limit = options.max_delete.or(is_empty.then_some(0));
-            self.remover.remove_all(&mut self.target, take(&mut left.surplus)).boxed().await?;
-            self.remover.limit = options.max_delete;
+            self.remove(take(&mut left.surplus), is_empty).await?;
         }
-        Ok(left)
+        self.ensure_in_place().await.map(|()| left)
+    }
+
+    async fn remove(&mut self, surplus: PathList, is_source_empty: bool) -> Result<()> {
+        let limit = self.mirror.options.max_delete;
+        // An empty source is more likely a missing mount than a wish.
+        self.remover.limit = limit.or(is_source_empty.then_some(0));
+        self.remover.remove_all(&mut self.target, surplus).boxed().await?;
+        self.remover.limit = limit;
+        Ok(())
+    }
+
+    async fn ensure_in_place(&self) -> Result<()> {
+        match self.mirror.source.live() {
+            Some(live) => live.ensure_in_place().await,
+            None => Ok(()),
+        }
     }
 
     /// Copies a scope, and then again what has changed while it was read.
     pub async fn copy(&mut self, scope: Scope) -> Result<Leftovers> {
+        self.ensure_in_place().await?;
         let checksum = self.mirror.options.checksum && scope.is_whole();
         let mut left = Leftovers { changed: scope, ..Leftovers::default() };
         for attempt in 1..=ATTEMPTS {
@@ -121,6 +157,7 @@ impl<'a> Run<'a> {
             }
             let mut pass = Pass::new(&mut self.target, &mut self.remover, &mut left);
             (pass.checksum, pass.is_last) = (checksum, attempt == ATTEMPTS);
+            pass.is_lenient = self.mirror.options.ignores_refused_attributes;
             pass.run(scope).boxed().await?;
         }
         Ok(left)

@@ -4,12 +4,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::attributes::settings;
+use super::attributes::{describe, settings, unsafe_bits};
 use super::index::Index;
 use super::source::Source;
 use crate::entry::{BLOCK_BYTES, Entry, STATE_FOLDER, Stat, as_bytes, parent, top};
 use crate::error::{Error, Locate, Result, is_absent, located};
-use crate::trees::{File, New, Open, Tree};
+use crate::trees::{File, New, Open, Setting, Tree};
 
 /// Names the source, and carries the lock.
 const MARKER: &str = ".ministry-mirror/source";
@@ -19,6 +19,10 @@ const INDEX: &str = ".ministry-mirror/index";
 const NEW_INDEX: &str = ".ministry-mirror/index.new";
 /// Each run creates it anew.
 const PROBE: &str = ".ministry-mirror/run";
+/// Shows whether the target ignores case.
+const PROBE_IN_CAPITALS: &str = ".ministry-mirror/RUN";
+/// Shows whether it has hard links.
+const PROBE_LINK: &str = ".ministry-mirror/link";
 const TEMPORARY: &str = ".ministry-mirror-";
 
 /// Creates the directory for a new mirror in `parent`, unless that lies in the source.
@@ -95,11 +99,31 @@ pub async fn lock(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<Box<d
     }
 }
 
+/// Returns `false` only if the target certainly has no hard links.
+async fn probe_links(tree: &dyn Tree) -> bool {
+    let linked = tree.link(PROBE.as_ref(), PROBE_LINK.as_ref()).await;
+    let _or_by_the_next_run = tree.remove(PROBE_LINK.as_ref()).await;
+    !linked.is_err_and(|error| {
+        matches!(error.raw_os_error(), Some(libc::EPERM | libc::EOPNOTSUPP | libc::ENOSYS))
+    })
+}
+
+/// What has become of the attributes of an object.
+#[derive(Debug, Default)]
+pub struct Adjusted {
+    /// Any of them differed.
+    pub has_changed: bool,
+    /// The first one that the target has refused, and why.
+    pub refused: Option<String>,
+}
+
 pub struct Target<'a> {
     pub tree: &'a dyn Tree,
     pub index: Index,
     /// Its owner is the user that this run has in the target. Its time makes temporary names unique.
     pub probe: Stat,
+    pub ignores_case: bool,
+    pub has_links: bool,
     marker: &'a dyn File,
     stored: Box<dyn File>,
     stored_bytes: u64,
@@ -115,7 +139,10 @@ impl<'a> Target<'a> {
         adopt: bool,
     ) -> Result<Target<'a>> {
         let failed = state_error(tree);
-        let probe = recreate(tree, PROBE).await.map_err(failed)?.stat().await.map_err(failed)?;
+        let probe = recreate(tree, PROBE).await.map_err(failed)?;
+        let has_links = probe_links(tree).await;
+        let ignores_case = tree.stat(PROBE_IN_CAPITALS.as_ref()).await?.is_some();
+        let probe = probe.stat().await.map_err(failed)?;
         // The owner of the top could have put a folder of their own there.
         if tree.stat(STATE_FOLDER.as_ref()).await?.is_none_or(|folder| folder.uid != probe.uid) {
             return Err(foreign_state(tree));
@@ -133,7 +160,17 @@ impl<'a> Target<'a> {
         if stored_bytes < size {
             stored.resize(stored_bytes).await.map_err(failed)?;
         }
-        Ok(Target { tree, index, probe, marker, stored, stored_bytes, temporaries: 0.into() })
+        Ok(Target {
+            tree,
+            index,
+            probe,
+            ignores_case,
+            has_links,
+            marker,
+            stored,
+            stored_bytes,
+            temporaries: 0.into(),
+        })
     }
 
     /// Returns whether this run may set owners, and write to any directory.
@@ -147,13 +184,38 @@ impl<'a> Target<'a> {
         parent(path).join(format!("{TEMPORARY}{:x}-{number}", self.probe.ctime.0))
     }
 
-    /// Gives an object the attributes of `wanted`. Returns whether any differed.
-    pub async fn adjust(&self, path: &Path, wanted: &Entry) -> io::Result<bool> {
+    /// Gives an object the attributes of `wanted`, as far as the target takes them.
+    pub async fn adjust(&self, path: &Path, wanted: &Entry) -> io::Result<Adjusted> {
         let settings = settings(&self.tree.describe(path).await?, wanted, self.is_root());
+        let mut adjusted = Adjusted { has_changed: !settings.is_empty(), refused: None };
+        let is_final = |error: &io::Error| {
+            is_absent(error)
+                || matches!(
+                    error.kind(),
+                    io::ErrorKind::TimedOut | io::ErrorKind::ReadOnlyFilesystem
+                )
+        };
         if settings.is_empty() {
-            return Ok(false);
+            return Ok(adjusted);
         }
-        self.tree.set(path, settings).await.map(|()| true)
+        match self.tree.set(path, settings.clone()).await {
+            Err(error) if !is_final(&error) => {}
+            result => return result.map(|()| adjusted),
+        }
+        let mut withheld = 0;
+        for mut setting in settings {
+            if let Setting::Mode(mode) = &mut setting {
+                *mode &= !withheld;
+            }
+            match self.tree.set(path, vec![setting.clone()]).await {
+                Err(error) if !is_final(&error) => {
+                    withheld |= unsafe_bits(&setting);
+                    adjusted.refused.get_or_insert(format!("{}: {error}", describe(&setting)));
+                }
+                result => result?,
+            }
+        }
+        Ok(adjusted)
     }
 
     /// Fails if another run may have begun.

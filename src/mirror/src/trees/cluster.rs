@@ -31,6 +31,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct ClusterTree {
     identity: Identity,
+    path: PathBuf,
     top: Top,
 }
 
@@ -87,7 +88,11 @@ impl ClusterTree {
         // Clients with different grants use the same paths for different trees.
         let origin = format!("{} in volume {at} of cluster {id}", path.text());
         let name = format!("{cluster}:{}", path.text());
-        Ok(ClusterTree { identity: Identity { name, origin, ancestry }, top })
+        Ok(ClusterTree {
+            identity: Identity { name, origin, ancestry },
+            path: path.to_owned(),
+            top,
+        })
     }
 }
 
@@ -178,6 +183,16 @@ fn change_of(event: &WatchEvent, is_root: bool) -> Change {
 impl Tree for ClusterTree {
     fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    fn is_in_place(&self) -> Call<'_, bool> {
+        let Top { client, caller, inode } = &self.top;
+        call(async move {
+            match client.resolve(caller, as_bytes(&self.path)).boxed().await {
+                Err(FsError::NotFound | FsError::NotDirectory | FsError::Stale) => Ok(false),
+                found => Ok(found?.inode == *inode),
+            }
+        })
     }
 
     fn stat_all<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, Vec<io::Result<Option<Stat>>>> {

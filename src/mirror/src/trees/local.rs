@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use super::inotify::Watcher;
 use super::local_file::{LocalFile, blocking, stat_of};
 use super::tree::{Call, Changes, File, Identity, New, Open, Setting, Tree};
-use crate::entry::{Entry, Stat, as_path, names, parent};
+use crate::entry::{Entry, MOUNT_ROOT, Stat, as_path, names, parent};
 use crate::error::is_absent;
 use crate::path_list::PathList;
 
@@ -37,7 +37,10 @@ pub struct LocalTree {
 #[derive(Debug)]
 struct Top {
     folder: OwnedFd,
+    /// As it was given, with its symbolic links.
+    path: PathBuf,
     device: u64,
+    inode: u64,
     watcher: Mutex<Weak<Watcher>>,
 }
 
@@ -55,7 +58,13 @@ impl LocalTree {
         let origin = format!("{} on {}", real.text(), host.trim());
         Ok(LocalTree {
             identity: Identity { name: path.text(), origin, ancestry },
-            top: Arc::new(Top { folder, device: above[0].dev(), watcher: Mutex::default() }),
+            top: Arc::new(Top {
+                folder,
+                path: path.to_owned(),
+                device: above[0].dev(),
+                inode: above[0].ino(),
+                watcher: Mutex::default(),
+            }),
         })
     }
 
@@ -96,8 +105,27 @@ impl Top {
         Ok((self.find(parent(path))?, name))
     }
 
+    fn stat_of(&self, object: &fs::File) -> io::Result<Stat> {
+        let mut stat = stat_of(object, self.device)?;
+        let is_top = (stat.id.device, stat.id.inode) == (0, self.inode);
+        if stat.is_directory() && !is_top {
+            let found = sys::statx(object, "", AtFlags::EMPTY_PATH, sys::StatxFlags::empty());
+            if found.is_ok_and(|of| of.stx_attributes.contains(sys::StatxAttributes::MOUNT_ROOT)) {
+                stat.id.device |= MOUNT_ROOT;
+            }
+        }
+        Ok(stat)
+    }
+
+    fn is_in_place(&self) -> io::Result<bool> {
+        match fs::metadata(&self.path) {
+            Err(error) if is_absent(&error) => Ok(false),
+            found => found.map(|of| (of.dev(), of.ino()) == (self.device, self.inode)),
+        }
+    }
+
     fn stat(&self, path: &Path) -> io::Result<Option<Stat>> {
-        match self.find(path).and_then(|object| stat_of(&object, self.device)) {
+        match self.find(path).and_then(|object| self.stat_of(&object)) {
             Ok(removed) if removed.is_directory() && removed.links == 0 => Ok(None),
             Err(error) if is_absent(&error) => Ok(None),
             other => other.map(Some),
@@ -106,7 +134,7 @@ impl Top {
 
     fn describe(&self, path: &Path) -> io::Result<Entry> {
         let object = self.find(path)?;
-        let mut entry = Entry::bare(path.to_owned(), stat_of(&object, self.device)?);
+        let mut entry = Entry::bare(path.to_owned(), self.stat_of(&object)?);
         if entry.stat.kind == FileKind::Symlink {
             entry.target = sys::readlinkat(&object, "", Vec::new())?.into_bytes();
         }
@@ -129,7 +157,7 @@ impl Top {
     fn list(&self, path: &Path) -> io::Result<PathList> {
         let directory = reopen(&self.find(path)?, OFlags::DIRECTORY)?;
         if let Some(watcher) = self.watcher.lock().upgrade() {
-            watcher.add(&by_number(&directory), stat_of(&directory, self.device)?.id)?;
+            watcher.add(&by_number(&directory), self.stat_of(&directory)?.id)?;
         }
         let mut list = PathList::default();
         for entry in sys::Dir::new(directory)? {
@@ -233,6 +261,10 @@ impl Tree for LocalTree {
     fn stat_all<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, Vec<io::Result<Option<Stat>>>> {
         let (top, paths) = (Arc::clone(&self.top), paths.to_vec());
         blocking(Box::new(move || Ok(paths.iter().map(|path| top.stat(path)).collect())))
+    }
+
+    fn is_in_place(&self) -> Call<'_, bool> {
+        self.call(Path::new(""), |top, _| top.is_in_place())
     }
 
     fn describe<'a>(&'a self, path: &'a Path) -> Call<'a, Entry> {

@@ -18,6 +18,8 @@ use crate::entry::{Id, Stat};
 
 /// Two ticks of the kernel's slowest clock. Before Linux 6.13, changes within a tick share their `ctime`.
 const CLOCK_TICKS: Duration = Duration::from_millis(20);
+/// The same for a file system that stores only seconds, or every second one.
+const COARSE_TICKS: Duration = Duration::from_millis(2020);
 
 pub struct LocalFile {
     file: Arc<fs::File>,
@@ -67,7 +69,8 @@ impl File for LocalFile {
         self.call(move |file| {
             let stat = stat_of(file, top_device)?;
             if let Ok(age) = (UNIX_EPOCH + Duration::from_nanos(stat.ctime.0 as u64)).elapsed() {
-                std::thread::sleep(CLOCK_TICKS.saturating_sub(age));
+                let ticks = if stat.ctime.nanoseconds() == 0 { COARSE_TICKS } else { CLOCK_TICKS };
+                std::thread::sleep(ticks.saturating_sub(age));
             }
             Ok(stat)
         })

@@ -69,7 +69,7 @@ pub enum New {
 }
 
 /// One change of attributes.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Setting {
     /// User and group.
@@ -108,6 +108,11 @@ pub trait Tree: Send + Sync {
     fn sync<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, ()>;
     /// Reports changes from now on, at least in each directory that is listed afterwards.
     fn watch(&self) -> Call<'_, Changes>;
+
+    /// Returns whether the path by which the tree was opened still leads to its top.
+    fn is_in_place(&self) -> Call<'_, bool> {
+        Box::pin(async { Ok(true) })
+    }
 }
 
 impl dyn Tree + '_ {
@@ -125,7 +130,18 @@ impl dyn Tree + '_ {
     pub(crate) async fn ensure_present(&self) -> Result<()> {
         self.stat(top()).await?.ok_or_else(|| Error::Gone(self.name().into()))?;
         // A directory that `ministryctl rm` has detached still has attributes.
-        self.list(top()).await.at(self.name(), top()).map(drop)
+        self.list(top()).await.at(self.name(), top())?;
+        self.ensure_in_place().await
+    }
+
+    /// Fails if the tree was moved away. What happens to it then is not meant for its copy.
+    pub(crate) async fn ensure_in_place(&self) -> Result<()> {
+        let is_in_place = self.is_in_place().await.at(self.name(), top())?;
+        if is_in_place || ministry_types::mutant!("mirror-follows-a-moved-source") {
+            return Ok(());
+        }
+        self.stat(top()).await?.ok_or_else(|| Error::Gone(self.name().into()))?;
+        Err(Error::Replaced(self.name().into()))
     }
 
     /// Returns whether the other tree is this one, or a part of it.

@@ -1,0 +1,65 @@
+//! Keeps the copy of a file system that is no longer mounted in the source. Its files would otherwise seem to be removed.
+//!
+//! The index says which directories were mount points. Such a record stays until the file system is back, or the user lets
+//! the copy go.
+
+use std::path::Path;
+
+use super::index::Index;
+use super::target::Target;
+use crate::entry::{Stat, parent, top};
+use crate::error::{Error, Locate, Result};
+use crate::trees::Tree;
+
+/// Earlier releases did not mark mount points. Their records show those that lie directly in the file system of the top.
+fn is_mount_point(directory: &Stat, above: &Stat) -> bool {
+    directory.is_mount_root()
+        || (directory.is_directory() && directory.id.device != 0 && above.id.device == 0)
+}
+
+/// Returns whether a mount point of the source has this copy, and no newer one.
+pub fn was_mounted(index: &Index, path: &Path) -> Result<bool> {
+    let Some(record) = index.get(path)?.filter(|of| of.source.id.device != 0 && path != top())
+    else {
+        return Ok(false);
+    };
+    let above = index.get(parent(path))?.map_or(record.source, |above| above.source);
+    Ok(is_mount_point(&record.source, &above))
+}
+
+/// Fails if a file system was mounted at this path of the source, and has neither stayed nor moved. An empty one counts as
+/// another, unless the copy is empty too.
+pub async fn ensure_kept(live: &dyn Tree, target: &Target<'_>, path: &Path) -> Result<()> {
+    if !was_mounted(&target.index, path)? || ministry_types::mutant!("mirror-forgets-inner-mounts")
+    {
+        return Ok(());
+    }
+    let has_files = match live.stat(path).await?.zip(live.stat(parent(path)).await?) {
+        Some((now, above)) if is_mount_point(&now, &above) => !is_empty(live, path).await?,
+        _ => has_moved(live, &target.index, path).await?,
+    };
+    let has_copy = target.tree.stat(path).await?.is_some_and(|copy| copy.is_directory());
+    match has_files || !has_copy || is_empty(target.tree, path).await? {
+        true => Ok(()),
+        false => Err(Error::Unmounted(path.to_owned())),
+    }
+}
+
+/// Returns whether the same file system is mounted at another path, which has been copied.
+async fn has_moved(live: &dyn Tree, index: &Index, path: &Path) -> Result<bool> {
+    let Some(id) = index.get(path)?.map(|record| record.source.id) else { return Ok(false) };
+    let others = index.copies(id).map(|copy| Ok(copy?.0)).collect::<Result<Vec<_>>>()?;
+    for other in others.iter().filter(|other| *other != path) {
+        if live.stat(other).await?.is_some_and(|now| now.id == id) && !is_empty(live, other).await?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether a directory has no more than a new file system has.
+pub async fn is_empty(tree: &dyn Tree, path: &Path) -> Result<bool> {
+    let names = tree.list(path).await.at_live(tree.name(), path)?;
+    Ok(names.get(1).is_none() && names.get(0).is_none_or(|only| only == Path::new("lost+found")))
+}

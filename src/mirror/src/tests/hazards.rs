@@ -1,0 +1,274 @@
+//! Sources that are swapped or unmounted, and targets that lack features or fail.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+use parking_lot::Mutex;
+
+use super::*;
+use crate::trees::{Call, Changes, File, Identity};
+use crate::{Entry, PathList, Stat};
+
+/// A target with the habits of other file systems.
+struct Quirky {
+    tree: Arc<dyn Tree>,
+    folder: PathBuf,
+    ignores_case: bool,
+    /// It has neither hard links nor extended attributes.
+    is_plain: bool,
+    /// The share of changes that fail.
+    failures: Mutex<(f64, SmallRng)>,
+}
+
+impl Quirky {
+    fn new(folders: &Folders) -> Quirky {
+        let (tree, folder) = (folders.tree("t"), folders.0.path().join("t"));
+        let failures = Mutex::new((0.0, SmallRng::seed_from_u64(0)));
+        Quirky { tree, folder, ignores_case: false, is_plain: false, failures }
+    }
+
+    fn mirror(self, folders: &Folders) -> Mirror {
+        Mirror::new(Source::tree(folders.tree("s")), Arc::new(self))
+    }
+
+    fn real(&self, path: &Path) -> PathBuf {
+        path.iter().fold(PathBuf::new(), |above, name| {
+            let names = fs::read_dir(self.folder.join(&above)).into_iter().flatten().flatten();
+            let same =
+                names.map(|found| found.file_name()).find(|of| of.eq_ignore_ascii_case(name));
+            above.join(same.filter(|_| self.ignores_case).unwrap_or(name.into()))
+        })
+    }
+
+    fn check(&self, refusal: Option<i32>) -> io::Result<()> {
+        let (share, rng) = &mut *self.failures.lock();
+        let error =
+            refusal.filter(|_| self.is_plain).or(rng.random_bool(*share).then_some(libc::EIO));
+        error.map_or(Ok(()), |error| Err(io::Error::from_raw_os_error(error)))
+    }
+}
+
+impl Tree for Quirky {
+    fn identity(&self) -> &Identity {
+        self.tree.identity()
+    }
+    fn stat_all<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, Vec<io::Result<Option<Stat>>>> {
+        Box::pin(async {
+            self.tree.stat_all(&Vec::from_iter(paths.iter().map(|of| self.real(of)))).await
+        })
+    }
+    fn describe<'a>(&'a self, path: &'a Path) -> Call<'a, Entry> {
+        Box::pin(async { self.tree.describe(&self.real(path)).await })
+    }
+    fn list<'a>(&'a self, path: &'a Path) -> Call<'a, PathList> {
+        Box::pin(async { self.tree.list(&self.real(path)).await })
+    }
+    fn open<'a>(&'a self, path: &'a Path, how: Open) -> Call<'a, Box<dyn File>> {
+        Box::pin(async move {
+            self.check(None)?;
+            self.tree.open(&self.real(path), how).await
+        })
+    }
+    fn create<'a>(&'a self, path: &'a Path, new: New) -> Call<'a, ()> {
+        Box::pin(async {
+            self.check(None)?;
+            self.tree.create(&self.real(path), new).await
+        })
+    }
+    fn set<'a>(&'a self, path: &'a Path, settings: Vec<Setting>) -> Call<'a, ()> {
+        Box::pin(async {
+            let has_xattr = settings.iter().any(|setting| matches!(setting, Setting::Xattr(..)));
+            // As ext4 answers for a large one.
+            self.check(has_xattr.then_some(libc::ENOSPC))?;
+            self.tree.set(&self.real(path), settings).await
+        })
+    }
+    fn link<'a>(&'a self, from: &'a Path, to: &'a Path) -> Call<'a, ()> {
+        Box::pin(async {
+            self.check(Some(libc::EPERM))?;
+            self.tree.link(&self.real(from), &self.real(to)).await
+        })
+    }
+    fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> Call<'a, ()> {
+        Box::pin(async move {
+            self.check(None)?;
+            let (from, real) = (self.real(from), self.real(to));
+            self.tree.rename(&from, if from == real { to } else { &real }).await
+        })
+    }
+    fn remove<'a>(&'a self, path: &'a Path) -> Call<'a, ()> {
+        Box::pin(async {
+            self.check(None)?;
+            self.tree.remove(&self.real(path)).await
+        })
+    }
+    fn sync<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, ()> {
+        self.tree.sync(paths)
+    }
+    fn watch(&self) -> Call<'_, Changes> {
+        self.tree.watch()
+    }
+}
+
+/// Unmounts all that is mounted in the folders.
+struct Mounts<'a>(&'a Folders);
+
+impl Drop for Mounts<'_> {
+    fn drop(&mut self) {
+        self.0.shell(r#"findmnt -rno TARGET | grep -F "$PWD/" | sort -r | xargs -rn1 umount -l"#);
+    }
+}
+
+fn files(folders: &Folders, tree: &str) -> BTreeSet<String> {
+    let find = format!("cd {tree}; find . ! -type d ! -path '*.ministry-mirror*'");
+    folders.shell(&find).lines().map(str::to_owned).collect()
+}
+
+#[tokio::test]
+async fn a_target_that_ignores_case_loses_no_file_silently() {
+    let folders = Folders::with("mkdir s/Docs; echo old | tee s/readme s/Docs/a");
+    let run = async |script| {
+        folders.shell(script);
+        Quirky { ignores_case: true, ..Quirky::new(&folders) }.mirror(&folders).run().await.unwrap()
+    };
+    run("").await;
+    let renamed = run("rm s/readme; echo new > s/README; mv s/Docs s/docs").await;
+    assert_eq!(
+        (renamed.failed, &*folders.shell("cd t; LC_ALL=C ls; cat README docs/a")),
+        (0, "README\ndocs\nnew\nold\n")
+    );
+    for script in ["echo upper > s/Makefile; echo lower > s/makefile", ""] {
+        assert!(matches!(run(script).await.problems[..], [Error::Collision(..)]));
+        assert_eq!(folders.shell("cat t/Makefile"), "upper\n");
+    }
+}
+
+#[tokio::test]
+async fn a_target_without_links_and_attributes_gets_all_content() {
+    let folders = Folders::with("cd s; echo 1 | tee a m gone; ln a z; setfattr -n user.x -v 1 m");
+    let plain = || Quirky { is_plain: true, ..Quirky::new(&folders) }.mirror(&folders);
+    for script in ["", "mv s/a s/b; rm s/gone s/z"] {
+        folders.shell(script);
+        let problems = plain().run().await.unwrap().problems;
+        assert!(
+            matches!(&problems[..], [only] if only.to_string().contains("user.x")),
+            "{problems:?}"
+        );
+        folders.shell(
+            "diff -r -x .ministry-mirror s t; [ $(stat -c %Y%a s/m) = $(stat -c %Y%a t/m) ]",
+        );
+    }
+    let mut lenient = plain();
+    lenient.options.ignores_refused_attributes = true;
+    assert_eq!(lenient.run().await.unwrap().failed, 0);
+}
+
+#[tokio::test]
+async fn a_full_target_recovers_if_it_may_delete_first() {
+    let folders =
+        Folders::with("mount -t tmpfs -o size=1M none t; head -c 600K /dev/urandom > s/monday");
+    let _mounts = Mounts(&folders);
+    folders.after("").await;
+    folders.shell("rm s/monday; head -c 600K /dev/urandom > s/tuesday");
+    let mut mirror = folders.mirror();
+    assert!(mirror.run().await.unwrap_err().is_full());
+    mirror.options.deletes_first = true;
+    mirror.run().await.unwrap();
+    assert_eq!(folders.differences(), "");
+    folders.shell("rm s/tuesday");
+    assert!(matches!(mirror.run().await, Err(Error::TooManyDeletions(1))));
+}
+
+#[tokio::test]
+async fn a_mirror_that_follows_ends_when_its_source_is_swapped() {
+    let folders = Folders::with("mkdir new; touch s/a s/b new/a");
+    let (mirror, mut is_swapped) = (folders.mirror(), false);
+    let mut swap = |_| {
+        if !std::mem::replace(&mut is_swapped, true) {
+            folders.shell("mv s old; mv new s; rm old/a");
+        }
+    };
+    let Err(ended) = timeout(Duration::from_secs(20), mirror.follow(&mut swap)).await.unwrap();
+    assert!(matches!(ended, Error::Replaced(_)), "{ended}");
+    folders.shell("ls t/a");
+}
+
+#[tokio::test]
+async fn the_copy_of_an_unmounted_disk_stays_until_the_user_lets_it_go() {
+    let folders = Folders::with(
+        "mkdir -p s/a/disk; touch s/f; mount -t tmpfs none s/a/disk; touch s/a/disk/file",
+    );
+    let _mounts = Mounts(&folders);
+    folders.after("").await;
+    folders.after("mv s/a s/b").await;
+    for script in [
+        "umount s/b/disk",
+        "mount -t tmpfs none s/b/disk",
+        "umount s/b/disk; rm -r s/b",
+        "touch s/b",
+    ] {
+        folders.shell(script);
+        let problems = folders.mirror().run().await.unwrap().problems;
+        assert!(matches!(problems[..], [Error::Unmounted(_)]), "{script}: {problems:?}");
+        folders.shell("ls t/b/disk/file");
+    }
+    let mut mirror = folders.mirror();
+    mirror.options.forgets_unmounted = true;
+    mirror.run().await.unwrap();
+    assert_eq!(folders.differences(), "");
+}
+
+#[tokio::test]
+async fn no_run_removes_what_the_source_has_or_an_unmounted_disk_had() {
+    let only = std::env::var("MINISTRY_SEED").ok().map(|seed| seed.parse().unwrap());
+    let mut equal_runs = 0;
+    for seed in only.map_or(1..=4, |seed| seed..=seed) {
+        let again = format!("again: MINISTRY_SEED={seed} tests/run unit no_run_removes");
+        let rng = &mut SmallRng::seed_from_u64(seed);
+        // Disk 0 is a directory of the same file system as the source.
+        let folders = Folders::with(
+            "mkdir -p s/m/{0,1} disks/{0,1}; mount -t tmpfs none disks/1; touch s/f disks/{0,1}/f",
+        );
+        let (_mounts, mut is_mounted) = (Mounts(&folders), [false; 2]);
+        for round in 0..12 {
+            let disk = rng.random_range(0..2);
+            let mut script = changes("s", 8, rng) + &changes(&format!("disks/{disk}"), 4, rng);
+            if rng.random_bool(if is_mounted[disk] { 0.3 } else { 0.8 }) {
+                is_mounted[disk] ^= true;
+                script += &match is_mounted[disk] {
+                    true => format!("mkdir -p s/m/{disk}; mount --bind disks/{disk} s/m/{disk}"),
+                    false if rng.random() => format!("umount s/m/{disk}"),
+                    false => format!("umount s/m/{disk}; rmdir s/m/{disk}"),
+                };
+            }
+            folders.shell(&script);
+            let failures =
+                Mutex::new(([0.0, 0.0, 0.05][rng.random_range(0..3)], SmallRng::from_rng(rng)));
+            let mut mirror = Quirky { failures, ..Quirky::new(&folders) }.mirror(&folders);
+            mirror.options.deletes_first = rng.random_bool(0.3);
+            if rng.random_bool(0.2) {
+                // The mirror has opened the old directory.
+                folders.shell(&format!("mkdir new; mv s old{round}; cp -a old{round}/[af]* new; mv new s; rm -r old{round}/[af]*"));
+                is_mounted = [false; 2];
+            }
+            let before = files(&folders, "t");
+            let result = mirror.run().await;
+            let (source, after) = (files(&folders, "s"), files(&folders, "t"));
+            let is_unmounted = |file: &str| {
+                (0..2).any(|disk| !is_mounted[disk] && file.starts_with(&format!("./m/{disk}/")))
+            };
+            for file in before.difference(&after) {
+                assert!(
+                    !source.contains(file) && !is_unmounted(file),
+                    "round {round} has lost {file}; {again}"
+                );
+            }
+            if result.is_ok_and(|summary| summary.failed == 0) {
+                assert_eq!(folders.differences(), "", "round {round}; {again}");
+                equal_runs += 1;
+            }
+        }
+    }
+    assert!(only.is_some() || equal_runs >= 5, "only {equal_runs} runs have succeeded");
+}
