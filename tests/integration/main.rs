@@ -44,6 +44,7 @@ mod own_directories;
 mod package;
 mod pages;
 mod permissions;
+mod places;
 mod pools;
 mod programs;
 mod prometheus;

@@ -421,11 +421,12 @@ fn rm_removes_only_a_tree_that_is_named_beyond_doubt() {
         ("link/", 1, "only a directory"),
         (text(&top.join("twice")), 2, "could mean /twice"),
         (text(&local.join("local")), 2, "outside of a Ministry mount"),
-        // The table of mounts suggests /b.
-        (text(&local.join("bound/b")), 2, "it is not /b of this cluster"),
     ] {
         refused(rm(path), code, cause);
     }
+    assert!(
+        rm(text(&local.join("bound/b"))).arg("--dry-run").ok().starts_with("would remove /a/b:")
+    );
     ministry_tests::sandbox::detach(&local.join("bound"));
     assert_eq!(list(), before);
 

@@ -32,6 +32,8 @@ pub struct MountEntry {
     pub major: u32,
     /// Minor device number. For a FUSE mount, also the number of its connection.
     pub minor: u32,
+    /// The directory of the mounted file system that is shown here. Only a bind mount has another than `/`.
+    pub root: PathBuf,
     /// The mount point.
     pub mount_point: PathBuf,
     /// Flags of this mount and of the file system behind it, such as `ro,noatime,rw,lazytime`.
@@ -109,7 +111,7 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
     let (id, parent) = (number()?, number()?);
     let device = std::str::from_utf8(fields.next()?).ok()?;
     let (major, minor) = device.split_once(':')?;
-    let mount_point = unescape(fields.nth(1)?);
+    let (root, mount_point) = (unescape(fields.next()?), unescape(fields.next()?));
     let own_options = fields.next()?;
     fields.find(|field| *field == b"-")?;
     let file_system_type = String::from_utf8_lossy(fields.next()?).into_owned();
@@ -120,6 +122,7 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
         parent,
         major: major.parse().ok()?,
         minor: minor.parse().ok()?,
+        root: PathBuf::from(OsString::from_vec(root)),
         mount_point: PathBuf::from(OsString::from_vec(mount_point)),
         options: String::from_utf8_lossy(&options).into_owned(),
         file_system_type,

@@ -269,6 +269,7 @@ mod tests {
             parent,
             major: 0,
             minor: 5,
+            root: "/".into(),
             mount_point: point.into(),
             options: "rw".to_owned(),
             file_system_type: "tmpfs".to_owned(),

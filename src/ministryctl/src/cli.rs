@@ -453,7 +453,7 @@ pub enum MinistryCommand {
 Example:
   mkdir /mnt/ministry/builds && ministryctl ministry create --subtree /builds --wait")]
 pub struct MinistryCreateArgs {
-    /// Path of the directory, from the root of the file system.
+    /// Absolute path of the directory: on a mount, or from the root of the file system.
     #[arg(long, value_name = "PATH", value_parser = PathBufValueParser::new().try_map(fs_path))]
     pub subtree: PathBuf,
     /// Store its files in a new pool with this many replicas, 3 to 7; the directory must be empty [default: the pool of its parent].
@@ -497,7 +497,7 @@ Examples:
   ministryctl where /mnt/ministry/data.bin           a path inside a mount
   ministryctl where --fs-path /data.bin              the same file by its path inside")]
 pub struct WhereArgs {
-    /// Path to look up; inside a mount of Ministry unless --fs-path is given.
+    /// Path to look up: on a mount, or from the root of the file system.
     pub path: PathBuf,
     /// Take PATH as a path from the root of the file system; no mount is needed.
     #[arg(long)]
@@ -521,7 +521,7 @@ Leases:
   own-directory    changes the directory, and tells the minister later
   own-name         removes or renames the file, and tells the minister later")]
 pub struct LeasesArgs {
-    /// Path to look up; inside a mount of Ministry unless --fs-path is given.
+    /// Path to look up: on a mount, or from the root of the file system.
     pub path: PathBuf,
     /// Take PATH as a path from the root of the file system; no mount is needed.
     #[arg(long)]
@@ -724,7 +724,7 @@ fn weight(text: &str) -> Result<f64, String> {
 
 fn fs_path(path: PathBuf) -> Result<PathBuf, String> {
     let text = path.to_string_lossy();
-    if !text.starts_with('/') {
+    if !text.starts_with('/') && !text.starts_with(":/") {
         return Err("give a path from the root '/' of the file system".to_owned());
     }
     if text.split('/').any(|part| part == "." || part == "..") {

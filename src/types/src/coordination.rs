@@ -13,6 +13,8 @@ use crate::inode::{Attributes, Timestamp};
 pub const VIRTUAL_XATTR_PREFIX: &[u8] = b"ministry.";
 /// Shows the [`Version`] of an object.
 pub const VERSION_XATTR: &[u8] = b"ministry.version";
+/// Shows `CLUSTER:INODE` of an object, whatever the source and the grant of its mount are.
+pub const ID_XATTR: &[u8] = b"ministry.id";
 /// Setting it to `VERSION NAME` on a mount renames a file over that sibling.
 pub const REPLACE_XATTR: &[u8] = b"ministry.replace";
 /// Is `1` on a directory whose files are ephemeral.

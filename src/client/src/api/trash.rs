@@ -2,6 +2,7 @@
 //!
 //! These calls have no deadline, but each of their requests has. They can be dropped and repeated.
 
+mod leftovers;
 mod restore;
 mod walk;
 
@@ -21,14 +22,25 @@ pub struct TrashFilter {
     pub path: Vec<u8>,
     /// Only those that were removed at or after this time.
     pub since: Option<Timestamp>,
+    /// Only those that were removed before this time.
+    pub before: Option<Timestamp>,
     /// Only this one of the objects that have had the path.
     pub inode: Option<InodeId>,
+    /// A restore gives each removed directory the names that it had when its removal began, and brings back no journal that
+    /// SQLite has removed itself.
+    pub skips_leftovers: bool,
 }
 
 impl TrashFilter {
     /// Selects everything at and below a path.
     pub fn new(path: impl Into<Vec<u8>>) -> TrashFilter {
-        TrashFilter { path: path.into(), since: None, inode: None }
+        TrashFilter {
+            path: path.into(),
+            since: None,
+            before: None,
+            inode: None,
+            skips_leftovers: false,
+        }
     }
 }
 
@@ -62,6 +74,8 @@ pub enum TrashEvent {
     Failed(Vec<u8>, FsError),
     /// So many directories are searched, of so many that are known by now.
     Progress(u64, u64),
+    /// A restore leaves this name in the trash, with all below it, because it belongs to an earlier state.
+    Skipped(TrashEntry),
 }
 
 impl Client {
@@ -117,7 +131,9 @@ impl Client {
         while let Some(level) = directories.iter().map(Removed::depth).max() {
             let mut emptied = Vec::new();
             for name in Vec::from_iter(directories.extract_if(.., |name| name.depth() == level)) {
-                if filter.since.is_none() || !walk.has_trash(name.id.inode).await? {
+                if filter.since.or(filter.before).is_none()
+                    || !walk.has_trash(name.id.inode).await?
+                {
                     emptied.push(name);
                 }
             }

@@ -1,7 +1,7 @@
 //! The extended attributes with the prefix `ministry.`, which stand for calls of the client.
 
 use bytes::Bytes;
-use ministry_types::coordination::{EPHEMERAL_XATTR, VERSION_XATTR};
+use ministry_types::coordination::{EPHEMERAL_XATTR, ID_XATTR, VERSION_XATTR};
 use ministry_types::{Caller, FsError, InodeId};
 
 use super::client::Client;
@@ -27,6 +27,7 @@ impl Client {
                 let time = totals().await?.ctime;
                 Ok(format!("{}.{:09}", time.seconds(), time.nanoseconds()).into())
             }
+            ID_XATTR => Ok(format!("{}:{}", self.map().borrow().cluster, inode.0).into()),
             VERSION_XATTR => Ok(self.version(caller, inode).await?.to_string().into()),
             _ => self.stored_xattr(caller, inode, name).await,
         }

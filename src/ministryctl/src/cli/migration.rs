@@ -139,11 +139,14 @@ and files with a hard link elsewhere survive. A path that could mean two places 
 
 Examples:
   ministryctl rm /mnt/ministry/builds/old
-  ministryctl rm --fs-path /builds/old")]
+  ministryctl rm :/builds/old --dry-run")]
 pub struct RemoveArgs {
     /// A directory, on a mount or from the root of the file system.
     pub path: PathBuf,
     /// Take PATH from the root of the file system, whatever this machine has there.
     #[arg(long)]
     pub fs_path: bool,
+    /// Only say which tree would be removed, and how large it is.
+    #[arg(long)]
+    pub dry_run: bool,
 }

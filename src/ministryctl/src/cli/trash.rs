@@ -26,14 +26,21 @@ Examples:
     List(FilterArgs),
     /// Bring back what was removed at and below a path.
     #[command(after_help = "\
-Restores the newest version of each name, and replaces nothing. Exits with 1 if a name was left out.
+Restores the newest version of each name, and replaces nothing. A removed directory comes back as it
+was when its removal began. Exits with 1 if a name could not be restored.
 
 Examples:
   ministryctl trash restore /home/ann/project --since 10m
   ministryctl trash restore /home/ann/notes --inode 4711 --to /home/ann/old")]
     Restore(RestoreArgs),
     /// Empty the trash at and below a path. This cannot be undone. Only operators may.
-    Purge(FilterArgs),
+    #[command(after_help = "\
+Everything that the path, --since, --older-than and --inode select is purged. --limit does not limit that.
+
+Examples:
+  ministryctl trash purge :/home --older-than 3d --dry-run
+  ministryctl trash purge /home/ann/video.mkv")]
+    Purge(PurgeArgs),
 }
 
 /// `trash set`.
@@ -77,10 +84,13 @@ pub struct FilterArgs {
     /// Only what was removed within this time, such as 10m.
     #[arg(long, value_name = "TIME", value_parser = units::time)]
     pub since: Option<Duration>,
+    /// Only what was removed before this time, such as 3d.
+    #[arg(long, value_name = "TIME", value_parser = units::time)]
+    pub older_than: Option<Duration>,
     /// Only this version of PATH, as 'trash list' shows it.
     #[arg(long, value_name = "NUMBER")]
     pub inode: Option<u64>,
-    /// Print at most this many names, and only count the others.
+    /// Print at most this many names. The command acts on all of them nevertheless.
     #[arg(long, value_name = "COUNT", default_value_t = 1000)]
     pub limit: usize,
     /// The credentials.
@@ -97,4 +107,18 @@ pub struct RestoreArgs {
     /// Restore the removed PATH into this directory of the same volume.
     #[arg(long, value_name = "DIR")]
     pub to: Option<PathBuf>,
+    /// Also restore what was removed from a directory before the directory itself, and used journals of databases.
+    #[arg(long)]
+    pub all: bool,
+}
+
+/// `trash purge`.
+#[derive(Debug, Args)]
+pub struct PurgeArgs {
+    /// What to purge.
+    #[command(flatten)]
+    pub filter: FilterArgs,
+    /// Only list what would be purged.
+    #[arg(long)]
+    pub dry_run: bool,
 }

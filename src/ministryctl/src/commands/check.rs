@@ -1,6 +1,5 @@
 //! `check`: verifies the name space, and says what to do about damage.
 
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,24 +23,34 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// `check`.
 pub async fn run(global: &Global, args: &CheckArgs) -> Result<(), Failure> {
-    let path =
-        args.path.as_ref().map_or(Ok("/".into()), |path| target::path(path, args.fs_path))?;
-    let out = check(global, &path, args.limit).await?;
+    let out = match &args.path {
+        Some(path) => check(global, path, args.fs_path, args.limit).await?,
+        None => whole(global, args.limit).await?,
+    };
     print(global, &out, page)?;
     verdict(&out)
 }
 
 /// Verifies the whole name space.
 pub async fn whole(global: &Global, limit: usize) -> Result<CheckOut, Failure> {
-    check(global, Path::new("/"), limit).await
+    check(global, Path::new("/"), true, limit).await
 }
 
-/// Verifies a path in the file system, and lists at most `limit` defects.
-pub async fn check(global: &Global, path: &Path, limit: usize) -> Result<CheckOut, Failure> {
+/// Verifies the path of an argument, and lists at most `limit` defects.
+async fn check(
+    global: &Global,
+    given: &Path,
+    is_inside: bool,
+    limit: usize,
+) -> Result<CheckOut, Failure> {
     let (mut access, progress) = (Access::open(global)?, Progress::begin("checking"));
-    let top = match path.parent() {
-        None => InodeId::ROOT,
-        Some(_) => place::resolve(&access, path.as_os_str().as_bytes()).await?.0.inode,
+    let argument = target::argument(&access, given, is_inside).await?;
+    // Without a client, because the root's ministry may be the damaged one.
+    let (path, top) = match argument.is_root() {
+        true => ("/".into(), InodeId::ROOT),
+        false => {
+            place::resolve(&access, &argument).await.map(|(path, top, _)| (path, top.inode))?
+        }
     };
     let status = access.status().await?;
     let total = ministries(&status).iter().filter_map(|ministry| ministry.inodes).sum();

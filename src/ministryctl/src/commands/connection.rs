@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ministry_client::{BootClock, Caching, Client, ClientConfig};
+use ministry_client::{BootClock, Caching, Caller, Client, ClientConfig};
 use ministry_transport::{Role, Security, TcpConnector};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -11,12 +11,14 @@ use crate::cli::Global;
 use crate::cli::identity::IdentityArgs;
 use crate::credentials::{Credentials, admin_folder};
 use crate::failure::{Failure, Kind};
-use crate::renewal;
+use crate::{mount, renewal};
 
 /// A client whose certificate is renewed until this is dropped.
 pub struct Connection {
     /// The command must shut it down.
     pub client: Client,
+    /// In whose name the command acts: root, unless a grant would give root other ids than the user who runs it.
+    pub caller: Caller,
     _renewal: JoinSet<()>,
 }
 
@@ -54,5 +56,6 @@ pub async fn connect_with(
         .map_err(|error| Failure::new(Kind::Unreachable, error))?;
     let mut tasks = JoinSet::new();
     tasks.spawn(renewal::keep_fresh(security, folder, client.clone()));
-    Ok(Connection { client, _renewal: tasks })
+    let caller = if client.maps_ids() { mount::mounting_user() } else { Caller::root() };
+    Ok(Connection { client, caller, _renewal: tasks })
 }

@@ -6,16 +6,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-use ministry_client::{Client, Totals};
+use ministry_client::Totals;
 use ministry_report::schema::TotalsOut;
 use ministry_report::text::{bytes, time};
 use ministry_telemetry::progress::Progress;
 use ministry_types::text::PathText;
-use ministry_types::{Caller, FileKind, FsError, InodeId};
+use ministry_types::{FileKind, FsError, InodeId};
 use tokio::time::timeout;
 
-use super::connection::connect;
-use super::{place, print, target};
+use super::argument::{Argument, Last, explain};
+use super::connection::{Connection, connect};
+use super::print;
 use crate::cli::Global;
 use crate::cli::usage::DuArgs;
 use crate::failure::Failure;
@@ -23,18 +24,25 @@ use crate::table::{self, Table};
 
 /// `du`.
 pub async fn run(global: &Global, args: &DuArgs) -> Result<(), Failure> {
-    let path =
-        args.path.as_ref().map_or(Ok("/".into()), |path| target::path(path, args.fs_path))?;
-    let (connection, name) = (connect(global, &args.identity).await?, path.as_os_str().as_bytes());
-    let client = &connection.client;
+    let (given, is_inside) =
+        args.path.as_deref().map_or((Path::new("/"), true), |path| (path, args.fs_path));
+    let argument = Argument::new(given, is_inside, Last::Target, global.timeout()).await?;
+    let connection = connect(global, &args.identity).await?;
+    let (client, caller) = (&connection.client, &connection.caller);
     let counted = timeout(global.timeout.unwrap_or(Duration::MAX), async {
         let progress = Progress::begin("counting");
-        let inode = client.resolve(&Caller::root(), name).await?.inode;
-        count(client, &path, inode, args.depth, &progress).await
+        let path = argument.resolve(client, caller).await?;
+        let name = path.as_os_str().as_bytes();
+        let inode = client.resolve(caller, name).await.map_err(|error| explain(name, error))?.inode;
+        count(&connection, &path, inode, args.depth, &progress)
+            .await
+            .map_err(|error| explain(name, error))
     });
-    let counted = counted.await.unwrap_or(Err(FsError::TimedOut));
+    let counted = counted
+        .await
+        .unwrap_or_else(|_| Err(explain(given.as_os_str().as_bytes(), FsError::TimedOut)));
     client.shutdown().await;
-    print(global, &counted.map_err(|error| place::explain(name, error))?, |out| {
+    print(global, &counted?, |out| {
         let mut rows = table::table(&["SIZE", "FILES", "DIRECTORIES", "CHANGED", "PATH"]);
         add_rows(&mut rows, out);
         table::text(&rows)
@@ -42,25 +50,25 @@ pub async fn run(global: &Global, args: &DuArgs) -> Result<(), Failure> {
 }
 
 async fn count(
-    client: &Client,
+    connection: &Connection,
     path: &Path,
     inode: InodeId,
     depth: u8,
     progress: &Progress,
 ) -> Result<TotalsOut, FsError> {
-    let root = Caller::root();
+    let Connection { client, caller, .. } = connection;
     let show = |so_far: Totals| {
         progress.set(0, 0, format!("counted {} files, {}", so_far.files, bytes(so_far.bytes)));
     };
     let Totals { bytes, files, directories, ctime, .. } =
-        client.totals_with_progress(&root, inode, &show).await?;
+        client.totals_with_progress(caller, inode, &show).await?;
     let (mut children, mut next) = (Vec::new(), (depth > 0 && directories > 0).then_some(0));
     while let Some(after) = next {
-        let listing = client.list(&root, inode, after, usize::MAX, false).await?;
+        let listing = client.list(caller, inode, after, usize::MAX, false).await?;
         next = listing.entries.last().filter(|_| !listing.end).map(|last| last.cookie);
         for entry in listing.entries.iter().filter(|entry| entry.kind == FileKind::Directory) {
             let path = path.join(OsStr::from_bytes(&entry.name));
-            match Box::pin(count(client, &path, entry.inode, depth - 1, progress)).await {
+            match Box::pin(count(connection, &path, entry.inode, depth - 1, progress)).await {
                 // Removed meanwhile, or closed to this certificate.
                 Err(FsError::NotFound | FsError::Stale | FsError::PermissionDenied) => {}
                 child => children.push(child?),

@@ -8,14 +8,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-use ministry_client::{Client, Cursor, Watch, WatchError, WatchEvent, WatchOptions};
+use ministry_client::{Cursor, Watch, WatchError, WatchEvent, WatchOptions};
 use ministry_report::schema::FeedOffOut;
 use ministry_types::text::{PathText, printable};
 use ministry_types::volumes::{Volume, VolumeSetting};
-use ministry_types::{Caller, FileKind, FsError};
+use ministry_types::{FileKind, FsError};
 use tokio::time::{Instant, timeout};
 
-use super::{connection, place, print, target, volume};
+use super::argument::{self, Argument, Last};
+use super::connection::{self, Connection};
+use super::{print, target, volume};
 use crate::access::Access;
 use crate::cli::Global;
 use crate::cli::feed::FeedArgs;
@@ -30,16 +32,22 @@ pub async fn run(global: &Global, args: &FeedArgs) -> Result<(), Failure> {
     if args.off {
         return switch_off(global, args).await;
     }
-    let inside = target::path(&args.path, args.fs_path)?;
-    check_usage(args, &inside)?;
+    let argument = Argument::new(&args.path, args.fs_path, Last::Link, global.timeout()).await?;
+    check_program(args)?;
     let stored = args.cursor.as_deref().map(cursor_file::load).transpose()?.flatten();
     let connection = connection::connect(global, &args.identity).await?;
-    let begin = begin(&connection.client, args, &inside, stored.as_ref());
-    let begun = timeout(global.timeout(), begin).await.unwrap_or(Err(FsError::TimedOut.into()));
+    let begun = timeout(global.timeout(), async {
+        let inside = argument.resolve(&connection.client, &connection.caller).await?;
+        check_cursor(global, args, &connection, &inside).await?;
+        begin(&connection, args, &inside, stored.as_ref())
+            .await
+            .map_err(|error| explain(args, &error))
+    });
+    let begun = begun.await.unwrap_or_else(|_| Err(explain(args, &FsError::TimedOut.into())));
     // A watch needs no session, so nobody waits for this program when it is killed.
     connection.client.shutdown().await;
-    let (watch, is_of_name) = begun.map_err(|error| explain(args, &error))?;
-    let mut directory = std::path::absolute(&args.path)?;
+    let (watch, is_of_name) = begun?;
+    let mut directory = std::path::absolute(argument::from_root(&args.path).unwrap_or(&args.path))?;
     if is_of_name {
         directory.pop();
     }
@@ -47,7 +55,7 @@ pub async fn run(global: &Global, args: &FeedArgs) -> Result<(), Failure> {
     Follower { args, watch, stored }.follow(&delivery).await
 }
 
-fn check_usage(args: &FeedArgs, inside: &Path) -> Result<(), Failure> {
+fn check_program(args: &FeedArgs) -> Result<(), Failure> {
     if let Some(program) = args.exec.as_deref().filter(|program| !delivery::is_program(program)) {
         let text = format!(
             "--exec: '{}' is no program: give one executable file, without arguments",
@@ -55,11 +63,22 @@ fn check_usage(args: &FeedArgs, inside: &Path) -> Result<(), Failure> {
         );
         return Err(Failure::text(Kind::Usage, text));
     }
-    if args
-        .cursor
-        .iter()
-        .filter_map(|file| place::inside(file).ok())
-        .any(|at| at.starts_with(inside))
+    Ok(())
+}
+
+async fn check_cursor(
+    global: &Global,
+    args: &FeedArgs,
+    connection: &Connection,
+    watched: &Path,
+) -> Result<(), Failure> {
+    let Some(file) = &args.cursor else { return Ok(()) };
+    let file = Argument::new(file, false, Last::Link, global.timeout()).await;
+    let Some(file) = file.ok().filter(Argument::is_mounted) else { return Ok(()) };
+    if file
+        .resolve(&connection.client, &connection.caller)
+        .await
+        .is_ok_and(|at| at.starts_with(watched))
     {
         let text = "--cursor: give a file outside the watched path, or each event causes another";
         return Err(Failure::text(Kind::Usage, text));
@@ -69,21 +88,21 @@ fn check_usage(args: &FeedArgs, inside: &Path) -> Result<(), Failure> {
 
 /// Also returns whether it watches the last name of the path, and not a directory.
 async fn begin(
-    client: &Client,
+    connection: &Connection,
     args: &FeedArgs,
     path: &Path,
     cursor: Option<&Cursor>,
 ) -> Result<(Watch, bool), WatchError> {
-    let caller = Caller::root();
+    let Connection { client, caller, .. } = connection;
     let resumed = |options: WatchOptions| match cursor {
         Some(cursor) => options.after(cursor.clone()),
         None => options,
     };
-    let found = client.resolve(&caller, path.as_os_str().as_bytes()).await;
+    let found = client.resolve(caller, path.as_os_str().as_bytes()).await;
     match &found {
         Ok(found) if found.kind == FileKind::Directory => {
             let options = if args.shallow { WatchOptions::entries() } else { WatchOptions::tree() };
-            match client.watch(&caller, found.inode, resumed(options)).await {
+            match client.watch(caller, found.inode, resumed(options)).await {
                 // It may have been no directory when the cursor was taken.
                 Err(WatchError::ForeignCursor) => {}
                 begun => return Ok((begun?, false)),
@@ -93,8 +112,8 @@ async fn begin(
         Err(error) => return Err((*error).into()),
     }
     let (parent, name) = path.parent().zip(path.file_name()).ok_or(WatchError::ForeignCursor)?;
-    let parent = client.resolve(&caller, parent.as_os_str().as_bytes()).await?.inode;
-    let watch = client.watch(&caller, parent, resumed(WatchOptions::name(name.as_bytes()))).await?;
+    let parent = client.resolve(caller, parent.as_os_str().as_bytes()).await?.inode;
+    let watch = client.watch(caller, parent, resumed(WatchOptions::name(name.as_bytes()))).await?;
     if found.is_err() && cursor.is_none() && args.count.is_none() && stderr().is_terminal() {
         eprintln!("{} does not exist: waiting for that name", printable(&args.path.text()));
     }
@@ -104,7 +123,7 @@ async fn begin(
 fn explain(args: &FeedArgs, error: &WatchError) -> Failure {
     let advice = match (error, args.cursor.as_ref().map(PathText::text)) {
         (WatchError::Fs(error), _) => {
-            return place::explain(args.path.as_os_str().as_bytes(), *error);
+            return argument::explain(args.path.as_os_str().as_bytes(), *error);
         }
         (WatchError::Gap(_), Some(file)) => {
             format!(": remove {file}, watch anew, then read the files again")

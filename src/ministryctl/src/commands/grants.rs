@@ -26,6 +26,8 @@ pub async fn prepare(
     if let Some(path) = &args.path {
         let directory = target::directory(access, path, args.fs_path).await?;
         grant.volume = volume::ensure_volume(global, access, &directory).await?.id;
+        // Not on standard output, which scripts take for the token.
+        eprintln!("the client gets {}", printable(&directory.label()));
         access.renew(global);
     }
     Ok(grant)

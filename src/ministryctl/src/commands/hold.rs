@@ -1,7 +1,6 @@
 //! `hold`: runs a command while this process owns an ephemeral file.
 
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -14,7 +13,8 @@ use ministry_types::{Caller, FsError};
 use rustix::process::{getegid, geteuid, getgroups};
 use tokio::time::{sleep, timeout};
 
-use super::{connection, place, print, target};
+use super::argument::{self, Argument, Last};
+use super::{connection, print};
 use crate::cli::Global;
 use crate::cli::hold::HoldArgs;
 use crate::failure::{Failure, Kind};
@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// `hold`. Returns only with a failure, because the exit code is the command's.
 pub async fn run(global: &Global, args: &HoldArgs) -> Result<(), Failure> {
-    let path = target::path(&args.path, args.fs_path)?;
+    let argument = Argument::new(&args.path, args.fs_path, Last::Link, global.timeout()).await?;
     let content = args.value.clone().unwrap_or_else(this_process) + "\n";
     if content.len() > INLINE_BYTES_MAX {
         return Err(Failure::text(Kind::Usage, "--value must be shorter than 4 KiB"));
@@ -35,7 +35,7 @@ pub async fn run(global: &Global, args: &HoldArgs) -> Result<(), Failure> {
     let limit = global.timeout.or(args.no_wait.then(|| global.timeout())).unwrap_or(Duration::MAX);
     let code = tokio::select! {
         Some(signal) = signals.next() => Ok(128 + signal),
-        file = timeout(limit, acquire(&connection.client, args, &path, &content)) => match file {
+        file = timeout(limit, acquire(&connection.client, args, &argument, &content)) => match file {
             Ok(Ok(file)) => {
                 let code = supervise(global, args, &file, &mut signals).await;
                 // Else it goes with the session.
@@ -58,19 +58,19 @@ fn this_process() -> String {
 async fn acquire(
     client: &Client,
     args: &HoldArgs,
-    path: &Path,
+    argument: &Argument,
     content: &str,
 ) -> Result<EphemeralFile, Failure> {
-    let given = args.path.text();
+    let groups = getgroups()?.iter().map(|group| group.as_raw()).collect();
+    let caller = &Caller { uid: geteuid().as_raw(), gid: getegid().as_raw(), groups };
+    let (given, path) = (args.path.text(), argument.resolve(client, caller).await?);
     let Some((directory, name)) = path.parent().zip(path.file_name()) else {
         return Err(Failure::text(
             Kind::Usage,
             format!("{given} is the root: give the path of a file"),
         ));
     };
-    let groups = getgroups()?.iter().map(|group| group.as_raw()).collect();
-    let caller = &Caller { uid: geteuid().as_raw(), gid: getegid().as_raw(), groups };
-    let explain = |error| place::explain(args.path.as_os_str().as_bytes(), error);
+    let explain = |error| argument::explain(args.path.as_os_str().as_bytes(), error);
     let (directory, name) = (directory.as_os_str().as_bytes(), name.as_bytes());
     loop {
         let parent = client.resolve(caller, directory).await.map_err(explain)?.inode;

@@ -1,10 +1,9 @@
 //! `leases`: the clients that cache an object, or write to it without asking.
 
-use std::os::unix::ffi::OsStrExt;
-
 use ministry_report::status as report;
 use ministry_types::Caller;
 
+use super::argument::Argument;
 use super::{place, print};
 use crate::access::Access;
 use crate::cli::{Global, LeasesArgs};
@@ -13,10 +12,11 @@ use crate::render;
 
 /// `leases`.
 pub async fn run(global: &Global, args: &LeasesArgs) -> Result<(), Failure> {
-    let inside = place::path_inside(&args.path, args.fs_path)?;
+    let argument = Argument::for_diagnosis(&args.path, args.fs_path).await?;
     let access = Access::open(global)?;
-    let path = inside.as_os_str().as_bytes();
-    let ask = async |client: &ministry_client::Client| client.leases(&Caller::root(), path).await;
-    let (found, _) = place::with_client(&access, path, ask).await?;
+    let ask = async |client: &ministry_client::Client, path: &[u8]| {
+        client.leases(&Caller::root(), path).await
+    };
+    let (inside, found, _) = place::with_path(&access, &argument, ask).await?;
     print(global, &report::leases(&inside, &found), render::leases)
 }

@@ -35,13 +35,20 @@ pub async fn create(global: &Global, args: &MinistryCreateArgs) -> Result<(), Fa
         .map_or(Ok(()), Replication::check)
         .map_err(|why| Failure::text(Kind::Usage, why))?;
     let mut access = Access::open(global)?;
-    let path = args.subtree.text();
-    let inode = target::directory(&access, &args.subtree, true).await?.inode;
+    let top = target::directory(&access, &args.subtree, false).await?;
+    let (path, inode) = (top.label(), top.inode);
+    if inode == InodeId::ROOT {
+        return Err(Failure::text(
+            Kind::Usage,
+            "the root always belongs to the root ministry: give a directory below it",
+        ));
+    }
     let before = access.status().await?.applied;
     let ministry = if replication.is_some() {
         let create = async |access: &mut Access| {
-            let created = access.change(Repeat::Never, |client, context| async move {
-                client.create_ministry(context, inode, args.subtree.text(), replication).await
+            let created = access.change(Repeat::Never, |client, context| {
+                let path = top.label();
+                async move { client.create_ministry(context, inode, path, replication).await }
             });
             created.await
         };

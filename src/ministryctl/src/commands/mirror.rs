@@ -1,9 +1,11 @@
 //! `mirror`: makes one tree equal to another.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use ministry_fuse::mount_table;
 use ministry_mirror::manifest::Manifest;
-use ministry_mirror::{Mirror, Source};
+use ministry_mirror::{Error, Mirror, Source};
 use ministry_report::schema::{self, MirrorOut};
 use ministry_report::text::{bytes, counted};
 use ministry_telemetry::http::{Health, PageServer};
@@ -14,16 +16,20 @@ use ministry_types::text::{PathText, printable};
 use tokio::task::JoinSet;
 
 use super::trees::{Trees, attend, in_cluster, interrupted, require_all, summarize};
-use super::{place, print, print_text};
+use super::{argument, print, print_text};
 use crate::cli::Global;
 use crate::cli::mirror::MirrorArgs;
 use crate::failure::{Failure, Kind};
+
+/// Time for the second of two renames that swap a source.
+const SWAP_TIME: Duration = Duration::from_secs(1);
 
 /// `mirror`.
 pub async fn run(global: &Global, args: &MirrorArgs) -> Result<(), Failure> {
     if args.follow
         && in_cluster(&args.source).is_none()
-        && let Ok(inside) = place::inside(&args.source)
+        && let Ok(local) = args.source.canonicalize()
+        && let Some(inside) = argument::suggested(&local, &mount_table::read()?)
     {
         let text = "a mount does not report the changes of other machines: follow CLUSTER:";
         return Err(Failure::text(Kind::Usage, format!("{text}{}", inside.text())));
@@ -33,7 +39,16 @@ pub async fn run(global: &Global, args: &MirrorArgs) -> Result<(), Failure> {
     if let Some(address) = &args.metrics {
         serve_metrics(&mut tasks, address, args.target.text()).await?;
     }
-    let result = mirror(global, args, &mut trees).await;
+    let mut result = mirror(global, args, &mut trees).await;
+    while let Err(failure) = &result
+        && args.follow
+        && matches!(failure.error.downcast_ref(), Some(Error::Replaced(_)))
+    {
+        eprintln!("ministryctl: {failure}: following what has its path now");
+        std::mem::replace(&mut trees, Trees::new(global)).close().await;
+        tokio::time::sleep(SWAP_TIME).await;
+        result = mirror(global, args, &mut trees).await;
+    }
     trees.close().await;
     result
 }
@@ -48,6 +63,9 @@ async fn mirror(global: &Global, args: &MirrorArgs, trees: &mut Trees<'_>) -> Re
     (options.adopt, options.checksum, options.max_delete) =
         (args.adopt, args.checksum, args.max_delete);
     options.rescan = args.rescan.unwrap_or(options.rescan);
+    (options.deletes_first, options.forgets_unmounted) =
+        (args.delete_before, args.forget_unmounted);
+    options.ignores_refused_attributes = args.ignore_refused_attributes;
     if args.follow {
         let mut report = |summary| {
             let out = summarize(&summary);

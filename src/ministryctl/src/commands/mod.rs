@@ -1,5 +1,6 @@
 //! The subcommands, one file each, and their dispatch.
 
+mod argument;
 mod balance;
 mod check;
 mod clerks;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use ministry_client::{BootClock, Caching, Client, ClientConfig, ConnectError};
-use ministry_fuse::mount_table::{self, MountEntry};
 use ministry_report::schema::{ChunkOut, ReplicaOut, WhereOut};
 use ministry_report::status as report;
 use ministry_transport::{Security, TcpConnector};
 use ministry_types::government::ClusterMap;
-use ministry_types::text::{PathText, from_bytes};
+use ministry_types::text::PathText;
 use ministry_types::{Attributes, Caller, FsError, Layout};
 use tokio::time::timeout_at;
 
+use super::argument::{Argument, explain};
 use super::print;
 use crate::access::Access;
 use crate::cli::{Global, WhereArgs};
@@ -23,14 +23,13 @@ use crate::render;
 
 /// `where`.
 pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
-    let path = path_inside(&args.path, args.fs_path)?;
-    let mut access = Access::open(global)?;
-    let (root, bytes) = (Caller::root(), path.as_os_str().as_bytes());
+    let argument = Argument::for_diagnosis(&args.path, args.fs_path).await?;
+    let (mut access, root) = (Access::open(global)?, Caller::root());
     // The leases first, because the look-up takes those of writers back.
-    let ask = async |client: &Client| {
-        Ok((client.leases(&root, bytes).await?, client.resolve(&root, bytes).await?))
+    let ask = async |client: &Client, path: &[u8]| {
+        Ok((client.leases(&root, path).await?, client.resolve(&root, path).await?))
     };
-    let ((leases, attributes), map) = with_client(&access, bytes, ask).await?;
+    let (path, (leases, attributes), map) = with_path(&access, &argument, ask).await?;
     let leases = report::leases(&path, &leases).leases;
     let mut out = WhereOut { leases, ..place(&path, &attributes, &map, args.chunks)? };
     // The map of a client has no host names, added clerks or loads.
@@ -47,24 +46,29 @@ pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
     print(global, &out, render::place)
 }
 
-/// Returns the path inside the file system of an argument. `is_inside`: the argument is such a path.
-pub fn path_inside(path: &Path, is_inside: bool) -> Result<PathBuf, Failure> {
-    match is_inside {
-        true if !path.is_absolute() => {
-            let text = "--fs-path needs a path from the root '/' of the file system";
-            Err(Failure::text(Kind::Usage, text))
-        }
-        true => Ok(path.to_owned()),
-        false => inside(path),
-    }
-}
-
-/// Looks up a path inside the file system. Returns the attributes and the cluster map that was used.
+/// Looks up an argument. Returns its path in the file system, its attributes and the cluster map that was used.
 pub async fn resolve(
     access: &Access,
-    path: &[u8],
-) -> Result<(Attributes, Arc<ClusterMap>), Failure> {
-    with_client(access, path, async |client| client.resolve(&Caller::root(), path).await).await
+    argument: &Argument,
+) -> Result<(PathBuf, Attributes, Arc<ClusterMap>), Failure> {
+    with_path(access, argument, async |client, path| client.resolve(&Caller::root(), path).await)
+        .await
+}
+
+/// As [`with_client`], about the path that an argument means. Returns that path too.
+pub async fn with_path<T>(
+    access: &Access,
+    argument: &Argument,
+    ask: impl AsyncFnOnce(&Client, &[u8]) -> Result<T, FsError>,
+) -> Result<(PathBuf, T, Arc<ClusterMap>), Failure> {
+    let ask = async |client: &Client| {
+        let path = argument.resolve(client, &Caller::root()).await?;
+        let bytes = path.as_os_str().as_bytes();
+        let answer = ask(client, bytes).await.map_err(|error| explain(bytes, error))?;
+        Ok((path, answer))
+    };
+    let ((path, answer), map) = as_operator(access, ask).await?;
+    Ok((path, answer, map))
 }
 
 /// Asks about a path as a client of the file system. Returns the answer and the cluster map that was used. The
@@ -73,6 +77,15 @@ pub async fn with_client<T>(
     access: &Access,
     path: &[u8],
     ask: impl AsyncFnOnce(&Client) -> Result<T, FsError>,
+) -> Result<(T, Arc<ClusterMap>), Failure> {
+    as_operator(access, async |client| ask(client).await.map_err(|error| explain(path, error)))
+        .await
+}
+
+/// Does some work with a client that has the operator's credentials. Also returns the cluster map that was used.
+pub async fn as_operator<T>(
+    access: &Access,
+    ask: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
 ) -> Result<(T, Arc<ClusterMap>), Failure> {
     let asking = async {
         let security = Security::tls(access.credentials.identity.clone())
@@ -91,61 +104,11 @@ pub async fn with_client<T>(
         let found = ask(&client).await;
         let map = client.map().borrow().clone();
         client.shutdown().await;
-        Ok((found.map_err(|error| explain(path, error))?, map))
+        Ok((found?, map))
     };
     timeout_at(access.deadline(), asking).await.unwrap_or_else(|_| {
         let text = "the ministry of the path does not answer: check 'ministryctl status'";
         Err(Failure::text(Kind::Unreachable, text))
-    })
-}
-
-/// Returns the failure for an error of the file system.
-pub fn explain(path: &[u8], error: FsError) -> Failure {
-    let path = from_bytes(path);
-    let kind = match error {
-        FsError::TimedOut => Kind::Unreachable,
-        _ => Kind::Failed,
-    };
-    Failure::text(kind, format!("{path}: {error}"))
-}
-
-/// Translates a local path to the path inside the file system.
-pub fn inside(path: &Path) -> Result<PathBuf, Failure> {
-    let path = std::path::absolute(path)?;
-    let mounts = mount_table::read()?;
-    // Do not resolve a path that is already inside a mount, because the mount might not answer.
-    if let Some(found) = translate(&path, &mounts) {
-        return Ok(found);
-    }
-    let resolved = path.canonicalize().ok().and_then(|path| translate(&path, &mounts));
-    resolved.ok_or_else(|| {
-        anyhow!(
-            "{} is not inside a Ministry mount: give a path inside one, or use --fs-path with a \
-             path in the file system",
-            path.text()
-        )
-        .into()
-    })
-}
-
-/// Returns the mount that contains a path, if that is a Ministry mount.
-pub fn mount_of<'a>(path: &Path, mounts: &'a [MountEntry]) -> Option<&'a MountEntry> {
-    let holds = |mount: &&MountEntry| path.starts_with(&mount.mount_point);
-    // The longest mount point contains the path. Of several at the same point, the last is visible.
-    let depth = |mount: &&MountEntry| mount.mount_point.components().count();
-    mounts.iter().filter(holds).max_by_key(depth).filter(|it| it.is_ministry())
-}
-
-/// Translates a path by the mount that contains it, if that is a Ministry mount.
-pub fn translate(path: &Path, mounts: &[MountEntry]) -> Option<PathBuf> {
-    if path.components().any(|part| part == std::path::Component::ParentDir) {
-        return None;
-    }
-    let mount = mount_of(path, mounts)?;
-    let rest = path.strip_prefix(&mount.mount_point).ok()?;
-    Some(match rest.as_os_str().is_empty() {
-        true => mount.subdirectory().to_owned(),
-        false => mount.subdirectory().join(rest),
     })
 }
 
@@ -196,42 +159,9 @@ fn place(
 
 #[cfg(test)]
 mod tests {
-    use ministry_fuse::mount_table::FILE_SYSTEM_TYPE;
     use ministry_types::{FileKind, InodeId, MinistryId, Timestamp};
 
     use super::*;
-
-    fn mount(point: &str, kind: &str) -> MountEntry {
-        MountEntry {
-            options: "rw".to_owned(),
-            id: 1,
-            parent: 0,
-            major: 0,
-            minor: 50,
-            mount_point: PathBuf::from(point),
-            file_system_type: kind.to_owned(),
-            source: "home:/".to_owned(),
-        }
-    }
-
-    #[test]
-    fn a_path_inside_a_mount_becomes_a_path_inside_the_file_system() {
-        let mounts = [
-            mount("/", "ext4"),
-            mount("/mnt/m", FILE_SYSTEM_TYPE),
-            mount("/mnt/m/inner", "tmpfs"),
-            MountEntry { source: "home:/sub".to_owned(), ..mount("/srv", FILE_SYSTEM_TYPE) },
-        ];
-        let translate = |path: &str| translate(Path::new(path), &mounts);
-        assert_eq!(translate("/mnt/m"), Some(PathBuf::from("/")));
-        assert_eq!(translate("/mnt/m/a/b"), Some(PathBuf::from("/a/b")));
-        assert_eq!(translate("/mnt/m/inner/x"), None, "another mount hides it");
-        assert_eq!(translate("/mnt/more"), None);
-        assert_eq!(translate("/srv/x"), Some(PathBuf::from("/sub/x")), "a part is mounted");
-        assert_eq!(translate("/srv"), Some(PathBuf::from("/sub")));
-        assert_eq!(translate("/etc/passwd"), None);
-        assert_eq!(translate("/mnt/m/../x"), None);
-    }
 
     fn attributes(size: u64, layout: Layout) -> Attributes {
         let time = Timestamp(0);

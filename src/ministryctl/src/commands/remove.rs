@@ -4,58 +4,69 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow};
 use ministry_client::Client;
 use ministry_fuse::mount_table;
 use ministry_report::schema::RemovedOut;
-use ministry_report::text::printable;
+use ministry_report::text::{bytes, counted, printable};
 use ministry_types::text::PathText;
-use ministry_types::{Attributes, Caller, FsError, InodeId, Timestamp};
+use ministry_types::{Caller, FsError, InodeId};
 
+use super::argument::{self, Argument, Last};
 use super::{place, print, target};
 use crate::access::Access;
 use crate::cli::Global;
 use crate::cli::migration::RemoveArgs;
 use crate::failure::{Failure, Kind};
 
-/// The tree that an argument names.
-struct Tree<'a> {
-    given: &'a Path,
-    name: &'a OsStr,
-    /// Its path in the file system.
-    inside: PathBuf,
-    /// Its path on this machine, if it was named through a mount.
-    mounted: Option<PathBuf>,
+/// The tree that an argument names beyond doubt.
+struct Tree {
+    path: PathBuf,
+    parent: InodeId,
+    top: InodeId,
 }
 
 /// `rm`.
 pub async fn run(global: &Global, args: &RemoveArgs) -> Result<(), Failure> {
-    let tree = Tree::locate(&args.path, args.fs_path)?;
-    let access = Access::open(global)?;
-    let mut is_sent = false;
+    let given = &args.path;
+    let name = last_name(argument::from_root(given).unwrap_or(given))?;
+    // As for rm(1), the kernel follows links and `..` before the last name, but never that name.
+    let argument =
+        Argument::new(&given.with_file_name(name), args.fs_path, Last::Link, global.timeout())
+            .await?;
+    if !args.fs_path && argument::from_root(given).is_none() {
+        check_on_this_machine(given, name, argument.is_mounted())?;
+    }
+    let (access, root) = (Access::open(global)?, Caller::root());
+    let mut sent = None;
     let remove = async |client: &Client| {
-        let (parent, inode) = match tree.look_up(client).await {
-            Ok(found) => found,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        is_sent = true;
-        client.remove_tree(&Caller::root(), parent, tree.name.as_bytes()).await?;
-        Ok(Ok(inode))
+        let tree = look_up(client, given, name, &argument).await?;
+        let explain = |error| argument::explain(tree.path.as_os_str().as_bytes(), error);
+        if args.dry_run {
+            let totals = client.totals(&root, tree.top).await.map_err(explain)?;
+            return Ok((tree, Some(totals)));
+        }
+        sent = Some(tree.path.text());
+        client.remove_tree(&root, tree.parent, name.as_bytes()).await.map_err(explain)?;
+        Ok((tree, None))
     };
-    let path = tree.inside.text();
-    let inode = match place::with_client(&access, tree.inside.as_os_str().as_bytes(), remove).await
-    {
-        Err(failure) if is_sent && failure.kind == Kind::Unreachable => {
+    let (tree, totals) = match (place::as_operator(&access, remove).await, sent) {
+        (Err(failure), Some(path)) if failure.kind == Kind::Unreachable => {
             let text = format!("{path} may or may not have been removed: {failure}");
             return Err(Failure::text(Kind::Unknown, text));
         }
-        answer => answer?.0?,
+        (answer, _) => answer?.0,
     };
-    print(global, &RemovedOut { path, inode: inode.0 }, |out| {
-        format!("removed {}; its space is freed in the background\n", printable(&out.path))
+    let out = RemovedOut { path: tree.path.text(), inode: tree.top.0, dry_run: args.dry_run };
+    print(global, &out, |out| match totals {
+        Some(of) => format!(
+            "would remove {}: {}, {}\n",
+            printable(&out.path),
+            counted(of.files, "file", "files"),
+            bytes(of.bytes)
+        ),
+        None => format!("removed {}; its space is freed in the background\n", printable(&out.path)),
     })
 }
 
@@ -73,96 +84,49 @@ fn last_name(path: &Path) -> Result<&OsStr, Failure> {
     }
 }
 
-impl<'a> Tree<'a> {
-    fn locate(given: &'a Path, is_inside: bool) -> Result<Tree<'a>, Failure> {
-        let name = last_name(given)?;
-        let unmounted =
-            || Ok(Tree { given, name, inside: target::path(given, true)?, mounted: None });
-        if is_inside {
-            return unmounted();
-        }
-        let (mounts, absolute) = (mount_table::read()?, std::path::absolute(given)?);
-        // As for rm(1), the kernel follows links and `..` before the last name, but never that name.
-        let local = match absolute.with_file_name("").canonicalize() {
-            Ok(above) => above.join(name),
-            Err(error) => {
-                let existing = absolute.ancestors().find_map(|above| above.canonicalize().ok());
-                let is_mounted = existing.is_some_and(|at| place::mount_of(&at, &mounts).is_some());
-                if given.is_relative() || is_mounted || error.kind() != std::io::ErrorKind::NotFound
-                {
-                    return Err(anyhow!("{}: {error}", given.text()).into());
-                }
-                return unmounted();
-            }
-        };
-        if mounts.iter().any(|mount| mount.mount_point == local) {
-            return Err(refusal(given, "it is a mount point"));
-        }
-        match place::mount_of(&local, &mounts).zip(place::translate(&local, &mounts)) {
-            Some((mount, _)) if mount.has_option("ro") => {
-                Err(refusal(given, "its mount is read-only"))
-            }
-            Some((_, inside)) => Ok(Tree { given, name, inside, mounted: Some(local) }),
-            None if given.is_relative() => Err(refusal(given, "it is not inside a Ministry mount")),
-            None if local.symlink_metadata().is_ok() => Err(refusal(
-                given,
-                "it exists on this machine outside of a Ministry mount; add --fs-path if you mean the cluster's directory",
-            )),
-            None => unmounted(),
-        }
-    }
-
-    /// Returns the parent and the top directory, if there is no doubt about them.
-    async fn look_up(&self, client: &Client) -> Result<(InodeId, InodeId), Failure> {
-        let root = Caller::root();
-        let resolve = async |path: &Path| client.resolve(&root, path.as_os_str().as_bytes()).await;
-        let explain = |error| place::explain(self.inside.as_os_str().as_bytes(), error);
-        let before = self.seen_through_mount()?;
-        let parent = resolve(&self.inside.with_file_name("")).await.map_err(explain)?.inode;
-        let top = client.lookup(&root, parent, self.name.as_bytes()).await.map_err(explain)?;
-        target::check_directory(self.given, &top)?;
-        let Some(seen) = before.zip(self.seen_through_mount()?) else {
-            return Ok((parent, top.inode));
-        };
-        let inside = self.inside.text();
-        if !is_same(&top, seen) {
-            let why = format!(
-                "it is not {inside} of this cluster; for a bind mount use --fs-path, for another cluster --admin"
-            );
-            return Err(refusal(self.given, &why));
-        }
-        if self.given.is_absolute() {
-            match resolve(self.given).await {
-                Ok(other) if other.inode != top.inode => {
-                    let why = format!(
-                        "it could mean {inside} through the mount, or that very path in the file system; give one of them with --fs-path"
-                    );
-                    return Err(refusal(self.given, &why));
-                }
-                Ok(_) | Err(FsError::NotFound | FsError::NotDirectory) => {}
-                Err(error) => return Err(explain(error)),
-            }
-        }
-        Ok((parent, top.inode))
-    }
-
-    fn seen_through_mount(&self) -> Result<Option<Seen>, Failure> {
-        let Some(local) = &self.mounted else { return Ok(None) };
-        let found = local.symlink_metadata().with_context(|| self.given.text())?;
-        let ctime = Timestamp::new(found.ctime(), found.ctime_nsec() as u32);
-        Ok(Some(Seen { inode: InodeId(found.ino()), ctime }))
-    }
+/// Refuses what rm(1) would refuse, and a path that names something else here.
+fn check_on_this_machine(given: &Path, name: &OsStr, is_mounted: bool) -> Result<(), Failure> {
+    let Ok(above) = std::path::absolute(given)?.with_file_name("").canonicalize() else {
+        return Ok(());
+    };
+    let (local, mounts) = (above.join(name), mount_table::read()?);
+    let why = if mounts.iter().any(|mount| mount.mount_point == local) {
+        "it is a mount point"
+    } else if argument::mount_of(&local, &mounts).is_some_and(|mount| mount.has_option("ro")) {
+        "its mount is read-only"
+    } else if !is_mounted && local.symlink_metadata().is_ok() {
+        "it exists on this machine outside of a Ministry mount; add --fs-path if you mean the cluster's directory"
+    } else {
+        return Ok(());
+    };
+    Err(refusal(given, why))
 }
 
-/// What a mount shows of a directory.
-struct Seen {
-    inode: InodeId,
-    ctime: Timestamp,
-}
-
-/// Returns whether a mount has shown this directory, before and after the cluster was asked. Two
-/// clusters give out the same numbers, so the times must fit too.
-fn is_same(found: &Attributes, (before, after): (Seen, Seen)) -> bool {
-    [before.inode, after.inode] == [found.inode; 2]
-        && (before.ctime..=after.ctime).contains(&found.ctime)
+async fn look_up(
+    client: &Client,
+    given: &Path,
+    name: &OsStr,
+    argument: &Argument,
+) -> Result<Tree, Failure> {
+    let root = Caller::root();
+    let path = argument.resolve(client, &root).await?;
+    let resolve = async |path: &Path| client.resolve(&root, path.as_os_str().as_bytes()).await;
+    let explain = |error| argument::explain(path.as_os_str().as_bytes(), error);
+    let parent = resolve(&path.with_file_name("")).await.map_err(explain)?.inode;
+    let top = client.lookup(&root, parent, name.as_bytes()).await.map_err(explain)?;
+    target::check_directory(given, &top)?;
+    if argument.is_mounted() && given.is_absolute() {
+        match resolve(given).await {
+            Ok(other) if other.inode != top.inode => {
+                let why = format!(
+                    "it could mean {} through the mount, or that very path in the file system; give one of them with --fs-path",
+                    path.text()
+                );
+                return Err(refusal(given, &why));
+            }
+            Ok(_) | Err(FsError::NotFound | FsError::NotDirectory) => {}
+            Err(error) => return Err(explain(error)),
+        }
+    }
+    Ok(Tree { path, parent, top: top.inode })
 }

@@ -8,7 +8,6 @@ mod coverage;
 mod results;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -26,6 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use self::coverage::{Observer, Scope};
 use self::results::{Reports, Results};
+use super::argument::{Argument, Last};
 use super::{node, place, print};
 use crate::access::Access;
 use crate::cli::{Global, ScrubArgs};
@@ -46,10 +46,10 @@ pub async fn run(global: &Global, args: &ScrubArgs) -> Result<(), Failure> {
     let preferred = args.prefer.as_ref().map(|node| node::find(&map, node)).transpose()?;
     let scope = match (&args.path, &args.node) {
         (Some(path), _) => {
-            let path = place::path_inside(path, args.fs_path)?;
-            let path = path.as_os_str().as_bytes();
-            let walk = async |client: &Client| objects_below(client, &map, path).await;
-            Scope::Objects(Vec::from_iter(place::with_client(&access, path, walk).await?.0))
+            let argument =
+                Argument::new(path, args.fs_path, Last::Target, global.timeout()).await?;
+            let walk = async |client: &Client, path: &[u8]| objects_below(client, &map, path).await;
+            Scope::Objects(Vec::from_iter(place::with_path(&access, &argument, walk).await?.1))
         }
         (_, Some(node)) => Scope::Node(node::find(&map, node)?),
         (None, None) => Scope::All,

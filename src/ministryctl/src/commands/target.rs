@@ -1,17 +1,18 @@
 //! Finds the directory or the ministry that an argument names.
 
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
 use ministry_types::government::ClusterMap;
 use ministry_types::text::PathText;
 use ministry_types::{Attributes, FileKind, InodeId, MinistryId};
+use tokio::time::Instant;
 
+use super::argument::{Argument, Last};
 use super::place;
 use crate::access::Access;
 use crate::cli::MinistryName;
-use crate::failure::{Failure, Kind};
+use crate::failure::Failure;
 
 /// A directory of the file system.
 #[derive(Debug)]
@@ -29,18 +30,10 @@ impl Directory {
     }
 }
 
-/// Returns the path in the file system. A path that leads into a mount means the place there,
-/// unless `is_inside` is set.
-pub fn path(given: &Path, is_inside: bool) -> Result<PathBuf, Failure> {
-    let inside = match place::path_inside(given, is_inside) {
-        Err(_) if given.is_absolute() => given.to_owned(),
-        translated => translated?,
-    };
-    if inside.components().any(|part| part == Component::ParentDir) {
-        let text = format!("{}: give a path without '..'", given.text());
-        return Err(Failure::text(Kind::Usage, text));
-    }
-    Ok(inside.components().collect())
+/// Returns an argument that must name something that exists.
+pub async fn argument(access: &Access, given: &Path, is_inside: bool) -> Result<Argument, Failure> {
+    let patience = access.deadline().saturating_duration_since(Instant::now());
+    Argument::new(given, is_inside, Last::Target, patience).await
 }
 
 /// Looks a directory up. The session is closed afterwards, so no migration waits for this program.
@@ -49,8 +42,8 @@ pub async fn directory(
     given: &Path,
     is_inside: bool,
 ) -> Result<Directory, Failure> {
-    let path = path(given, is_inside)?;
-    let (attributes, _) = place::resolve(access, path.as_os_str().as_bytes()).await?;
+    let (path, attributes, _) =
+        place::resolve(access, &argument(access, given, is_inside).await?).await?;
     check_directory(given, &attributes)?;
     Ok(Directory { path, inode: attributes.inode })
 }

@@ -3,20 +3,22 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::anyhow;
-use ministry_client::{Client, TrashEntry, TrashEvent, TrashFilter};
+use ministry_client::{TrashEntry, TrashEvent, TrashFilter};
 use ministry_report::schema::{TrashEntryOut, TrashFailureOut, TrashOut, TrashPolicyOut};
 use ministry_report::text::{bytes, counted, printable, time};
 use ministry_telemetry::progress::Progress;
 use ministry_types::text::from_bytes;
 use ministry_types::trash::TrashPolicy;
 use ministry_types::volumes::{VolumeId, VolumeSetting};
-use ministry_types::{Caller, FsError, InodeId, Timestamp};
+use ministry_types::{FsError, InodeId, Timestamp};
 
-use super::{connection, place, print, target, volume};
+use super::argument::{Argument, Last, explain};
+use super::connection::{self, Connection};
+use super::{print, target, volume};
 use crate::access::Access;
 use crate::cli::Global;
 use crate::cli::trash::{FilterArgs, SetArgs, TrashCommand};
@@ -24,18 +26,19 @@ use crate::failure::{Failure, Kind};
 use crate::table;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Action<'a> {
+enum Action {
     List,
-    /// With the path of `--to`.
-    Restore(Option<&'a Path>),
+    Restore,
     Purge,
+    DryPurge,
 }
 
-impl Action<'_> {
+impl Action {
     fn verb(self) -> &'static str {
         match self {
             Action::List => "found",
-            Action::Restore(_) => "restored",
+            Action::Restore => "restored",
+            Action::DryPurge => "would purge",
             Action::Purge => "purged",
         }
     }
@@ -54,19 +57,32 @@ impl Action<'_> {
 
 /// `trash`.
 pub async fn run(global: &Global, command: &TrashCommand) -> Result<(), Failure> {
-    let to;
-    let (args, action) = match command {
+    let (args, action, restore) = match command {
         TrashCommand::Set(args) => return set(global, args).await,
-        TrashCommand::List(args) => (args, Action::List),
-        TrashCommand::Purge(args) => (args, Action::Purge),
-        TrashCommand::Restore(args) => {
-            to = args.to.as_ref().map(|to| target::path(to, args.filter.fs_path)).transpose()?;
-            (&args.filter, Action::Restore(to.as_deref()))
-        }
+        TrashCommand::List(args) => (args, Action::List, None),
+        TrashCommand::Purge(args) if args.dry_run => (&args.filter, Action::DryPurge, None),
+        TrashCommand::Purge(args) => (&args.filter, Action::Purge, None),
+        TrashCommand::Restore(args) => (&args.filter, Action::Restore, Some(args)),
     };
-    let filter = filter(args)?;
+    let argument =
+        async |path, last| Argument::new(path, args.fs_path, last, global.timeout()).await;
+    let path = argument(&args.path, Last::Link).await?;
+    let to = match restore.and_then(|args| args.to.as_ref()) {
+        Some(to) => Some(argument(to, Last::Target).await?),
+        None => None,
+    };
     let connection = connection::connect(global, &args.identity).await?;
-    let result = carry_out(&connection.client, &filter, action, args.limit).await;
+    let result = async {
+        let mut filter =
+            filter(args, &path.resolve(&connection.client, &connection.caller).await?)?;
+        filter.skips_leftovers = restore.is_some_and(|args| !args.all);
+        let to = match &to {
+            Some(to) => Some(destination(&connection, to).await?),
+            None => None,
+        };
+        carry_out(&connection, &filter, (action, to.as_deref()), args.limit).await
+    };
+    let result = result.await;
     connection.client.shutdown().await;
     let out = result?;
     print(global, &out, |out| page(out, action))?;
@@ -97,23 +113,40 @@ async fn set(global: &Global, args: &SetArgs) -> Result<(), Failure> {
     })
 }
 
-fn filter(args: &FilterArgs) -> Result<TrashFilter, Failure> {
-    let path = target::path(&args.path, args.fs_path)?;
+/// Returns the path of the directory that `--to` names.
+async fn destination(connection: &Connection, to: &Argument) -> Result<PathBuf, Failure> {
+    let Connection { client, caller, .. } = connection;
+    let path = to.resolve(client, caller).await?;
+    let bytes = path.as_os_str().as_bytes();
+    target::check_directory(
+        &path,
+        &client.resolve(caller, bytes).await.map_err(|error| explain(bytes, error))?,
+    )?;
+    Ok(path)
+}
+
+fn filter(args: &FilterArgs, path: &Path) -> Result<TrashFilter, Failure> {
     let mut filter = TrashFilter::new(path.as_os_str().as_bytes());
     let now = SystemTime::UNIX_EPOCH.elapsed()?;
-    filter.since = args.since.map(|age| Timestamp(now.saturating_sub(age).as_nanos() as i64));
+    let ago = |age| Timestamp(now.saturating_sub(age).as_nanos() as i64);
+    (filter.since, filter.before) = (args.since.map(ago), args.older_than.map(ago));
     filter.inode = args.inode.map(InodeId);
     Ok(filter)
 }
 
 async fn carry_out(
-    client: &Client,
+    connection: &Connection,
     filter: &TrashFilter,
-    action: Action<'_>,
+    (action, to): (Action, Option<&Path>),
     limit: usize,
 ) -> Result<TrashOut, Failure> {
-    let (root, progress) = (Caller::root(), Progress::begin("searching the trash"));
-    let mut out = TrashOut { path: from_bytes(&filter.path), ..TrashOut::default() };
+    let (Connection { client, caller, .. }, progress) =
+        (connection, Progress::begin("searching the trash"));
+    let mut out = TrashOut {
+        path: from_bytes(&filter.path),
+        dry_run: action == Action::DryPurge,
+        ..TrashOut::default()
+    };
     let (mut newest, mut searched) = (BTreeMap::new(), (0, 1));
     let report = &mut |event| {
         match event {
@@ -131,38 +164,37 @@ async fn carry_out(
                 out.failures.push(TrashFailureOut { path, error });
                 out.failures.truncate(limit);
             }
+            TrashEvent::Skipped(_) => out.skipped += 1,
             TrashEvent::Progress(done, known) => searched = (done, known),
             _ => {}
         }
         progress.set(searched.0, searched.1, summary(&out, action));
     };
     let result = match action {
-        Action::List => client.list_trash(&root, filter, report).await,
-        Action::Purge => client.purge_trash(&root, filter, report).await,
-        Action::Restore(to) => {
-            let inside = to.map(|to| to.as_os_str().as_bytes());
-            if let Some((to, inside)) = to.zip(inside) {
-                let found = client.resolve(&root, inside).await;
-                target::check_directory(
-                    to,
-                    &found.map_err(|error| place::explain(inside, error))?,
-                )?;
-            }
-            client.restore_trash(&root, filter, inside, report).await
+        Action::List | Action::DryPurge => client.list_trash(caller, filter, report).await,
+        Action::Purge => client.purge_trash(caller, filter, report).await,
+        Action::Restore => {
+            client
+                .restore_trash(caller, filter, to.map(|to| to.as_os_str().as_bytes()), report)
+                .await
         }
     };
     match result {
         Ok(()) => Ok(TrashOut { entries: newest.into_values().map(entry).collect(), ..out }),
         Err(FsError::NotFound) => {
             let is_narrowed = filter.since.is_some() || filter.inode.is_some();
-            let other = if is_narrowed { ", or --since or --inode excludes it" } else { "" };
+            let other = match (is_narrowed, filter.before) {
+                (true, _) => ", or --since or --inode excludes it",
+                (false, Some(_)) => ", or --older-than excludes it",
+                (false, None) => "",
+            };
             Err(anyhow!("{} is not in the trash{other}", out.path).into())
         }
         Err(error @ (FsError::TimedOut | FsError::Busy)) => {
             let text = format!("{}, then: {error}; repeat the command", summary(&out, action));
             Err(Failure::text(Kind::Unknown, text))
         }
-        Err(error) => Err(place::explain(&filter.path, error)),
+        Err(error) => Err(explain(&filter.path, error)),
     }
 }
 
@@ -178,13 +210,13 @@ fn entry(of: TrashEntry) -> TrashEntryOut {
     }
 }
 
-fn summary(out: &TrashOut, action: Action<'_>) -> String {
+fn summary(out: &TrashOut, action: Action) -> String {
     format!("{} {}, {}", action.verb(), counted(out.names, "name", "names"), bytes(out.size_bytes))
 }
 
-fn page(out: &TrashOut, action: Action<'_>) -> String {
+fn page(out: &TrashOut, action: Action) -> String {
     let mut text = String::new();
-    if action == Action::List && !out.entries.is_empty() {
+    if matches!(action, Action::List | Action::DryPurge) && !out.entries.is_empty() {
         let mut rows = table::table(&["REMOVED", "UID", "EXPIRES", "INODE", "SIZE", "PATH"]);
         for of in &out.entries {
             let path = of.path.clone() + if of.kind == "directory" { "/" } else { "" };
@@ -200,5 +232,14 @@ fn page(out: &TrashOut, action: Action<'_>) -> String {
     for failure in &out.failures {
         text += &format!("{}: {}\n", printable(&failure.path), failure.error);
     }
-    text + &summary(out, action) + "\n"
+    if out.skipped > 0 {
+        let names =
+            counted(out.skipped, "name of an earlier state stays", "names of earlier states stay");
+        text +=
+            &format!("{names} in the trash: see 'trash list', and restore with --all or --inode\n");
+    }
+    if action == Action::Purge && out.names > out.entries.len() as u64 {
+        text += "all selected names were purged: --limit only shortens the output\n";
+    }
+    format!("{text}{} at and below {}\n", summary(out, action), printable(&out.path))
 }

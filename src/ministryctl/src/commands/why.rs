@@ -1,6 +1,5 @@
 //! `why`: the orders that led to the present state of a path, a node or a ministry.
 
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use anyhow::anyhow;
@@ -8,6 +7,7 @@ use ministry_report::schema::EventsOut;
 use ministry_report::status as report;
 use ministry_types::government::Event;
 
+use super::argument::Argument;
 use super::{events, node, place, print, target};
 use crate::access::Access;
 use crate::cli::{Global, WhyArgs};
@@ -86,8 +86,8 @@ fn choose<'a>(all: &'a [Event], about: &About, until: u64, count: usize) -> Vec<
 
 /// Returns the ministry of a path.
 async fn of_path(access: &Access, path: &Path) -> Result<About, Failure> {
-    let inside = target::path(path, false)?;
-    let (attributes, map) = place::resolve(access, inside.as_os_str().as_bytes()).await?;
+    let (_, attributes, map) =
+        place::resolve(access, &Argument::for_diagnosis(path, false).await?).await?;
     Ok(About::Subject(format!("ministry {}", target::owner(&map, attributes.inode)?)))
 }
 

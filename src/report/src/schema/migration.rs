@@ -114,4 +114,6 @@ pub struct RemovedOut {
     pub path: String,
     /// Inode of its top directory.
     pub inode: u64,
+    /// Whether this was only a `--dry-run`.
+    pub dry_run: bool,
 }

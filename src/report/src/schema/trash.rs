@@ -26,6 +26,10 @@ pub struct TrashOut {
     pub failed: u64,
     /// These paths, up to `--limit`.
     pub failures: Vec<TrashFailureOut>,
+    /// Number of names that a restore has left in the trash, because they belong to an earlier state.
+    pub skipped: u64,
+    /// Whether this was only a `--dry-run`.
+    pub dry_run: bool,
 }
 
 /// A removed name.

@@ -3,15 +3,17 @@
 //! In each directory, the name that was removed first comes back last, together with the `mtime` from before it. So an
 //! interrupted restore never loses that time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use ministry_namespace::hash_of_cookie;
 use ministry_types::quota::Usage;
 use ministry_types::trash::TrashChange;
-use ministry_types::{FsError, InodeId};
+use ministry_types::{FileKind, FsError, InodeId};
+use parking_lot::Mutex;
 
-use super::walk::{CHANGES_AT_ONCE, Directory, Removed, Version, Walk};
+use super::leftovers::{History, database_of, is_spent};
+use super::walk::{CHANGES_AT_ONCE, DIRECTORIES_AT_ONCE, Directory, Removed, Version, Walk};
 use crate::cluster::deadline::timed;
 
 impl Walk<'_> {
@@ -25,30 +27,86 @@ impl Walk<'_> {
                 Some(_) => {}
             }
         }
-        let newest = candidates.into_iter().max_by_key(|(_, name)| name.record.removed);
-        let Some((mut above, mut name)) = newest else {
+        candidates.sort_by_key(|(_, name)| name.record.removed);
+        let Some((above, mut name)) = candidates.pop() else {
             return if tops.is_empty() { Err(FsError::NotFound) } else { Ok(tops) };
         };
-        let mut parent = name.id.directory;
-        if let Some(to) = to {
-            (parent, name.path) = (to.inode, to.path_of(&name.record.name));
-            above.clear();
-        }
-        for directory in &above {
-            if !self.restore(directory, directory.id.directory, false).await? {
-                return Ok(tops);
+        // An older directory of this name may have the files that are wanted.
+        let older = candidates.iter().filter(|(_, older)| older.directory().is_some());
+        older.for_each(|(_, older)| self.report_skipped(older));
+        let parent = match to {
+            Some(to) => {
+                name.path = to.path_of(&name.record.name);
+                Some(to.inode)
             }
-        }
-        if self.restore(&name, parent, false).await? {
-            tops.extend(name.directory());
+            None => self.restore_above(&above, name.id.directory).await?,
+        };
+        let top = self.with_removal(&name).await?;
+        if let Some(parent) = parent
+            && self.restore(&name, parent, false).await?
+        {
+            tops.extend(top);
         }
         Ok(tops)
+    }
+
+    /// Restores the removed directories of a path, except those whose names have new directories. Returns the last one, or
+    /// `parent` if there are none. `None`: one of them is left out.
+    async fn restore_above(
+        &self,
+        above: &[Removed],
+        parent: InodeId,
+    ) -> Result<Option<InodeId>, FsError> {
+        let mut parent = above.first().map_or(parent, |first| first.id.directory);
+        for directory in above {
+            parent = match self.lookup(parent, &directory.record.name).await? {
+                Some((new, FileKind::Directory)) => new,
+                _ if self.restore(directory, parent, false).await? => directory.id.inode,
+                _ => return Ok(None),
+            };
+        }
+        Ok(Some(parent))
+    }
+
+    /// Returns the directory of a removed name, with the removal that has taken it.
+    async fn with_removal(&self, name: &Removed) -> Result<Option<Directory>, FsError> {
+        let Some(mut top) = name.directory() else { return Ok(None) };
+        if !self.filter.skips_leftovers {
+            return Ok(Some(top));
+        }
+        let (history, mut stack) = (Mutex::new(History::default()), vec![top.clone()]);
+        let read = async |directory: Directory| {
+            let (mut below, mut cursor) = (Vec::new(), None);
+            loop {
+                for name in self.page(&directory, None, &mut cursor).await? {
+                    history.lock().add(&name.record);
+                    below.extend(name.directory());
+                }
+                if cursor.is_none() {
+                    return Ok::<_, FsError>(below);
+                }
+            }
+        };
+        while !stack.is_empty() {
+            let round = stack.split_off(stack.len().saturating_sub(DIRECTORIES_AT_ONCE));
+            for below in join_all(Vec::from_iter(round.into_iter().map(&read))).await {
+                match below {
+                    // The restore reports that.
+                    Err(FsError::PermissionDenied) => {}
+                    below => stack.extend(below?),
+                }
+            }
+        }
+        top.removal = Some(history.lock().removal(name.record.removed));
+        Ok(Some(top))
     }
 
     /// Restores the names of an existing directory. Returns its subdirectories.
     pub async fn restore_entries(&self, directory: Directory) -> Result<Vec<Directory>, FsError> {
         let (mut newest, mut cursor) = (BTreeMap::<Vec<u8>, Removed>::new(), None);
         let (mut earliest, mut is_complete) = (None, true);
+        let (mut journals, mut chosen, mut removals) =
+            (Vec::new(), BTreeSet::new(), BTreeMap::new());
         loop {
             for name in self.page(&directory, None, &mut cursor).await? {
                 let rival = newest.get(&name.record.name).map(|rival| rival.record.removed);
@@ -61,7 +119,34 @@ impl Walk<'_> {
             let is_open = |name: &Removed| Some(hash_of_cookie(name.id.cookie)) == open;
             let mut due = Vec::from_iter(newest.values().filter(|name| !is_open(name)).cloned());
             newest.retain(|_, name| is_open(name));
+            let is_earlier = |name: &mut Removed| {
+                directory.removal.is_some_and(|of| !of.has_taken(&name.record))
+            };
+            due.extract_if(.., is_earlier).for_each(|name| self.report_skipped(&name));
+            if self.filter.skips_leftovers {
+                journals
+                    .extend(due.extract_if(.., |name| database_of(&name.record.name).is_some()));
+                chosen.extend(due.iter().map(|name| name.id.inode));
+                if directory.removal.is_none() {
+                    for names in due.chunks(DIRECTORIES_AT_ONCE) {
+                        let tops = try_join_all(Vec::from_iter(
+                            names.iter().map(|name| self.with_removal(name)),
+                        ));
+                        removals.extend(
+                            tops.await?.into_iter().flatten().map(|top| (top.inode, top.removal)),
+                        );
+                    }
+                }
+            }
             due.extend(earliest);
+            if cursor.is_none() {
+                for journal in std::mem::take(&mut journals) {
+                    match self.is_spent(&journal, &due, &chosen).await? {
+                        true => self.report_skipped(&journal),
+                        false => due.push(journal),
+                    }
+                }
+            }
             due.sort_by_key(|name| std::cmp::Reverse(name.record.removed));
             earliest = due.pop();
             for names in due.chunks(CHANGES_AT_ONCE) {
@@ -75,7 +160,31 @@ impl Walk<'_> {
         if let Some(name) = earliest {
             self.restore(&name, directory.inode, is_complete).await?;
         }
-        self.subdirectories(&directory).await
+        let mut below = self.subdirectories(&directory).await?;
+        for one in &mut below {
+            one.removal = directory.removal.or(removals.get(&one.inode).copied().flatten());
+        }
+        Ok(below)
+    }
+
+    /// Returns whether a journal would harm its database. `due`: the names that are about to be restored beside it.
+    /// `chosen`: the objects of these, and of those that are restored already.
+    async fn is_spent(
+        &self,
+        journal: &Removed,
+        due: &[Removed],
+        chosen: &BTreeSet<InodeId>,
+    ) -> Result<bool, FsError> {
+        let name = database_of(&journal.record.name).unwrap_or_default();
+        let database = match self.lookup(journal.id.directory, name).await? {
+            Some((inode, FileKind::Regular)) if chosen.contains(&inode) => Some(inode),
+            // It has gone on without the journal.
+            Some((_, kind)) => return Ok(kind == FileKind::Regular),
+            None => due.iter().find(|other| other.record.name == name).map(|other| other.id.inode),
+        };
+        let Some(database) = database else { return Ok(false) };
+        let times = self.mtime(journal.id.inode).await?.zip(self.mtime(database).await?);
+        Ok(times.is_some_and(|(own, theirs)| is_spent(own, theirs, journal.record.removed)))
     }
 
     /// Returns whether the name is restored.

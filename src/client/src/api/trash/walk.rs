@@ -6,17 +6,18 @@ use futures::future::{BoxFuture, join_all, try_join_all};
 use ministry_types::limits::LISTING_ENTRIES_MAX;
 use ministry_types::operations::{AccessTimes, Answer, Operation, Query};
 use ministry_types::trash::{TrashChange, TrashId, TrashPage, TrashQuery, Trashed, TrashedName};
-use ministry_types::{Caller, FileKind, FsError, InodeId};
+use ministry_types::{Caller, FileKind, FsError, InodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
+use super::leftovers::Removal;
 use super::{TrashEntry, TrashEvent, TrashFilter};
 use crate::api::client::Client;
 use crate::cluster::deadline::timed;
 use crate::metadata::unexpected;
 
-const DIRECTORIES_AT_ONCE: usize = 16;
+pub(super) const DIRECTORIES_AT_ONCE: usize = 16;
 /// Fewer than the replay slots, so that the client's other calls go on.
 pub(super) const CHANGES_AT_ONCE: usize = 32;
 /// How long a request is repeated while its directory is being taken apart or labelled, and the pause in between.
@@ -31,11 +32,17 @@ pub(super) struct Directory {
     pub inode: InodeId,
     /// Ends with a slash.
     path: Vec<u8>,
+    /// The removal of this directory or of one above that a restore undoes.
+    pub removal: Option<Removal>,
 }
 
 impl Directory {
     pub fn at(inode: InodeId, path: &[u8]) -> Directory {
-        Directory { inode, path: [path.strip_suffix(b"/").unwrap_or(path), b"/"].concat() }
+        Directory {
+            inode,
+            path: [path.strip_suffix(b"/").unwrap_or(path), b"/"].concat(),
+            removal: None,
+        }
     }
 
     pub fn path_of(&self, name: &[u8]) -> Vec<u8> {
@@ -75,7 +82,7 @@ pub(super) struct Version {
 pub(super) struct Walk<'a> {
     pub client: &'a Client,
     caller: &'a Caller,
-    filter: &'a TrashFilter,
+    pub filter: &'a TrashFilter,
     report: Mutex<Box<dyn FnMut(TrashEvent) + Send + 'a>>,
     /// Taken before a change's deadline begins.
     changes: Semaphore,
@@ -94,14 +101,22 @@ impl<'a> Walk<'a> {
 
     pub fn selects(&self, name: &Removed) -> bool {
         self.filter.since.is_none_or(|since| name.record.removed >= since)
+            && self.filter.before.is_none_or(|before| name.record.removed < before)
     }
 
     pub fn report_done(&self, name: &Removed) {
+        self.report.lock()(TrashEvent::Done(self.entry(name)));
+    }
+
+    pub fn report_skipped(&self, name: &Removed) {
+        self.report.lock()(TrashEvent::Skipped(self.entry(name)));
+    }
+
+    fn entry(&self, name: &Removed) -> TrashEntry {
         let TrashedName { kind, uid, removed, expires, .. } = name.record;
         let uid = self.client.core.metadata.sessions.ministries.grant().ids.local_uid(uid);
         let (path, inode, size) = (name.path.clone(), name.id.inode, name.size);
-        let entry = TrashEntry { path, inode, kind, size, uid, removed, expires };
-        self.report.lock()(TrashEvent::Done(entry));
+        TrashEntry { path, inode, kind, size, uid, removed, expires }
     }
 
     /// Reports an error, or returns it if the rest would fail too.
@@ -182,6 +197,26 @@ impl<'a> Walk<'a> {
         Ok(object.map(|(size, links)| Removed { id, record, path, size, links }))
     }
 
+    /// Returns the object that has a name now.
+    pub async fn lookup(
+        &self,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Result<Option<(InodeId, FileKind)>, FsError> {
+        Ok(match self.query(Query::Lookup { parent, name: name.to_vec() }).await? {
+            Some(Answer::Entry { inode, kind, .. }) => Some((inode, kind)),
+            _ => None,
+        })
+    }
+
+    /// `None`: the object is gone.
+    pub async fn mtime(&self, inode: InodeId) -> Result<Option<Timestamp>, FsError> {
+        Ok(match self.query(Query::GetAttributes { inode }).await? {
+            Some(Answer::Attributes(found)) => Some(found.mtime),
+            _ => None,
+        })
+    }
+
     /// Returns the existing directories in a directory.
     pub async fn subdirectories(&self, of: &Directory) -> Result<Vec<Directory>, FsError> {
         let (mut found, mut after) = (Vec::new(), Some(0));
@@ -220,8 +255,7 @@ impl<'a> Walk<'a> {
     async fn versions_in(&self, above: &Version, name: &[u8]) -> Result<Vec<Version>, FsError> {
         let (mut found, mut cursor) = (Vec::new(), None);
         let Some(parent) = &above.directory else { return Ok(found) };
-        let lookup = Query::Lookup { parent: parent.inode, name: name.to_vec() };
-        if let Some(Answer::Entry { inode, kind, .. }) = self.query(lookup).await? {
+        if let Some((inode, kind)) = self.lookup(parent.inode, name).await? {
             let directory = Directory::at(inode, &parent.path_of(name));
             let directory = (kind == FileKind::Directory).then_some(directory);
             found.push(Version { inode, directory, removed: Vec::new() });
