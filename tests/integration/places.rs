@@ -21,7 +21,7 @@ names() { ministryctl trash list --json "$@" | grep '"names"' | tr -dc 0-9; }
 mkdir bound; mount --bind "$A/team" bound; trap 'umount "$PWD/bound"' EXIT
 ln -s "$A" link
 for path in "$TEAM" bound link/team :/team "$A/current/.." :/current/; do
-    [ "$path" = :/current/ ] && place=/team/real || place=/team
+    if [ "$path" = :/current/ ]; then place=/team/real; else place=/team; fi
     ministryctl du --json "$path" | grep -q "\"path\": \"$place\""
 done
 ministryctl where "$TEAM/real" | grep -q /team/real

@@ -100,13 +100,7 @@ impl Argument {
         match timeout(patience, found).await.map_err(|_| no_answer())?? {
             Ok(Some((start, rest))) => Argument::of(given, start, &rest, last),
             Ok(None) if given.is_absolute() => Argument::of(given, Start::Root, given, last),
-            Ok(None) => Err(Failure::text(
-                Kind::Failed,
-                format!(
-                    "{} is not inside a Ministry mount: give a path inside one, or {ADVICE}",
-                    given.text()
-                ),
-            )),
+            Ok(None) => Err(outside(given)),
             Err(error) => Err(Failure::text(
                 Kind::Failed,
                 format!("{}: its mount says: {error}; {ADVICE}", given.text()),
@@ -135,6 +129,15 @@ impl Argument {
         }
         let rest = names(rest).map(OsStr::to_owned).collect();
         Ok(Argument { given: given.to_owned(), start, rest, last })
+    }
+
+    /// Fails if the path was taken from the root of the file system, although it names something else on this machine.
+    pub fn unless_local(self, is_inside: bool) -> Result<Argument, Failure> {
+        let is_implied = !is_inside && !self.is_mounted() && from_root(&self.given).is_none();
+        if is_implied && self.given.symlink_metadata().is_ok() {
+            return Err(outside(&self.given));
+        }
+        Ok(self)
     }
 
     /// Returns whether the path leads into a mount.
@@ -281,6 +284,14 @@ pub fn explain(path: &[u8], error: FsError) -> Failure {
         _ => Kind::Failed,
     };
     Failure::text(kind, format!("{}: {error}", from_bytes(path)))
+}
+
+fn outside(given: &Path) -> Failure {
+    let text = format!(
+        "{} is not inside a Ministry mount: give a path inside one, or use --fs-path, or {ADVICE}",
+        given.text()
+    );
+    Failure::text(Kind::Failed, text)
 }
 
 fn usage(text: String) -> Failure {

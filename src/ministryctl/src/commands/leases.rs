@@ -12,7 +12,8 @@ use crate::render;
 
 /// `leases`.
 pub async fn run(global: &Global, args: &LeasesArgs) -> Result<(), Failure> {
-    let argument = Argument::for_diagnosis(&args.path, args.fs_path).await?;
+    let argument =
+        Argument::for_diagnosis(&args.path, args.fs_path).await?.unless_local(args.fs_path)?;
     let access = Access::open(global)?;
     let ask = async |client: &ministry_client::Client, path: &[u8]| {
         client.leases(&Caller::root(), path).await

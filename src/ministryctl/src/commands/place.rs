@@ -23,7 +23,8 @@ use crate::render;
 
 /// `where`.
 pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
-    let argument = Argument::for_diagnosis(&args.path, args.fs_path).await?;
+    let argument =
+        Argument::for_diagnosis(&args.path, args.fs_path).await?.unless_local(args.fs_path)?;
     let (mut access, root) = (Access::open(global)?, Caller::root());
     // The leases first, because the look-up takes those of writers back.
     let ask = async |client: &Client, path: &[u8]| {

@@ -46,8 +46,9 @@ pub async fn run(global: &Global, args: &ScrubArgs) -> Result<(), Failure> {
     let preferred = args.prefer.as_ref().map(|node| node::find(&map, node)).transpose()?;
     let scope = match (&args.path, &args.node) {
         (Some(path), _) => {
-            let argument =
-                Argument::new(path, args.fs_path, Last::Target, global.timeout()).await?;
+            let argument = Argument::new(path, args.fs_path, Last::Target, global.timeout())
+                .await?
+                .unless_local(args.fs_path)?;
             let walk = async |client: &Client, path: &[u8]| objects_below(client, &map, path).await;
             Scope::Objects(Vec::from_iter(place::with_path(&access, &argument, walk).await?.1))
         }

@@ -127,16 +127,16 @@ fn files(folders: &Folders, tree: &str) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn a_target_that_ignores_case_loses_no_file_silently() {
-    let folders = Folders::with("mkdir s/Docs; echo old | tee s/readme s/Docs/a");
+    let folders = Folders::with("mkdir s/Work; echo old | tee s/readme s/Work/a");
     let run = async |script| {
         folders.shell(script);
         Quirky { ignores_case: true, ..Quirky::new(&folders) }.mirror(&folders).run().await.unwrap()
     };
     run("").await;
-    let renamed = run("rm s/readme; echo new > s/README; mv s/Docs s/docs").await;
+    let renamed = run("rm s/readme; echo new > s/README; mv s/Work s/work").await;
     assert_eq!(
-        (renamed.failed, &*folders.shell("cd t; LC_ALL=C ls; cat README docs/a")),
-        (0, "README\ndocs\nnew\nold\n")
+        (renamed.failed, &*folders.shell("cd t; LC_ALL=C ls; cat README work/a")),
+        (0, "README\nwork\nnew\nold\n")
     );
     for script in ["echo upper > s/Makefile; echo lower > s/makefile", ""] {
         assert!(matches!(run(script).await.problems[..], [Error::Collision(..)]));
