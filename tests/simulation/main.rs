@@ -387,13 +387,16 @@ fn play(scenario: Scenario) {
 }
 
 fn play_seeds(scenario: Scenario, count: u64) {
+    play_these(scenario, &Vec::from_iter(1..=number(SCENARIO_SEEDS).unwrap_or(count)));
+}
+
+fn play_these(scenario: Scenario, seeds: &[u64]) {
     if number(SEED).is_some() {
         return;
     }
     let _turn = TURN.lock();
     let folder = tempfile::tempdir().expect("a folder for traces");
-    let seeds: Vec<u64> = (1..=number(SCENARIO_SEEDS).unwrap_or(count)).collect();
-    let said = run_all(&seeds, folder.path(), &[(SCENARIO, scenario.name())]);
+    let said = run_all(seeds, folder.path(), &[(SCENARIO, scenario.name())]);
     let failed: Vec<&Said> = said.iter().filter(|said| !said.good).collect();
     assert!(failed.is_empty(), "{SCENARIO}={} {}", scenario.name(), complain(&failed));
 }
@@ -432,6 +435,11 @@ fn placement_groups_split_under_load_and_faults() {
 fn one_bad_node_costs_no_data() {
     // The first eleven seeds have fixed plans.
     play_seeds(Scenario::BadNode, ministry_tests::sizes::size(SCENARIO_SEEDS, 12, 300));
+}
+
+#[test]
+fn a_master_without_slaves_refills_an_object_whose_change_was_interrupted() {
+    play_these(Scenario::BadNode, &[428]);
 }
 
 #[test]

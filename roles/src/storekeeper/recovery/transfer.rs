@@ -94,6 +94,15 @@ impl Transfer<'_> {
         &self.copies.recovery.replication.local
     }
 
+    /// Converts an error of the master's own store. If that cannot use the object, it is then refilled.
+    fn here(&self) -> impl Fn(DataError) -> Failure {
+        let me = self.copies.me();
+        move |error| match mutant!("unusable-master-is-not-refilled") {
+            true => error.into(),
+            false => Failure::at(me, error),
+        }
+    }
+
     /// Asks for the digests that a check needs. `None`: it needs none, or there is no answer.
     async fn witness(&self, check: Check<'_>) -> Result<Option<Ballot>, Failure> {
         let Check::With(node) = check else { return Ok(None) };
@@ -116,7 +125,9 @@ impl Transfer<'_> {
                     continue;
                 }
                 true => NO_CHECKSUM,
-                false => local.stored_checksum(self.copies.object, *block).await?,
+                false => {
+                    local.stored_checksum(self.copies.object, *block).await.map_err(self.here())?
+                }
             };
             self.send(node, DataAction::Spoil { offset: block * BLOCK, checksum }, Bytes::new())
                 .await?;
@@ -297,8 +308,11 @@ impl Transfer<'_> {
                     node.short()
                 )));
             }
-            let (_, own) =
-                self.local().read_blocks(self.copies.object, offset..offset + BLOCK).await?;
+            let (_, own) = self
+                .local()
+                .read_blocks(self.copies.object, offset..offset + BLOCK)
+                .await
+                .map_err(self.here())?;
             let new = patched(offset, &old, &own, ranges);
             if new == own {
                 continue;
@@ -334,7 +348,8 @@ impl Transfer<'_> {
                 block,
                 truncates,
             )
-            .await?
+            .await
+            .map_err(self.here())?
             {
                 Repair::Done => repaired += BLOCK,
                 Repair::Failed { unanswered: Some(node) } if may_wait => {
@@ -366,7 +381,11 @@ impl Transfer<'_> {
                 false => None,
             };
             // To make a hole does not repair a damaged block, but to write it does.
-            let blocks = self.local().read_blocks(self.copies.object, bytes.clone()).await?;
+            let blocks = self
+                .local()
+                .read_blocks(self.copies.object, bytes.clone())
+                .await
+                .map_err(self.here())?;
             copied = self.send_blocks(node, blocks).await?;
         }
         if is_hole {
