@@ -141,9 +141,10 @@ async fn groups_on_disk_keep_what_was_acknowledged_over_a_restart() {
         node.start(number, &switch).await;
     }
     for group in 0..3 {
-        let leader = nodes[1].group(group);
-        appoint(&leader).await;
-        assert_eq!(nodes[1].lists[group as usize].len(), 400);
+        // As the president does: a member with a shorter log cannot win.
+        let leader = nodes.iter().max_by_key(|node| node.group(group).status().last_log).unwrap();
+        appoint(&leader.group(group)).await;
+        assert_eq!(leader.lists[group as usize].len(), 400);
     }
 }
 

@@ -242,6 +242,12 @@ fn restore(saved: &Saved) {
     }
 }
 
+/// Waits until all members know that the last writes are complete. A node that lacks the file of an unfinished write gets it
+/// without being named.
+fn let_writes_complete() {
+    std::thread::sleep(std::time::Duration::from_secs(3));
+}
+
 #[test]
 fn bits_flip_while_all_nodes_are_stopped() {
     let mut scene = Scene::new(400);
@@ -283,6 +289,7 @@ fn the_store_is_an_older_copy_when_all_nodes_restart() {
 #[test]
 fn the_objects_are_gone_when_all_nodes_restart() {
     let mut scene = Scene::new(60);
+    let_writes_complete();
     let epochs = scene.stop_all();
     let objects = scene.cluster.data(BAD).join("chunks/objects");
     fs::remove_dir_all(&objects).and_then(|()| fs::create_dir(&objects)).unwrap();
@@ -318,6 +325,7 @@ fn the_node_returns_from_a_snapshot_of_its_machine() {
 #[test]
 fn the_replicas_are_gone_and_the_files_get_an_append() {
     let mut scene = Scene::new(150);
+    let_writes_complete();
     scene.stop(BAD);
     for file in scene.files() {
         scene.save(file).into_iter().for_each(|(path, _)| fs::remove_file(path).unwrap());
