@@ -1,4 +1,4 @@
-//! Runs the commands of the README in their order, with a home directory of their own.
+//! Runs the commands of the README and of the balancing demonstration, with a home directory of their own.
 
 use std::path::Path;
 use std::time::Duration;
@@ -32,8 +32,8 @@ ministryctl ministries | grep /builds
 deploy/local/down --wipe
 "#;
 
-/// The section whose commands take minutes.
-const BALANCING: &str = "Watch it balance";
+const README: &str = include_str!("../../README.md");
+const BALANCING: &str = include_str!("../../docs/operations/balancing.md");
 
 /// `events --follow` ends only when the user interrupts it.
 const BEFORE_BALANCING: &str = r#"
@@ -66,21 +66,20 @@ deploy/local/down --wipe
 
 #[test]
 fn every_command_of_the_readme_works_in_the_order_given() {
-    run(|section| !section.starts_with(BALANCING), ("", AFTER), 3 * MINUTE);
+    run(README, ("", AFTER), 3 * MINUTE);
 }
 
 #[test]
 fn the_balancing_commands_show_a_split_and_a_merge() {
     let around = (BEFORE_BALANCING, AFTER_BALANCING);
-    print!("{}", run(|section| section.starts_with(BALANCING), around, 15 * MINUTE));
+    let section = BALANCING.split("\n## ").find(|it| it.starts_with("Watch it on one machine"));
+    print!("{}", run(section.expect("the demonstration"), around, 15 * MINUTE));
 }
 
-/// Runs the commands of some sections between two scripts, and returns the output.
-fn run(is_chosen: fn(&&str) -> bool, (before, after): (&str, &str), within: Duration) -> String {
+/// Runs the commands of a text between two scripts, and returns the output.
+fn run(text: &str, (before, after): (&str, &str), within: Duration) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let readme = std::fs::read_to_string(root.join("README.md")).unwrap();
-    let sections = readme.split("\n## ").filter(is_chosen);
-    let blocks = sections.flat_map(|section| section.split("```").skip(1).step_by(2));
+    let blocks = text.split("```").skip(1).step_by(2);
     let lines = blocks.flat_map(|block| block.strip_prefix("sh\n").expect("commands").lines());
     // Through `eval`, a failure on the left of `&&` also ends the script.
     let script = format!("{BEFORE}{before}for line; do eval \"$line\"; done{after}");
