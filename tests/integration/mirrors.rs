@@ -126,6 +126,13 @@ fn bad_input_changes_nothing() {
         fails_with 'No such file' ctl mirror missing target
         fails_with 'CLUSTER:/PATH' ctl mirror source home:team
         fails_with 'another mirror' flock target/.ministry-mirror/source "$bin/ministryctl" mirror source target
+        [ "$(ctl mirror source new --dry-run | xargs)" = \
+            'added . added file added inner 3 entries: 1 to update, 0 to remove; nothing was changed' ]
+        ctl --json mirror source foreign --adopt --dry-run | grep '"path":"file","change":"changed"'
+        ctl mirror source target --manifest good --dry-run | grep '0 to update, 0 to remove'
+        fails_with 'neither empty nor a mirror' ctl mirror source foreign --dry-run
+        fails_with 'is a mirror of' ctl mirror foreign target --dry-run
+        fails_with overlap ctl mirror source source/new --dry-run
         [ "$(state)" = "$before" ]
         ctl mirror source foreign --adopt; same source foreign"#;
     script(sandbox::folder().path(), story).ok();
@@ -145,4 +152,23 @@ fn a_user_mirrors_read_only_folders_and_removes_nothing_after_a_failure() {
         [ -e target/d/e/program ]
         chmod 555 source/d/f; ctl mirror source target; same source target"#;
     script(sandbox::folder().path(), story).ok();
+}
+
+#[test]
+fn ephemeral_files_are_neither_copied_nor_removed() {
+    let cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let story = r#"
+        mkdir -p "$m/app/locks"; setfattr -n ministry.ephemeral -v 1 "$m/app/locks"; touch "$m"/app/{data,locks/leader}
+        for top in : "$m"; do
+            ctl mirror "$top/app" backup; [ "$(find backup/* | xargs)" = 'backup/data backup/locks' ]
+            # As an earlier release has copied it.
+            touch backup/locks/leader; ctl mirror "$top/app" backup; [ ! -e backup/locks/leader ]
+            ctl manifest create "$top/app" -o manifest; fails grep leader manifest
+            ctl mirror backup "$top/app" --adopt --dry-run | grep ' 0 to remove'; [ ! -e "$m/app/.ministry-mirror" ]
+            ctl mirror backup "$top/app" --adopt; getfattr -n ministry.sequence "$m/app/locks/leader"
+            ctl mirror backup "$top/new"; setfattr -n ministry.ephemeral -v 1 "$m/new/locks"
+            rm -r backup "$m/new" "$m/app/.ministry-mirror"
+        done"#;
+    let admin = cluster.top().join("admin");
+    script(&cluster.scratch(), story).env("m", cluster.mount(0)).env("MINISTRY_ADMIN", admin).ok();
 }

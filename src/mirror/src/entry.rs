@@ -70,6 +70,13 @@ impl Stat {
         self.id.device & MOUNT_ROOT != 0
     }
 
+    /// Returns whether this is a directory of another mount or file system than that of the top.
+    pub(crate) fn is_other_file_system(&self) -> bool {
+        self.is_directory()
+            && self.id.device != 0
+            && !ministry_types::mutant!("mirror-always-crosses-mounts")
+    }
+
     /// Recognizes an object that two trees reach in different ways, as a mount and a client do.
     pub(crate) fn is_alias_of(&self, other: &Stat) -> bool {
         (self.id.inode, self.ctime) == (other.id.inode, other.ctime)

@@ -22,7 +22,7 @@ mod walk;
 
 pub use entry::{Entry, Id, STATE_FOLDER, Stat};
 pub use error::{Error, Result};
-pub use mirror::{Mirror, Options, Source, create_target};
+pub use mirror::{Mirror, Options, Source, create_target, preview};
 pub use path_list::PathList;
 pub use tally::{Summary, Tally};
 pub use trees::{ClusterTree, LocalTree, Tree};

@@ -1,6 +1,7 @@
 //! Mirrors between local folders, with `rsync` as the judge.
 
 mod hazards;
+mod previews;
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +17,7 @@ use tokio::time::timeout;
 use crate::content::Reading;
 use crate::manifest::{self, Manifest};
 use crate::trees::{New, Open, Setting};
-use crate::{Error, LocalTree, Mirror, Source, Summary, Tally, Tree};
+use crate::{Error, LocalTree, Mirror, Options, Source, Summary, Tally, Tree};
 
 const MIB: u64 = 1 << 20;
 
@@ -57,6 +58,19 @@ impl Folders {
         let summary = self.mirror().run().await.unwrap();
         assert_eq!((&*self.differences(), summary.failed), ("", 0), "{script}: {summary:?}");
         summary
+    }
+
+    /// Returns the lines of a preview, and checks that it has left the target alone.
+    async fn preview(&self, options: &Options) -> (Vec<String>, Result<Summary, Error>) {
+        let state = || self.shell("find t -printf '%p %C@\n'");
+        let (before, mut lines, tally) = (state(), Vec::new(), Tally::default());
+        let mut report = |of: manifest::Difference<'_>| {
+            lines.push(format!("{} {}", of.change, of.path.display()));
+        };
+        let (source, target) = (Source::tree(self.tree("s")), self.tree("t"));
+        let result = crate::preview(&source, Some(&*target), options, &tally, &mut report).await;
+        assert_eq!(state(), before);
+        (lines, result.map(|()| tally.take()))
     }
 
     async fn manifest(&self, previous: Option<&Manifest>) -> (Manifest, Summary) {

@@ -16,6 +16,8 @@ pub struct Walk<'a> {
     tree: &'a dyn Tree,
     first: Option<PathBuf>,
     levels: Vec<Level>,
+    /// Mount points are returned, but not listed.
+    pub one_file_system: bool,
 }
 
 struct Level {
@@ -27,7 +29,12 @@ struct Level {
 impl<'a> Walk<'a> {
     /// Begins a walk over `path` and everything below it.
     pub fn new(tree: &'a dyn Tree, path: &Path) -> Walk<'a> {
-        Walk { tree, first: Some(path.to_owned()), levels: Vec::new() }
+        Walk { tree, first: Some(path.to_owned()), levels: Vec::new(), one_file_system: false }
+    }
+
+    /// Skips what is left below a directory on the present path.
+    pub fn skip_below(&mut self, directory: &Path) {
+        while self.levels.pop_if(|level| level.directory.starts_with(directory)).is_some() {}
     }
 
     /// Returns the next [bare](Entry::bare) entry. What has vanished is skipped. After an error, the walk continues
@@ -47,7 +54,7 @@ impl<'a> Walk<'a> {
 
     async fn enter(&mut self, path: &Path, stat: Option<Stat>) -> Result<Stat> {
         let stat = stat.ok_or_else(|| Error::Changed(path.to_owned()))?;
-        if stat.is_directory() {
+        if stat.is_directory() && !(self.one_file_system && stat.is_other_file_system()) {
             let names = self.tree.list(path).await.at_live(self.tree.name(), path)?;
             self.levels.push(Level { directory: path.to_owned(), names, fetched: VecDeque::new() });
         }

@@ -14,7 +14,7 @@ TARGET must be new, empty, or a mirror of SOURCE. What SOURCE lacks is removed f
 run can be repeated. Exits with 1 if a path was left out.
 
 Examples:
-  ministryctl mirror /srv/old :/imported
+  ministryctl mirror /srv/old :/imported --dry-run
   ministryctl mirror home:/team /backup/team --follow --max-delete 10000
   ministryctl mirror home:/data far:/data --manifest data.jsonl --from /mnt/usb/data")]
 pub struct MirrorArgs {
@@ -22,6 +22,12 @@ pub struct MirrorArgs {
     pub source: PathBuf,
     /// The tree that becomes equal to it.
     pub target: PathBuf,
+    /// List what would be added, changed and removed in TARGET, and change nothing.
+    #[arg(long, conflicts_with_all = ["follow", "checksum"])]
+    pub dry_run: bool,
+    /// Copy and remove nothing below the mount points in SOURCE.
+    #[arg(long, conflicts_with = "manifest")]
+    pub one_file_system: bool,
     /// Keep running, and copy each change.
     #[arg(long, conflicts_with = "manifest")]
     pub follow: bool,

@@ -7,12 +7,11 @@ use std::path::Path;
 use anyhow::{Context, anyhow};
 use ministry_mirror::manifest::{self, Difference, Manifest};
 use ministry_mirror::{Tally, Tree};
-use ministry_report::schema::{self, DifferenceOut};
 use ministry_report::text::{bytes, counted};
-use ministry_types::text::{PathText, printable};
+use ministry_types::text::PathText;
 use tempfile::NamedTempFile;
 
-use super::trees::{Trees, attend, interrupted, require_all, summarize};
+use super::trees::{Trees, attend, interrupted, require_all, show, summarize};
 use super::{print, print_text};
 use crate::cli::Global;
 use crate::cli::mirror::ManifestCommand;
@@ -65,21 +64,6 @@ async fn dispatch(
         0 => print_text(&format!("no difference in {}\n", counted(entries, "entry", "entries"))),
         _ => Err(anyhow!(counted(differences, "path differs", "paths differ")).into()),
     }
-}
-
-fn show(
-    global: &Global,
-    Difference { path, change, fields, .. }: Difference<'_>,
-) -> Result<(), Failure> {
-    let path = if path.as_os_str().is_empty() { ".".to_owned() } else { path.text() };
-    let line = match fields {
-        _ if global.json => {
-            schema::json_line(DifferenceOut { path, change, fields: fields.to_vec() })?
-        }
-        [] => format!("{change:7} {}", printable(&path)),
-        _ => format!("{change:7} {} ({})", printable(&path), fields.join(", ")),
-    };
-    print_text(&(line + "\n"))
 }
 
 async fn create(

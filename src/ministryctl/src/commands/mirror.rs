@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_fuse::mount_table;
-use ministry_mirror::manifest::Manifest;
-use ministry_mirror::{Error, Mirror, Source};
+use ministry_mirror::manifest::{Difference, Manifest};
+use ministry_mirror::{Error, Mirror, Options, Source, Tally, preview};
 use ministry_report::schema::{self, MirrorOut};
 use ministry_report::text::{bytes, counted};
 use ministry_telemetry::http::{Health, PageServer};
@@ -15,7 +15,7 @@ use ministry_types::Address;
 use ministry_types::text::{PathText, printable};
 use tokio::task::JoinSet;
 
-use super::trees::{Trees, attend, in_cluster, interrupted, require_all, summarize};
+use super::trees::{Trees, attend, in_cluster, interrupted, require_all, show, summarize};
 use super::{argument, print, print_text};
 use crate::cli::Global;
 use crate::cli::mirror::MirrorArgs;
@@ -57,15 +57,13 @@ async fn mirror(global: &Global, args: &MirrorArgs, trees: &mut Trees<'_>) -> Re
     let manifest = args.manifest.as_deref().map(Manifest::open).transpose()?;
     let omitted = manifest.as_ref().map_or(0, |manifest| manifest.omitted);
     let source = source(args, manifest, trees).await?;
+    if args.dry_run {
+        dry_run(global, args, &source, trees).await?;
+        return require_all(omitted, " of the manifest, so nothing would be removed");
+    }
     let target = trees.target(&args.target, args.target_identity.as_deref(), &source).await?;
     let mut mirror = Mirror::new(source, target);
-    let options = &mut mirror.options;
-    (options.adopt, options.checksum, options.max_delete) =
-        (args.adopt, args.checksum, args.max_delete);
-    options.rescan = args.rescan.unwrap_or(options.rescan);
-    (options.deletes_first, options.forgets_unmounted) =
-        (args.delete_before, args.forget_unmounted);
-    options.ignores_refused_attributes = args.ignore_refused_attributes;
+    mirror.options = options(args);
     if args.follow {
         let mut report = |summary| {
             let out = summarize(&summary);
@@ -78,6 +76,49 @@ async fn mirror(global: &Global, args: &MirrorArgs, trees: &mut Trees<'_>) -> Re
     print(global, &summarize(&summary), page)?;
     require_all(summary.failed, ", and removals may have been put off: repeat the command")?;
     require_all(omitted, " of the manifest, so nothing was removed")
+}
+
+fn options(args: &MirrorArgs) -> Options {
+    let mut options = Options::default();
+    (options.adopt, options.checksum, options.max_delete) =
+        (args.adopt, args.checksum, args.max_delete);
+    options.rescan = args.rescan.unwrap_or(options.rescan);
+    (options.deletes_first, options.forgets_unmounted) =
+        (args.delete_before, args.forget_unmounted);
+    options.ignores_refused_attributes = args.ignore_refused_attributes;
+    options.one_file_system = args.one_file_system;
+    options
+}
+
+async fn dry_run(
+    global: &Global,
+    args: &MirrorArgs,
+    source: &Source,
+    trees: &mut Trees<'_>,
+) -> Result<(), Failure> {
+    let target =
+        trees.existing_target(&args.target, args.target_identity.as_deref(), source).await?;
+    let (options, tally, mut printed) = (options(args), Tally::default(), Ok(()));
+    let mut report = |difference: Difference<'_>| {
+        if printed.is_ok() {
+            printed = show(global, difference);
+        }
+    };
+    let work = preview(source, target.as_deref(), &options, &tally, &mut report);
+    let ended = attend(&tally, Box::pin(work)).await;
+    let out = summarize(&tally.take());
+    ended?.ok_or_else(interrupted)?;
+    printed?;
+    let (MirrorOut { updated, removed, .. }, entries) =
+        (&out, counted(out.entries, "entry", "entries"));
+    let line = match global.json {
+        true => schema::json_line(&out)?,
+        false => {
+            format!("{entries}: {updated} to update, {removed} to remove; nothing was changed")
+        }
+    };
+    print_text(&(line + "\n"))?;
+    require_all(out.failed, ", so a run may put off the removals")
 }
 
 async fn source(

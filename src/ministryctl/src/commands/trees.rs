@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use futures::future::{LocalBoxFuture, join_all};
 use ministry_client::{AccessRules, AccessTimes, Caching, Caller, Client};
+use ministry_mirror::manifest::Difference;
 use ministry_mirror::{ClusterTree, Error, LocalTree, Source, Summary, Tally, Tree, create_target};
-use ministry_report::schema::MirrorOut;
+use ministry_report::schema::{self, DifferenceOut, MirrorOut};
 use ministry_report::text::counted;
 use ministry_telemetry::progress::Progress;
 use ministry_types::text::{PathText, printable};
@@ -18,6 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use super::connection::{Connection, connect_with};
+use super::print_text;
 use crate::cli::Global;
 use crate::cli::identity::IdentityArgs;
 use crate::failure::{Failure, Kind};
@@ -40,6 +42,17 @@ struct Location {
 }
 
 impl Location {
+    /// If the tree does not exist, returns the directory in which to create it, and its name.
+    async fn vacancy(&self) -> io::Result<Option<(Arc<dyn Tree>, &Path)>> {
+        let path = &self.path;
+        if self.open(path).await.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+            && let Some((parent, name)) = path.parent().zip(path.file_name())
+        {
+            return Ok(Some((self.open(parent).await?, name.as_ref())));
+        }
+        Ok(None)
+    }
+
     async fn open(&self, path: &Path) -> io::Result<Arc<dyn Tree>> {
         Ok(match self.cluster.clone() {
             Some((client, caller, name)) => {
@@ -81,14 +94,24 @@ impl<'a> Trees<'a> {
         source: &Source,
     ) -> Result<Arc<dyn Tree>, Failure> {
         let location = self.locate(argument, identity, Caching::Full).await?;
-        let path = &location.path;
-        if location.open(path).await.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-            && let Some((parent, name)) = path.parent().zip(path.file_name())
-        {
-            let parent = location.open(parent).await.map_err(cannot_open(argument))?;
-            create_target(source, &*parent, name.as_ref()).await.map_err(explain)?;
+        if let Some((parent, name)) = location.vacancy().await.map_err(cannot_open(argument))? {
+            create_target(source, &*parent, name).await.map_err(explain)?;
         }
-        location.open(path).await.map_err(cannot_open(argument))
+        location.open(&location.path).await.map_err(cannot_open(argument))
+    }
+
+    /// As [`Trees::target`], but returns `None` instead of creating it.
+    pub async fn existing_target(
+        &mut self,
+        argument: &Path,
+        identity: Option<&Path>,
+        source: &Source,
+    ) -> Result<Option<Arc<dyn Tree>>, Failure> {
+        let location = self.locate(argument, identity, Caching::Read).await?;
+        match location.vacancy().await.map_err(cannot_open(argument))? {
+            Some((parent, _)) => source.ensure_outside(&*parent).map(|()| None).map_err(explain),
+            None => location.open(&location.path).await.map(Some).map_err(cannot_open(argument)),
+        }
     }
 
     async fn locate(
@@ -194,6 +217,22 @@ pub fn summarize(summary: &Summary) -> MirrorOut {
     let problems = Vec::from_iter(summary.problems.iter().map(ToString::to_string));
     problems.iter().for_each(|problem| eprintln!("ministryctl: {}", printable(problem)));
     MirrorOut { entries, updated, removed, read_bytes, sent_bytes, reused_bytes, failed, problems }
+}
+
+/// Prints the line for one difference.
+pub fn show(
+    global: &Global,
+    Difference { path, change, fields, .. }: Difference<'_>,
+) -> Result<(), Failure> {
+    let path = if path.as_os_str().is_empty() { ".".to_owned() } else { path.text() };
+    let line = match fields {
+        _ if global.json => {
+            schema::json_line(DifferenceOut { path, change, fields: fields.to_vec() })?
+        }
+        [] => format!("{change:7} {}", printable(&path)),
+        _ => format!("{change:7} {} ({})", printable(&path), fields.join(", ")),
+    };
+    print_text(&(line + "\n"))
 }
 
 /// Fails if paths were left out.

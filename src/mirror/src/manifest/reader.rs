@@ -148,6 +148,10 @@ impl<'a> Reader<'a> {
             MANIFEST_LINE_BYTES_MAX => return Err(self.damaged("the line is too long")),
             _ => return Err(self.damaged("its end is missing")),
         }
+        // Git and editors on Windows convert the ends of lines.
+        if text.ends_with(b"\r\n") && !ministry_types::mutant!("manifest-hashes-line-ends") {
+            text.remove(text.len() - 2);
+        }
         let line = serde_json::from_slice(&text)
             .map_err(|error| self.damaged(&error.to_string().replace(" at line 1 ", " at ")))?;
         if let Line::End { sha256 } = &line {

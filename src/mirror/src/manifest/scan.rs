@@ -1,10 +1,11 @@
 //! Reads the entries of a live tree in full.
 
 use std::collections::VecDeque;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use futures::{FutureExt, StreamExt, stream};
+use ministry_types::mutant;
 
 use super::reader::{Manifest, Reader};
 use super::writer::Writer;
@@ -19,7 +20,7 @@ use crate::walk::Walk;
 const BATCH: usize = 256;
 
 /// Writes the manifest of a tree. Objects that `previous` has with the same inode and `ctime` are not read again. Paths
-/// that cannot be read are left out, and counted in the manifest and in `tally`.
+/// that cannot be read or described are left out, and counted in the manifest and in `tally`.
 pub async fn create(
     tree: &dyn Tree,
     previous: Option<&Manifest>,
@@ -36,11 +37,18 @@ pub async fn create(
     }
     while let Some(found) = scan.next().await? {
         match found {
-            Found::Entry(entry) => writer.entry(&entry).map_err(failed)?,
+            Found::Entry(entry) => {
+                if !writer.entry(&entry).map_err(failed)? {
+                    scan.omit_as_too_large(entry.path)?;
+                    omitted += 1;
+                }
+            }
             Found::Unreadable(_) => omitted += 1,
         }
     }
-    tree.ensure_present().await?;
+    if !mutant!("manifest-of-a-vanished-tree-is-sealed") {
+        tree.ensure_present().await?;
+    }
     writer.end(omitted).map_err(failed)
 }
 
@@ -88,6 +96,18 @@ impl<'a> Scan<'a> {
                 }
             }
         }
+    }
+
+    /// Takes back the last entry, and skips what is below it.
+    fn omit_as_too_large(&mut self, path: PathBuf) -> Result<()> {
+        let cause = io::Error::other("its attributes are too large for a manifest");
+        let error = Error::Io(self.tree.name().into(), path.clone(), cause);
+        if path == top() || mutant!("manifest-ends-at-large-attributes") {
+            return Err(error);
+        }
+        self.tally.with(|summary| summary.entries -= 1);
+        self.skipped = Some(path);
+        self.tally.note(error)
     }
 
     async fn fill(&mut self) -> Result<()> {

@@ -47,7 +47,7 @@ fn random_entries(rng: &mut SmallRng) -> Vec<Entry> {
 fn write(entries: &[Entry]) -> Vec<u8> {
     let mut text = Vec::new();
     let mut writer = Writer::begin(&mut text, "source").unwrap();
-    entries.iter().for_each(|entry| writer.entry(entry).unwrap());
+    assert!(entries.iter().all(|entry| writer.entry(entry).unwrap()));
     writer.end(0).unwrap();
     text
 }
@@ -133,4 +133,11 @@ fn endless_and_deeply_nested_lines_are_refused() {
     assert!(endless.to_string().contains("too long"), "{endless}");
     let nested = format!("{{\"manifest\":{{\"x\":{}\n", "[".repeat(500_000));
     assert!(matches!(read(nested.as_bytes()), Err(Error::Damaged(_, 1, _))));
+}
+
+#[test]
+fn converted_line_ends_are_no_damage() {
+    let entries = [entry("", FileKind::Directory), entry("a\r\n", FileKind::Regular)];
+    let text = String::from_utf8(write(&entries)).unwrap().replace('\n', "\r\n");
+    assert_eq!(read(text.as_bytes()).unwrap(), entries);
 }

@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, Write};
 
 use data_encoding::HEXLOWER;
 use ministry_types::limits::MANIFEST_LINE_BYTES_MAX;
-use ministry_types::text::{PathText, printable_json};
+use ministry_types::text::printable_json;
 use ring::digest::{Context, SHA256};
 
 use super::format::{EntryLine, Line, VERSION};
@@ -26,15 +26,17 @@ impl<'a> Writer<'a> {
         Ok(writer)
     }
 
-    pub fn entry(&mut self, entry: &Entry) -> io::Result<()> {
-        if self.line(&Line::Entry(EntryLine::new(entry)))? > MANIFEST_LINE_BYTES_MAX {
-            let path = entry.path.text();
-            return Err(io::Error::other(format!("the attributes of {path} are too large")));
+    /// Returns `false`, and writes nothing, if the entry is too large for a line.
+    pub fn entry(&mut self, entry: &Entry) -> io::Result<bool> {
+        let text = text_of(&Line::Entry(EntryLine::new(entry)))?;
+        if text.len() > MANIFEST_LINE_BYTES_MAX {
+            return Ok(false);
         }
+        self.write(&text)?;
         for (&number, hash) in &entry.blocks {
             self.line(&Line::Block { number, sha256: HEXLOWER.encode(hash) })?;
         }
-        Ok(())
+        Ok(true)
     }
 
     pub fn end(mut self, omitted: u64) -> io::Result<()> {
@@ -45,9 +47,16 @@ impl<'a> Writer<'a> {
         self.out.flush()
     }
 
-    fn line(&mut self, line: &Line) -> io::Result<usize> {
-        let text = printable_json(&serde_json::to_string(line)?) + "\n";
-        self.hash.update(text.as_bytes());
-        self.out.write_all(text.as_bytes()).map(|()| text.len())
+    fn line(&mut self, line: &Line) -> io::Result<()> {
+        self.write(&text_of(line)?)
     }
+
+    fn write(&mut self, text: &str) -> io::Result<()> {
+        self.hash.update(text.as_bytes());
+        self.out.write_all(text.as_bytes())
+    }
+}
+
+fn text_of(line: &Line) -> io::Result<String> {
+    Ok(printable_json(&serde_json::to_string(line)?) + "\n")
 }

@@ -13,11 +13,13 @@ mod follow;
 mod index;
 mod mounts;
 mod pass;
+mod preview;
 mod removal;
 mod run;
 mod source;
 mod target;
 
+pub use preview::preview;
 pub use run::{Mirror, Options};
 pub use source::Source;
 pub use target::create_target;

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::index::Index;
-use super::target::Target;
+use super::target::Contents;
 use crate::entry::{Stat, parent, top};
 use crate::error::{Error, Locate, Result};
 use crate::trees::Tree;
@@ -29,14 +29,13 @@ pub fn was_mounted(index: &Index, path: &Path) -> Result<bool> {
 
 /// Fails if a file system was mounted at this path of the source, and has neither stayed nor moved. An empty one counts as
 /// another, unless the copy is empty too.
-pub async fn ensure_kept(live: &dyn Tree, target: &Target<'_>, path: &Path) -> Result<()> {
-    if !was_mounted(&target.index, path)? || ministry_types::mutant!("mirror-forgets-inner-mounts")
-    {
+pub async fn ensure_kept(live: &dyn Tree, target: Contents<'_>, path: &Path) -> Result<()> {
+    if !was_mounted(target.index, path)? || ministry_types::mutant!("mirror-forgets-inner-mounts") {
         return Ok(());
     }
     let has_files = match live.stat(path).await?.zip(live.stat(parent(path)).await?) {
         Some((now, above)) if is_mount_point(&now, &above) => !is_empty(live, path).await?,
-        _ => has_moved(live, &target.index, path).await?,
+        _ => has_moved(live, target.index, path).await?,
     };
     let has_copy = target.tree.stat(path).await?.is_some_and(|copy| copy.is_directory());
     match has_files || !has_copy || is_empty(target.tree, path).await? {

@@ -8,7 +8,6 @@ use std::mem::take;
 use std::path::{Path, PathBuf};
 
 use futures::{FutureExt, StreamExt, stream};
-use ministry_types::mutant;
 
 use super::case::Claims;
 use super::copy::{Copier, Job, Name};
@@ -154,7 +153,7 @@ impl<'p, 'a> Pass<'p, 'a> {
                 // Otherwise the removal or the move of this directory has its own event.
                 Ok(None) if is_deep => self.left.surplus.push(&path),
                 Ok(None) => {}
-                Ok(Some(stat)) if !stat.is_directory() => {
+                Ok(Some(stat)) if !stat.is_directory() || self.remover.stops_at(&stat) => {
                     self.visit(Entry::bare(path.clone(), stat), false).await?;
                 }
                 Ok(Some(stat)) if !is_deep && self.has_directory(&path, &stat).await? => {
@@ -163,6 +162,7 @@ impl<'p, 'a> Pass<'p, 'a> {
                 }
                 Ok(Some(_)) => {
                     let mut walk = Walk::new(live, &path);
+                    walk.one_file_system = self.remover.one_file_system;
                     while let Some(entry) = walk.next().await.transpose() {
                         match entry {
                             Ok(entry) => self.visit(entry, true).await?,
@@ -219,7 +219,7 @@ impl<'p, 'a> Pass<'p, 'a> {
 
     async fn enter(&mut self, entry: Entry, is_listed: bool) -> Result<()> {
         let (tree, path, mut unmatched) = (self.target.tree, &entry.path, PathList::default());
-        self.remover.ensure_mounted(self.target, path).await?;
+        self.remover.ensure_mounted(self.target.contents(), path).await?;
         match tree.stat(path).await? {
             Some(found) if found.is_directory() => {
                 refuse_source(self.source, &found).await?;
@@ -231,7 +231,7 @@ impl<'p, 'a> Pass<'p, 'a> {
                         (wanted.stat.mode | needed, found.mtime);
                     let _reported_at_the_end = self.target.adjust(path, &wanted).await;
                 }
-                if is_listed {
+                if is_listed && !self.remover.stops_at(&entry.stat) {
                     unmatched = tree.list(path).await.at(tree.name(), path)?;
                 }
             }
@@ -284,14 +284,7 @@ impl<'p, 'a> Pass<'p, 'a> {
     }
 
     fn is_current(&self, entry: &Entry, found: Option<Stat>) -> Result<bool> {
-        let Some(mut record) = self.target.index.get(&entry.path)? else { return Ok(false) };
-        if mutant!("mirror-ignores-ctime") {
-            record.source.ctime = entry.stat.ctime;
-        }
-        let has_blocks = self.source.manifest.is_none() || record.blocks == entry.blocks;
-        Ok(!self.checksum
-            && has_blocks
-            && (record.source, Some(record.copy)) == (entry.stat, found))
+        Ok(!self.checksum && self.target.contents().is_current(self.source, entry, found)?)
     }
 
     async fn describe(&self, directory: &Entry) -> Result<Entry> {

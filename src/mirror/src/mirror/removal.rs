@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use super::index::Record;
 use super::source::Source;
-use super::target::{Target, is_reserved, is_temporary};
+use super::target::{Contents, Target, is_reserved, is_temporary};
 use super::{case, mounts};
-use crate::entry::{Entry, Stat, parent, top};
+use crate::entry::{Entry, Id, Stat, parent, top};
 use crate::error::{Error, Locate, Result};
 use crate::path_list::PathList;
 use crate::tally::Tally;
@@ -24,9 +24,15 @@ pub struct Remover<'a> {
     pub deleted: u64,
     /// The copies of file systems that are no longer mounted may go.
     pub forgets_unmounted: bool,
+    pub one_file_system: bool,
 }
 
 impl Remover<'_> {
+    /// Returns whether both sides are left alone below this object of the source.
+    pub fn stops_at(&self, stat: &Stat) -> bool {
+        self.one_file_system && stat.is_other_file_system()
+    }
+
     /// Removes the subtrees that the source still lacks, or none if they exceed the limit.
     pub async fn remove_all(&mut self, target: &mut Target<'_>, mut paths: PathList) -> Result<()> {
         let mut absent = PathList::default();
@@ -45,7 +51,7 @@ impl Remover<'_> {
                 renamed.or_else(|error| self.tally.note(error))?;
                 continue;
             }
-            match self.count(target, path).await {
+            match self.count(target.contents(), path, &|_| false).await {
                 Err(error @ Error::Unmounted(_)) => self.tally.note(error)?,
                 count => {
                     self.deleted += count?;
@@ -86,7 +92,7 @@ impl Remover<'_> {
 
     /// Frees a name for another kind of object. The caller sets the times of its directory.
     pub async fn make_room(&mut self, target: &mut Target<'_>, path: &Path) -> Result<()> {
-        self.deleted += self.count(target, path).await?;
+        self.deleted += self.count(target.contents(), path, &|_| false).await?;
         self.check_limit()?;
         if let Some(live) = self.source.live() {
             live.ensure_in_place().await?;
@@ -96,7 +102,7 @@ impl Remover<'_> {
     }
 
     /// Fails if the source lacks a file system that was mounted at this path.
-    pub async fn ensure_mounted(&self, target: &Target<'_>, path: &Path) -> Result<()> {
+    pub async fn ensure_mounted(&self, target: Contents<'_>, path: &Path) -> Result<()> {
         match self.source.live().filter(|_| !self.forgets_unmounted) {
             Some(live) => mounts::ensure_kept(live, target, path).await,
             None => Ok(()),
@@ -105,20 +111,20 @@ impl Remover<'_> {
 
     /// Returns the subtrees of the target that the source lacks now.
     pub async fn find_surplus(&self, target: &Target<'_>) -> Result<PathList> {
-        let (mut walk, mut surplus, mut last) =
-            (Walk::new(target.tree, top()), PathList::default(), None);
+        let (mut walk, mut surplus) = (Walk::new(target.tree, top()), PathList::default());
         let Some(live) = self.source.live() else { return Ok(surplus) };
         while let Some(Entry { path, .. }) = walk.next().await? {
-            let is_covered = last.as_ref().is_some_and(|last| path.starts_with(last));
-            if !is_covered && !is_reserved(&path) && live.stat(&path).await?.is_none() {
-                surplus.push(&path);
-                last = Some(path);
+            match live.stat(&path).await? {
+                Some(stat) if !self.stops_at(&stat) => continue,
+                None if !is_reserved(&path) => surplus.push(&path),
+                _ => {}
             }
+            walk.skip_below(&path);
         }
         Ok(surplus)
     }
 
-    fn check_limit(&self) -> Result<()> {
+    pub fn check_limit(&self) -> Result<()> {
         match self.limit {
             Some(limit) if self.deleted > limit => Err(Error::TooManyDeletions(self.deleted)),
             _ => Ok(()),
@@ -126,8 +132,13 @@ impl Remover<'_> {
     }
 
     /// Counts the files of a subtree that were not merely moved. Fails if it contains a source, or has to do with a
-    /// file system that is no longer mounted.
-    async fn count(&self, target: &Target<'_>, path: &Path) -> Result<u64> {
+    /// file system that is no longer mounted. `will_move` tells of the moves that a preview has not made.
+    pub async fn count(
+        &self,
+        target: Contents<'_>,
+        path: &Path,
+        will_move: &(dyn Fn(Id) -> bool + Sync),
+    ) -> Result<u64> {
         for above in path.ancestors().skip(1) {
             self.ensure_mounted(target, above).await?;
         }
@@ -135,7 +146,9 @@ impl Remover<'_> {
         while let Some(Entry { path, stat, .. }) = walk.next().await? {
             if !stat.is_directory() {
                 let newest = newest_copy(target, &path)?;
-                let is_moved = stat.links > 1 && newest.is_some_and(|(newest, _)| newest != path);
+                let is_moved = newest.is_some_and(|(newest, record)| {
+                    (stat.links > 1 && newest != path) || will_move(record.source.id)
+                });
                 count += u64::from(!is_moved && !is_temporary(&path));
             } else {
                 refuse_source(self.source, &stat).await?;
@@ -189,13 +202,13 @@ async fn make_writable(target: &Target<'_>, path: &Path, stat: &Stat) -> Result<
 }
 
 /// Returns the newest copy of the object of which `path` is a copy.
-fn newest_copy(target: &Target<'_>, path: &Path) -> Result<Option<(PathBuf, Record)>> {
+fn newest_copy(target: Contents<'_>, path: &Path) -> Result<Option<(PathBuf, Record)>> {
     let record = target.index.get(path)?;
     record.and_then(|record| target.index.copies(record.source.id).next()).transpose()
 }
 
 async fn remove(target: &mut Target<'_>, Entry { path, stat, .. }: &Entry) -> Result<()> {
-    let newest = newest_copy(target, path)?;
+    let newest = newest_copy(target.contents(), path)?;
     target.tree.remove(path).await.at(target.tree.name(), path)?;
     target.index.set(path, None)?;
     // A moved file has a new `ctime` now, which would make the next run read it.

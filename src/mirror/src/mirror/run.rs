@@ -36,6 +36,26 @@ pub struct Options {
     pub forgets_unmounted: bool,
     /// An owner, a mode, a time or an attribute that the target refuses is no problem.
     pub ignores_refused_attributes: bool,
+    /// Below the mount points in a live source, nothing is copied or removed.
+    pub one_file_system: bool,
+}
+
+impl Options {
+    pub(super) fn remover<'a>(&self, source: &'a Source, tally: &'a Tally) -> Remover<'a> {
+        Remover {
+            source,
+            tally,
+            limit: self.max_delete,
+            deleted: 0,
+            forgets_unmounted: self.forgets_unmounted,
+            one_file_system: self.one_file_system && source.live().is_some(),
+        }
+    }
+
+    /// An empty source is more likely a missing mount than a wish.
+    pub(super) fn deletion_limit(&self, is_source_empty: bool) -> Option<u64> {
+        self.max_delete.or(is_source_empty.then_some(0))
+    }
 }
 
 impl Default for Options {
@@ -48,6 +68,7 @@ impl Default for Options {
             deletes_first: false,
             forgets_unmounted: false,
             ignores_refused_attributes: false,
+            one_file_system: false,
         }
     }
 }
@@ -98,14 +119,7 @@ impl<'a> Run<'a> {
     pub async fn open(mirror: &'a Mirror, marker: &'a dyn File) -> Result<Run<'a>> {
         let Mirror { source, target, options, tally } = mirror;
         let target = Target::open(source, &**target, marker, options.adopt).await?;
-        let remover = Remover {
-            source,
-            tally,
-            limit: options.max_delete,
-            deleted: 0,
-            forgets_unmounted: options.forgets_unmounted,
-        };
-        Ok(Run { mirror, target, remover })
+        Ok(Run { mirror, target, remover: options.remover(source, tally) })
     }
 
     /// Copies the whole tree, and removes the surplus if nothing has failed.
@@ -113,28 +127,24 @@ impl<'a> Run<'a> {
         let Mirror { source: Source { manifest, .. }, options, tally, .. } = self.mirror;
         let expected = manifest.as_ref().map_or(self.target.index.records(), |of| of.entries);
         tally.with(|summary| summary.expected = expected);
-        if let Some(live) = self.mirror.source.live().filter(|_| options.deletes_first) {
+        if let Some(live) = self.mirror.source.live().filter(|_| options.deletes_first)
+            && !ministry_types::mutant!("mirror-deletes-only-last")
+        {
             let surplus = self.remover.find_surplus(&self.target).await?;
             self.remove(surplus, mounts::is_empty(live, top()).await?).await?;
         }
         let mut left = self.copy(Scope::whole()).await?;
         if left.failed.is_empty() && manifest.as_ref().is_none_or(|of| of.omitted == 0) {
-            let is_empty = match (tally.with(|summary| summary.entries), self.mirror.source.live())
-            {
-                (2, Some(live)) => live.stat("lost+found".as_ref()).await?.is_some(),
-                (entries, _) => entries <= 1,
-            };
+            let is_empty = self.mirror.source.was_empty(tally).await?;
             self.remove(take(&mut left.surplus), is_empty).await?;
         }
         self.ensure_in_place().await.map(|()| left)
     }
 
     async fn remove(&mut self, surplus: PathList, is_source_empty: bool) -> Result<()> {
-        let limit = self.mirror.options.max_delete;
-        // An empty source is more likely a missing mount than a wish.
-        self.remover.limit = limit.or(is_source_empty.then_some(0));
+        self.remover.limit = self.mirror.options.deletion_limit(is_source_empty);
         self.remover.remove_all(&mut self.target, surplus).boxed().await?;
-        self.remover.limit = limit;
+        self.remover.limit = self.mirror.options.max_delete;
         Ok(())
     }
 

@@ -35,6 +35,14 @@ impl Source {
         Source { manifest, trees, is_down, turn: 0.into() }
     }
 
+    /// Fails if a target in this directory would lie in the source.
+    pub fn ensure_outside(&self, directory: &dyn Tree) -> Result<()> {
+        match self.trees.iter().any(|tree| tree.contains(directory)) {
+            true => Err(Error::Overlap),
+            false => Ok(()),
+        }
+    }
+
     pub(super) fn trees(&self) -> &[Arc<dyn Tree>] {
         &self.trees
     }
@@ -42,6 +50,14 @@ impl Source {
     /// Returns the tree, unless a manifest takes its place.
     pub(super) fn live(&self) -> Option<&dyn Tree> {
         self.manifest.is_none().then(|| &*self.trees[0])
+    }
+
+    /// Returns whether a whole pass has counted no more than a new file system has.
+    pub(super) async fn was_empty(&self, tally: &Tally) -> Result<bool> {
+        Ok(match (tally.with(|summary| summary.entries), self.live()) {
+            (2, Some(live)) => live.stat("lost+found".as_ref()).await?.is_some(),
+            (entries, _) => entries <= 1,
+        })
     }
 
     pub(super) fn origin(&self) -> &str {

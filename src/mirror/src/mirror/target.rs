@@ -4,6 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ministry_types::mutant;
+
 use super::attributes::{describe, settings, unsafe_bits};
 use super::index::Index;
 use super::source::Source;
@@ -27,9 +29,7 @@ const TEMPORARY: &str = ".ministry-mirror-";
 
 /// Creates the directory for a new mirror in `parent`, unless that lies in the source.
 pub async fn create_target(source: &Source, parent: &dyn Tree, name: &Path) -> Result<()> {
-    if source.trees().iter().any(|tree| tree.contains(parent)) {
-        return Err(Error::Overlap);
-    }
+    source.ensure_outside(parent)?;
     ensure_directory(parent, name).await
 }
 
@@ -77,9 +77,9 @@ pub fn is_temporary(path: &Path) -> bool {
     path.file_name().is_some_and(|name| as_bytes(name.as_ref()).starts_with(TEMPORARY.as_bytes()))
 }
 
-/// Locks a target, and returns its marker. Creates nothing in a foreign one.
-pub async fn lock(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<Box<dyn File>> {
-    let (name, failed) = (tree.name(), state_error(tree));
+/// Fails if a target overlaps the source, or has content that no mirror has put there.
+async fn ensure_usable(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<()> {
+    let name = tree.name();
     if source.trees().iter().any(|other| other.contains(tree) || tree.contains(&**other)) {
         return Err(Error::Overlap);
     }
@@ -91,6 +91,40 @@ pub async fn lock(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<Box<d
             }
         }
     }
+    Ok(())
+}
+
+/// Checks a target as a run would, and returns its index. Neither writes nor locks.
+pub async fn inspect(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<Index> {
+    ensure_usable(source, tree, adopt).await?;
+    let failed = state_error(tree);
+    if tree.stat(MARKER.as_ref()).await?.is_some() {
+        let marker = tree.open(MARKER.as_ref(), Open::Read).await.map_err(failed)?;
+        is_marked(tree, &*marker, source.origin(), adopt).await?;
+    }
+    if tree.stat(INDEX.as_ref()).await?.is_none() {
+        return Index::new();
+    }
+    let stored = tree.open(INDEX.as_ref(), Open::Read).await.map_err(failed)?;
+    Ok(load_index(tree, &*stored).await?.0)
+}
+
+/// Also returns the size of the file, which may end with a damaged record.
+async fn load_index(tree: &dyn Tree, stored: &dyn File) -> Result<(Index, u64)> {
+    let (failed, mut index) = (state_error(tree), Index::new()?);
+    let size = stored.stat().await.map_err(failed)?.size;
+    while index.end() < size {
+        let part = index.end()..size.min(index.end() + BLOCK_BYTES);
+        index.append(&stored.read(part).await.map_err(failed)?)?;
+    }
+    index.replay().await?;
+    Ok((index, size))
+}
+
+/// Locks a target, and returns its marker. Creates nothing in a foreign one.
+pub async fn lock(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<Box<dyn File>> {
+    let (name, failed) = (tree.name(), state_error(tree));
+    ensure_usable(source, tree, adopt).await?;
     ensure_directory(tree, STATE_FOLDER.as_ref()).await?;
     let marker = open_or_create(tree, MARKER).await.map_err(failed)?;
     match marker.try_lock().await.map_err(failed)? {
@@ -117,6 +151,25 @@ pub struct Adjusted {
     pub refused: Option<String>,
 }
 
+/// What a target has, for the decisions that a run shares with its preview.
+#[derive(Clone, Copy)]
+pub struct Contents<'a> {
+    pub tree: &'a dyn Tree,
+    pub index: &'a Index,
+}
+
+impl Contents<'_> {
+    /// Returns whether an entry, and what was `found` at its path, are as they were after the last copy.
+    pub fn is_current(self, source: &Source, entry: &Entry, found: Option<Stat>) -> Result<bool> {
+        let Some(mut record) = self.index.get(&entry.path)? else { return Ok(false) };
+        if mutant!("mirror-ignores-ctime") {
+            record.source.ctime = entry.stat.ctime;
+        }
+        let has_blocks = source.manifest.is_none() || record.blocks == entry.blocks;
+        Ok(has_blocks && (record.source, Some(record.copy)) == (entry.stat, found))
+    }
+}
+
 pub struct Target<'a> {
     pub tree: &'a dyn Tree,
     pub index: Index,
@@ -140,22 +193,17 @@ impl<'a> Target<'a> {
     ) -> Result<Target<'a>> {
         let failed = state_error(tree);
         let probe = recreate(tree, PROBE).await.map_err(failed)?;
-        let has_links = probe_links(tree).await;
-        let ignores_case = tree.stat(PROBE_IN_CAPITALS.as_ref()).await?.is_some();
+        let has_links = probe_links(tree).await || mutant!("mirror-assumes-hard-links");
+        let ignores_case = tree.stat(PROBE_IN_CAPITALS.as_ref()).await?.is_some()
+            && !mutant!("mirror-assumes-that-case-counts");
         let probe = probe.stat().await.map_err(failed)?;
         // The owner of the top could have put a folder of their own there.
         if tree.stat(STATE_FOLDER.as_ref()).await?.is_none_or(|folder| folder.uid != probe.uid) {
             return Err(foreign_state(tree));
         }
         mark(tree, marker, source.origin(), adopt).await?;
-        let (stored, mut index) =
-            (open_or_create(tree, INDEX).await.map_err(failed)?, Index::new()?);
-        let size = stored.stat().await.map_err(failed)?.size;
-        while index.end() < size {
-            let part = index.end()..size.min(index.end() + BLOCK_BYTES);
-            index.append(&stored.read(part).await.map_err(failed)?)?;
-        }
-        index.replay().await?;
+        let stored = open_or_create(tree, INDEX).await.map_err(failed)?;
+        let (index, size) = load_index(tree, &*stored).await?;
         let stored_bytes = index.end();
         if stored_bytes < size {
             stored.resize(stored_bytes).await.map_err(failed)?;
@@ -171,6 +219,10 @@ impl<'a> Target<'a> {
             stored_bytes,
             temporaries: 0.into(),
         })
+    }
+
+    pub fn contents(&self) -> Contents<'_> {
+        Contents { tree: self.tree, index: &self.index }
     }
 
     /// Returns whether this run may set owners, and write to any directory.
@@ -199,7 +251,7 @@ impl<'a> Target<'a> {
             return Ok(adjusted);
         }
         match self.tree.set(path, settings.clone()).await {
-            Err(error) if !is_final(&error) => {}
+            Err(error) if !is_final(&error) && !mutant!("mirror-needs-all-attributes") => {}
             result => return result.map(|()| adjusted),
         }
         let mut withheld = 0;
@@ -256,23 +308,31 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Writes the source into the marker, unless that names another one.
-async fn mark(tree: &dyn Tree, marker: &dyn File, origin: &str, adopt: bool) -> Result<()> {
-    let (failed, wanted) = (state_error(tree), format!("{FORMAT}{origin}\n"));
+fn marker_text(origin: &str) -> String {
+    format!("{FORMAT}{origin}\n")
+}
+
+/// Returns whether the marker names this source. Fails if it may not be changed to do so.
+async fn is_marked(tree: &dyn Tree, marker: &dyn File, origin: &str, adopt: bool) -> Result<bool> {
+    let failed = state_error(tree);
     let size = marker.stat().await.map_err(failed)?.size;
     let found = marker.read(0..size.min(BLOCK_BYTES)).await.map_err(failed)?;
     match String::from_utf8_lossy(&found).strip_prefix(FORMAT) {
-        _ if found == wanted => return Ok(()),
-        None if size > 0 => return Err(foreign_state(tree)),
+        _ if found == marker_text(origin) => Ok(true),
+        None if size > 0 => Err(foreign_state(tree)),
         Some(other) if !adopt => {
-            return Err(Error::Foreign(format!(
-                "{} is a mirror of {}",
-                tree.name(),
-                other.trim_end()
-            )));
+            Err(Error::Foreign(format!("{} is a mirror of {}", tree.name(), other.trim_end())))
         }
-        _ => {}
+        _ => Ok(false),
     }
+}
+
+/// Writes the source into the marker, unless that names another one.
+async fn mark(tree: &dyn Tree, marker: &dyn File, origin: &str, adopt: bool) -> Result<()> {
+    if is_marked(tree, marker, origin, adopt).await? {
+        return Ok(());
+    }
+    let (failed, wanted) = (state_error(tree), marker_text(origin));
     marker.resize(0).await.map_err(failed)?;
     marker.write(0, wanted.into()).await.map_err(failed)?;
     tree.sync(&[MARKER, STATE_FOLDER, ""].map(PathBuf::from)).await.map_err(failed)

@@ -15,7 +15,7 @@ struct Quirky {
     tree: Arc<dyn Tree>,
     folder: PathBuf,
     ignores_case: bool,
-    /// It has neither hard links nor extended attributes.
+    /// It has no hard links, owners or extended attributes.
     is_plain: bool,
     /// The share of changes that fail.
     failures: Mutex<(f64, SmallRng)>,
@@ -79,6 +79,9 @@ impl Tree for Quirky {
     fn set<'a>(&'a self, path: &'a Path, settings: Vec<Setting>) -> Call<'a, ()> {
         Box::pin(async {
             let has_xattr = settings.iter().any(|setting| matches!(setting, Setting::Xattr(..)));
+            if self.is_plain && settings.iter().any(|of| matches!(of, Setting::Owner(..))) {
+                return Err(io::Error::from_raw_os_error(libc::EINVAL));
+            }
             // As ext4 answers for a large one.
             self.check(has_xattr.then_some(libc::ENOSPC))?;
             self.tree.set(&self.real(path), settings).await
@@ -209,6 +212,8 @@ async fn the_copy_of_an_unmounted_disk_stays_until_the_user_lets_it_go() {
         "touch s/b",
     ] {
         folders.shell(script);
+        let (lines, planned) = folders.preview(&Options::default()).await;
+        assert_eq!((lines, planned.unwrap().failed), (vec![], 1), "{script}");
         let problems = folders.mirror().run().await.unwrap().problems;
         assert!(matches!(problems[..], [Error::Unmounted(_)]), "{script}: {problems:?}");
         folders.shell("ls t/b/disk/file");
@@ -271,4 +276,100 @@ async fn no_run_removes_what_the_source_has_or_an_unmounted_disk_had() {
         }
     }
     assert!(only.is_some() || equal_runs >= 5, "only {equal_runs} runs have succeeded");
+}
+
+#[tokio::test]
+async fn a_refused_owner_costs_permissions_but_no_content() {
+    let folders = Folders::with("echo 1 > s/f; chown 5:6 s/f; chmod 4750 s/f");
+    let mirror = Quirky { is_plain: true, ..Quirky::new(&folders) }.mirror(&folders);
+    assert!(matches!(mirror.run().await.unwrap().problems[..], [Error::Refused(..)]));
+    assert_eq!(folders.shell("cat t/f; stat -c %a t/f"), "1\n700\n");
+}
+
+#[tokio::test]
+async fn one_file_system_leaves_both_sides_alone_below_a_mount_point() {
+    let folders =
+        Folders::with("mkdir s/disk other; mount -t tmpfs none s/disk; touch s/disk/old other/f");
+    let _mounts = Mounts(&folders);
+    folders.after("").await;
+    folders.shell("mv s/disk/{old,new}; mkdir s/bound; mount --bind other s/bound; touch s/z");
+    let mut mirror = folders.mirror();
+    mirror.options.one_file_system = true;
+    let planned = folders.preview(&mirror.options).await.0;
+    for (deletes_first, script) in [(false, ""), (true, ""), (false, "umount s/bound")] {
+        folders.shell(script);
+        mirror.options.deletes_first = deletes_first;
+        assert_eq!(mirror.run().await.unwrap().failed, 0);
+        assert_eq!(folders.shell("cd t; find *"), "bound\ndisk\ndisk/old\nz\n");
+    }
+    assert_eq!(planned, ["added bound", "added z"]);
+}
+
+#[tokio::test]
+async fn two_writes_in_one_second_arrive_from_a_disk_with_coarse_times() {
+    let folders = Folders::with(
+        "truncate -s 8M image; mkfs.ext4 -q -I 128 image; mount -o loop image s; mount -t tmpfs none t",
+    );
+    let _mounts = Mounts(&folders);
+    // Just after a second has begun, both writes fall into it unless the mirror waits.
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
+    tokio::time::sleep(Duration::from_millis((1020 - now.subsec_millis()).into())).await;
+    for content in ["old", "new"] {
+        fs::write(folders.0.path().join("s/f"), content).unwrap();
+        folders.mirror().run().await.unwrap();
+    }
+    assert_eq!(folders.shell("cat t/f"), "new");
+}
+
+#[tokio::test]
+async fn the_same_path_on_another_host_is_another_source() {
+    let folders = Folders::with("touch s/ours");
+    folders.after("").await;
+    folders.shell("mv s/ours s/theirs");
+    let on_another_host = || {
+        let name = b"another-host";
+        // SAFETY: the name has that length. Only this thread gets it, in a namespace of its own.
+        unsafe {
+            assert_eq!(libc::unshare(libc::CLONE_NEWUTS), 0);
+            assert_eq!(libc::sethostname(name.as_ptr().cast(), name.len()), 0);
+        }
+        folders.mirror()
+    };
+    let mirror = std::thread::scope(|scope| scope.spawn(on_another_host).join().unwrap());
+    assert!(matches!(mirror.run().await, Err(Error::Foreign(_))));
+    folders.shell("ls t/ours");
+}
+
+#[tokio::test]
+async fn a_manifest_omits_only_the_paths_with_too_many_attributes() {
+    let folders = Folders::with(
+        "mount -t tmpfs none s; cd s; mkdir d; touch a d/inner m z
+        for n in {1..14}; do setfattr -n trusted.$n -v $(printf %060000d 1) d m; done",
+    );
+    let _mounts = Mounts(&folders);
+    let (manifest, summary) = folders.manifest(None).await;
+    assert_eq!([manifest.entries, summary.entries, manifest.omitted, summary.failed], [3, 3, 2, 2]);
+    assert!(summary.problems[1].to_string().contains("s/m: its attributes"));
+}
+
+#[tokio::test]
+async fn a_manifest_is_not_sealed_if_its_tree_vanishes_meanwhile() {
+    /// Removes the source when the first lines arrive.
+    struct Removing<'a>(&'a Folders, Vec<u8>);
+
+    impl io::Write for Removing<'_> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.shell("rm -rf s");
+            self.1.write(bytes)
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let folders = Folders::with("touch s/{1..300}");
+    let mut out = Removing(&folders, Vec::new());
+    let result = manifest::create(&*folders.tree("s"), None, &mut out, &Tally::default()).await;
+    assert!(matches!(result, Err(Error::Gone(_))), "{result:?}");
+    assert!(!String::from_utf8_lossy(&out.1).contains(r#"{"end""#));
 }

@@ -13,6 +13,7 @@ use ministry_client::{
     LockMode, LockOwner, LockRange, LockRequest, NewObject, OpenFlags, RenameMode, SetAttributes,
     SetTime, WaitFor, Watch, WatchError, WatchEvent, WatchOptions, XattrMode,
 };
+use ministry_types::coordination::EPHEMERAL_XATTR;
 use ministry_types::limits::{LISTING_ENTRIES_MAX, MIRROR_DEPTH_MAX};
 use ministry_types::mutant;
 use ministry_types::text::PathText;
@@ -122,6 +123,30 @@ impl Top {
         self.lookup(directory, name).await
     }
 
+    async fn holds_ephemerals(&self, directory: InodeId) -> Result<bool, FsError> {
+        match self.client.getxattr(&self.caller, directory, EPHEMERAL_XATTR).boxed().await {
+            Err(FsError::NoAttribute) => Ok(false),
+            value => value.map(|_| true),
+        }
+    }
+
+    /// As [`Top::find`], without ephemeral files. `ordinary` is the last directory that had none.
+    async fn find_lasting(
+        &self,
+        path: &Path,
+        ordinary: &mut Option<InodeId>,
+    ) -> Result<Attributes, FsError> {
+        let (directory, name) = self.place(path).await?;
+        let found = self.lookup(directory, name).await?;
+        if found.kind != FileKind::Directory && *ordinary != Some(directory) {
+            if self.holds_ephemerals(directory).await? {
+                return Err(FsError::NotFound);
+            }
+            *ordinary = Some(directory);
+        }
+        Ok(found)
+    }
+
     async fn set(&self, inode: InodeId, setting: Setting) -> Result<(), FsError> {
         let (Top { client, caller, .. }, mut set) = (self, SetAttributes::default());
         match setting {
@@ -198,9 +223,9 @@ impl Tree for ClusterTree {
     fn stat_all<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, Vec<io::Result<Option<Stat>>>> {
         call(async move {
             // One after the other, so that the client prefetches.
-            let mut all = Vec::new();
+            let (mut all, mut ordinary) = (Vec::new(), None);
             for path in paths {
-                all.push(match self.top.find(path).await {
+                all.push(match self.top.find_lasting(path, &mut ordinary).await {
                     Ok(removed) if removed.kind == FileKind::Directory && removed.links == 0 => {
                         Ok(None)
                     }
@@ -247,7 +272,8 @@ impl Tree for ClusterTree {
                     after = entry.cookie;
                 }
                 if page.end {
-                    return Ok(list.sorted());
+                    let is_hidden = !list.is_empty() && self.top.holds_ephemerals(inode).await?;
+                    return Ok(if is_hidden { PathList::default() } else { list.sorted() });
                 }
             }
         })

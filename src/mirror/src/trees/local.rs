@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use ministry_types::coordination::EPHEMERAL_XATTR;
 use ministry_types::limits::XATTR_VALUE_BYTES_MAX;
 use ministry_types::text::PathText;
 use ministry_types::{FileKind, mutant};
@@ -55,7 +56,8 @@ impl LocalTree {
         let ancestry = above.iter().map(|of| (of.dev().to_string(), of.ino())).collect();
         // Two machines must not take each other's backup of `/home` for their own.
         let host = fs::read_to_string("/proc/sys/kernel/hostname")?;
-        let origin = format!("{} on {}", real.text(), host.trim());
+        let host = if mutant!("mirror-ignores-the-host") { "" } else { host.trim() };
+        let origin = format!("{} on {host}", real.text());
         Ok(LocalTree {
             identity: Identity { name: path.text(), origin, ancestry },
             top: Arc::new(Top {
@@ -81,6 +83,14 @@ impl LocalTree {
 /// Returns a path for calls that refuse an `O_PATH` descriptor. It leads to that very object, even to a symbolic link.
 fn by_number(object: &impl AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", object.as_raw_fd()).into()
+}
+
+/// Returns whether this is a directory for ephemeral files in a mount. Other file systems refuse the name in various ways.
+fn holds_ephemerals(directory: &fs::File) -> io::Result<bool> {
+    match sys::getxattr(by_number(directory), EPHEMERAL_XATTR, &mut [0_u8; 1][..]) {
+        Err(Errno::TIMEDOUT) => Err(Errno::TIMEDOUT.into()),
+        length => Ok(length == Ok(1)),
+    }
 }
 
 impl Top {
@@ -124,12 +134,29 @@ impl Top {
         }
     }
 
-    fn stat(&self, path: &Path) -> io::Result<Option<Stat>> {
-        match self.find(path).and_then(|object| self.stat_of(&object)) {
+    /// Finds no ephemeral file. `ordinary` is the last directory that had none.
+    fn stat_lasting<'a>(
+        &self,
+        path: &'a Path,
+        ordinary: &mut Option<&'a Path>,
+    ) -> io::Result<Stat> {
+        let stat = self.stat_of(&self.find(path)?)?;
+        if !stat.is_directory() && *ordinary != path.parent() {
+            if holds_ephemerals(&self.find(parent(path))?)? {
+                return Err(Errno::NOENT.into());
+            }
+            *ordinary = path.parent();
+        }
+        Ok(stat)
+    }
+
+    fn stat_all(&self, paths: &[PathBuf]) -> Vec<io::Result<Option<Stat>>> {
+        let mut ordinary = None;
+        Vec::from_iter(paths.iter().map(|path| match self.stat_lasting(path, &mut ordinary) {
             Ok(removed) if removed.is_directory() && removed.links == 0 => Ok(None),
             Err(error) if is_absent(&error) => Ok(None),
             other => other.map(Some),
-        }
+        }))
     }
 
     fn describe(&self, path: &Path) -> io::Result<Entry> {
@@ -160,6 +187,9 @@ impl Top {
             watcher.add(&by_number(&directory), self.stat_of(&directory)?.id)?;
         }
         let mut list = PathList::default();
+        if holds_ephemerals(&directory)? {
+            return Ok(list);
+        }
         for entry in sys::Dir::new(directory)? {
             match entry?.file_name().to_bytes() {
                 b"." | b".." => {}
@@ -260,7 +290,7 @@ impl Tree for LocalTree {
 
     fn stat_all<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, Vec<io::Result<Option<Stat>>>> {
         let (top, paths) = (Arc::clone(&self.top), paths.to_vec());
-        blocking(Box::new(move || Ok(paths.iter().map(|path| top.stat(path)).collect())))
+        blocking(Box::new(move || Ok(top.stat_all(&paths))))
     }
 
     fn is_in_place(&self) -> Call<'_, bool> {

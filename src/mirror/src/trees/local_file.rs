@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use ministry_types::{FileKind, Timestamp};
+use ministry_types::{FileKind, Timestamp, mutant};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
@@ -69,7 +69,9 @@ impl File for LocalFile {
         self.call(move |file| {
             let stat = stat_of(file, top_device)?;
             if let Ok(age) = (UNIX_EPOCH + Duration::from_nanos(stat.ctime.0 as u64)).elapsed() {
-                let ticks = if stat.ctime.nanoseconds() == 0 { COARSE_TICKS } else { CLOCK_TICKS };
+                let is_coarse =
+                    stat.ctime.nanoseconds() == 0 && !mutant!("mirror-assumes-fine-times");
+                let ticks = if is_coarse { COARSE_TICKS } else { CLOCK_TICKS };
                 std::thread::sleep(ticks.saturating_sub(age));
             }
             Ok(stat)

@@ -83,6 +83,8 @@ pub enum Setting {
 }
 
 /// A directory with everything below it. No call follows a symbolic link, or accepts a path that leaves the tree.
+///
+/// Ephemeral files are neither listed nor found, because a copy or a removal would break the lock that they stand for.
 pub trait Tree: Send + Sync {
     /// Says which tree this is.
     fn identity(&self) -> &Identity;
