@@ -12,6 +12,7 @@
 mod closed;
 mod file;
 mod kernel;
+mod spill;
 mod twins;
 
 use std::collections::HashMap;

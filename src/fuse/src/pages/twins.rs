@@ -11,30 +11,25 @@
 //! A page gets no twin if memory and the spill file are full. All its bytes then count as changed.
 
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
 use ministry_types::InodeId;
 
-/// Size of a twin. The kernel's pages are multiples of it.
-const PAGE: usize = 4096;
+use super::spill::{PAGE, Page, Spill};
+
 /// Maximum number of twins in memory: 32 MiB.
 const IN_MEMORY_MAX: usize = 1 << 13;
-/// Maximum number of all twins: 2 GiB. Each takes about 60 bytes in the index.
+/// Maximum number of all twins: 2 GiB. Each takes about 85 bytes of memory.
 const TWINS_MAX: usize = 1 << 19;
-/// The spill file leaves this much of its file system free.
-const FREE_BYTES_MIN: u64 = 1 << 30;
 
-type Page = [u8; PAGE];
 type Key = (InodeId, u64);
 
 #[derive(Debug)]
 enum Twin {
     Zeros,
     InMemory(Box<Page>),
-    /// At this offset of the spill file.
-    Spilled(u64),
+    /// In this slot of the spill file.
+    Spilled(usize),
 }
 
 /// The twins of one mount. Calls can wait for the local disk.
@@ -45,47 +40,14 @@ pub(super) struct Twins {
     spill: Option<Spill>,
 }
 
-/// A local file without a name.
-#[derive(Debug)]
-struct Spill {
-    file: File,
-    end: u64,
-    free: Vec<u64>,
-}
-
-impl Spill {
-    fn put(&mut self, page: &Page) -> Option<u64> {
-        if self.free.is_empty() {
-            if self.end.is_multiple_of(1 << 20) {
-                let disk = rustix::fs::fstatvfs(&self.file).ok()?;
-                (disk.f_bavail * disk.f_frsize).checked_sub(FREE_BYTES_MIN)?;
-            }
-            self.free.push(self.end);
-            self.end += PAGE as u64;
-        }
-        self.file.write_all_at(page, *self.free.last()?).ok()?;
-        self.free.pop()
-    }
-
-    fn shrink_if_unused(&mut self) {
-        let is_unused = self.end > 0 && (self.free.len() * PAGE) as u64 == self.end;
-        if is_unused && self.file.set_len(0).is_ok() {
-            (self.end, self.free) = (0, Vec::new());
-        }
-    }
-}
-
 impl Twins {
     /// Must be called before mounting, so that the spill file cannot lie in the mount.
     pub(super) fn new() -> Twins {
         let folder = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE);
-        let file = options.open(&folder).inspect_err(|error| {
+        let spill = Spill::new(folder.as_ref()).inspect_err(|error| {
             tracing::info!(%error, ?folder, "copies of mapped pages are kept only in memory");
         });
-        let spill = file.ok().map(|file| Spill { file, end: 0, free: Vec::new() });
-        Twins { spill, ..Twins::default() }
+        Twins { spill: spill.ok(), ..Twins::default() }
     }
 
     /// Records the reply to a read of `length` bytes. The kernel fills a short one with zeros.
@@ -164,13 +126,11 @@ impl Twins {
     }
 
     fn get(&self, key: Key) -> Option<Page> {
-        let mut page = [0; PAGE];
         match self.index.get(&key)? {
-            Twin::Zeros => {}
-            Twin::InMemory(twin) => page = **twin,
-            Twin::Spilled(at) => self.spill.as_ref()?.file.read_exact_at(&mut page, *at).ok()?,
+            Twin::Zeros => Some([0; PAGE]),
+            Twin::InMemory(twin) => Some(**twin),
+            Twin::Spilled(slot) => self.spill.as_ref()?.get(*slot),
         }
-        Some(page)
     }
 
     fn put(&mut self, key: Key, page: &Page) {
@@ -191,7 +151,7 @@ impl Twins {
     fn remove(&mut self, key: Key) {
         match (self.index.remove(&key), &mut self.spill) {
             (Some(Twin::InMemory(_)), _) => self.in_memory -= 1,
-            (Some(Twin::Spilled(at)), Some(spill)) => spill.free.push(at),
+            (Some(Twin::Spilled(slot)), Some(spill)) => spill.remove(slot),
             _ => {}
         }
     }
@@ -250,7 +210,7 @@ mod tests {
             assert!(!twins.written(InodeId(6), 0, &[1; PAGE]));
             twins.forget(FILE);
             assert_eq!((twins.in_memory, twins.index.len()), (0, 0));
-            assert!(twins.spill.is_none_or(|spill| spill.file.metadata().unwrap().len() == 0));
+            assert!(twins.spill.is_none_or(|spill| spill.on_disk().is_empty()));
         }
     }
 }
