@@ -62,6 +62,7 @@ mod scrub;
 mod space;
 mod tracing;
 mod trash;
+mod tutorial;
 mod units;
 mod upgrade;
 mod volumes;
