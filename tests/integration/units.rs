@@ -141,3 +141,11 @@ fn the_node_unit_may_write_the_log_file_of_the_example() {
     let folder = Path::new(file.trim_matches('"')).parent().unwrap();
     assert!(lists(NODE, "Service", "ReadWritePaths", text(folder)), "{file}");
 }
+
+#[test]
+fn a_node_looks_for_its_settings_only_when_their_file_system_is_mounted() {
+    for unit in [NODE, DISK] {
+        let folder = Path::new(values(unit, "Unit", "ConditionPathExists")[0]).parent().unwrap();
+        assert!(lists(unit, "Unit", "RequiresMountsFor", text(folder)), "{folder:?}");
+    }
+}
