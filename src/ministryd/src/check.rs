@@ -13,6 +13,7 @@ use crate::{damage, folder, settings};
 /// Checks the settings, the data folder, the identity, the log and the state, and prints a summary.
 pub fn check(args: &CheckArgs) -> Result<(), Failure> {
     let settings = settings::load(&args.data, args.config.as_deref(), &SettingFlags::default())?;
+    settings::check_cache(settings.state_cache_mib).map_err(Failure::usage)?;
     let folder = folder::inspect(&args.data)?;
     let usage = ministry_storage::disk::usage_of(&args.data)
         .with_context(|| format!("cannot read the disk usage of {}", args.data.text()))?;

@@ -245,6 +245,9 @@ async fn start(
 
 /// Resolves the setting `state_cache_mib`. The share is small, because a machine can have a node for each disk.
 fn state_cache_bytes(setting: u32) -> usize {
+    if let Err(error) = settings::check_cache(setting) {
+        tracing::warn!("{error}");
+    }
     let sample = || ministry_telemetry::process::Sampler::new().ok()?.sample();
     match setting {
         0 => sample().map_or(0, |sample| sample.machine_memory_bytes / 32) as usize,

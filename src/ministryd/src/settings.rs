@@ -45,6 +45,17 @@ pub fn check(settings: &NodeSettings, data: &Path) -> Result<(), Failure> {
     ministry_telemetry::logging::check_filter(&settings.log).map_err(Failure::usage)
 }
 
+/// Checks that the cache fits into the machine. A node only warns of this, because the cache fills only on use.
+pub fn check_cache(cache_mib: u32) -> anyhow::Result<()> {
+    match ministry_telemetry::memory::limits().first().map(|machine| machine.total >> 20) {
+        Some(memory_mib) if u64::from(cache_mib) > memory_mib => Err(anyhow!(
+            "state_cache_mib is {cache_mib} MiB, but this machine has {memory_mib} MiB of memory: \
+             give a smaller size, such as \"1G\", or 0 for the default"
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Parses a settings file. An error is one line with the line number.
 pub fn parse(text: &str) -> anyhow::Result<NodeSettings> {
     toml::from_str(text).map_err(|error| {

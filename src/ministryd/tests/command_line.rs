@@ -105,3 +105,16 @@ fn a_wrong_token_is_refused_before_a_folder_is_made() {
     }
     assert!(!folder.exists());
 }
+
+#[test]
+fn check_refuses_a_cache_that_is_larger_than_the_memory() {
+    let folder = tempfile::tempdir().unwrap();
+    // With valid settings, it goes on to the folder, which is not a node's.
+    for (size, exit_code) in [("1073741824", 2), ("64", 3)] {
+        let settings = format!("listen = '127.0.0.1:1'\nstate_cache_mib = {size}\n");
+        std::fs::write(folder.path().join("ministryd.toml"), settings).unwrap();
+        let output = ministryd(&["check", "--data", path(folder.path())]);
+        assert_eq!(code(&output), Some(exit_code), "{}", line(&output));
+        assert_eq!(line(&output).contains("MiB of memory"), exit_code == 2);
+    }
+}
