@@ -174,7 +174,7 @@ fn every_metric_in_the_code_is_declared() {
 fn metrics_page() -> String {
     let mut page = String::from(
         "# Metrics\n\nEvery node and, with `--metrics`, every mount shows them at `/metrics` for Prometheus; `/health` \
-         says in JSON\nwhether the process serves. Later releases keep these names. When a ministry leaves a node, its gauges there become NaN.\n\n\
+         says in JSON\nwhether the process serves. Later releases keep these names. When a ministry leaves a node, its series leave that page.\n\n\
          This page is made from `src/telemetry/src/names.rs`; \
          `MINISTRY_UPDATE_DOCS=1 tests/run unit` writes it anew.\n\n\
          | name | kind | unit | labels | stability | meaning |\n|---|---|---|---|---|---|\n",

@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use crate::recorder::PrometheusHandle;
+use crate::retired;
 
 /// How long responses may continue at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -142,7 +143,7 @@ fn router(pages: Pages) -> Router {
 
 async fn metrics_page(State(pages): State<Pages>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (kind, pages.metrics.render()).into_response()
+    (kind, retired::omit(&pages.metrics.render())).into_response()
 }
 
 async fn health_page(State(pages): State<Pages>) -> Response {
@@ -190,6 +191,7 @@ mod tests {
         let recorder = recorder::recorder().unwrap();
         metrics::with_local_recorder(&recorder, || {
             metrics::counter!("ministry_president_orders_total").increment(3);
+            metrics::gauge!("ministry_raft_is_leader", "group" => "2").set(f64::NAN);
         });
         let well = Arc::new(AtomicBool::new(true));
         let seen = Arc::clone(&well);
@@ -203,6 +205,7 @@ mod tests {
         }));
 
         assert!(fetch(address, "/metrics").await.contains("ministry_president_orders_total 3"));
+        assert!(!fetch(address, "/metrics").await.contains("group="));
         assert!(fetch(address, "/health").await.starts_with("HTTP/1.1 200"));
         well.store(false, Ordering::Relaxed);
         let ill = fetch(address, "/health").await;

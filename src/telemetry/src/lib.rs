@@ -22,3 +22,4 @@ pub mod names;
 pub mod process;
 pub mod progress;
 pub mod recorder;
+mod retired;
