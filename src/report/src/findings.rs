@@ -24,6 +24,11 @@ const STORING_NODES_MIN: usize = 3;
 /// A disk with less than one part in this many available is almost full, and gets no further placement groups.
 const ALMOST_FULL_PART: u64 = 10;
 
+/// A node that cannot connect cannot report its clock either, so it looks like a stopped one.
+const IF_IT_RUNS: &str = "If it runs, check the network and the clock of its machine: with a wrong date, it takes all certificates for invalid.";
+const PURGE_THE_TRASH: &str =
+    "Files in a trash keep their space until they expire, or until 'ministryctl trash purge PATH'.";
+
 /// Whether a state needs a person.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
@@ -175,7 +180,7 @@ fn of_nodes(status: &Status, found: &mut Findings) {
             found.add(
                 Urgency::Act,
                 text,
-                "Introduce it with its new address, or start its ministryd.",
+                &format!("Introduce it with its new address, or start its ministryd. {IF_IT_RUNS}"),
                 None,
             );
         } else if entry.condition == NodeCondition::Down {
@@ -200,6 +205,7 @@ fn of_nodes(status: &Status, found: &mut Findings) {
                 ),
             };
             let text = format!("node {name} at {address} does not answer");
+            let next = format!("{next} {IF_IT_RUNS}");
             found.add(urgency, text, &next, Some("systemctl start ministryd".to_owned()));
         }
         if entry.share < 100 {
@@ -284,15 +290,15 @@ fn of_disks(status: &Status, found: &mut Findings) {
         if total > 0 && room < DATA_FRAME_BYTES_MAX as u64 {
             found.add(
                 Urgency::Act,
-                format!("the disk of node {node} is full: files there cannot grow; remove files"),
-                "Remove large files, or what else fills the disk or uses up its inodes. Or let another node join.",
+                format!("the disk of node {node} is full: files there cannot grow; remove files, and purge the trash"),
+                &format!("Remove large files, or what else fills the disk or uses up its inodes. Or let another node join. {PURGE_THE_TRASH}"),
                 command(),
             );
         } else if room < total / ALMOST_FULL_PART {
             found.add(
                 Urgency::Notice,
                 format!("the disk of node {node} has {} % left", room * 100 / total),
-                "Remove files, or let another node join.",
+                &format!("Remove files, or let another node join. {PURGE_THE_TRASH}"),
                 command(),
             );
         }
@@ -631,6 +637,20 @@ mod tests {
         for text in ["has 6 % left", "being drained", "different versions", "in one failure domain"]
         {
             assert_eq!(urgency(&found, text), Some(Urgency::Notice), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_advice_names_the_clock_of_a_silent_node_and_the_trash_of_a_full_disk() {
+        let mut state = sample(4);
+        state.reports[0].report.disk.available_bytes = 0;
+        state.reports[1].report.disk.available_bytes = 1 << 36;
+        let found = findings(&state);
+        for (text, advice) in
+            [("does not answer", "clock"), ("is full", "trash purge"), ("% left", "trash purge")]
+        {
+            let finding = found.iter().find(|finding| finding.text.contains(text)).unwrap();
+            assert!(finding.next.contains(advice), "{finding:?}");
         }
     }
 }
