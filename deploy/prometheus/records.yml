@@ -5,6 +5,9 @@ groups:
     rules:
       - record: operation:ministry_minister_changes:rate5m
         expr: 'sum by (operation) (rate(ministry_minister_change_seconds_count[5m]))'
+      # The changes that mounts write behind have no operation, so the rule above lacks them.
+      - record: job:ministry_minister_journal_steps:rate5m
+        expr: 'sum by (job) (rate(ministry_minister_journal_steps_total[5m]))'
       - record: query:ministry_minister_queries:rate5m
         expr: 'sum by (query) (rate(ministry_minister_query_seconds_count[5m]))'
       - record: direction:ministry_storekeeper_bytes:rate5m

@@ -25,9 +25,14 @@ fn panel(number: usize, panel: &Panel) -> Value {
     let across = 24 / width;
     let targets = panel.queries.iter().enumerate().map(|(query, (expression, legend))| {
         let id = char::from(b'A' + query as u8).to_string();
-        json!({ "refId": id, "datasource": source(), "expr": expression, "legendFormat": legend })
+        let mut target = json!({ "refId": id, "datasource": source(), "expr": expression, "legendFormat": legend });
+        if panel.as_numbers {
+            // The last value of a range can be an hour old.
+            target["instant"] = json!(true);
+        }
+        target
     });
-    json!({
+    let mut shown = json!({
         "id": number + 1,
         "type": "timeseries",
         "title": panel.title,
@@ -39,7 +44,18 @@ fn panel(number: usize, panel: &Panel) -> Value {
         "fieldConfig": { "defaults": { "unit": panel.unit, "min": 0 }, "overrides": [] },
         "options": { "tooltip": { "mode": "multi" }, "legend": { "displayMode": "list" } },
         "targets": targets.collect::<Vec<Value>>(),
-    })
+    });
+    if panel.as_numbers {
+        shown["type"] = json!("stat");
+        shown["options"] = json!({
+            "reduceOptions": { "calcs": ["last"] }, "textMode": "value_and_name",
+            "graphMode": "none", "colorMode": "none",
+        });
+    }
+    if let Some(text) = panel.empty_text() {
+        shown["fieldConfig"]["defaults"]["noValue"] = json!(text.replace('`', ""));
+    }
+    shown
 }
 
 fn dashboard(dashboard: &Dashboard) -> Value {

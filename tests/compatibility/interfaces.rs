@@ -54,7 +54,7 @@ fn add_command(lines: &mut Lines, command: &str) {
         let term = line.trim_start().split("  ").next().unwrap();
         if indent == 0 {
             section = line;
-        } else if section == "Commands:" && indent == 2 && term != "help" {
+        } else if section.starts_with("Commands") && indent == 2 && term != "help" {
             add_command(lines, &format!("{command} {term}"));
         } else if indent <= 6 && term.starts_with('-') {
             let value = if term.contains('<') { " VALUE" } else { "" };

@@ -10,9 +10,13 @@ const INTRODUCTION: &str = "\
 This page is made from the help of the programs, which also has examples;
 `MINISTRY_UPDATE_DOCS=1 tests/run integration cli_page` writes it anew.
 
-A `TIME` is a whole number with one unit: `500ms`, `30s`, `5m`, `2h`, `1d`. Scripts should use `--json`, whose fields stay in
+A `TIME` has units: `500ms`, `30s`, `1m30s`, `2h`, `1d`. Scripts should use `--json`, whose fields stay in
 later releases; tables and messages may change. In JSON, ids are hexadecimal, times RFC 3339 in UTC, sizes bytes, and absent values
 `null`. `status` and `doctor` also exit with 0 when they report problems.
+
+If a command fails with `--json`, the last line on standard error is a document with the fields `error` (the message),
+`exit_code` and `kind`. The kinds of the codes 1 to 5 are `failed`, `usage`, `unreachable`, `credentials` and `unknown`.
+Text is wrapped only on a terminal. In a pipe or a file, each row of a table is one line.
 
 | variable | meaning |
 |---|---|
@@ -36,9 +40,11 @@ fn section<'a>(help: &'a str, title: &str) -> Option<&'a str> {
     help.split("\n\n").find_map(|paragraph| paragraph.strip_prefix(title))
 }
 
+/// Returns the entries of all paragraphs whose headings begin with this title.
 fn entries(help: &str, title: &str) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
-    for line in section(help, title).unwrap_or_default().lines() {
+    let paragraphs = help.split("\n\n").filter(|paragraph| paragraph.starts_with(title));
+    for line in paragraphs.flat_map(|paragraph| paragraph.lines().skip(1)) {
         // Names are indented by at most six blanks, wrapped descriptions by more.
         if let Some(more) = line.strip_prefix("       ") {
             let (_, text) = entries.last_mut().expect("a description follows a name");
@@ -57,8 +63,9 @@ fn describe(command: &[&str], about: &str, inherited: &[Entry]) -> String {
     // The help shows the values of variables.
     let program = Program::new("env").arg("-i").arg(binaries().join(command[0]));
     let help = program.args(&command[1..]).arg("-h").ok();
-    let options = [entries(&help, "Arguments:\n"), entries(&help, "Options:\n")].concat();
-    let subcommands = entries(&help, "Commands:\n");
+    let options =
+        ["Arguments:", "Options:", "Global options:"].map(|title| entries(&help, title)).concat();
+    let subcommands = entries(&help, "Commands");
     let mut text = if let [program] = command {
         let codes = one_line(section(&help, "Exit codes:").expect("exit codes"));
         format!("\n## {program}\n\nExit codes: {codes}\n")

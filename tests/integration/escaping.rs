@@ -43,9 +43,8 @@ fn names_in_the_cluster(cluster: &Cluster) {
     for command in ["where", "why"] {
         assert_shows(&cluster.ctl(&[command]).arg(&directory).ok(), SHOWN);
     }
-    // Tables break long words.
     for command in ["status", "ministries", "events", "pools", "balance"] {
-        assert_shows(&cluster.ctl(&[command]).ok(), &SHOWN[..8]);
+        assert_shows(&cluster.ctl(&[command]).ok(), SHOWN);
     }
     wait::until_true(MINUTE, "top shows the directory", || {
         let busy = Program::script("for _ in {1..15}; do echo >file; sync file; sleep 0.1; done");

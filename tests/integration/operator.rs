@@ -5,10 +5,10 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ministry_tests::{Cluster, Program, tree, wait};
+use ministry_tests::{Cluster, Plan, Program, tree, wait};
 use serde_json::Value;
 
-use crate::{healthy, text};
+use crate::{MINUTE, healthy, text};
 
 const COLUMNS: usize = 100;
 
@@ -62,17 +62,60 @@ fn every_table_fits_a_hundred_columns_and_every_json_parses() {
     questions.extend(paths.iter().map(|path| vec!["why", text(path)]));
     questions.extend(paths.iter().map(|path| vec!["leases", text(path)]));
     for question in &questions {
-        let table = cluster.ctl(question).env("COLUMNS", "100").ok();
+        let piped = cluster.ctl(question).ok();
+        assert!(!piped.contains('\u{1b}'), "no colours into a file: {piped:?}");
+        let line =
+            format!("stty cols {COLUMNS} rows 50; {} 2>/dev/null", cluster.ctl(question).line());
+        let table = match question[0] {
+            // On a terminal, it is a live view.
+            "top" => piped,
+            _ => Program::new("script").args(["-qec", &line, "/dev/null"]).ok(),
+        };
         assert!(!table.trim().is_empty(), "{question:?}");
         for line in table.lines() {
             let width = line.chars().count();
             assert!(width <= COLUMNS, "{question:?}: {width} columns: {line}");
-            assert!(!line.contains('\u{1b}'), "no colours into a file: {line:?}");
         }
         let answer = cluster.json(question);
         assert_eq!(answer["schema"], 1, "{question:?}");
     }
     healthy(&mut cluster);
+}
+
+#[test]
+fn piped_tables_have_one_line_a_row_with_addresses_and_settings() {
+    let cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
+    let ctl = |line: &str| cluster.ctl(&Vec::from_iter(line.split(' '))).ok();
+    let (events, table) = (cluster.json(&["events"]), ctl("events"));
+    let mut rows = table.lines().skip(1);
+    for event in events["events"].as_array().unwrap() {
+        let row = rows.next().unwrap();
+        for field in ["text", "reason"] {
+            assert!(row.contains(event[field].as_str().unwrap()), "{event}: {row}");
+        }
+    }
+    assert_eq!(ctl("why --ministry 1 --last 2").lines().count(), 2);
+
+    let name = format!("{} at {}", &cluster.id(1)[..8], cluster.ports().node(1));
+    for line in
+        ["status", "ministry list", "pgs", "where :/", "balance", "scrub --progress", "events"]
+    {
+        // Some need a president, or list only the nodes that are alive.
+        wait::until_true(MINUTE, &format!("{line} shows {name}"), || {
+            cluster.ctl(&[]).args(line.split(' ')).run().out.contains(&name)
+        });
+    }
+    assert_eq!(cluster.json(&["pool", "list"])["pools"][0]["replicas"], 3);
+    let first_node = |words: &[&str]| cluster.json(words)["nodes"][0]["node"].clone();
+    assert_eq!(first_node(&["upgrade", "status"]), first_node(&["node", "list"]));
+
+    ctl("quota set :/ --bytes 2G --files 500");
+    ctl("trash set :/ --keep 7d");
+    let table = ctl("volume list");
+    assert!(table.contains("2.0 GiB, 500 files  7d "), "{table}");
+    let volume = &cluster.json(&["volume", "list"])["volumes"][0];
+    let settings = ["limit_bytes", "limit_files", "keep_seconds"].map(|name| volume[name].as_u64());
+    assert_eq!(settings, [2 << 30, 500, 7 * 86_400].map(Some));
 }
 
 #[test]
@@ -394,6 +437,12 @@ fn migrations_refuse_bad_input_and_name_what_stays() {
     assert_eq!(json(ministry(&cluster, "merge tree --wait"))["state"], "done");
     let history = cluster.ctl(&["why", "--ministry", "2", "--last", "99"]).ok();
     assert!(history.contains(" split ") && history.contains(" remove-ministry "), "{history}");
+    for node in 0..cluster.nodes() {
+        wait::until_true(MINUTE, "the series of the removed ministry are gone", || {
+            let (_, page) = get(&cluster.ports().metrics(node), "/metrics");
+            !page.contains("group=\"2\"") && !page.contains("ministry=\"2\"")
+        });
+    }
 }
 
 #[test]

@@ -78,13 +78,17 @@ impl Prometheus {
 
     /// Returns whether a query has a result. `None`: Prometheus does not serve yet.
     fn has_data(&self, query: &str) -> Option<bool> {
+        Some(!self.series(query)?.is_empty())
+    }
+
+    fn series(&self, query: &str) -> Option<Vec<Value>> {
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let (mut stream, mut answer) = (TcpStream::connect(&self.address).ok()?, String::new());
         write!(stream, "GET /api/v1/query?query={encoded} HTTP/1.0\r\n\r\n").ok()?;
         stream.read_to_string(&mut answer).ok()?;
         let answer: Value = serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()?;
         assert_eq!(answer["status"], "success", "{query}: {answer}");
-        Some(!answer["data"]["result"].as_array()?.is_empty())
+        answer["data"]["result"].as_array().cloned()
     }
 
     fn wait_for(&self, query: &str) {
@@ -125,7 +129,7 @@ fn queries(node: &str, need_an_event: bool) -> impl Iterator<Item = String> {
     panels.flat_map(|panel| &panel.queries).map(|(query, _)| dashboards::expression(query, node))
 }
 
-/// Returns the title of each panel in which Chromium shows no line.
+/// Returns the title of each panel in which Chromium shows neither a line nor a number.
 fn empty_panels(cluster: &Cluster, dashboard: &Dashboard) -> Vec<String> {
     let flags = "--headless --no-sandbox --disable-gpu --no-first-run --no-proxy-server \
                  --disable-background-networking --disable-component-update --dump-dom";
@@ -137,7 +141,9 @@ fn empty_panels(cluster: &Cluster, dashboard: &Dashboard) -> Vec<String> {
     assert!(sections.len() == dashboard.panel.len() && !page.contains("{{"), "{page}");
     let panels = dashboard.panel.iter().zip(sections);
     panels
-        .filter(|(_, shown)| !shown.contains(r#"class="line" d="M"#))
+        .filter(|(_, shown)| {
+            !shown.contains(r#"class="line" d="M"#) && !shown.contains(r#"class="numbers""#)
+        })
         .map(|(panel, _)| panel.title.clone())
         .collect()
 }
@@ -159,6 +165,7 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     let address = cluster.ports().spare(1);
     cluster.add_mount_with(&format!("metrics={address},cache=full"));
     let mut prometheus = Prometheus::start(&cluster, &address);
+    the_overview_counts_changes_that_are_written_behind(&cluster, &prometheus);
     work(&cluster);
     fs::remove_file(cluster.mount(0).join("file")).unwrap();
     work(&cluster);
@@ -175,6 +182,7 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
             prometheus.has_data(&format!("{record} >= 0")) == Some(true)
         });
     }
+    each_series_has_the_labels_of_its_legend(&prometheus, &node);
     prometheus.is_quiet();
     // The real faults take minutes. `tests/run lint` tests each alert with made-up values.
     if !is_long() {
@@ -224,6 +232,33 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     let all = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ministry"));
     let others: BTreeSet<&str> = all.filter(|name| !prometheus.fired.contains(name)).collect();
     assert_eq!(others, BTreeSet::new());
+}
+
+fn the_overview_counts_changes_that_are_written_behind(cluster: &Cluster, prometheus: &Prometheus) {
+    const CREATES: usize = 300;
+    let overview = dashboards::all().iter().find(|one| one.id == "overview").unwrap();
+    let mut queries = overview.panel.iter().flat_map(|panel| &panel.queries);
+    let (rate, _) = queries.find(|(_, legend)| legend == "changes").unwrap();
+    // A rate is an estimate that depends on the times of the scrapes. Its counters are exact.
+    let total = rate.replace("rate(", "(").replace("[$__rate_interval]", "");
+    let own = cluster.mount(1).join("own");
+    fs::create_dir(&own).unwrap();
+    (0..CREATES).for_each(|name| drop(File::create(own.join(name.to_string())).unwrap()));
+    File::open(&own).unwrap().sync_all().unwrap();
+    prometheus.wait_for(&format!("({total}) >= {CREATES} < {}", 2 * CREATES));
+}
+
+/// A mount that is drawn among the nodes lacks the label `node`.
+fn each_series_has_the_labels_of_its_legend(prometheus: &Prometheus, node: &str) {
+    prometheus.wait_for("ministry_process_resident_bytes{job='mounts'}");
+    let panels = dashboards::all().iter().flat_map(|dashboard| &dashboard.panel);
+    for (query, legend) in panels.flat_map(|panel| &panel.queries) {
+        for series in prometheus.series(&dashboards::expression(query, node)).unwrap() {
+            for (label, _) in legend.split("{{").filter_map(|part| part.split_once("}}")) {
+                assert!(series["metric"][label].is_string(), "{query}: no {label} in {series}");
+            }
+        }
+    }
 }
 
 /// Between local folders, so that no fault concerns it.
@@ -361,7 +396,7 @@ fn slow_a_migration(cluster: &mut Cluster, prometheus: &mut Prometheus) {
         cluster.json(&["status"])["migrations"][0].is_null()
     });
     cluster.ctl(&["ministry", "merge", "/left", "--wait"]).ok();
-    prometheus.wait_for("count(ministry_raft_is_leader != ministry_raft_is_leader) == 3");
+    prometheus.wait_for("count(count by (group) (ministry_raft_term)) == 3");
     prometheus.ends("MapNearlyFull");
     prometheus.ends("WithoutMinister");
 }

@@ -4,6 +4,7 @@ pub mod balance;
 pub mod check;
 pub mod feed;
 pub mod grants;
+pub mod help;
 pub mod hold;
 pub mod identity;
 pub mod migration;
@@ -36,13 +37,14 @@ Examples:
   ministryctl where /mnt/ministry/src       minister and storage nodes of a path
   ministryctl balance                       load of nodes and ministries, and what is done about it
   ministryctl events --follow               log of control-plane decisions and their reasons
+  ministryctl help mount                    the options of a command
 
 Exit codes: 0 success, 1 failed, 2 usage error, 3 no node or no president answers,
 4 credentials rejected, 5 timeout or unknown outcome.";
 
 /// Command-line administration tool of Ministry, a distributed POSIX file system.
 #[derive(Debug, Parser)]
-#[command(name = "ministryctl", version, after_help = EXAMPLES, max_term_width = 100)]
+#[command(name = "ministryctl", version, after_help = EXAMPLES, max_term_width = help::COLUMNS)]
 pub struct Cli {
     /// Options common to all commands.
     #[command(flatten)]
@@ -56,16 +58,16 @@ pub struct Cli {
 #[derive(Debug, Clone, Args)]
 pub struct Global {
     /// Folder with the operator's credentials [default: ~/.config/ministry].
-    #[arg(long, global = true, value_name = "DIR", env = "MINISTRY_ADMIN")]
+    #[arg(long, global = true, help_heading = help::GLOBAL, value_name = "DIR", env = "MINISTRY_ADMIN")]
     pub admin: Option<PathBuf>,
     /// Node to contact, HOST:PORT; can be repeated [default: the addresses in the admin folder].
-    #[arg(long, global = true, value_name = "ADDR")]
+    #[arg(long, global = true, help_heading = help::GLOBAL, value_name = "ADDR")]
     pub address: Vec<Address>,
     /// Print JSON with a stable schema instead of tables.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = help::GLOBAL)]
     pub json: bool,
     /// Timeout of the command, for example 30s [default: 10s; 1 day while data is moved or verified].
-    #[arg(long, global = true, value_name = "TIME", value_parser = time)]
+    #[arg(long, global = true, help_heading = help::GLOBAL, value_name = "TIME", value_parser = time)]
     pub timeout: Option<Duration>,
 }
 
@@ -109,7 +111,7 @@ pub enum Command {
     Events(EventsArgs),
     /// Show the ministries (metadata shards): subtrees, state, load, members, migrations.
     Ministries(WatchArgs),
-    /// Split, move and merge ministries by hand.
+    /// List the ministries, or split, move and merge them by hand.
     #[command(subcommand)]
     Ministry(MinistryCommand),
     /// Show the load, and control how the president balances it.
@@ -131,7 +133,7 @@ pub enum Command {
     Watch(feed::FeedArgs),
     /// List the pools of file data, with their replicas and directories.
     Pools,
-    /// Change a pool of file data.
+    /// List or change the pools of file data.
     #[command(subcommand)]
     Pool(PoolCommand),
     /// Show the placement groups: master, slaves, in-sync members.
@@ -429,6 +431,8 @@ pub struct EventsArgs {
 /// `ministryctl ministry`.
 #[derive(Debug, Subcommand)]
 pub enum MinistryCommand {
+    /// List the ministries, as `ministryctl ministries` does.
+    List(WatchArgs),
     /// Give a directory and everything below it to a new ministry.
     Split(SplitArgs),
     /// Give a directory and everything below it to an existing ministry.
@@ -470,6 +474,8 @@ pub struct MinistryCreateArgs {
 /// `ministryctl pool`.
 #[derive(Debug, Subcommand)]
 pub enum PoolCommand {
+    /// List the pools, as `ministryctl pools` does.
+    List,
     /// Change the number of replicas of a pool, also for its existing files.
     Set(PoolSetArgs),
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use ministry_report::schema::{ErrorOut, json_line};
 use ministry_report::text::printable;
 
 /// Kind of a failure; its number is the exit code. The command-line parser also exits with 2.
@@ -17,6 +18,18 @@ pub enum Kind {
     Credentials = 4,
     /// The outcome is unknown, or the command timed out.
     Unknown = 5,
+}
+
+impl Kind {
+    fn word(self) -> &'static str {
+        match self {
+            Kind::Failed => "failed",
+            Kind::Usage => "usage",
+            Kind::Unreachable => "unreachable",
+            Kind::Credentials => "credentials",
+            Kind::Unknown => "unknown",
+        }
+    }
 }
 
 /// A failure with its kind.
@@ -37,6 +50,15 @@ impl Failure {
     /// Creates a failure from a text.
     pub fn text(kind: Kind, text: impl Into<String>) -> Failure {
         Failure { kind, error: anyhow::Error::msg(text.into()) }
+    }
+
+    /// Returns the line for standard error.
+    pub fn line(&self, is_json: bool) -> String {
+        let error = format!("{:#}", self.error);
+        match json_line(ErrorOut { error, kind: self.kind.word(), exit_code: self.kind as u8 }) {
+            Ok(document) if is_json => document,
+            _ => format!("ministryctl: {self}"),
+        }
     }
 }
 

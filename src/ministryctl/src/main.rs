@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! An error is one line on standard error: what failed and what to do next. The exit code gives its
-//! kind. Standard output contains only the answer.
+//! kind. With `--json`, that line is a JSON document. Standard output contains only the answer.
 
 mod access;
 mod cli;
@@ -22,7 +22,8 @@ mod watchdog;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::FromArgMatches;
+use clap::error::ErrorKind;
 use ministry_report::text;
 use ministry_telemetry::huge_pages::HugePages;
 use ministry_telemetry::logging::{self, LogTarget};
@@ -42,19 +43,31 @@ fn main() -> ExitCode {
     if let Some(helper) = name.as_deref().and_then(mount::Helper::called) {
         return helper.run(words.collect());
     }
-    match parse().and_then(run) {
+    // The parser returns no flags with an error.
+    let has_json_flag = words.take_while(|word| word != "--").any(|word| word == "--json");
+    let cli = parse(has_json_flag);
+    let is_json = cli.as_ref().map_or(has_json_flag, |cli| cli.global.json);
+    match cli.and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            eprintln!("ministryctl: {failure}");
+            eprintln!("{}", failure.line(is_json));
             ExitCode::from(failure.kind as u8)
         }
     }
 }
 
-fn parse() -> Result<Cli, Failure> {
-    Cli::try_parse().map_err(|error| match text::usage_error(&error, std::env::args_os()) {
-        Some(message) if error.use_stderr() => Failure::text(Kind::Usage, message),
-        _ => error.exit(),
+fn parse(is_json: bool) -> Result<Cli, Failure> {
+    let matches = cli::help::command().try_get_matches();
+    matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
+        let message = match error.kind() {
+            _ if !error.use_stderr() => None,
+            _ if !is_json => text::usage_error(&error, std::env::args_os()),
+            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                Some("a subcommand is missing; see --help".to_owned())
+            }
+            _ => Some(text::usage_message(&error)),
+        };
+        Failure::text(Kind::Usage, message.unwrap_or_else(|| error.exit()))
     })
 }
 

@@ -4,6 +4,7 @@ pub mod migration;
 
 use std::fmt::Write;
 
+use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{
     CatchingUpOut, ClientLoadOut, DoctorOut, EventOut, LeasesOut, LoadOut, MigrationOut,
     MinistryOut, NodeOut, PgOut, PoolsOut, RoleOut, ScrubbedOut, StatusOut, SubtreeLoadOut, TopOut,
@@ -12,15 +13,15 @@ use ministry_report::schema::{
 use ministry_report::text::{bytes, counted, percent, printable, short};
 
 use crate::cli::TopBy;
-use crate::table::{list, or_dash, table, text};
+use crate::table::{NARROW_BELOW, columns, list, or_dash, table, text};
 
 /// Formats ids as a list of their first digits.
 pub fn shorts(identities: &[String]) -> String {
     list(&identities.iter().map(|identity| short(identity).to_owned()).collect::<Vec<_>>())
 }
 
-fn short_or_dash(identity: &Option<String>) -> String {
-    or_dash(identity.as_deref().map(short))
+fn named<'a>(names: &NodeNames, nodes: impl IntoIterator<Item = &'a String>) -> String {
+    list(&Vec::from_iter(nodes.into_iter().map(|node| names.of(node))))
 }
 
 /// `status`.
@@ -53,7 +54,7 @@ pub fn status(status: &StatusOut) -> String {
     }
     if let Some(usage) = &status.usage {
         let room = (bytes(usage.available_bytes), bytes(usage.total_bytes));
-        line("space", format!("{} of {} available; {} objects", room.0, room.1, usage.inodes));
+        line("space", format!("{} of {} available; {} inodes", room.0, room.1, usage.inodes));
     }
     let detached = status.ministries.iter().filter_map(|one| one.detached_directories).sum();
     if detached > 0 {
@@ -66,7 +67,11 @@ pub fn status(status: &StatusOut) -> String {
         format!("version {}, {intervals}, cluster log at {}", status.map_version, status.applied),
     );
     page.push('\n');
-    page.push_str(&ministries(&status.ministries, &status.migrations));
+    page.push_str(&ministries(
+        &status.ministries,
+        &status.migrations,
+        &NodeNames::from_nodes(&status.nodes),
+    ));
     page.push('\n');
     if status.healthy && status.warnings.is_empty() {
         page.push_str("all is well\n");
@@ -101,14 +106,14 @@ fn catching_up(node: &CatchingUpOut) -> String {
     )
 }
 
-/// Wraps a sentence to the width of the output; a longer word is split.
+/// Wraps a sentence to the width of the terminal; a longer word is split.
 pub fn wrapped(sentence: &str) -> String {
     wrapped_after("", sentence)
 }
 
 /// The same, with some characters in front of the first line.
 fn wrapped_after(start: &str, sentence: &str) -> String {
-    let columns = usize::from(crate::table::columns());
+    let columns = columns().map_or(usize::MAX, usize::from);
     let mut page = start.to_owned();
     let mut width = start.len();
     for (at, word) in printable(sentence).split(' ').enumerate() {
@@ -131,7 +136,7 @@ fn wrapped_after(start: &str, sentence: &str) -> String {
 }
 
 /// `ministries`.
-pub fn ministries(all: &[MinistryOut], migrations: &[MigrationOut]) -> String {
+pub fn ministries(all: &[MinistryOut], migrations: &[MigrationOut], names: &NodeNames) -> String {
     let mut table =
         table(&["MINISTRY", "PATH", "STATE", "LOAD", "INODES", "EPOCH", "MINISTER", "CLERKS"]);
     for ministry in all {
@@ -150,8 +155,8 @@ pub fn ministries(all: &[MinistryOut], migrations: &[MigrationOut]) -> String {
             or_dash(ministry.load.map(|load| percent(load.minister))),
             or_dash(ministry.inodes),
             ministry.epoch.to_string(),
-            short_or_dash(&ministry.minister),
-            list(&ministry.all_clerks()),
+            named(names, &ministry.minister),
+            list(&ministry.all_clerks(names)),
         ]);
     }
     let mut page = text(&table) + if migrations.is_empty() { "" } else { "\n" };
@@ -232,7 +237,7 @@ pub fn nodes(all: &[NodeOut]) -> String {
 }
 
 /// `scrub`.
-pub fn scrub(all: &[ScrubbedOut]) -> String {
+pub fn scrub(all: &[ScrubbedOut], names: &NodeNames) -> String {
     let mut table = table(&["MASTER", "STATE", "FILES", "REPAIRED", "FAILED"]);
     for node in all {
         let state = match node.running {
@@ -241,7 +246,7 @@ pub fn scrub(all: &[ScrubbedOut]) -> String {
             None => "no answer",
         };
         table.add_row([
-            short(&node.node).to_owned(),
+            names.of(&node.node),
             state.to_owned(),
             node.files.to_string(),
             bytes(node.repaired_bytes),
@@ -252,7 +257,7 @@ pub fn scrub(all: &[ScrubbedOut]) -> String {
 }
 
 /// `pgs`.
-pub fn pgs(all: &[PgOut]) -> String {
+pub fn pgs(all: &[PgOut], names: &NodeNames) -> String {
     let mut table = table(&["PG", "EPOCH", "MASTER", "SLAVES", "IN SYNC", "POOL", "SHARD"]);
     for pg in all {
         let members = pg.slaves.len() + usize::from(pg.master.is_some());
@@ -263,8 +268,8 @@ pub fn pgs(all: &[PgOut]) -> String {
         table.add_row([
             pg.pg.to_string(),
             pg.epoch.to_string(),
-            short_or_dash(&pg.master),
-            shorts(&pg.slaves),
+            named(names, &pg.master),
+            named(names, &pg.slaves),
             in_sync,
             pg.pool.to_string(),
             match pg.shard_fraction < 1.0 {
@@ -277,7 +282,11 @@ pub fn pgs(all: &[PgOut]) -> String {
 }
 
 /// `events`.
-pub fn events(all: &[EventOut]) -> String {
+pub fn events(all: &[EventOut], names: &NodeNames) -> String {
+    if columns().is_some_and(|columns| columns < NARROW_BELOW) {
+        // Six columns would leave a word or two of the reason in each line.
+        return all.iter().map(event_line).collect();
+    }
     let mut table = table(&["INDEX", "TIME (UTC)", "ORDER", "ABOUT", "WHAT", "WHY"]);
     for event in all {
         // Show whole seconds; `--json` has the full time.
@@ -286,7 +295,10 @@ pub fn events(all: &[EventOut]) -> String {
             event.index.to_string(),
             time,
             event.order.clone(),
-            event.subject.clone(),
+            match event.subject.strip_prefix("node ") {
+                Some(node) => format!("node {}", names.of(node)),
+                None => event.subject.clone(),
+            },
             event.text.clone(),
             event.reason.clone(),
         ]);
@@ -423,7 +435,7 @@ fn span(seconds: f64) -> String {
 }
 
 /// `where`.
-pub fn place(place: &WhereOut) -> String {
+pub fn place(place: &WhereOut, names: &NodeNames) -> String {
     let mut page = String::new();
     let mut line = |name: &str, value: String| {
         // Writing into a string does not fail.
@@ -435,8 +447,8 @@ pub fn place(place: &WhereOut) -> String {
     line("size", format!("{} ({} allocated per replica)", sizes.0, sizes.1));
     let ministry = &place.ministry;
     line("ministry", format!("{} ({})", ministry.ministry, ministry.path));
-    line("minister", format!("{} (epoch {})", short_or_dash(&ministry.minister), ministry.epoch));
-    line("clerks", list(&ministry.all_clerks()));
+    line("minister", format!("{} (epoch {})", named(names, &ministry.minister), ministry.epoch));
+    line("clerks", list(&ministry.all_clerks(names)));
     let layout = match (place.layout.as_str(), place.chunk_bytes) {
         ("inline", _) => "in the inode, on every member of the ministry".to_owned(),
         ("chunked", Some(size)) => {
@@ -457,20 +469,16 @@ pub fn place(place: &WhereOut) -> String {
     page.push('\n');
     let mut table = table(&["CHUNK", "PG", "MASTER", "SLAVES", "IN SYNC"]);
     for chunk in &place.chunks {
-        let named = |role: &str| -> Vec<String> {
+        let with_role = |role: &str| {
             let held = chunk.replicas.iter().filter(|replica| replica.role == role);
-            held.map(|replica| {
-                let address = replica.address.as_deref().unwrap_or("-");
-                format!("{} ({address})", short(&replica.node))
-            })
-            .collect()
+            named(names, held.map(|replica| &replica.node))
         };
         let in_sync = chunk.replicas.iter().filter(|replica| replica.in_sync).count();
         table.add_row([
             chunk.chunk.to_string(),
             chunk.pg.to_string(),
-            list(&named("master")),
-            list(&named("slave")),
+            with_role("master"),
+            with_role("slave"),
             format!("{in_sync} of {}", chunk.replicas.len()),
         ]);
     }
@@ -514,15 +522,15 @@ mod tests {
         for nodes in [1, 3, 5, 50] {
             let sample = sample(nodes);
             fits(&status(&report::status(&sample)));
-            fits(&ministries(&report::ministries(&sample), &[]));
+            fits(&ministries(&report::ministries(&sample), &[], &NodeNames::new(&sample)));
             fits(&roles(&report::roles(&sample)));
             fits(&super::nodes(&report::nodes(&sample)));
-            fits(&pgs(&report::pgs(&sample.map)));
+            fits(&pgs(&report::pgs(&sample.map), &NodeNames::new(&sample)));
         }
         for nodes in [3, 5] {
             fits(&doctor(&report::doctor(&sample(nodes), &[].into(), Vec::new())));
         }
-        fits(&events(&[event(), event()]));
+        fits(&events(&[event(), event()], &NodeNames::default()));
         fits(&event_line(&event()));
     }
 
@@ -538,7 +546,7 @@ mod tests {
     fn where_fits_and_says_what_it_leaves_out() {
         let sample = sample(3);
         let replica = |role: &str| ReplicaOut {
-            node: "ab".repeat(32),
+            node: "01".repeat(32),
             address: Some("[2001:db8:1234:5678:9abc:def0:1234:5678]:65535".into()),
             role: role.into(),
             in_sync: true,
@@ -548,7 +556,7 @@ mod tests {
             pg: 63,
             replicas: vec![replica("master"), replica("slave"), replica("slave")],
         };
-        let page = place(&WhereOut {
+        let found = WhereOut {
             leases: Vec::new(),
             path: "/data".into(),
             inode: 1 << 40,
@@ -560,7 +568,8 @@ mod tests {
             chunk_bytes: Some(64 << 20),
             chunks_total: 16_384,
             chunks: (0..4).map(chunk).collect(),
-        });
+        };
+        let page = place(&found, &NodeNames::new(&sample));
         fits(&page);
         assert!(page.contains("16380 more chunks"), "{page}");
     }

@@ -1,4 +1,4 @@
-//! Tables that fit the terminal, or 100 columns without borders if standard output is none.
+//! Tables that fit the terminal. In a pipe or a file they have no borders, and each row is one line.
 
 use std::io::IsTerminal;
 use std::ops::RangeInclusive;
@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 use comfy_table::{ContentArrangement, presets};
 use ministry_types::text::printable;
 
-/// Width of a table that does not go to a terminal.
-const COLUMNS: u16 = 100;
 /// Limits of the width on a terminal. Narrower tables would be unreadable.
 const TERMINAL_COLUMNS: RangeInclusive<u16> = 60..=160;
+/// On a terminal with fewer columns, the space between cells is needed for whole addresses.
+pub const NARROW_BELOW: u16 = 100;
 
 /// Returns the columns and rows of the terminal. Some terminals do not tell their size.
 pub fn terminal_size() -> (u16, u16) {
@@ -17,12 +17,14 @@ pub fn terminal_size() -> (u16, u16) {
     size.filter(|(columns, rows)| *columns > 0 && *rows > 0).unwrap_or((80, 24))
 }
 
-/// Returns the width of the output.
-pub fn columns() -> u16 {
-    match std::io::stdout().is_terminal() {
-        true => terminal_size().0.clamp(*TERMINAL_COLUMNS.start(), *TERMINAL_COLUMNS.end()),
-        false => COLUMNS,
+/// Returns the width at which the output is wrapped. `None`: it is read by programs such as `grep`.
+pub fn columns() -> Option<u16> {
+    // Unit tests must not depend on the terminal in which they run.
+    if cfg!(test) {
+        return Some(100);
     }
+    let width = || terminal_size().0.clamp(*TERMINAL_COLUMNS.start(), *TERMINAL_COLUMNS.end());
+    std::io::stdout().is_terminal().then(width)
 }
 
 /// A table whose cells are escaped.
@@ -38,15 +40,21 @@ impl Table {
 
 /// Creates a table with these headings.
 pub fn table(headings: &[&str]) -> Table {
-    styled(headings, std::io::stdout().is_terminal(), columns())
+    styled(headings, columns())
 }
 
-fn styled(headings: &[&str], terminal: bool, columns: u16) -> Table {
+fn styled(headings: &[&str], columns: Option<u16>) -> Table {
     let mut table = comfy_table::Table::new();
-    let style = if terminal { presets::UTF8_BORDERS_ONLY } else { presets::NOTHING };
-    table.load_style(style);
-    table.set_content_arrangement(ContentArrangement::Dynamic).set_width(columns);
+    table.load_style(if columns.is_some() { presets::UTF8_BORDERS_ONLY } else { presets::NOTHING });
     table.set_header(headings.iter().copied());
+    if let Some(columns) = columns {
+        table.set_content_arrangement(ContentArrangement::Dynamic).set_width(columns);
+        // This style has a blank between the columns already.
+        for (number, column) in table.column_iter_mut().enumerate() {
+            let is_padded = columns >= NARROW_BELOW || number + 1 == headings.len();
+            column.set_padding(((number == 0).into(), is_padded.into()));
+        }
+    }
     Table(table)
 }
 
@@ -75,8 +83,8 @@ mod tests {
 
     #[test]
     fn a_table_fits_whatever_is_in_it() {
-        for (terminal, columns) in [(false, COLUMNS), (true, 60), (true, 160)] {
-            let mut table = styled(&["NODE", "TEXT", "REASON"], terminal, columns);
+        for columns in [60, 100, 160] {
+            let mut table = styled(&["NODE", "TEXT", "REASON"], Some(columns));
             table.add_row(["abcdef01", &"word ".repeat(60), &"x".repeat(300)]);
             table.add_row(["é".repeat(80), "日本".repeat(40), String::new()]);
             for line in text(&table).lines() {

@@ -108,3 +108,39 @@ fn a_cluster_that_does_not_answer_ends_with_three_in_time() {
         assert!(begun.elapsed().as_secs() < 9, "{command:?} took {:?}", begun.elapsed());
     }
 }
+
+#[test]
+fn the_help_groups_the_commands_and_keeps_global_options_apart() {
+    for (command, heading, inside, outside) in [
+        ("--help", "Commands to set up a cluster:", "\n  network ", "\n  mount "),
+        ("help", "Commands to use the file system:", "\n  mount ", "\n  status "),
+        ("node drain -h", "Options:", "--lost", "--json"),
+        ("node drain -h", "Global options:", "--json", "--lost"),
+    ] {
+        let help =
+            String::from_utf8(ministryctl(&Vec::from_iter(command.split(' '))).stdout).unwrap();
+        let part = help.split("\n\n").find(|part| part.starts_with(heading));
+        assert!(part.is_some_and(|it| it.contains(inside) && !it.contains(outside)), "{help}");
+    }
+}
+
+#[test]
+fn with_json_an_error_is_a_document_on_standard_error() {
+    for (command, exit_code, kind, text) in [
+        ("where /etc/passwd --json", 1, "failed", "--fs-path"),
+        ("fly --json", 2, "usage", "'fly'"),
+        ("--json node", 2, "usage", "subcommand"),
+        ("--json where", 2, "usage", "<PATH>"),
+        ("--json status --admin /nonexistent/a\nb", 4, "credentials", "/nonexistent/a"),
+    ] {
+        let output = ministryctl(&Vec::from_iter(command.split(' ')));
+        assert_eq!((code(&output), output.stdout.len()), (Some(exit_code), 0), "{command}");
+        let line = String::from_utf8(output.stderr).unwrap();
+        let error: serde_json::Value = line.parse().expect(&line);
+        assert!(line.lines().count() == 1 && error["schema"] == 1, "{line}");
+        assert!(error["kind"] == kind && error["exit_code"] == exit_code, "{line}");
+        assert!(error["error"].as_str().unwrap().contains(text), "{line}");
+    }
+    assert!(ministryctl(&["--json", "--help"]).status.success());
+    assert!(ministryctl(&["hold", "--fly", "--", "--json"]).stderr.starts_with(b"error: "));
+}

@@ -18,6 +18,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
+use ministry_report::node_names::NodeNames;
 use ministry_roles::node::NodeView;
 use ministry_telemetry::dashboards;
 use ministry_transport::panics::contained;
@@ -154,7 +155,7 @@ async fn dashboard_page(State(pages): State<Pages>, Path(path): Path<DashboardPa
     };
     let drawn = spawn_blocking(move || {
         let _permit = permit;
-        Html(dashboard::page(&prometheus, wanted, &node, &nodes))
+        Html(dashboard::page(&prometheus, wanted, &node, &nodes, &NodeNames::new(&cluster)))
     });
     drawn.await.map_err(|error| failed(&error.to_string())).into_response()
 }

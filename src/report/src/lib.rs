@@ -6,6 +6,7 @@
 pub mod findings;
 pub mod load;
 pub mod migrations;
+pub mod node_names;
 pub mod profile;
 pub mod revival;
 pub mod sample;

@@ -19,7 +19,7 @@ mod volumes;
 use ministry_types::text::printable_json;
 use serde::Serialize;
 
-use crate::text::short;
+use crate::node_names::NodeNames;
 pub use check::{CheckOut, DamageKindOut, DamageOut};
 pub use feed::{FeedOffOut, WatchEventOut};
 pub use grants::{GrantOut, GrantsOut};
@@ -43,6 +43,17 @@ pub struct Document<T> {
     /// The content; its fields are at the top level, beside `schema`.
     #[serde(flatten)]
     pub content: T,
+}
+
+/// The failure of a command: the last line on standard error.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ErrorOut {
+    /// What failed and what to do next. The wording may change.
+    pub error: String,
+    /// `failed`, `usage`, `unreachable`, `credentials` or `unknown`.
+    pub kind: &'static str,
+    /// The exit code, 1 to 5 in the order of these kinds.
+    pub exit_code: u8,
 }
 
 /// `status`.
@@ -166,10 +177,10 @@ impl MinistryOut {
         if self.subtrees.is_empty() { std::slice::from_ref(&self.path) } else { &self.subtrees }
     }
 
-    /// Returns the short ids of all clerks. The added ones begin with `+`.
-    pub fn all_clerks(&self) -> Vec<String> {
-        let added = self.added_clerks.iter().map(|clerk| format!("+{}", short(clerk)));
-        self.clerks.iter().map(|clerk| short(clerk).to_owned()).chain(added).collect()
+    /// Returns the names of all clerks. The added ones begin with `+`.
+    pub fn all_clerks(&self, names: &NodeNames) -> Vec<String> {
+        let added = self.added_clerks.iter().map(|clerk| format!("+{}", names.of(clerk)));
+        self.clerks.iter().map(|clerk| names.of(clerk)).chain(added).collect()
     }
 }
 

@@ -48,9 +48,14 @@ pub fn usage_error(
     arguments: impl Iterator<Item = OsString>,
 ) -> Option<String> {
     arguments.map(|word| word.text()).find(|word| printable(word) != *word)?;
+    Some(usage_message(error))
+}
+
+/// Returns the message in an error of clap, without the usage that follows it.
+pub fn usage_message(error: &impl ToString) -> String {
     let text = error.to_string();
-    let message = text.trim_start_matches("error: ").split("\n\n").next()?;
-    Some(format!("{}; see --help", message.trim_end().replace("\n  ", " ")))
+    let message = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
+    format!("{}; see --help", message.trim_end().replace("\n  ", " "))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ pub fn upgrade(
     let nodes = map.nodes.iter().filter(|(_, entry)| entry.condition != NodeCondition::Revoked);
     let nodes = Vec::from_iter(nodes.map(|(id, entry)| NodeLevelOut {
         id: id.to_string(),
+        node: id.to_string(),
         address: entry.profile.address.to_string(),
         version: entry.profile.version.clone(),
         max_level: entry.profile.feature_level,

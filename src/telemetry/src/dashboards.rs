@@ -17,13 +17,16 @@ pub struct Dashboard {
     pub panel: Vec<Panel>,
 }
 
-/// A graph.
+/// A graph, or a few numbers.
 #[derive(Debug, Deserialize)]
 pub struct Panel {
     /// Its heading.
     pub title: String,
     /// The unit of its values.
     pub unit: Unit,
+    /// Whether it shows the present values instead of a graph.
+    #[serde(default)]
+    pub as_numbers: bool,
     /// What it shows.
     pub help: String,
     /// The event before which it has no data, if there is one.
@@ -55,7 +58,19 @@ pub enum Unit {
     Ratio,
 }
 
+impl Panel {
+    /// Returns what it says while it waits for its event. Backticks enclose code.
+    pub fn empty_text(&self) -> Option<String> {
+        self.empty_until.as_ref().map(|event| format!("Empty until {event}."))
+    }
+}
+
 impl Dashboard {
+    /// Returns the text of links to it.
+    pub fn short_title(&self) -> &str {
+        self.title.trim_start_matches("Ministry: ")
+    }
+
     /// Returns whether the reader chooses a node.
     pub fn is_of_one_node(&self) -> bool {
         self.panel.iter().flat_map(|panel| &panel.queries).any(|(query, _)| query.contains("$node"))

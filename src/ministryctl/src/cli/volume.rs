@@ -15,7 +15,7 @@ volumes while they are empty. The work goes on if this command is interrupted.
 Examples:
   ministryctl volume create /mnt/ministry/team")]
     Create(VolumeArgs),
-    /// List the volumes.
+    /// List the volumes with their own quota, trash and change feed.
     #[command(after_help = "\
 Examples:
   ministryctl volume list

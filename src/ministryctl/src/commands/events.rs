@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{self, EventsOut};
 use ministry_report::status as report;
 use ministry_types::LogIndex;
@@ -27,7 +28,10 @@ pub async fn run(global: &Global, args: &EventsArgs) -> Result<(), Failure> {
     }
     let all = fetch_all(&mut access, args.from).await?;
     let out = EventsOut { events: all.iter().map(report::event).collect() };
-    print(global, &out, |out| render::events(&out.events))
+    // The orders are worth showing even without the names.
+    let status = if global.json { None } else { access.status().await.ok() };
+    let names = status.as_ref().map(NodeNames::new).unwrap_or_default();
+    print(global, &out, |out| render::events(&out.events, &names))
 }
 
 /// Returns all orders from an index on.

@@ -84,6 +84,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Events(args) => events::run(&global, &args).await,
         Command::Ministries(args) => overview::ministries(&global, &args).await,
         Command::Ministry(command) => match command {
+            MinistryCommand::List(args) => overview::ministries(&global, &args).await,
             MinistryCommand::Split(args) => migration::split(&global, &args).await,
             MinistryCommand::Move(args) => migration::move_tree(&global, &args).await,
             MinistryCommand::Merge(args) => migration::merge(&global, &args).await,
@@ -103,7 +104,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Watch(args) => feed::run(&global, &args).await,
         Command::Mirror(args) => Box::pin(mirror::run(&global, &args)).await,
         Command::Manifest(command) => Box::pin(manifest::run(&global, &command)).await,
-        Command::Pools => pool::list(&global).await,
+        Command::Pools | Command::Pool(PoolCommand::List) => pool::list(&global).await,
         Command::Pool(PoolCommand::Set(args)) => pool::set(&global, &args).await,
         Command::Pgs(args) => overview::pgs(&global, &args).await,
         Command::Where(args) => place::run(&global, &args).await,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ministry_report::findings::{
     Finding, named_files, of_certificates, of_health, of_unknown_health,
 };
+use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{MinistriesOut, NodesOut, PgsOut, RolesOut, StatusOut};
 use ministry_report::{migrations, status as report};
 use ministry_telemetry::progress::Progress;
@@ -27,13 +28,24 @@ use crate::render;
 /// Pause between two polls while waiting.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
+/// A view with the names of its nodes, which only its table shows.
+#[derive(Serialize)]
+struct Named<T> {
+    #[serde(flatten)]
+    out: T,
+    #[serde(skip)]
+    names: NodeNames,
+}
+
 /// Shows a view of the cluster status: once, or until a key ends it.
 async fn show<T: Serialize>(
     global: &Global,
     args: &WatchArgs,
     view: impl Fn(&Status) -> T,
-    page: impl Fn(&T) -> String,
+    page: impl Fn(&T, &NodeNames) -> String,
 ) -> Result<(), Failure> {
+    let view = |status: &Status| Named { out: view(status), names: NodeNames::new(status) };
+    let page = |named: &Named<T>| page(&named.out, &named.names);
     let mut access = Access::open(global)?;
     if !args.watch {
         return print(global, &view(&access.status().await?), page);
@@ -132,7 +144,7 @@ pub async fn doctor(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
 /// `roles`.
 pub async fn roles(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
     let view = |answer: &Status| RolesOut { roles: report::roles(answer) };
-    show(global, args, view, |out| render::roles(&out.roles)).await
+    show(global, args, view, |out, _| render::roles(&out.roles)).await
 }
 
 /// `ministries`.
@@ -141,7 +153,10 @@ pub async fn ministries(global: &Global, args: &WatchArgs) -> Result<(), Failure
         ministries: report::ministries(answer),
         migrations: migrations::all(answer),
     };
-    show(global, args, view, |out| render::ministries(&out.ministries, &out.migrations)).await
+    show(global, args, view, |out, names| {
+        render::ministries(&out.ministries, &out.migrations, names)
+    })
+    .await
 }
 
 /// `node list`.
@@ -153,5 +168,5 @@ pub async fn nodes(global: &Global) -> Result<(), Failure> {
 /// `pgs`.
 pub async fn pgs(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
     let view = |answer: &Status| PgsOut { placement_groups: report::pgs(&answer.map) };
-    show(global, args, view, |out| render::pgs(&out.placement_groups)).await
+    show(global, args, view, |out, names| render::pgs(&out.placement_groups, names)).await
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use ministry_client::{BootClock, Caching, Client, ClientConfig, ConnectError};
+use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{ChunkOut, ReplicaOut, WhereOut};
 use ministry_report::status as report;
 use ministry_transport::{Security, TcpConnector};
@@ -44,7 +45,7 @@ pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
     if let Some(ministry) = all.into_iter().find(|one| one.ministry == out.ministry.ministry) {
         out.ministry = ministry;
     }
-    print(global, &out, render::place)
+    print(global, &out, |out| render::place(out, &NodeNames::from_nodes(&nodes)))
 }
 
 /// Looks up an argument. Returns its path in the file system, its attributes and the cluster map that was used.

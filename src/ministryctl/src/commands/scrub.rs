@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_check::Cluster;
 use ministry_client::{AccessRules, Client};
+use ministry_report::node_names::NodeNames;
 use ministry_telemetry::progress::Progress;
 use ministry_transport::CallError;
 use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
@@ -41,7 +42,8 @@ const QUIET: Duration = Duration::from_secs(1);
 /// `scrub`.
 pub async fn run(global: &Global, args: &ScrubArgs) -> Result<(), Failure> {
     let mut access = Access::open(global)?;
-    let map = access.status().await?.map;
+    let status = access.status().await?;
+    let (names, map) = (NodeNames::new(&status), status.map);
     access.wait_long(global);
     let preferred = args.prefer.as_ref().map(|node| node::find(&map, node)).transpose()?;
     let scope = match (&args.path, &args.node) {
@@ -67,7 +69,7 @@ pub async fn run(global: &Global, args: &ScrubArgs) -> Result<(), Failure> {
     let mut cluster = Cluster::new(access.peers(), map, global.timeout());
     let out = results.out(&mut cluster, disturbed_groups).await;
     drop(progress);
-    print(global, &out, |out| results::page(out, preferred.is_some()))?;
+    print(global, &out, |out| results::page(out, &names, preferred.is_some()))?;
     if waits && has_failures {
         return Err(anyhow!("some files could not be verified or repaired").into());
     }

@@ -7,8 +7,10 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_client::Client;
 use ministry_report::schema::{VolumeOut, VolumesOut};
+use ministry_report::text::{bytes, counted};
 use ministry_telemetry::progress::Progress;
 use ministry_types::text::{from_bytes, printable};
+use ministry_types::trash::TrashPolicy;
 use ministry_types::volumes::{LabelFailure, Volume, VolumeId, VolumeSetting, Volumes};
 use ministry_types::{Caller, InodeId};
 use ministry_wire::volumes::{VolumeRequest, VolumeStatus};
@@ -207,7 +209,17 @@ fn state(table: &Volumes, id: VolumeId) -> &'static str {
 fn report(volume: &Volume, path: String, state: &'static str) -> VolumeOut {
     let parent = volume.parent.map(|parent| parent.root().0);
     let settings = volume.settings.iter().map(VolumeSetting::word).collect();
-    VolumeOut { volume: volume.id.root().0, path, parent, state, settings }
+    let quota = volume.settings.quota();
+    VolumeOut {
+        volume: volume.id.root().0,
+        path,
+        parent,
+        state,
+        settings,
+        limit_bytes: quota.and_then(|quota| quota.bytes),
+        limit_files: quota.and_then(|quota| quota.files),
+        keep_seconds: volume.settings.trash().map(|trash| trash.keep.as_secs()),
+    }
 }
 
 async fn list(access: &mut Access, inner: Option<VolumeId>) -> Result<VolumesOut, Failure> {
@@ -221,15 +233,19 @@ async fn list(access: &mut Access, inner: Option<VolumeId>) -> Result<VolumesOut
 }
 
 fn page(out: &VolumesOut) -> String {
-    let mut rows = table::table(&["PATH", "VOLUME", "PARENT", "STATE", "SETTINGS"]);
-    for VolumeOut { volume, path, parent, state, settings } in &out.volumes {
-        let settings = table::or_dash((!settings.is_empty()).then(|| settings.join(", ")));
+    let mut rows = table::table(&["PATH", "VOLUME", "PARENT", "STATE", "QUOTA", "TRASH", "FEED"]);
+    for of in &out.volumes {
+        let files = of.limit_files.map(|files| counted(files, "file", "files"));
+        let limits = Vec::from_iter(of.limit_bytes.map(bytes).into_iter().chain(files));
+        let trash = of.keep_seconds.map(|keep| TrashPolicy { keep: Duration::from_secs(keep) });
         rows.add_row([
-            path.as_str(),
-            &volume.to_string(),
-            &table::or_dash(*parent),
-            state,
-            &settings,
+            of.path.clone(),
+            of.volume.to_string(),
+            table::or_dash(of.parent),
+            of.state.to_owned(),
+            table::list(&limits),
+            table::or_dash(trash),
+            table::or_dash(of.settings.contains(&"feed").then_some("on")),
         ]);
     }
     table::text(&rows)

@@ -18,6 +18,8 @@ const WIDTH: f64 = 360.0;
 /// Height of a line of text, and of the area for the lines.
 const TEXT: f64 = 18.0;
 const HEIGHT: f64 = 70.0;
+/// Length of the pieces in which lines take turns where they are equal.
+const DASH: usize = 6;
 
 /// The values of a line, oldest first. NaN: there was none.
 pub type Line = [f64; POINTS];
@@ -67,6 +69,11 @@ pub fn svg(width: f64, unit: Unit, lines: &[Line], caption: &str) -> Markup {
                 path .line d=(path(line, width, most)) stroke=(colour) fill="none" stroke-width="1.6"
                     stroke-linecap="round" stroke-linejoin="round" {}
             }
+            // Dashes on top of its own line are invisible. They show where another line covers it.
+            @for (number, (line, colour)) in lines.iter().zip(COLOURS).enumerate().skip(1) {
+                path d=(path(line, width, most)) stroke=(colour) fill="none" stroke-width="1.6" stroke-linejoin="round"
+                    stroke-dasharray={ (DASH) " " (DASH * (lines.len() - 1)) } stroke-dashoffset=(DASH * number) {}
+            }
         }
     }
 }
@@ -94,6 +101,13 @@ pub fn with_legend(unit: Unit, mut lines: Vec<(String, Line)>) -> Markup {
     }
 }
 
+/// Shows only the newest values.
+pub fn numbers(unit: Unit, lines: &[(String, Line)]) -> Markup {
+    html! {
+        div .numbers { @for (legend, line) in lines { span { b { (text(unit, line[POINTS - 1])) } (legend) } } }
+    }
+}
+
 /// A missing value leaves a gap. A single value is a dot.
 fn path(line: &Line, width: f64, most: f64) -> String {
     let known = line.iter().enumerate().filter(|(_, value)| value.is_finite());
@@ -117,5 +131,14 @@ mod tests {
         let mut line = [f64::NAN; POINTS];
         (line[0], line[1], line[POINTS - 1]) = (0.0, 4.0, 2.0);
         assert_eq!(path(&line, 91.0, peak(&line)), "M1.0,88.0h0L2.0,18.0M90.0,53.0h0");
+    }
+
+    #[test]
+    fn equal_lines_take_turns() {
+        let image = svg(WIDTH, Unit::Count, &[[1.0; POINTS]; 3], "").0;
+        for offset in [6, 12] {
+            let dashes = format!(r#"stroke-dasharray="6 12" stroke-dashoffset="{offset}""#);
+            assert!(image.contains(&dashes), "{image}");
+        }
     }
 }

@@ -23,7 +23,7 @@ pub fn frame(title: &str, has_dashboards: bool, content: &Markup) -> String {
                 @if has_dashboards {
                     nav {
                         a href="/" { "status" }
-                        @for one in dashboards::all() { a href={ "/dashboards/" (one.id) } { (one.id) } }
+                        @for one in dashboards::all() { a href={ "/dashboards/" (one.id) } { (one.short_title()) } }
                     }
                 }
                 h1 { (title) }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use maud::{Markup, html};
+use ministry_report::node_names::NodeNames;
 use ministry_report::schema::MinistryOut;
 use ministry_report::{load, status};
 use ministry_telemetry::dashboards::Unit;
@@ -30,9 +31,11 @@ const GRAPHS: [Graph; 6] = [
         title: "Utilization of nodes",
         unit: Unit::Ratio,
         values: |cluster, _| {
-            let nodes = cluster.map.nodes.keys();
+            let (nodes, names) = (cluster.map.nodes.keys(), NodeNames::new(cluster));
             nodes
-                .filter_map(|node| Some((node.short(), load::utilization(cluster, *node)?)))
+                .filter_map(|node| {
+                    Some((names.of(&node.short()), load::utilization(cluster, *node)?))
+                })
                 .collect()
         },
     },

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
+use ministry_report::node_names::NodeNames;
 use ministry_telemetry::dashboards::{self, Panel};
 use ministry_types::Address;
 use serde::Deserialize;
@@ -42,7 +43,12 @@ impl Prometheus {
     }
 
     /// Returns the lines that have a value, with their legends. Blocks.
-    pub fn lines(&self, panel: &Panel, node: &str) -> anyhow::Result<Vec<(String, Line)>> {
+    pub fn lines(
+        &self,
+        panel: &Panel,
+        node: &str,
+        names: &NodeNames,
+    ) -> anyhow::Result<Vec<(String, Line)>> {
         let end = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
         let start = end.saturating_sub(STEP.as_secs() * (POINTS as u64 - 1));
         let mut lines = Vec::new();
@@ -50,7 +56,9 @@ impl Prometheus {
             let found = self.ask(&dashboards::expression(query, node), start, end);
             let found =
                 found.with_context(|| format!("Prometheus at {} gives no answer", self.address))?;
-            lines.extend(found.iter().map(|series| (series.legend(legend), series.line(start))));
+            lines.extend(
+                found.iter().map(|series| (series.legend(legend, names), series.line(start))),
+            );
         }
         lines.retain(|(_, line)| line.iter().any(|value| value.is_finite()));
         Ok(lines)
@@ -68,11 +76,10 @@ impl Prometheus {
 }
 
 impl Series {
-    /// Replaces each `{{label}}`. A mount has no label `node`, so its address stands there.
-    fn legend(&self, pattern: &str) -> String {
-        let labels = self.metric.iter().map(|(name, value)| (name.as_str(), value));
-        let labels = labels.chain(self.metric.get("instance").map(|address| ("node", address)));
-        labels.fold(pattern.to_owned(), |text, (name, value)| {
+    /// Replaces each `{{label}}`.
+    fn legend(&self, pattern: &str, names: &NodeNames) -> String {
+        self.metric.iter().fold(pattern.to_owned(), |text, (name, value)| {
+            let value = if name == "node" { &names.of(value) } else { value };
             text.replace(&["{{", name, "}}"].concat(), value)
         })
     }

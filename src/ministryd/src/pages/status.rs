@@ -4,6 +4,7 @@
 
 use maud::{Markup, html};
 use ministry_report::findings::{Finding, Urgency, findings, of_health};
+use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{NodeOut, RoleOut};
 use ministry_report::status;
 use ministry_report::text::{bytes, short};
@@ -47,11 +48,11 @@ pub fn page(
         }
         @if let Some(usage) = &state.usage {
             p { (bytes(usage.available_bytes)) " of " (bytes(usage.total_bytes)) " available, "
-                (usage.inodes) " objects, "
+                (usage.inodes) " inodes, "
                 (state.placement_groups.whole) " of " (state.placement_groups.total)
                 " placement groups have all replicas." }
         }
-        (tree::section(&state.ministries, &state.migrations))
+        (tree::section(&state.ministries, &state.migrations, &NodeNames::from_nodes(&state.nodes)))
         h2 { "Load in the last 15 minutes" }
         small { "Balancing: " (state.balancing) ". " code { "ministryctl balance" } " has the details." }
         @if loads::is_sampled_at(cluster) { (loads.graphs()) }
@@ -158,7 +159,7 @@ fn graphs(node: &NodeOut, me: Option<&NodeOut>) -> Markup {
     let source = if is_here { Some("/".to_owned()) } else { page_of(node) };
     html! {
         @if let Some(source) = source {
-            p { "Node " (link(node)) }
+            p { "Node " (link(node)) " at " (node.address) }
             div .graphs { @for (number, title) in history::titles().enumerate() {
                 img loading="lazy" src={ (source) "graphs/" (number) } alt=(title);
             } }

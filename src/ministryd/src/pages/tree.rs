@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use maud::{Markup, html};
+use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{MigrationOut, MinistryOut};
-use ministry_report::text::{percent, short};
+use ministry_report::text::percent;
 
 /// Levels that are indented. Deeper ones would push the other columns out.
 const INDENTED_MAX: usize = 8;
@@ -40,7 +41,11 @@ fn state(ministry: &MinistryOut) -> String {
 }
 
 /// Draws the tree and the migrations.
-pub fn section(ministries: &[MinistryOut], migrations: &[MigrationOut]) -> Markup {
+pub fn section(
+    ministries: &[MinistryOut],
+    migrations: &[MigrationOut],
+    names: &NodeNames,
+) -> Markup {
     html! {
         h2 { "Ministries" }
         div .table { table {
@@ -58,8 +63,8 @@ pub fn section(ministries: &[MinistryOut], migrations: &[MigrationOut]) -> Marku
                         None => "-",
                     } }
                     td { @match ministry.inodes { Some(inodes) => (inodes), None => "-" } }
-                    td .id { (ministry.minister.as_deref().map_or("-", short)) }
-                    td .id { (ministry.all_clerks().join(", ")) }
+                    td .node { @match &ministry.minister { Some(node) => (names.of(node)), None => "-" } }
+                    td .node { @for clerk in ministry.all_clerks(names) { div { (clerk) } } }
                 }
             }
         } }
@@ -95,10 +100,15 @@ mod tests {
             Vec::from_iter(shown),
             [("/", 0, 1), ("/a", 1, 2), ("/a/b/c", 2, 1), ("/a-z", 1, 2)]
         );
-        let page = section(&all, &[migrations::running(&split())]).into_string();
-        for text in
-            ["42 %", r#"<progress value="300" max="1000">"#, "split of /home from ministry 1 to 2"]
-        {
+        let page = section(&all, &[migrations::running(&split())], &NodeNames::new(&sample(3)))
+            .into_string();
+        for text in [
+            "42 %",
+            "01010101 at 10.0.0.1",
+            "03030303 at 10.0.0.3",
+            r#"<progress value="300" max="1000">"#,
+            "split of /home from ministry 1 to 2",
+        ] {
             assert!(page.contains(text), "{text} is missing in {page}");
         }
     }

@@ -40,6 +40,8 @@ pub enum UpgradeState {
 pub struct NodeLevelOut {
     /// Its id.
     pub id: String,
+    /// The same, under the name that the other documents use.
+    pub node: String,
     /// Its address.
     pub address: String,
     /// Version of its program.

@@ -22,4 +22,10 @@ pub struct VolumeOut {
     pub state: &'static str,
     /// The kinds of its own settings: `quota`, `trash`, `feed`.
     pub settings: Vec<&'static str>,
+    /// Its own limit of the sizes.
+    pub limit_bytes: Option<u64>,
+    /// Its own limit of the inodes.
+    pub limit_files: Option<u64>,
+    /// How long its trash keeps removed names. `null`: as in the volume around it.
+    pub keep_seconds: Option<u64>,
 }

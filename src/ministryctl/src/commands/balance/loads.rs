@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ministry_report::node_names::NodeNames;
 use ministry_report::text::{percent, short};
 use ministry_types::MinistryId;
 use ministry_types::balance::{BalanceSettings, BalanceStatus, Limit, Mode, Rule, time_text};
@@ -119,7 +120,8 @@ pub async fn run(global: &Global) -> Result<(), Failure> {
     };
     print(global, &out, |out| {
         let settings = settings_text(&balance.settings);
-        [settings, node_table(&out.nodes), ministry_table(&out.ministries), verdict(out)].join("\n")
+        let nodes = node_table(&out.nodes, &NodeNames::new(&status));
+        [settings, nodes, ministry_table(&out.ministries), verdict(out)].join("\n")
     })
 }
 
@@ -193,7 +195,7 @@ pub fn settings_text(settings: &BalanceSettings) -> String {
     wrapped(mode) + &wrapped(&format!("limits: {limits}"))
 }
 
-fn node_table(nodes: &[NodeOut]) -> String {
+fn node_table(nodes: &[NodeOut], names: &NodeNames) -> String {
     let mut table = table::table(&[
         "NODE",
         "UTILIZATION",
@@ -207,7 +209,7 @@ fn node_table(nodes: &[NodeOut]) -> String {
         let machine = node.machine_utilization.map(|it| format!(" (machine {})", percent(it)));
         let above = Some(Duration::from_secs(node.above_limit_seconds)).filter(|it| !it.is_zero());
         table.add_row([
-            short(&node.node).to_owned(),
+            names.of(&node.node),
             or_dash(node.utilization.map(percent)) + &machine.unwrap_or_default(),
             or_dash(node.metadata.map(percent)),
             or_dash(above.map(time_text)),

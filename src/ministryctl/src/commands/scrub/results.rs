@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ministry_check::Cluster;
+use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{DisputedOut, RepairedOut, ScrubOut, ScrubbedOut, UnverifiedOut};
 use ministry_report::text::{counted, printable, short};
 use ministry_types::stores::ScrubFindings;
@@ -108,7 +109,7 @@ fn scrubbed((node, report): (NodeId, Option<ScrubReport>)) -> ScrubbedOut {
 }
 
 /// Formats the result for people. `has_preferred`: the operator has chosen a copy.
-pub fn page(out: &ScrubOut, has_preferred: bool) -> String {
+pub fn page(out: &ScrubOut, names: &NodeNames, has_preferred: bool) -> String {
     let name = |inode: u64, path: &Option<String>| {
         format!("{}, inode {}", path.as_deref().unwrap_or("(no path)"), InodeId(inode))
     };
@@ -150,5 +151,6 @@ pub fn page(out: &ScrubOut, has_preferred: bool) -> String {
             "{count} placement groups lacked a replica or a master, or changed meanwhile: scrub again later"
         ));
     }
-    render::scrub(&out.nodes) + &String::from_iter(lines.iter().map(|line| printable(line) + "\n"))
+    render::scrub(&out.nodes, names)
+        + &String::from_iter(lines.iter().map(|line| printable(line) + "\n"))
 }
