@@ -135,7 +135,11 @@ impl CallsOf<'_> {
             // Another mount may just have created the file, with set-id bits that a truncation concerns.
             let only_new = exclusive || (flags.truncate && caller.has_unknown_groups());
             match self.client.create_and_open(&caller, parent, name, mode, flags, only_new).await {
-                Err(FsError::Exists) if only_new != exclusive => Err(FsError::PermissionDenied),
+                Err(FsError::Exists) if only_new != exclusive => {
+                    let real = self.who.caller();
+                    Box::pin(self.client.create_and_open(&real, parent, name, mode, flags, false))
+                        .await
+                }
                 result => result,
             }
         };

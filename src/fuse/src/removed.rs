@@ -102,6 +102,8 @@ fn granted(caller: &Caller, of: &Attributes) -> u32 {
         (of.permissions >> 6) & 0o7
     } else if caller.in_group(of.gid) {
         (of.permissions >> 3) & 0o7
+    } else if caller.has_unknown_groups() {
+        (of.permissions >> 3) & of.permissions & 0o7
     } else {
         of.permissions & 0o7
     }

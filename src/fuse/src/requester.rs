@@ -8,10 +8,13 @@
 //! # Invariants
 //!
 //! No user but root gets more rights than its process has. If the status cannot be read (a process
-//! outside of our PID namespace), the request has no groups, and only root has capabilities.
+//! outside of our PID namespace), the groups are unknown, and only root has capabilities. Unknown is not the same as
+//! none, because a group can have fewer permissions than the others.
+
+use std::sync::{LazyLock, Once};
 
 use fuser::Request;
-use ministry_types::{Caller, Capabilities, limits};
+use ministry_types::{Caller, Capabilities, limits, mutant};
 
 use crate::caller_thread::Status;
 
@@ -56,8 +59,23 @@ impl Requester {
             return plain;
         }
         let status = Status::of(self.thread);
+        if !plain.is_root() && !self.is_shown_by(&status) && !mutant!("unseen-caller-has-no-groups")
+        {
+            warn_of_unknown_groups(self.uid);
+            return Caller::with_unknown_groups(self.uid, self.gid);
+        }
         let capabilities = self.capabilities(&status).unwrap_or(plain.capabilities());
         Caller { groups: groups(&status), ..plain }.with_capabilities(capabilities)
+    }
+
+    /// Returns whether a status has the groups of this user. That of an NFS server does not.
+    fn is_shown_by(self, status: &Status) -> bool {
+        // The `/proc` of an outer PID namespace has other processes under our numbers.
+        static IS_OUR_PROC: LazyLock<bool> = LazyLock::new(|| {
+            let own = std::fs::read_link("/proc/self");
+            own.is_ok_and(|own| own.to_str() == Some(&std::process::id().to_string()))
+        });
+        status.numbers("Uid:").any(|uid| uid == self.uid) && *IS_OUR_PROC
     }
 
     /// Returns `None` if the capabilities of the thread do not apply to the request.
@@ -71,6 +89,17 @@ impl Requester {
         // Every user has all capabilities in a user namespace of its own.
         (effective != Capabilities::NONE && shares_user_namespace(self.thread)).then_some(effective)
     }
+}
+
+fn warn_of_unknown_groups(uid: u32) {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(
+            uid,
+            "/proc does not show the groups of a caller, so it is refused wherever they could \
+             matter; a container that mounts for others needs --pid=host"
+        );
+    });
 }
 
 /// Returns whether a thread of root is known to lack a capability that matters.
@@ -124,7 +153,12 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_cannot_be_seen_has_no_further_groups() {
+    fn a_process_that_cannot_be_seen_has_unknown_groups() {
+        for thread in [0, std::process::id()] {
+            let caller = Requester { uid: 54_321, gid: 6, thread }.caller();
+            assert_eq!(caller, Caller::with_unknown_groups(54_321, 6));
+            assert!(caller.with_capabilities(Capabilities::NONE).has_unknown_groups());
+        }
         assert_eq!(groups_of(0), [0u32; 0]);
         assert_eq!(Requester { uid: 0, gid: 0, thread: 0 }.caller(), Caller::root());
     }
