@@ -113,6 +113,60 @@ except KeyboardInterrupt:
 END
 "#;
 
+/// As [`LOCKS`]. The group of these files has fewer permissions than the others.
+const UNSEEN_GROUPS: &str = r#"
+mkdir -p "$blind"; mkdir -m 777 unseen; cd unseen
+touch mode list public; chgrp 77 mode; chmod 604 mode; setfacl -m g:77:- list
+unshare --pid --fork --kill-child "$ctl" mount "$blind" --foreground --identity "$identity" &> "$blind.log" &
+trap 'cd /; umount -l "$blind"; wait' EXIT
+until mountpoint -q "$blind"; do sleep 0.05; done
+member() { setpriv --reuid 5001 --regid 5001 --groups 77 "$@"; }
+cd "$blind/unseen"
+fails_with denied member cat mode
+fails_with denied member cat list
+member sh -ec 'cat public; ls; echo 1 > own; echo 2 > own; chmod 600 own; mv own mine; rm mine'
+until grep -q pid=host "$blind.log"; do sleep 0.05; done
+[ "$(grep -c pid=host "$blind.log")" = 1 ]
+"#;
+
+/// The renames of the second mount hold the lock that its kernel needs to move a name: first elsewhere, then in both parents.
+const MOVED_DIRECTORIES: &str = r#"
+mkdir running done left right; touch left/other running/other
+python3 - <<'END'
+import os, threading
+from concurrent.futures import ThreadPoolExecutor
+b = os.environ["b"]
+def shuttle(here, there, is_over):
+    while not is_over.is_set():
+        os.rename(f"{b}/{here}/other", f"{b}/{there}/other")
+        here, there = there, here
+for jobs, places in [(range(20), ("left", "right")), (range(20, 30), ("running", "done"))]:
+    is_over = threading.Event()
+    renames = ThreadPoolExecutor().submit(shuttle, *places, is_over)
+    try:
+        for job in jobs:
+            os.mkdir(f"running/{job}")
+            os.mknod(f"running/{job}/result")
+            os.stat(f"{b}/running/{job}/result")
+            os.rename(f"running/{job}", f"done/{job}")
+            open(f"{b}/done/{job}/result").close()
+    finally:
+        is_over.set()
+    renames.result()
+END
+"#;
+
+/// All users of this mount act as 2000:2000. These tools set a mode through an access control list.
+const SQUASHED: &str = r#"
+mkdir -m 777 common; cd "$squashed/common"; touch "$a/common/roots"
+user sh -ec 'mkdir d; echo 1 > d/f; cp -p d/f kept; cp -a d all; install -m 755 d/f program
+    setfacl -m o::- kept; chown 5001 kept; cp -p /bin/true .; chmod u+s true'
+[ -z "$(user sed -i s/1/2/ kept 2>&1)" ]
+[ "$(stat -c %a:%u program kept kept | xargs)" = '755:2000 640:2000 640:2000' ]
+[ "$(user stat -c %u kept true roots | xargs)" = '5001 2000 0' ]
+fails_with permitted user setfacl -m o::w roots
+"#;
+
 /// After the merge, the other mount is asked about the file, and reports it as closed.
 const UNNAMED: &str = r#"
 python3 - <<'END'
@@ -161,6 +215,7 @@ wait $!
 fn calls_behave_as_on_a_local_disk() {
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let second = cluster.add_mount_with("cache=none");
+    let squashed = cluster.add_limited_mount(&["--all-squash", "2000:2000"]);
     cluster.add_ministries(&["second"]);
     let server = cluster.mount_process(second).process().id().to_string();
     let nodes = [0, 1, 2].map(|node| cluster.running(node).id().to_string()).join(" ");
@@ -171,6 +226,9 @@ fn calls_behave_as_on_a_local_disk() {
         ("groups", GROUPS),
         ("renames", RENAMES),
         ("locks", LOCKS),
+        ("unseen groups", UNSEEN_GROUPS),
+        ("moved directories", MOVED_DIRECTORIES),
+        ("squashed", SQUASHED),
         ("unnamed", UNNAMED),
         ("refused lookup", REFUSED_LOOKUP),
         ("outage", OUTAGE),
@@ -178,6 +236,7 @@ fn calls_behave_as_on_a_local_disk() {
         let ended = Program::script(&format!("{PRELUDE}{script}"))
             .env("a", cluster.mount(0))
             .env("b", cluster.mount(second))
+            .env("squashed", cluster.mount(squashed))
             .env("blind", cluster.scratch().join("blind"))
             .env("ctl", cluster::binaries().join("ministryctl"))
             .env("MINISTRY_ADMIN", cluster.top().join("admin"))

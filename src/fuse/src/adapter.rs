@@ -135,16 +135,20 @@ impl Adapter {
     }
 
     /// Returns the attributes for the kernel, and records them.
-    pub(crate) fn show(&self, attributes: &Attributes) -> FileAttr {
+    pub(crate) fn show(&self, user: u32, attributes: &Attributes) -> FileAttr {
         self.pages.saw(attributes);
         self.known_inodes.saw(attributes);
-        self.view.attributes(attributes)
+        self.view_for(user, attributes).attributes(attributes)
     }
 
     /// As [`Adapter::show`], for a reply that the kernel counts as a lookup.
-    pub(crate) fn show_entry(&self, attributes: &Attributes) -> Result<FileAttr, FsError> {
+    pub(crate) fn show_entry(
+        &self,
+        user: u32,
+        attributes: &Attributes,
+    ) -> Result<FileAttr, FsError> {
         self.pages.saw(attributes);
-        let shown = self.view.entry(attributes).ok_or(FsError::NotFound)?;
+        let shown = self.view_for(user, attributes).entry(attributes).ok_or(FsError::NotFound)?;
         self.special_files.replied(&self.client, attributes);
         self.known_inodes.replied(attributes);
         Ok(shown)
@@ -154,9 +158,10 @@ impl Adapter {
         &self,
         who: Requester,
         inode: InodeId,
-        fields: SetFields,
+        mut fields: SetFields,
         number: Option<Number>,
     ) -> Result<Attributes, Failure> {
+        fields.uid = fields.uid.map(|given| self.meant_owner(who.uid(), given));
         let mut caller = who.caller();
         if fields.clears_set_ids && fields.size.is_some() {
             let others = caller.capabilities().without(Capabilities::FSETID);
@@ -216,7 +221,7 @@ impl Adapter {
             }
             None => self.client.create_unnamed(&who.caller(), parent, mode, flags).await?,
         };
-        let shown = self.show(&attributes);
+        let shown = self.show(who.uid(), &attributes);
         let opened = self.register(file, opening.synchronous)?;
         self.known_inodes.replied(&attributes);
         Ok((shown, opened))

@@ -29,12 +29,7 @@ pub(crate) fn locks_for_process(thread: u32) -> bool {
     system_call(thread).is_some_and(|call| call.split(' ').nth(2) != Some(&of_open_file))
 }
 
-/// Returns whether a thread is known to be in a `rename`. Blocks as [`locks_for_process`].
-pub(crate) fn is_renaming(thread: u32) -> bool {
-    system_call(thread).and_then(|call| is_rename(&call)).unwrap_or(false)
-}
-
-/// As [`is_renaming`], with more patience. `None`: the call is unknown.
+/// Returns whether a thread is in a `rename`. `None`: the call is unknown. Blocks until the thread sleeps.
 pub(crate) fn is_surely_renaming(thread: u32) -> Option<bool> {
     is_rename(&system_call_within(thread, PATIENT_LOOKS)?)
 }

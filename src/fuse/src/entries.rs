@@ -33,7 +33,7 @@ impl MinistryFilesystem {
             Ok((adapter, attributes))
         };
         self.serve(call, reply, work, move |reply, (adapter, of)| {
-            let (is_repeated, shown) = (adapter.is_repeated(&of), adapter.show(&of));
+            let (is_repeated, shown) = (adapter.is_repeated(&of), adapter.show(call.user, &of));
             adapter.timeouts.reply_attributes(&of, is_repeated, |time| answer(reply, time, shown));
         });
     }
@@ -48,7 +48,8 @@ impl MinistryFilesystem {
             let ticket = ticket.filter(|_| {
                 name != "." && name != ".." && !adapter.path_walks.may_be_retry(thread)
             });
-            let (is_repeated, shown) = (adapter.is_repeated(&found), adapter.show_entry(&found)?);
+            let (is_repeated, shown) =
+                (adapter.is_repeated(&found), adapter.show_entry(call.user, &found)?);
             Ok(move |reply: ReplyEntry| {
                 let name = (parent, name.as_bytes());
                 let found = Found { thread, name, attributes: &found, is_repeated };
@@ -142,7 +143,7 @@ impl Adapter {
         {
             // The kernel may fail to move the old name.
             self.note_failure(who.thread(), FsError::Stale);
-            known.drop_for_rename(who.thread(), former).await;
+            known.drop_name(who.thread(), former).await;
         }
         if found == Err(FsError::TimedOut) {
             self.lookup_timeouts.ended(who.thread(), parent, bytes.to_vec());
@@ -151,7 +152,9 @@ impl Adapter {
     }
 
     fn is_repeated(&self, attributes: &Attributes) -> bool {
-        self.timeouts.is_on() && self.known_inodes.has(attributes)
+        self.timeouts.is_on()
+            && self.known_inodes.has(attributes)
+            && !self.has_common_owner(attributes)
     }
 
     /// The lookups of a repeated call get no timeouts, so that it needs no second `ESTALE`.

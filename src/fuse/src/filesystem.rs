@@ -135,7 +135,7 @@ impl Filesystem for MinistryFilesystem {
         let fields = SetFields { mode, uid, gid, size, atime, mtime, clears_set_ids };
         let work = move |adapter: Arc<Adapter>| async move {
             let attributes = adapter.set_attributes(who, inode, fields, fh).await?;
-            Ok(adapter.show(&attributes))
+            Ok(adapter.show(call.user, &attributes))
         };
         self.serve(call, reply, work, |reply, shown| {
             reply.attr(&TIME_TO_LIVE, &shown);
@@ -496,7 +496,7 @@ impl Filesystem for MinistryFilesystem {
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.list_with_attributes(fh, offset).await
         };
-        let (view, adapter) = (self.adapter.view, Arc::clone(&self.adapter));
+        let adapter = Arc::clone(&self.adapter);
         self.serve(call, reply, work, move |mut reply, (mut page, own, parent)| {
             let directory = own.inode;
             let mut put = |_, cookie, name: &[u8], entry: Option<&Entry>| {
@@ -507,6 +507,7 @@ impl Filesystem for MinistryFilesystem {
                 };
                 // The adapter has removed entries without attributes.
                 let Some(attributes) = attributes else { return false };
+                let view = adapter.view_for(call.user, attributes);
                 let (shown, name) = (view.attributes(attributes), OsStr::from_bytes(name));
                 let is_full = reply.add(shown.ino, cookie, name, &TIME_TO_LIVE, &shown, GENERATION);
                 // The kernel does not count `.` and `..`.

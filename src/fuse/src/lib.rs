@@ -30,6 +30,7 @@ mod access_times;
 mod adapter;
 mod caller_thread;
 mod capabilities;
+mod common_owner;
 mod convert;
 mod directory;
 mod entries;

@@ -1,23 +1,24 @@
-//! Lets programs rename a directory that another mount has moved.
+//! Lets programs use a directory that another mount has moved.
 //!
 //! The kernel keeps one name for each directory. If a lookup finds a directory below another parent, the kernel moves
-//! that name. This needs a lock that a `rename` between two directories holds already, so that call fails with `ESTALE`.
-//! [`crate::filesystem`] therefore records where the kernel has each directory. If a lookup within a `rename` finds one
-//! elsewhere, the mount makes the kernel drop the old name.
+//! that name. It does not wait for the locks that this needs, so the call fails with `ESTALE` during any `rename` between
+//! two directories, and during any change of the old parent. [`crate::filesystem`] therefore records where the kernel has
+//! each directory. If a lookup finds one elsewhere, the mount makes the kernel drop the old name.
 //!
 //! # Invariants
 //!
 //! An entry ends when the kernel forgets its inode. A full table drops the half that was looked up least recently.
 //!
-//! No reply waits longer than [`PATIENCE`] for the kernel. The `rename` may have locked the old parent. Then the name is
+//! A reply waits for the kernel only by the clock, because a `rename` may have locked the old parent. Then the name is
 //! dropped when the call has failed, and the kernel repeats the call once by itself. Its first lookup waits until the name is
 //! dropped, because the call would else lock the old parent again.
 //!
 //! # Failure modes
 //!
-//! The kernel keeps the old name while the directory is in use on this machine. Then `rename` fails and changes nothing,
-//! until another call has looked up the new name. So it does if `/proc` does not show the call ([`crate::caller_thread`]),
-//! or the table has dropped the directory.
+//! The kernel keeps the old name while the directory is in use on this machine. Then calls can fail in this way, until one
+//! has looked up the new name while the locks were free. So they can if the table has dropped the directory.
+//!
+//! With the old name, the kernel detaches what is mounted below it, as it does when a lookup finds that name gone.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -29,10 +30,10 @@ use ministry_types::{Attributes, FileKind, InodeId};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use crate::caller_thread;
-
 /// How long a lookup waits until the kernel has dropped a name.
 const PATIENCE: Duration = Duration::from_millis(100);
+/// The same for the repeated call, whose failure would reach the program.
+const LAST_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Number of directories in the table, at about 200 bytes each.
 const DIRECTORIES_MAX: usize = 100_000;
@@ -44,7 +45,7 @@ pub(crate) type Place = (INodeNo, OsString);
 #[derive(Debug, Default)]
 pub(crate) struct KnownDirectories {
     table: Mutex<Table>,
-    /// The drops that wait for a lock of the kernel, by the thread whose `rename` holds it.
+    /// The drops that wait for a lock of the kernel, by the thread whose lookup has begun them.
     blocked_drops: Mutex<HashMap<u32, JoinHandle<()>>>,
     pub(crate) kernel: OnceLock<Notifier>,
 }
@@ -133,13 +134,11 @@ impl KnownDirectories {
         }
     }
 
-    /// Makes the kernel drop a name, if this thread is in a `rename`.
-    pub(crate) async fn drop_for_rename(&self, thread: u32, (parent, name): Place) {
+    /// Makes the kernel drop the former name of a directory that this thread has found.
+    pub(crate) async fn drop_name(&self, thread: u32, (parent, name): Place) {
         let Some(kernel) = self.kernel.get().cloned() else { return };
         let mut dropping = tokio::task::spawn_blocking(move || {
-            if caller_thread::is_renaming(thread)
-                && let Err(error) = kernel.inval_entry(parent, &name)
-            {
+            if let Err(error) = kernel.inval_entry(parent, &name) {
                 tracing::debug!(%error, "the old name of a moved directory stays");
             }
         });
@@ -150,10 +149,10 @@ impl KnownDirectories {
         }
     }
 
-    /// Waits for a drop that the last `rename` of this thread has blocked.
+    /// Waits for a drop that was blocked during the last lookup of this thread.
     pub(crate) async fn await_blocked_drop(&self, thread: u32) {
         let Some(dropping) = self.blocked_drops.lock().remove(&thread) else { return };
-        let _is_dropped = tokio::time::timeout(PATIENCE, dropping).await.is_ok();
+        let _is_dropped = tokio::time::timeout(LAST_PATIENCE, dropping).await.is_ok();
     }
 }
 

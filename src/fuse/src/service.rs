@@ -244,7 +244,8 @@ impl MinistryFilesystem {
         F: Future<Output = Result<Attributes, FsError>> + Send + 'static,
     {
         let show = Arc::clone(&self.adapter);
-        let work = |adapter| async move { Ok(show.show_entry(&work(adapter).await?)?) };
+        let work =
+            move |adapter| async move { Ok(show.show_entry(call.user, &work(adapter).await?)?) };
         self.serve(call, reply, work, |reply, shown| {
             reply.entry(&TIME_TO_LIVE, &shown, GENERATION);
         });

@@ -1,5 +1,6 @@
 //! What the grant of a limited client means for its programs.
 
+use ministry_types::grants::Squash;
 use ministry_types::{Attributes, InodeId};
 
 use super::client::Client;
@@ -18,6 +19,15 @@ impl Client {
     /// Returns whether callers are squashed or mapped, so that root can be refused.
     pub fn maps_ids(&self) -> bool {
         self.core.metadata.grant().ids.is_limited()
+    }
+
+    /// Returns the user as whom all callers act, if the grant has one.
+    #[doc(hidden)]
+    pub fn common_user(&self) -> Option<u32> {
+        match self.core.metadata.grant().ids.squash {
+            Squash::All { uid, .. } => Some(uid),
+            Squash::None | Squash::Root => None,
+        }
     }
 
     /// Gives attributes the ids of this machine.
