@@ -16,11 +16,9 @@ pub struct TrashPolicy {
 
 impl fmt::Display for TrashPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, units) = (self.keep.as_secs(), [(86_400, 'd'), (3600, 'h'), (60, 'm')]);
-        match units.into_iter().find(|(length, _)| seconds.is_multiple_of(*length)) {
-            _ if seconds == 0 => f.write_str("off"),
-            Some((length, unit)) => write!(f, "{}{unit}", seconds / length),
-            None => write!(f, "{seconds}s"),
+        match self.keep.as_secs() {
+            0 => f.write_str("off"),
+            seconds => f.write_str(&crate::units::time_text(seconds)),
         }
     }
 }

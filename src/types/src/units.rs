@@ -26,6 +26,21 @@ fn unambiguous(text: &str) -> Option<&str> {
         .then(|| text.strip_prefix('+').unwrap_or(text))
 }
 
+/// Refuses a fraction of a file or of a byte, which the library would round. Some write `100.000` for 100,000.
+fn check_whole(text: &str, default_unit: u64) -> Result<(), String> {
+    let text = text.trim();
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let counts_ones = match &text[number.len()..] {
+        "" => default_unit == 1,
+        unit => unit.eq_ignore_ascii_case("b"),
+    };
+    let is_fraction = number.contains('.') || number.to_ascii_lowercase().contains("e-");
+    match counts_ones && is_fraction && !crate::mutant!("fraction-is-rounded") {
+        true => Err("write a whole number without a point, or add a unit as in 1.5M".to_owned()),
+        false => Ok(()),
+    }
+}
+
 /// Parses a time with units, such as `500ms`, `1m30s`, `2min` or `1.5h`.
 pub fn time(text: &str) -> Result<Duration, String> {
     // To the library, `10M` is ten months.
@@ -35,6 +50,21 @@ pub fn time(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| {
             "write a number and a unit in lower case: 500ms, 30s, 1m30s, 2h, 1d".to_owned()
         })
+}
+
+/// Writes whole seconds so that [`time`] reads them: in one unit up to a day, and with days beyond that.
+pub(crate) fn time_text(seconds: u64) -> String {
+    const DAY: u64 = 86_400;
+    const UNITS: [(u64, char); 4] = [(DAY, 'd'), (3600, 'h'), (60, 'm'), (1, 's')];
+    let is_long = seconds > DAY && !crate::mutant!("long-time-has-one-unit");
+    let (mut text, mut left) = (String::new(), seconds);
+    for (length, unit) in UNITS {
+        if left >= length && (is_long || left.is_multiple_of(length)) {
+            text.extend([(left / length).to_string(), unit.to_string()]);
+            left %= length;
+        }
+    }
+    if text.is_empty() { "0s".to_owned() } else { text }
 }
 
 /// Parses a time from a millisecond to a year.
@@ -56,6 +86,7 @@ pub fn time_in(text: &str, unit: Duration) -> Result<u32, String> {
 /// Parses a size such as `512K`, `1G` or `1.5GiB`, and returns bytes. All units are powers of 1,024. A number without
 /// one counts in `unit`.
 pub fn size(text: &str, unit: u64) -> Result<u64, String> {
+    check_whole(text, unit)?;
     let parser = parse_size::Config::new().with_binary().with_default_factor(unit);
     unambiguous(text)
         .and_then(|text| parser.parse_size(text).ok())
@@ -64,6 +95,7 @@ pub fn size(text: &str, unit: u64) -> Result<u64, String> {
 
 /// Parses a number such as `100`, `500K` or `1.5M`. Units are powers of 1,000.
 pub fn number(text: &str) -> Result<u64, String> {
+    check_whole(text, 1)?;
     let parser = parse_size::Config::new().with_byte_suffix(parse_size::ByteSuffix::Deny);
     unambiguous(text)
         .and_then(|text| parser.parse_size(text).ok())
@@ -161,6 +193,26 @@ mod tests {
         for text in ["", "G", "-1", "1,5G", "1 5G", "1X", "500K", "4096T", "184467440737095516159"]
         {
             size_in(text, MIB).expect_err(text);
+        }
+    }
+
+    #[test]
+    fn files_and_bytes_have_no_fractions() {
+        for text in ["100.000", "1.5", " 1.5 ", "1.", "15e-1", "1.5B", "100.000 b"] {
+            number(text).or(size(text, 1)).expect_err(text);
+        }
+        assert_eq!([number("1.5K"), size("1.5K", 1), size("1.5", KIB)], [1500, 1536, 1536].map(Ok));
+        assert_eq!(size("500", 1), Ok(500));
+    }
+
+    #[test]
+    fn a_long_retention_is_shown_in_days() {
+        for (given, shown) in
+            [("3months", "91d7h40m48s"), ("1year", "365d6h"), ("1w", "7d"), ("90m", "90m")]
+        {
+            let keep = time(given).unwrap();
+            assert_eq!(crate::trash::TrashPolicy { keep }.to_string(), shown);
+            assert_eq!(time(shown), Ok(keep));
         }
     }
 }

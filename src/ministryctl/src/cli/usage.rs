@@ -39,7 +39,7 @@ Examples:
 pub struct QuotaSetArgs {
     #[command(flatten)]
     pub directory: QuotaPath,
-    /// Limit of the sizes of all files, or 'none'. K, M, G and T are powers of 1,024.
+    /// Limit of the sizes of all files, or 'none'. K, M, G and T are powers of 1,024; a number alone is bytes.
     #[arg(long, group = "limit", value_name = "SIZE", value_parser = bytes)]
     pub bytes: Option<Limit>,
     /// Limit of the files and directories, or 'none'. K, M and G are powers of 1,000.
