@@ -4,6 +4,7 @@
 #   leader-election.sh DIRECTORY COMMAND...
 #
 # DIRECTORY/leader names the leader. COMMAND gets the fencing token in MINISTRY_TOKEN.
+# While a quota has no room for that file, all wait.
 set -euo pipefail
 directory=${1:?usage: leader-election.sh DIRECTORY COMMAND...}
 shift

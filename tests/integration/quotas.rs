@@ -6,7 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use ministry_tests::{Cluster, Plan, upheaval, wait};
+use ministry_tests::cluster::binaries;
+use ministry_tests::{Cluster, Plan, Program, upheaval, wait};
 use rustix::fs::{FallocateFlags, copy_file_range, fallocate, getxattr, statvfs};
 
 const BYTES: u64 = 4 << 20;
@@ -40,6 +41,7 @@ fn bad_input_changes_nothing(cluster: &Cluster) {
         (&["quota", "set", "/team"][..], "--bytes"),
         (&["quota", "set", "/team", "--bytes", "0"], "'none'"),
         (&["quota", "set", "/team/stays", "--files", "5"], "only a directory"),
+        (&["quota", "set", "/team", "--files", "100.000"], "whole number"),
         (&["quota", "remove", "/team"], "has no quota"),
         (&["du", "/absent"], "/absent"),
     ] {
@@ -109,4 +111,47 @@ fn a_small_quota_and_the_totals_are_exact_through_failovers_and_migrations() {
     let has_room = || statvfs(&there).unwrap().f_bavail > 0;
     wait::until_true(Duration::from_secs(10), "the mount knows the quotas", has_room);
     fill(&there.join("more"), BYTES);
+}
+
+#[test]
+fn a_full_volume_recovers_through_cleaning_up_and_keeps_its_standby() {
+    let cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
+    let text = r#"
+        soon() { until "$@"; do sleep 0.05; done; }
+        has_size() { [ $(df -B1M --output=size $1 | tail -1) = $2 ]; }
+        mkdir -p $A/locks; setfattr -n ministry.ephemeral -v 1 $A/locks
+        exec 3> $A/older; rm $A/older
+        ministryctl quota set /team --bytes 2M; soon has_size $A 2
+        fails_with quota sh -c 'head -c 3M /dev/zero >&3'
+        exec 3>&-; exec 3> $A/temporary; rm $A/temporary
+        head -c 2M /dev/zero >&3
+        fails_with quota truncate -s 1M $A/file
+        exec 3>&-; truncate -s 2M $A/file; truncate -s 0 $A/file
+
+        exec 3> $A/log; head -c 1M /dev/zero >&3
+        truncate -s 0 $B/log; sync $B/log; truncate -s 1500K $A/file
+        fails_with quota sh -c 'head -c 1 /dev/zero >&3'
+        exec 3>&-
+
+        ministryctl hold $A/locks/leader -- sh -c 'until [ -e resign ]; do sleep 0.05; done' & leader=$!
+        soon test -e $B/locks/leader
+        ministryctl trash set /team --keep 1h
+        ministryctl quota set /team --bytes 1M
+        ln -s file $A/link; rm $A/link; sync $A; ministryctl trash restore /team/link; test -L $A/link
+        fails_with 'held already' ministryctl hold --no-wait $A/locks/leader -- true
+        "$EXAMPLES/leader-election.sh" $B/locks touch has-led 2> said & standby=$!
+        touch resign; wait $leader; soon grep -q quota said
+        fails_with quota ministryctl hold --no-wait $A/locks/leader -- true
+        rm $A/file; wait $standby; test -e has-led
+    "#;
+    Program::script(text)
+        .isolated()
+        .dir(&cluster.scratch())
+        .env("PATH", format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap()))
+        .env("EXAMPLES", concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples"))
+        .env("MINISTRY_ADMIN", cluster.top().join("admin"))
+        .env("A", cluster.mount(0).join("team"))
+        .env("B", cluster.mount(1).join("team"))
+        .within(Duration::from_secs(300))
+        .ok();
 }

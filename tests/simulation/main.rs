@@ -523,6 +523,11 @@ fn one_writer_gets_exactly_its_quota_through_failovers_and_migrations() {
 }
 
 #[test]
+fn a_quota_accepts_each_call_that_fits_and_no_other() {
+    play(Scenario::QuotaCalls);
+}
+
+#[test]
 fn young_files_reach_storage_only_beyond_their_limits() {
     play(Scenario::YoungFiles);
 }

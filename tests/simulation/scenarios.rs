@@ -25,6 +25,7 @@ mod orphans;
 mod pauses;
 mod prefetch;
 mod programs;
+mod quota_calls;
 mod quotas;
 mod read_leases;
 mod recoveries;
@@ -180,6 +181,8 @@ pub enum Scenario {
     EphemeralOwners,
     /// A client fills a small quota again and again, through failovers and migrations.
     Quotas,
+    /// Each call that takes or frees room meets a quota, beside other clients and in nested volumes.
+    QuotaCalls,
     /// Young files meet their limits, and then all nodes lose power.
     YoungFiles,
     /// The minister fails with unlogged writes to a young file.
@@ -207,7 +210,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 69] = [
+    const ALL: [Scenario; 70] = [
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -265,6 +268,7 @@ impl Scenario {
         Scenario::PendingWrites,
         Scenario::EphemeralOwners,
         Scenario::Quotas,
+        Scenario::QuotaCalls,
         Scenario::YoungFiles,
         Scenario::YoungFailover,
         Scenario::GrowthAfterSync,
@@ -339,6 +343,7 @@ impl Scenario {
             Scenario::PendingWrites => "pending-writes",
             Scenario::EphemeralOwners => "ephemeral-owners",
             Scenario::Quotas => "quotas",
+            Scenario::QuotaCalls => "quota-calls",
             Scenario::YoungFiles => "young-files",
             Scenario::YoungFailover => "young-failover",
             Scenario::GrowthAfterSync => "growth-after-sync",
@@ -427,6 +432,7 @@ impl Scenario {
             Scenario::PendingWrites => coordination::pending_writes(run),
             Scenario::EphemeralOwners => coordination::owners(run),
             Scenario::Quotas => quotas::play(run),
+            Scenario::QuotaCalls => quota_calls::play(run),
             Scenario::YoungFiles => young_files::limits(run),
             Scenario::YoungFailover => young_files::failover(run),
             Scenario::GrowthAfterSync => young_files::growth_after_a_sync(run),

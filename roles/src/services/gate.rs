@@ -141,6 +141,10 @@ impl Gate<'_> {
                 self.check_session(of.session).and(self.check_volume(of.volume)),
                 Response::Quota,
             ),
+            Request::Room { request: of, .. } => refuse(
+                self.check_session(of.session).and(self.check_volume(of.volume)),
+                Response::Room,
+            ),
             Request::Totals { request } => Some(Response::Totals(
                 self.totals(context, request.clone()).await.inspect_err(count),
             )),

@@ -27,7 +27,7 @@ use ministry_wire::minister::{
     RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, TenureRequest,
     WriteRightsReply, WriteRightsRequest,
 };
-use ministry_wire::usage::{QuotaReply, QuotaRequest, TotalsRequest};
+use ministry_wire::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
 use tarpc::context::Context;
 use tokio::task::unconstrained;
 use tokio::time::timeout;
@@ -369,11 +369,24 @@ impl Ministry for MinistryService {
         self.minister(request.ministry).await?.recalls(request, self.client()).await
     }
 
-    async fn quota(self, _: Context, request: QuotaRequest) -> Result<Option<QuotaReply>, Refusal> {
+    async fn quota(
+        self,
+        context: Context,
+        request: QuotaRequest,
+    ) -> Result<Option<QuotaReply>, Refusal> {
+        Ok(self.room(context, request, false).await?.map(|reply| reply.quota))
+    }
+
+    async fn room(
+        self,
+        _: Context,
+        request: QuotaRequest,
+        with_trees: bool,
+    ) -> Result<Option<RoomReply>, Refusal> {
         let served = Box::pin(async {
             let session = (request.ministry, request.session);
             let (minister, _room) = self.admit(session, InodeId::ROOT, Cost::QUOTA).await?;
-            minister.quota(request, self.client()).await
+            minister.quota(request, with_trees, self.client()).await
         });
         counted("quota", |_| false, served).await
     }

@@ -9,6 +9,7 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::migration::Survey;
 use ministry_types::paths::{PathCursor, PathSuffix};
+use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, Attributes, ClientId, Incarnation, InodeId, MinistryId, NodeId, Timestamp,
 };
@@ -161,6 +162,15 @@ impl Node for NodeService {
     ) -> Result<UsageReport, Refusal> {
         let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
         Box::pin(async { replica.await_minister().await?.usage_report(is_exact).await }).await
+    }
+
+    async fn shrinking_volumes(
+        self,
+        _: Context,
+        ministry: MinistryId,
+    ) -> Result<BTreeSet<VolumeId>, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        Box::pin(async { replica.await_minister().await?.shrinking_volumes().await }).await
     }
 
     async fn migrate(self, _: Context, request: BatchRequest) -> Result<BatchStatus, NodeRefusal> {

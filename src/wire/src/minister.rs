@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use crate::feed::{WatchReply, WatchRequest};
 pub use crate::map_update::MapUpdate;
 use crate::migration::MigrationNotice;
-use crate::usage::{QuotaReply, QuotaRequest, TotalsRequest};
+use crate::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
 
 /// Identifies a change. A retry with the same id gets the first reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -794,4 +794,6 @@ pub trait Ministry {
     ) -> Result<Result<ministry_types::volumes::VolumeId, FsError>, Refusal>;
     /// To the root ministry: returns the next events of a watch.
     async fn watch(request: WatchRequest) -> Result<WatchReply, Refusal>;
+    /// As `quota`. `with_trees`: also looks for trees that are being removed. Since wire version 32.
+    async fn room(request: QuotaRequest, with_trees: bool) -> Result<Option<RoomReply>, Refusal>;
 }

@@ -15,6 +15,7 @@ use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
 use ministry_types::load::NodeLoad;
 use ministry_types::migration::Survey;
 use ministry_types::paths::{PathCursor, PathSuffix};
+use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, Attributes, ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition,
     MinistryId, NodeId, PgId, ShardId, Term, Timestamp, mutant,
@@ -441,4 +442,6 @@ pub trait Node {
     async fn checkup(ended: BTreeSet<Incarnation>) -> Checkup;
     /// To an elector: returns what the clock of its machine shows. Since wire version 32.
     async fn time() -> Timestamp;
+    /// To a minister: returns the volumes in which it is taking removed trees apart. Since wire version 32.
+    async fn shrinking_volumes(ministry: MinistryId) -> Result<BTreeSet<VolumeId>, Refusal>;
 }

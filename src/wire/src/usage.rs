@@ -34,6 +34,17 @@ pub struct QuotaReply {
     pub in_orphans: Usage,
 }
 
+/// A [`QuotaReply`] with what a client needs for nested volumes and removed trees.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct RoomReply {
+    /// The room now.
+    pub quota: QuotaReply,
+    /// The volume around this one, if a quota applies to that too.
+    pub enclosing: Option<VolumeId>,
+    /// The most room that removed trees can give beyond that of the orphans. Their sizes are unknown.
+    pub in_trees: Usage,
+}
+
 /// What one ministry has of each volume.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct UsageReport {

@@ -2,6 +2,7 @@
 
 use ministry_transport::{Service, Target};
 use ministry_types::MinistryId;
+use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::minister::Refusal;
 use ministry_wire::node::NodeClient;
@@ -13,8 +14,21 @@ use super::state::leases::busy;
 
 impl Minister {
     /// Any failure is [`Refusal::Busy`]: the refusal of another ministry would mislead a client of this one.
-    pub(super) async fn call_minister<T, F>(
+    pub(super) fn call_minister<T, F>(
         &self,
+        ministry: MinistryId,
+        send: impl FnOnce(NodeClient, Context) -> F,
+    ) -> impl Future<Output = Result<T, Refusal>>
+    where
+        F: Future<Output = Result<Result<T, Refusal>, RpcError>>,
+    {
+        self.call_minister_since(WIRE_VERSION_MIN, ministry, send)
+    }
+
+    /// As [`Minister::call_minister`], for a call that a minister with a lower wire version lacks.
+    pub(super) async fn call_minister_since<T, F>(
+        &self,
+        wire_version: u32,
         ministry: MinistryId,
         send: impl FnOnce(NodeClient, Context) -> F,
     ) -> Result<T, Refusal>
@@ -35,7 +49,7 @@ impl Minister {
         };
         let reply = tokio::select! {
             biased;
-            reply = context.peers.call(target, Service::Node, ATTEMPT_TIMEOUT, send) => reply,
+            reply = context.peers.call_since(wire_version, target, Service::Node, ATTEMPT_TIMEOUT, send) => reply,
             () = replaced => return Err(busy()),
         };
         match reply {

@@ -99,13 +99,21 @@ impl Client {
         if let Some(expected) = change.expected() {
             self.core.writer.settle(expected.inode()).await;
         }
+        let directory = match change {
+            Coordination::RenameIf { to: (parent, _), .. }
+            | Coordination::UnlinkIf { parent, .. } => Some(parent),
+            _ => None,
+        };
         let (word, metadata) = (change.word(), &self.core.metadata);
         let outcome =
             timed(word, |_| metadata.change(caller, Operation::Coordination(change))).await?;
-        match outcome {
-            Outcome::Mismatch => return Err(ConditionalError::Mismatch),
-            Outcome::Renamed { displaced: Some(inode), orphan: true }
-            | Outcome::Unlinked { inode, orphan: true } => metadata.orphaned(inode),
+        match (&outcome, directory) {
+            (Outcome::Mismatch, _) => return Err(ConditionalError::Mismatch),
+            (
+                Outcome::Renamed { displaced: Some(inode), orphan: true }
+                | Outcome::Unlinked { inode, orphan: true },
+                Some(directory),
+            ) => metadata.orphaned(*inode, directory),
             _ => {}
         }
         Ok(outcome)

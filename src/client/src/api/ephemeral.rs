@@ -6,7 +6,6 @@ use bytes::Bytes;
 use ministry_types::coordination::{Coordination, EPHEMERAL_XATTR, SEQUENCE_XATTR, Version};
 use ministry_types::limits::INLINE_BYTES_MAX;
 use ministry_types::operations::{Name, Operation, Outcome};
-use ministry_types::quota::Usage;
 use ministry_types::{Caller, FsError, InodeId};
 
 use super::client::Client;
@@ -53,8 +52,8 @@ impl Client {
         }
         self.stored_xattr(caller, parent, EPHEMERAL_XATTR).await?;
         let NewMode { permissions, umask } = mode.into();
-        let usage = Usage::new(data.len() as u64, 1);
-        let _charge = timed("quota", |_| self.core.metadata.charge(parent, usage)).await?;
+        let charge = |_| self.core.metadata.charge_name(caller, (parent, name), data.len() as u64);
+        let _charge = timed("quota", charge).await?;
         let put = Operation::Put { parent, name: name.to_vec(), permissions, umask, data };
         let made = match timed("put", |_| self.core.metadata.change(caller, put)).await? {
             Outcome::Attributes(made) => made,

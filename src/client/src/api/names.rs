@@ -110,7 +110,7 @@ impl Client {
         match change.await? {
             Outcome::Unlinked { inode, orphan } => {
                 if orphan {
-                    self.core.metadata.orphaned(inode);
+                    self.core.metadata.orphaned(inode, parent);
                 }
                 Ok(())
             }
@@ -166,7 +166,7 @@ impl Client {
         match change.await? {
             Outcome::Renamed { displaced, orphan } => {
                 if let (Some(inode), true) = (displaced, orphan) {
-                    self.core.metadata.orphaned(inode);
+                    self.core.metadata.orphaned(inode, new_parent);
                 }
                 Ok(())
             }

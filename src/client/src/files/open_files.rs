@@ -361,6 +361,15 @@ struct Entry {
     handles: usize,
     /// It has no name any more. Its minister waits for the report that it is closed.
     orphan: bool,
+    home: Option<Home>,
+}
+
+/// Where this client has removed the last name of an open file, or has created it without one.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Home {
+    pub directory: InodeId,
+    /// The version of the quotas then.
+    pub quotas: u64,
 }
 
 /// One open of an inode, from before the request is sent until it is dropped.
@@ -407,6 +416,7 @@ impl OpenTable {
             }),
             handles: 0,
             orphan,
+            home: None,
         });
         entry.handles += 1;
         let file = Arc::clone(&entry.file);
@@ -489,6 +499,21 @@ impl OpenTable {
         self.inner.lock().orphaned(inode);
     }
 
+    /// Records where an orphan was, if it is open.
+    pub fn set_home(&self, inode: InodeId, home: Option<Home>) {
+        self.inner.lock().open.entry(inode).and_modify(|entry| entry.home = home);
+    }
+
+    pub fn home(&self, inode: InodeId) -> Option<Home> {
+        self.inner.lock().open.get(&inode)?.home
+    }
+
+    /// Returns the open inodes that are known to have no name.
+    pub fn orphans(&self) -> Vec<InodeId> {
+        let inner = self.inner.lock();
+        inner.open.iter().filter(|(_, entry)| entry.orphan).map(|(inode, _)| *inode).collect()
+    }
+
     /// Records that the removal of these inodes was lost, so they can be opened again. If one is removed all the
     /// same, its minister asks about it.
     pub fn restored(&self, inodes: &[InodeId]) {
@@ -496,7 +521,7 @@ impl OpenTable {
         for inode in inodes {
             inner.to_confirm.remove(inode);
             inner.doubtful.remove(inode);
-            inner.open.entry(*inode).and_modify(|entry| entry.orphan = false);
+            inner.open.entry(*inode).and_modify(|entry| (entry.orphan, entry.home) = (false, None));
             if inner.given_up.remove(inode) {
                 inner.given_up_order.retain(|other| other != inode);
             }

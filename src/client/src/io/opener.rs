@@ -81,7 +81,7 @@ impl Opener<'_> {
         NewMode { permissions, umask }: NewMode,
         flags: OpenFlags,
     ) -> Result<(Attributes, FileHandle), FsError> {
-        let _charge = self.metadata.charge(parent, Usage::new(0, 1)).await?;
+        let charge = self.metadata.charge(parent, Usage::new(0, 1)).await?;
         let _creation = self.open_files.begin_creation();
         let operation = Operation::CreateUnnamed { parent, permissions, umask };
         let (attributes, handle) = match self.metadata.change(caller, operation).await? {
@@ -90,6 +90,8 @@ impl Opener<'_> {
         };
         handle.file().is_unnamed.store(true, Ordering::Release);
         self.open_files.orphaned(attributes.inode);
+        self.metadata.note_home(attributes.inode, parent);
+        self.metadata.sessions.pending.allowances.created(charge, attributes.inode);
         Ok((attributes, handle))
     }
 

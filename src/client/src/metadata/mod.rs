@@ -68,8 +68,9 @@ impl Metadata {
         attributes
     }
 
-    /// Records that a change removed the last name of an inode.
-    pub fn orphaned(&self, inode: InodeId) {
+    /// Records that a change removed the last name of an inode from a directory.
+    pub fn orphaned(&self, inode: InodeId, directory: InodeId) {
+        self.note_home(inode, directory);
         self.sessions.pending.young.removed(inode);
         self.sessions.files.open.orphaned(inode);
         self.sessions.files.open.confirm_soon();

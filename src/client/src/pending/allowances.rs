@@ -24,6 +24,13 @@ struct Inner {
     by_inode: BTreeMap<InodeId, Arc<Account>>,
 }
 
+impl Inner {
+    fn account(&mut self, volume: VolumeId) -> Arc<Account> {
+        let new = || Arc::new(Account { version: self.version, volume, ..Account::default() });
+        Arc::clone(self.by_volume.entry(volume).or_insert_with(new))
+    }
+}
+
 impl Allowances {
     fn at(&self, version: u64) -> MutexGuard<'_, Inner> {
         let mut inner = self.0.lock();
@@ -38,11 +45,15 @@ impl Allowances {
         self.at(version).by_inode.get(&inode).cloned()
     }
 
+    /// Returns the account of a volume.
+    pub fn of_volume(&self, version: u64, volume: VolumeId) -> Arc<Account> {
+        self.at(version).account(volume)
+    }
+
     /// Remembers the volume of an inode.
     pub fn insert(&self, version: u64, inode: InodeId, volume: VolumeId) -> Arc<Account> {
         let mut inner = self.at(version);
-        let new = || Arc::new(Account { version, volume, ..Account::default() });
-        let account = Arc::clone(inner.by_volume.entry(volume).or_insert_with(new));
+        let account = inner.account(volume);
         if inner.by_inode.len() == INODES_MAX {
             inner.by_inode.clear();
         }
@@ -52,7 +63,7 @@ impl Allowances {
 
     /// Ends the charge for a new inode, which is in the volume of its directory.
     pub fn created(&self, charge: Charge, inode: InodeId) {
-        if let Some(account) = &charge.0 {
+        if let Some(account) = charge.accounts.first() {
             self.insert(account.version, inode, account.volume);
         }
     }
@@ -67,36 +78,60 @@ pub(crate) enum Allowance {
     Until(Instant, Usage),
 }
 
-/// This client's spending in one volume.
+/// This client's spending in one volume, with its nested ones.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     pub version: u64,
     pub volume: VolumeId,
     allowance: Mutex<Allowance>,
-    /// Number of charges whose calls have not ended.
-    running: watch::Sender<usize>,
-    /// Held while the minister is asked. Has the room in orphans for which the last call has waited in vain.
-    pub renewal: tokio::sync::Mutex<Usage>,
+    /// The account that pays for the same calls next, as far as a minister has said.
+    enclosing: Mutex<Option<Arc<Account>>>,
+    /// The sum of the charges whose calls have not ended.
+    running: watch::Sender<Usage>,
+    /// Held while the minister is asked.
+    pub renewal: tokio::sync::Mutex<()>,
+    /// The room for which the last call has waited in vain, and when it gave up.
+    pub awaited_in_vain: Mutex<Option<(Usage, Instant)>>,
 }
 
 impl Account {
-    /// Takes an amount from the allowance, if that has it.
-    pub fn spend(self: &Arc<Self>, amount: Usage) -> Option<Charge> {
+    /// Takes the amount of a charge from the allowance, if that has it.
+    pub fn spend(self: &Arc<Self>, charge: &mut Charge) -> bool {
         let mut allowance = self.allowance.lock();
         match &mut *allowance {
             Allowance::Unlimited => {}
-            Allowance::Until(end, left) if Instant::now() < *end && amount.fits(*left) => {
-                *left = *left - amount;
+            Allowance::Until(end, left) if Instant::now() < *end && charge.amount.fits(*left) => {
+                *left = *left - charge.amount;
             }
-            _ => return None,
+            _ => return false,
         }
-        Some(self.charge())
+        self.accept(charge);
+        true
     }
 
     /// Begins a call that needs no allowance.
-    pub fn charge(self: &Arc<Self>) -> Charge {
-        self.running.send_modify(|running| *running += 1);
-        Charge(Some(Arc::clone(self)))
+    pub fn accept(self: &Arc<Self>, charge: &mut Charge) {
+        self.running.send_modify(|running| *running = *running + charge.amount);
+        charge.accounts.push(Arc::clone(self));
+    }
+
+    pub fn running(&self) -> Usage {
+        *self.running.borrow()
+    }
+
+    pub fn enclosing(&self) -> Option<Arc<Account>> {
+        self.enclosing.lock().clone()
+    }
+
+    /// A minister can have newer volumes than this client. Their order must not make a circle here.
+    pub fn set_enclosing(&self, outer: Option<Arc<Account>>) {
+        let outer = outer.filter(|outer| outer.chain().all(|of| of.volume != self.volume));
+        *self.enclosing.lock() = outer;
+    }
+
+    /// Returns this account and the enclosing ones, innermost first.
+    pub fn chain(self: &Arc<Self>) -> impl Iterator<Item = Arc<Account>> {
+        std::iter::successors(Some(Arc::clone(self)), |account| account.enclosing())
     }
 
     /// Returns whether the allowance has lasted for its whole time.
@@ -115,19 +150,30 @@ impl Account {
     /// Ends the allowance, and waits for the calls that have spent from it.
     pub async fn drain(&self) {
         self.set(Allowance::Unknown);
-        drop(self.running.subscribe().wait_for(|running| *running == 0).await);
+        drop(self.running.subscribe().wait_for(|running| *running == Usage::default()).await);
     }
 }
 
 /// Allows a call to add to a volume. It must be held until the change is made, kept or in the journal.
 #[derive(Debug, Default)]
 #[must_use]
-pub(crate) struct Charge(Option<Arc<Account>>);
+pub(crate) struct Charge {
+    pub amount: Usage,
+    /// Those that have accepted it, innermost first.
+    accounts: Vec<Arc<Account>>,
+}
+
+impl Charge {
+    /// Returns a charge that no account has accepted yet.
+    pub fn new(amount: Usage) -> Charge {
+        Charge { amount, accounts: Vec::new() }
+    }
+}
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        if let Some(account) = &self.0 {
-            account.running.send_modify(|running| *running -= 1);
+        for account in &self.accounts {
+            account.running.send_modify(|running| *running = *running - self.amount);
         }
     }
 }

@@ -40,7 +40,7 @@ use ministry_wire::minister::{
     RECLAIMED_WRITES, RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId,
     TenureRequest, UnloggedMark, WriteRightsReply, WriteRightsRequest,
 };
-use ministry_wire::usage::{QuotaReply, QuotaRequest, TotalsRequest};
+use ministry_wire::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -982,6 +982,15 @@ impl Ministry for Node {
     }
 
     async fn quota(self, _: Context, _: QuotaRequest) -> Result<Option<QuotaReply>, Refusal> {
+        unreachable!("the map has no quotas")
+    }
+
+    async fn room(
+        self,
+        _: Context,
+        _: QuotaRequest,
+        _: bool,
+    ) -> Result<Option<RoomReply>, Refusal> {
         unreachable!("the map has no quotas")
     }
 

@@ -25,7 +25,7 @@ pub struct HoldArgs {
     /// PATH is a path from the root of the file system.
     #[arg(long)]
     pub fs_path: bool,
-    /// Exit with 1 if the file exists.
+    /// Exit with 1 if the file exists, or a quota has no room for it.
     #[arg(long)]
     pub no_wait: bool,
     /// The line in the file [default: host name and process id].

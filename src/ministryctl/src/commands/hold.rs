@@ -8,7 +8,7 @@ use futures::StreamExt;
 use ministry_client::{Client, EphemeralFile};
 use ministry_report::schema::HeldOut;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, INLINE_BYTES_MAX};
-use ministry_types::text::PathText;
+use ministry_types::text::{PathText, printable};
 use ministry_types::{Caller, FsError};
 use rustix::process::{getegid, geteuid, getgroups};
 use tokio::time::{sleep, timeout};
@@ -22,6 +22,8 @@ use crate::watchdog::{self, Signals, Watchdog};
 
 /// Pause between two looks at the file. The cache answers them, so this needs no change feed.
 const POLL: Duration = Duration::from_millis(100);
+/// Pause after a quota has refused the file. Each attempt makes the ministers count.
+const ROOM_POLL: Duration = Duration::from_secs(1);
 
 /// `hold`. Returns only with a failure, because the exit code is the command's.
 pub async fn run(global: &Global, args: &HoldArgs) -> Result<(), Failure> {
@@ -72,6 +74,7 @@ async fn acquire(
     };
     let explain = |error| argument::explain(args.path.as_os_str().as_bytes(), error);
     let (directory, name) = (directory.as_os_str().as_bytes(), name.as_bytes());
+    let mut was_full = false;
     loop {
         let parent = client.resolve(caller, directory).await.map_err(explain)?.inode;
         match client.create_ephemeral(caller, parent, name, 0o644, content.to_owned().into()).await
@@ -80,6 +83,12 @@ async fn acquire(
                 return Err(anyhow!("{given} is held already").into());
             }
             Err(FsError::Exists) => {}
+            Err(FsError::Quota) if !args.no_wait => {
+                if !std::mem::replace(&mut was_full, true) {
+                    eprintln!("{}: disk quota exceeded: waiting for room", printable(&given));
+                }
+                sleep(ROOM_POLL).await;
+            }
             Err(FsError::NoAttribute) => {
                 let advice = "run 'setfattr -n ministry.ephemeral -v 1 DIRECTORY' on an empty one";
                 return Err(

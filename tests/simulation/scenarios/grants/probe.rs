@@ -284,6 +284,12 @@ impl Probe {
                     QuotaRequest { ministry, session, volume, version: 0, is_exact: false };
                 self.ask(call!(quota(request))).await
             }
+            "Room" => {
+                let request =
+                    QuotaRequest { ministry, session, volume, version: 0, is_exact: false };
+                let with_trees = true;
+                self.ask(call!(room(request, with_trees))).await
+            }
             "Totals" => {
                 let request = TotalsRequest {
                     ministry,

@@ -103,6 +103,13 @@ impl UsageTable {
         holders.iter().filter_map(|ministry| self.sources.get(ministry))
     }
 
+    /// Returns those holders of a volume that have answered the last request.
+    pub fn answering(&mut self, map: &Routing, volume: VolumeId) -> BTreeSet<MinistryId> {
+        let mut holders = self.holders(map, volume);
+        holders.retain(|ministry| self.sources[ministry].failures.is_none());
+        holders
+    }
+
     /// Returns whether a holder has just become silent, as in a failover, and its last report does not do.
     pub fn must_wait(&self, holders: &BTreeSet<MinistryId>, is_exact: bool) -> bool {
         self.of(holders).any(|source| {

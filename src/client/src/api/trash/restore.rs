@@ -196,7 +196,9 @@ impl Walk<'_> {
     ) -> Result<bool, FsError> {
         let (id, name) = (removed.id, removed.record.name.clone());
         let restored = async {
-            let charge = |_| self.client.core.metadata.charge(parent, Usage::new(removed.size, 1));
+            let has_bytes = removed.record.kind == FileKind::Regular;
+            let usage = Usage::new(if has_bytes { removed.size } else { 0 }, 1);
+            let charge = |_| self.client.core.metadata.charge(parent, usage);
             let _charge = match removed.links {
                 0 => Some(Box::pin(timed("quota", charge)).await?),
                 _ => None,

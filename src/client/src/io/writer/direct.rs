@@ -36,6 +36,8 @@ pub(super) struct Write<'a> {
     pub data: Bytes,
     /// Only writes up to the current end of the file.
     pub within: bool,
+    /// The size that its quota charge assumes. If the file is shorter, the write fails with [`FsError::Quota`].
+    pub charged_from: u64,
     pub locks: LockScope,
     /// The program does not wait for the write any more, so it must not happen after this term.
     pub term: Option<Term>,
@@ -110,6 +112,9 @@ impl DirectWriter {
             };
             // After the answer, so that the attributes are of this term.
             self.check_term(&write)?;
+            if attributes.size < write.charged_from {
+                return Err(FsError::Quota);
+            }
             let cut = write.within.then(|| write.cut_to(attributes.size));
             let write = cut.as_ref().unwrap_or(&write);
             if write.data.is_empty() {

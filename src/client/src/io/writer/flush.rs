@@ -111,6 +111,7 @@ impl Flush<'_> {
             offset: Some(*offset),
             data: data.clone(),
             within: false,
+            charged_from: 0,
             locks: self.locks(),
             term: Some(self.term),
             deadline: self.deadline,

@@ -151,12 +151,31 @@ impl Writer {
         if offset.unwrap_or(0).checked_add(written).is_none_or(|end| end > FILE_BYTES_MAX) {
             return Err(FsError::FileTooLarge);
         }
+        let (metadata, inode, mut is_cut) = (&self.metadata, handle.inode(), false);
+        loop {
+            let (_charge, charged_from) = match offset {
+                None => (metadata.charge(inode, quota::Usage::new(written, 0)).await?, 0),
+                Some(_) if within => (Charge::default(), 0),
+                Some(offset) if is_cut => (metadata.charge_size(inode, offset + written).await?, 0),
+                Some(offset) => metadata.charge_write(handle, offset..offset + written).await?,
+            };
+            match self.write_charged(handle, offset, &data, within, charged_from).await {
+                Err(FsError::Quota) if charged_from > 0 => is_cut = true,
+                result => return result,
+            }
+        }
+    }
+
+    async fn write_charged(
+        &self,
+        handle: &FileHandle,
+        offset: Option<u64>,
+        data: &Bytes,
+        within: bool,
+        charged_from: u64,
+    ) -> Result<u64, FsError> {
+        let written = data.len() as u64;
         let (bytes, is_placed) = (needed(offset, written), offset.is_some() && !within);
-        let _charge = match offset {
-            None => self.metadata.charge(handle.inode(), quota::Usage::new(written, 0)).await?,
-            Some(_) if within => Charge::default(),
-            Some(offset) => self.metadata.charge_size(handle.inode(), offset + written).await?,
-        };
         if is_placed {
             handle.file().pattern.lock().note(&bytes);
             self.young.admit(handle.file(), bytes.end);
@@ -166,10 +185,10 @@ impl Writer {
         let route = Route::propose(|| handle.known(), offset, written, within);
         let is_deferred = match route {
             Route::Staged => {
-                deferred.stage(handle, offset, &data).await?
-                    || deferred.keep(handle, offset, &data).await?
+                deferred.stage(handle, offset, data).await?
+                    || deferred.keep(handle, offset, data).await?
             }
-            Route::Kept => deferred.keep(handle, offset, &data).await?,
+            Route::Kept => deferred.keep(handle, offset, data).await?,
             Route::Direct => false,
         };
         if is_deferred {
@@ -188,8 +207,9 @@ impl Writer {
                 deferred.request_regions(handle, &bytes).await;
             }
             let (file, caller) = (handle.file(), &handle.caller);
-            let term = None;
-            let write = Write { file, caller, offset, data, within, locks, term, deadline };
+            let (data, term) = (data.clone(), None);
+            let write =
+                Write { file, caller, offset, data, within, charged_from, locks, term, deadline };
             let _locked = match file.known().and_then(|known| write.overwrites(&known)) {
                 Some(bytes) => file.write_lock.range(bytes).await,
                 None => file.write_lock.whole().await,

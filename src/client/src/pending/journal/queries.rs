@@ -80,6 +80,12 @@ impl Journal {
         Here::Done(Ok(answer))
     }
 
+    /// Returns the size of a file that is here, if certainly nobody else has changed it.
+    pub fn size(&self, inode: InodeId) -> Option<u64> {
+        let inner = Some(self.inner.lock()).filter(|inner| inner.owns(inode))?;
+        Some(self.rules.attributes(&inner.copy, inode).ok()??.size)
+    }
+
     /// Returns the inode whose access time a query changes.
     fn accessed(&self, inner: &mut Inner, query: &Query, answer: &Answer) -> Option<InodeId> {
         let (of, access) = match (query, answer) {
