@@ -156,7 +156,7 @@ pub fn ministries(all: &[MinistryOut], migrations: &[MigrationOut], names: &Node
             or_dash(ministry.inodes),
             ministry.epoch.to_string(),
             named(names, &ministry.minister),
-            list(&ministry.all_clerks(names)),
+            list(&names.clerks(ministry)),
         ]);
     }
     let mut page = text(&table) + if migrations.is_empty() { "" } else { "\n" };
@@ -283,9 +283,15 @@ pub fn pgs(all: &[PgOut], names: &NodeNames) -> String {
 
 /// `events`.
 pub fn events(all: &[EventOut], names: &NodeNames) -> String {
+    let subject = |event: &EventOut| match event.subject.strip_prefix("node ") {
+        Some(node) => format!("node {}", names.of(node)),
+        None => event.subject.clone(),
+    };
     if columns().is_some_and(|columns| columns < NARROW_BELOW) {
         // Six columns would leave a word or two of the reason in each line.
-        return all.iter().map(event_line).collect();
+        let line =
+            |event| event_line(&EventOut { subject: subject(event), ..EventOut::clone(event) });
+        return all.iter().map(line).collect();
     }
     let mut table = table(&["INDEX", "TIME (UTC)", "ORDER", "ABOUT", "WHAT", "WHY"]);
     for event in all {
@@ -295,10 +301,7 @@ pub fn events(all: &[EventOut], names: &NodeNames) -> String {
             event.index.to_string(),
             time,
             event.order.clone(),
-            match event.subject.strip_prefix("node ") {
-                Some(node) => format!("node {}", names.of(node)),
-                None => event.subject.clone(),
-            },
+            subject(event),
             event.text.clone(),
             event.reason.clone(),
         ]);
@@ -448,7 +451,7 @@ pub fn place(place: &WhereOut, names: &NodeNames) -> String {
     let ministry = &place.ministry;
     line("ministry", format!("{} ({})", ministry.ministry, ministry.path));
     line("minister", format!("{} (epoch {})", named(names, &ministry.minister), ministry.epoch));
-    line("clerks", list(&ministry.all_clerks(names)));
+    line("clerks", list(&names.clerks(ministry)));
     let layout = match (place.layout.as_str(), place.chunk_bytes) {
         ("inline", _) => "in the inode, on every member of the ministry".to_owned(),
         ("chunked", Some(size)) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ministry_types::mutant;
 use ministry_wire::admin::Status;
 
-use crate::schema::NodeOut;
+use crate::schema::{MinistryOut, NodeOut};
 use crate::status;
 use crate::text::short;
 
@@ -39,6 +39,12 @@ impl NodeNames {
             _ => short(id).to_owned(),
         }
     }
+
+    /// Returns the names of all clerks. The added ones begin with `+`.
+    pub fn clerks(&self, ministry: &MinistryOut) -> Vec<String> {
+        let added = ministry.added_clerks.iter().map(|clerk| format!("+{}", self.of(clerk)));
+        ministry.clerks.iter().map(|clerk| self.of(clerk)).chain(added).collect()
+    }
 }
 
 fn host(node: &NodeOut) -> &str {
@@ -62,5 +68,13 @@ mod tests {
             assert_eq!(names.of(&id(node).to_string()), id(node).short() + place);
             assert_eq!(names.of(&id(node).short()), id(node).short() + place);
         }
+    }
+
+    #[test]
+    fn added_clerks_come_last_and_are_marked() {
+        let mut cluster = sample(7);
+        cluster.learners = [(ministry_types::MinistryId::ROOT, [id(6)].into())].into();
+        let clerks = NodeNames::default().clerks(&status::ministries(&cluster)[0]);
+        assert_eq!(clerks, ["02020202", "03030303", "+06060606"]);
     }
 }

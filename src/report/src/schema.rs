@@ -19,7 +19,6 @@ mod volumes;
 use ministry_types::text::printable_json;
 use serde::Serialize;
 
-use crate::node_names::NodeNames;
 pub use check::{CheckOut, DamageKindOut, DamageOut};
 pub use feed::{FeedOffOut, WatchEventOut};
 pub use grants::{GrantOut, GrantsOut};
@@ -175,12 +174,6 @@ impl MinistryOut {
     /// Returns the paths under which it is shown: at least one.
     pub fn labels(&self) -> &[String] {
         if self.subtrees.is_empty() { std::slice::from_ref(&self.path) } else { &self.subtrees }
-    }
-
-    /// Returns the names of all clerks. The added ones begin with `+`.
-    pub fn all_clerks(&self, names: &NodeNames) -> Vec<String> {
-        let added = self.added_clerks.iter().map(|clerk| format!("+{}", names.of(clerk)));
-        self.clerks.iter().map(|clerk| names.of(clerk)).chain(added).collect()
     }
 }
 

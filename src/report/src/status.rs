@@ -511,10 +511,6 @@ mod tests {
         state.learners = [(MinistryId::ROOT, [id(6)].into())].into();
         assert!(!drained(&state, id(6)).is_empty);
         assert_eq!(roles(&state)[5].clerk_of, [1]);
-        assert_eq!(
-            ministries(&state)[0].all_clerks(&Default::default()),
-            ["02020202", "03030303", "+06060606"]
-        );
     }
 
     #[test]

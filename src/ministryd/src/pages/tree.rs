@@ -64,7 +64,7 @@ pub fn section(
                     } }
                     td { @match ministry.inodes { Some(inodes) => (inodes), None => "-" } }
                     td .node { @match &ministry.minister { Some(node) => (names.of(node)), None => "-" } }
-                    td .node { @for clerk in ministry.all_clerks(names) { div { (clerk) } } }
+                    td .node { @for clerk in names.clerks(ministry) { div { (clerk) } } }
                 }
             }
         } }
