@@ -47,8 +47,7 @@ fn a_clone_ends_and_its_original_goes_on() {
     let (original, clone) = (1, 3);
     cluster.stop_node(original);
     Program::new("cp").arg("-a").args([cluster.data(original), cluster.data(clone)]).ok();
-    cluster.start_node(original);
-    cluster.wait_until_healthy();
+    cluster.bring_back(original);
     cluster.set(clone, "listen", &format!("{:?}", cluster.ports().node(clone)));
     cluster.set(clone, "metrics", &format!("{:?}", cluster.ports().metrics(clone)));
     let registrations =

@@ -40,7 +40,7 @@ fn a_clerk_with_an_older_log_or_folder_is_named_and_refilled() {
         let (store, older) = (cluster.data(clerk).join(part), cluster.scratch().join("older"));
         cluster.stop_node(clerk);
         copy(&store, &older);
-        cluster.start_node(clerk);
+        cluster.bring_back(clerk);
         sync_files(&cluster, round);
         let applied = |cluster: &Cluster, node| {
             cluster.metric(node, "ministry_raft_applied_index{group=\"1\"}")
@@ -77,8 +77,7 @@ fn revert_while_all_are_down() -> (Cluster, usize) {
     let older = cluster.scratch().join("older");
     cluster.stop_node(reverted);
     copy(&cluster.data(reverted), &older);
-    cluster.start_node(reverted);
-    cluster.wait_until_healthy();
+    cluster.bring_back(reverted);
     cluster.stop_node(lagging);
     sync_files(&cluster, "synced");
     cluster.kill_all(false);
@@ -136,8 +135,7 @@ fn a_node_that_has_applied_entries_which_the_others_have_lost_is_refilled() {
     cluster.stop_node(reverted);
     copy(&cluster.data(reverted).join("log"), &older);
     copy(&cluster.data(reverted).join("state"), &older.with_extension("state"));
-    cluster.start_node(reverted);
-    cluster.wait_until_healthy();
+    cluster.bring_back(reverted);
     cluster.stop_node(lagging);
     sync_files(&cluster, "lost");
     cluster.stop_node(holder);
@@ -181,7 +179,7 @@ fn a_log_with_a_cut_manifest_is_not_called_valid_and_is_refilled() {
     let data = cluster.data(node);
     let check = |cluster: &Cluster| cluster.ministryd(&["check", "--data"]).arg(&data);
     cluster.stop_node(node);
-    cluster.start_node(node);
+    cluster.bring_back(node);
     tree::make(&cluster.mount(0).join("tree"), 40, 1);
     let expected = tree::read(&cluster.mount(0).join("tree"));
     cluster.wait_until_healthy();

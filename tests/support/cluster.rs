@@ -354,12 +354,15 @@ impl Cluster {
         })
     }
 
-    /// The number of the minister of a ministry.
+    /// The number of the minister of a ministry. Waits until there is one.
     pub fn minister(&self, ministry: u64) -> usize {
-        let answer = self.json(&["ministries"]);
-        let ministries = answer["ministries"].as_array().expect("a list");
-        let wanted = ministries.iter().find(|one| one["ministry"] == ministry).expect("it exists");
-        self.node_of(wanted["minister"].as_str().expect("it has a minister"))
+        wait::until(SERVING, "the ministry has a minister", || {
+            let answer = self.json(&["ministries"]);
+            let ministries = answer["ministries"].as_array().expect("a list");
+            let wanted =
+                ministries.iter().find(|one| one["ministry"] == ministry).expect("it exists");
+            Some(self.node_of(wanted["minister"].as_str()?))
+        })
     }
 
     /// The numbers of all members of a ministry, the minister first.
@@ -386,9 +389,11 @@ impl Cluster {
         node
     }
 
-    /// Returns a node's whole HTTP response for a path.
+    /// Returns a node's whole HTTP response for a path. Waits for a node that has just been started.
     pub fn page(&self, node: usize, path: &str) -> String {
-        let mut stream = TcpStream::connect(self.ports.metrics(node)).expect("the page of metrics");
+        let mut stream = wait::until(SERVING, "the node serves its pages", || {
+            TcpStream::connect(self.ports.metrics(node)).ok()
+        });
         let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).expect("a request");
         let mut text = String::new();
@@ -447,6 +452,17 @@ impl Cluster {
     /// Starts a node that is not running.
     pub fn start_node(&mut self, node: usize) {
         self.start_node_with(node, &self.binaries.join("ministryd"), &[]);
+    }
+
+    /// Starts a node again, and waits until the cluster is healthy with it. After a short stop, the status alone does not
+    /// tell that: the president may not have missed the node yet.
+    pub fn bring_back(&mut self, node: usize) {
+        let registrations =
+            |of: &Cluster| of.log_of(node).matches("this node is registered").count();
+        let before = registrations(self);
+        self.start_node(node);
+        wait::until_true(SERVING, "the node is back", || registrations(self) > before);
+        self.wait_until_healthy();
     }
 
     /// As [`Cluster::start_node`], with another program or further flags.
