@@ -70,6 +70,7 @@ mod tombstones;
 
 pub use damage::find_damage;
 pub use generations::read_history;
+pub use replaced::Replacement;
 pub use scrub_state::ScrubState;
 
 use std::collections::BTreeSet;

@@ -361,6 +361,8 @@ pub enum Mend {
         /// Its truncate sequence.
         sequence: u64,
     },
+    /// These blocks are about to be replaced on the word of one disk. The member keeps them for an operator.
+    Keep(Range<u64>),
 }
 
 /// One range of a [`DataAction::WriteList`].

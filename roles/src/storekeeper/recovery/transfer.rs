@@ -20,7 +20,9 @@ use futures::future::join_all;
 use ministry_storage::{DAMAGED_DIGEST, Digest, HOLE_DIGEST};
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::{NodeId, mutant};
-use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, checksums};
+use ministry_wire::data::{
+    Alignment, DataAction, DataError, DataOutcome, DataRequest, Mend, checksums,
+};
 use tokio::time::Instant;
 
 use super::copies::{Ballot, Copies, digests_in};
@@ -373,6 +375,10 @@ impl Transfer<'_> {
         theirs: &[Digest],
     ) -> Result<u64, Failure> {
         let length = (bytes.end - bytes.start) as u32;
+        let is_data = |digest| ![HOLE_DIGEST, DAMAGED_DIGEST].contains(digest);
+        if theirs.iter().any(is_data) && self.rests_on_one_disk(node) {
+            self.send(node, DataAction::Mend(Mend::Keep(bytes.clone())), Bytes::new()).await?;
+        }
         let mut copied = 0;
         if !is_hole || theirs.contains(&DAMAGED_DIGEST) {
             // Also limits the copies that go on without their turn.
@@ -398,6 +404,15 @@ impl Transfer<'_> {
             self.send(node, action, Bytes::new()).await?;
         }
         Ok(copied)
+    }
+
+    /// Returns whether fewer than two members have stayed in sync since this one left. A witness may then have its blocks
+    /// from the master, and nobody can tell a write that the member has lost from one that the master's disk has.
+    fn rests_on_one_disk(&self, node: NodeId) -> bool {
+        let map = self.copies.recovery.replication.view.map();
+        let absence = map.pgs.get(self.copies.pg()).and_then(|group| group.away.get(&node));
+        absence.is_some_and(|absence| absence.witnesses.len() < 2)
+            && !mutant!("unconfirmed-copy-keeps-nothing")
     }
 
     /// Sends blocks to a member. Returns their number of bytes.

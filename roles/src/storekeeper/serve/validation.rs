@@ -184,7 +184,7 @@ pub(super) fn validate_request(
         {
             Err(invalid("only a master can send this request, to another member"))
         }
-        DataAction::Mend(Mend::Outvote(bytes)) => {
+        DataAction::Mend(Mend::Outvote(bytes) | Mend::Keep(bytes)) => {
             check_blocks(bytes.start, bytes.end.saturating_sub(bytes.start))
         }
         DataAction::List { .. }

@@ -149,6 +149,16 @@ impl Bench {
         keeper.scrub_findings(preferred.is_some())
     }
 
+    /// Returns whether a member has the right first block, in its replica or among the blocks that it has kept.
+    fn has_good_copy(&self, member: usize) -> bool {
+        let path = format!("spoiled/{}.0.0", self.object.inode.0);
+        let mut block = Vec::new();
+        if let Some(file) = self.disk(member).open(&path, false).unwrap() {
+            file.read_into(&mut block, 0, 4096).unwrap();
+        }
+        self.are_right()[member] || block == self.bytes[..4096]
+    }
+
     fn named(&self) -> Vec<usize> {
         let is_named = |member: &usize| self.keeper(*member).health().damaged_objects > 0;
         (0..3).filter(is_named).collect()
@@ -302,6 +312,35 @@ async fn a_master_without_slaves_waits_for_a_witness_before_it_fills_a_new_disk(
             sleep(Duration::from_secs(15)).await;
             assert_eq!(bench.cluster.map.borrow().pgs.groups[0].in_sync.len(), 2);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_master_that_was_alone_destroys_no_good_copy() {
+    for (was_written, restarts, first, second) in
+        [(true, false, 1, 2), (true, false, 2, 1), (false, true, 1, 2), (false, true, 2, 1)]
+    {
+        let mut bench = Bench::new().await;
+        bench.make_outdated(0).await;
+        if was_written {
+            bench.write(50_000, bytes(3, 4)).await;
+        }
+        bench.stop(2).await;
+        // The last slave leaves the in-sync set only when it has restarted.
+        bench.leave_master_alone().await;
+        bench.stop(1).await;
+        bench.stop(2).await;
+        bench.cluster.network.heal();
+        if restarts {
+            bench.stop(0).await;
+            bench.cluster.start(bench.members[0]);
+        }
+        bench.cluster.start(bench.members[first]);
+        sleep(4 * REST).await;
+        bench.start(second).await;
+        bench.scrub(None).await;
+        let case = (was_written, restarts, first);
+        assert!(bench.has_good_copy(1) && bench.has_good_copy(2), "{case:?}");
     }
 }
 

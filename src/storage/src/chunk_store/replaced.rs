@@ -1,4 +1,4 @@
-//! Keeps intact blocks that a majority or an operator has replaced, in case that was the wrong choice.
+//! Keeps intact blocks that a repair has replaced, in case that was the wrong choice.
 //!
 //! A run of blocks becomes the file `spoiled/<inode>.<first block>.<seconds since 1970>`.
 //!
@@ -23,6 +23,16 @@ const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 const BYTES_MAX: u64 = 256 << 20;
 const FILES_MAX: usize = 8192;
 
+/// Why intact blocks are replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Replacement {
+    /// A majority or an operator has chosen other bytes.
+    Outvoted,
+    /// The only member that has stayed in sync has other bytes. Most likely they are just newer, so these blocks leave
+    /// half of the room to the others.
+    Unconfirmed,
+}
+
 /// The size of each file, by its time and path. `None` until the folder is read.
 #[derive(Debug, Default)]
 pub(super) struct Replaced(Mutex<Option<Files>>);
@@ -39,6 +49,7 @@ impl ChunkStore {
         &self,
         id: ObjectId,
         bytes: Range<u64>,
+        why: Replacement,
         now: Timestamp,
     ) -> Result<(), ChunkError> {
         let mut at = bytes.start;
@@ -55,10 +66,13 @@ impl ChunkStore {
                     let data = self.read_as_is(id, offset, length)?.data;
                     let path =
                         format!("{FOLDER}/{}.{}.{}", id.inode.0, offset / BLOCK, seconds(now));
-                    if !self.watched(|| self.keep_file((seconds(now), path), &data))? {
-                        tracing::warn!(inode = %id.inode, "no room to keep replaced blocks");
+                    if !self.watched(|| self.keep_file((seconds(now), path.clone()), &data, why))? {
+                        if why == Replacement::Outvoted {
+                            tracing::warn!(inode = %id.inode, "no room to keep replaced blocks");
+                        }
                         return Ok(());
                     }
+                    tracing::info!(inode = %id.inode, ?why, path, "kept replaced blocks");
                 }
                 offset += length as u64;
             }
@@ -83,13 +97,19 @@ impl ChunkStore {
     }
 
     /// Returns `false` if there is no room.
-    fn keep_file(&self, key: (u64, String), data: &[u8]) -> Result<bool, ChunkError> {
+    fn keep_file(
+        &self,
+        key: (u64, String),
+        data: &[u8],
+        why: Replacement,
+    ) -> Result<bool, ChunkError> {
         self.with_replaced(|files| {
             let (path, bytes) = (&key.1, data.len() as u64);
             let room =
                 self.disk.reserve_space(bytes).map_err(ChunkError::from_io("create", path))?;
-            let is_within =
-                files.len() < FILES_MAX && files.values().sum::<u64>() + bytes <= BYTES_MAX;
+            let parts = if why == Replacement::Unconfirmed { 2 } else { 1 };
+            let is_within = files.len() < FILES_MAX / parts
+                && files.values().sum::<u64>() + bytes <= BYTES_MAX / parts as u64;
             if room.is_none() || !is_within {
                 return Ok(false);
             }

@@ -1,5 +1,6 @@
 //! Calls for whole objects, and for the generations of the store.
 
+use ministry_storage::chunk_store::Replacement;
 use ministry_storage::{ChunkError, ChunkStore};
 use ministry_types::stores::{Replica, StoreHistory};
 use ministry_types::{Incarnation, ObjectId, Timestamp};
@@ -85,10 +86,11 @@ fn mend(
             store.expect(object);
             Ok(())
         }
-        Mend::Outvote(bytes) => store.keep_replaced(object, bytes, now),
+        Mend::Outvote(bytes) => store.keep_replaced(object, bytes, Replacement::Outvoted, now),
+        Mend::Keep(bytes) => store.keep_replaced(object, bytes, Replacement::Unconfirmed, now),
         Mend::Reset { is_damage } => {
             if is_damage && store.examine(object)?.sequence().is_some() {
-                store.keep_replaced(object, ALL_BYTES, now)?;
+                store.keep_replaced(object, ALL_BYTES, Replacement::Outvoted, now)?;
             }
             store.reset(object)
         }

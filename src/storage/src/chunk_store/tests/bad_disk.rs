@@ -166,7 +166,9 @@ fn replaced_blocks_are_kept_for_a_week() {
     let (disk, day) = (MemoryDisk::default(), |number: i64| Timestamp(number * 86_400_000_000_000));
     let store = filled(&disk);
     assert!(disk.damage(&data_path(OBJECT), 5_000, 1));
-    store.keep_replaced(OBJECT, 0..40_960, day(1)).unwrap();
+    store
+        .keep_replaced(OBJECT, 0..40_960, crate::chunk_store::Replacement::Outvoted, day(1))
+        .unwrap();
     let names = [0, 2].map(|block| format!("{}.{block}.86400", INODE.0));
     let mut kept = Vec::new();
     disk.open(&format!("spoiled/{}", names[1]), false)
