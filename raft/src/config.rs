@@ -67,11 +67,13 @@ pub struct Compaction {
     pub commands: u64,
     /// Number of flushed entries kept in the log for members that lag. More are kept while a snapshot is sent.
     pub keep: u64,
+    /// A log with more bytes is purged to half of them, however few entries that leaves.
+    pub bytes: u64,
 }
 
 impl Default for Compaction {
     fn default() -> Compaction {
-        Compaction { entries: 10_000, commands: 50_000, keep: 50_000 }
+        Compaction { entries: 10_000, commands: 50_000, keep: 50_000, bytes: 64 << 20 }
     }
 }
 

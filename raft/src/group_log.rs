@@ -38,6 +38,11 @@ impl GroupLog {
         either!(self, log => log.last())
     }
 
+    /// Returns the newest entry that does not fit into the last `bytes` of the log.
+    pub fn last_before(&self, bytes: u64) -> Option<u64> {
+        either!(self, log => log.last_before(bytes))
+    }
+
     /// Waits until all earlier changes are on the disk. The group must have stopped.
     pub async fn drain(&mut self) -> io::Result<()> {
         // The writer keeps the order of changes. A log without a vote has had no leader.

@@ -25,6 +25,7 @@ use crate::group::{Group, ROOM_UNIT_BYTES, Shared};
 use crate::group_log::GroupLog;
 use crate::heartbeats::Heartbeats;
 use crate::incoming;
+use crate::log_bound::{LogBound, share_of_disk};
 use crate::log_store::RocksLog;
 use crate::log_store_memory::MemoryLog;
 use crate::monitor::{self, LastPosition};
@@ -75,6 +76,8 @@ struct Inner {
     transfers: Arc<AtomicU64>,
     starts: AtomicU64,
     reverted: Reverted,
+    /// The bytes that the disk has for each log.
+    log_share: watch::Sender<u64>,
 }
 
 enum Slot {
@@ -139,6 +142,7 @@ impl Groups {
             transfers: Arc::new(AtomicU64::new(settings.seed)),
             starts: AtomicU64::new(0),
             reverted: Reverted::default(),
+            log_share: watch::Sender::new(u64::MAX),
         };
         Groups { inner: Arc::new(inner) }
     }
@@ -146,6 +150,12 @@ impl Groups {
     /// Returns the handle to which storage errors are reported.
     pub fn fatal(&self) -> &Fatal {
         &self.inner.fatal
+    }
+
+    /// Takes note of the free space on the disk of the logs. With little, they are purged earlier.
+    pub fn set_free_space(&self, bytes: u64) {
+        let share = share_of_disk(bytes, self.inner.running.lock().len());
+        self.inner.log_share.send_if_modified(|known| std::mem::replace(known, share) != share);
     }
 
     /// Returns the voters that have denied acknowledged entries to a leader on this node, each with the time since.
@@ -491,6 +501,13 @@ impl Inner {
         let beats = || Arc::clone(&heartbeats);
         let is_stopping = Arc::new(AtomicBool::new(false));
         let monitor = monitor::run(group, raft.clone(), last(), publish, publish_lead, beats());
+        let bound = LogBound {
+            raft: raft.clone(),
+            log: log.clone(),
+            bytes_max: settings.compaction.bytes,
+            share: self.log_share.subscribe(),
+            pause: started.purge_pause(),
+        };
         let tasks = vec![
             tokio::spawn(beats().run(kind, leads.clone(), votes_from)),
             tokio::spawn(proposer::run(raft.clone(), kind, beats(), queue)),
@@ -503,6 +520,7 @@ impl Inner {
             tokio::spawn(monitor::flush_in_time(raft.clone(), unflushed, settings.compaction)),
             tokio::spawn(Arc::clone(&source).expire()),
             tokio::spawn(asking),
+            tokio::spawn(bound.run()),
         ];
         let shared = Shared {
             id: group,

@@ -10,6 +10,7 @@ use std::ops::{Bound, RangeBounds};
 use openraft::EntryPayload;
 use openraft::storage::LogState;
 
+use crate::log_sizes::LogSizes;
 use crate::type_config::{Entry, LogId, TypeConfig, Vote};
 
 /// Maximum number of cached entries that are already on disk.
@@ -29,6 +30,8 @@ pub(crate) struct Tail {
     pub first: Option<u64>,
     /// Counts truncations. A sync of an older generation does not cover entries appended after it.
     pub generation: u64,
+    /// Of all entries, also those that are only on disk.
+    pub sizes: LogSizes,
     /// Entries below this index are on disk.
     synced_next: u64,
     entries: VecDeque<Entry>,
@@ -78,6 +81,7 @@ impl Tail {
             self.first.get_or_insert(index);
             self.last = Some(entry.log_id);
             self.bytes += entry_bytes(entry);
+            self.sizes.append(index, entry_bytes(entry) as u64);
             self.entries.push_back(entry.clone());
         }
         Ok(())
@@ -106,6 +110,7 @@ impl Tail {
     pub fn truncate(&mut self, from: u64, last: Option<LogId>) {
         self.generation += 1;
         self.synced_next = self.synced_next.min(from);
+        self.sizes.retain(0..from);
         while self.entries.back().is_some_and(|entry| entry.log_id.index >= from) {
             if let Some(entry) = self.entries.pop_back() {
                 self.bytes -= entry_bytes(&entry);
@@ -125,6 +130,7 @@ impl Tail {
             return;
         }
         self.purged = Some(upto);
+        self.sizes.retain(upto.index + 1..u64::MAX);
         while self.entries.front().is_some_and(|entry| entry.log_id.index <= upto.index) {
             self.forget_front();
         }

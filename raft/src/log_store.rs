@@ -35,6 +35,7 @@ use crate::convert;
 use crate::errors::{LogError, StateError};
 use crate::fatal::Fatal;
 use crate::log_cache::{Tail, cut_to_bytes, entry_bytes, is_contiguous};
+use crate::log_reclaimer::Reclaimer;
 use crate::log_record::{self, Kind};
 use crate::log_writer::{Operation, QUEUE_MAX, Step, Writer};
 use crate::state_machine::Committed;
@@ -153,7 +154,9 @@ impl RocksLog {
 
     fn start(db: Arc<DB>, watermark: Watermark, fatal: Fatal) -> io::Result<RocksLog> {
         let (sender, queue) = mpsc::channel(QUEUE_MAX);
-        let writer = Writer { db: Arc::clone(&db), watermark, queue, fatal: fatal.clone() };
+        let reclaimer = Reclaimer::start(Arc::clone(&db))?;
+        let writer =
+            Writer { db: Arc::clone(&db), watermark, queue, reclaimer, fatal: fatal.clone() };
         let writer =
             std::thread::Builder::new().name("raft-log".to_owned()).spawn(|| writer.run())?;
         let shared = Shared { db, queue: Some(sender), writer: Some(writer), fatal };
@@ -302,6 +305,11 @@ impl RocksGroupLog {
     /// Returns the position of the last entry.
     pub fn last(&self) -> Option<LogPosition> {
         self.tail.lock().last.as_ref().map(convert::position)
+    }
+
+    /// Returns the newest entry that does not fit into the last `bytes` of the log.
+    pub fn last_before(&self, bytes: u64) -> Option<u64> {
+        self.tail.lock().sizes.last_before(bytes)
     }
 
     /// Returns whether the log has a vote: if so, this node may have granted a lease.
@@ -487,6 +495,32 @@ mod tests {
         assert_eq!(syncs(&log), 2);
         group.truncate_after(None).await.unwrap();
         assert_eq!(syncs(&log), 3);
+    }
+
+    #[tokio::test]
+    async fn purged_entries_leave_the_disk_without_further_writes() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = RocksLog::open(folder.path(), Fatal::new()).unwrap();
+        let mut group = log.group(GroupId(1)).unwrap();
+        let id = |index| LogId { leader_id: LeaderId { term: 1, node_id: 1.into() }, index };
+        for index in 0..20 {
+            let commands = crate::type_config::Commands(vec![vec![7; 512 << 10].into()]);
+            let entry = Entry { log_id: id(index), payload: EntryPayload::Normal(commands) };
+            group.blocking_append([entry]).await.unwrap();
+        }
+        log.shared.db.flush().unwrap();
+        assert_eq!(log.group(GroupId(1)).unwrap().last_before(2 << 20), Some(16));
+        group.purge(id(16)).await.unwrap();
+        assert_eq!(group.last_before(2 << 20), None);
+        let began = tokio::time::Instant::now();
+        while log.shared.db.live_files().unwrap().iter().map(|of| of.size).sum::<usize>() > 2 << 20
+        {
+            assert!(began.elapsed().as_secs() < 30, "the tables keep their size");
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+        drop((group, log));
+        let span = RocksLog::examine(folder.path()).unwrap()[&GroupId(1)];
+        assert_eq!(span.last.unwrap().index, LogIndex(19));
     }
 
     #[tokio::test]

@@ -21,7 +21,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::convert;
-use crate::log_cache::cut_to_bytes;
+use crate::log_cache::{cut_to_bytes, entry_bytes};
+use crate::log_sizes;
 use crate::type_config::{Entry, LogId, TypeConfig, Vote};
 
 /// The log of all groups of a simulated node. Clones share it. It survives crashes of the node.
@@ -206,6 +207,14 @@ impl MemoryGroupLog {
     /// Returns the position of the last entry.
     pub fn last(&self) -> Option<LogPosition> {
         self.with(|contents| contents.last().as_ref().map(convert::position))
+    }
+
+    /// Returns the newest entry that does not fit into the last `bytes` of the log.
+    pub fn last_before(&self, bytes: u64) -> Option<u64> {
+        self.with(|contents| {
+            let sizes = contents.entries.iter().map(|(index, of)| (*index, entry_bytes(of) as u64));
+            log_sizes::last_before(sizes, bytes)
+        })
     }
 
     /// Returns whether the log has a vote: if so, this node may have granted a lease.

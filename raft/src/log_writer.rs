@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::fatal::Fatal;
 use crate::log_cache::Tail;
+use crate::log_reclaimer::Reclaimer;
 use crate::log_record::{Kind, entry_key, key};
 use crate::type_config::TypeConfig;
 use crate::watermark::Watermark;
@@ -130,6 +131,7 @@ pub(crate) struct Writer {
     pub db: Arc<DB>,
     pub watermark: Watermark,
     pub queue: mpsc::Receiver<Operation>,
+    pub reclaimer: Reclaimer,
     pub fatal: Fatal,
 }
 
@@ -147,6 +149,11 @@ impl Writer {
             }
             let result = failed.as_deref().map_or(Ok(()), Err);
             for operation in operations {
+                match operation.step {
+                    Step::Purge { upto, .. } => self.reclaimer.note(operation.group, upto + 1),
+                    Step::Delete { .. } => self.reclaimer.note(operation.group, u64::MAX),
+                    Step::Append { .. } | Step::Vote { .. } | Step::Truncate { .. } => {}
+                }
                 operation.report(result);
             }
         }
@@ -156,6 +163,7 @@ impl Writer {
             tracing::warn!(%error, "the log could not be synced at shutdown");
         }
         self.db.cancel_all_background_work(true);
+        self.reclaimer.stop();
     }
 
     fn gather(&mut self, first: Operation) -> Vec<Operation> {

@@ -33,6 +33,12 @@ struct Inner {
     skipped: u32,
 }
 
+impl Inner {
+    fn is_active(&self) -> bool {
+        !self.transfers.is_empty() || self.until.is_some_and(|until| Instant::now() < until)
+    }
+}
+
 /// A transfer that a member has accepted.
 pub(crate) struct Transfer<'a> {
     pause: &'a PurgePause,
@@ -54,12 +60,15 @@ impl PurgePause {
         inner.transfers.iter().find(|(node, _)| *node == peer).map(|(_, began)| began.elapsed())
     }
 
+    /// Returns whether a member needs the log after a transfer.
+    pub fn is_active(&self) -> bool {
+        self.inner.lock().is_active()
+    }
+
     /// Returns whether a compaction that is due must be left out.
     pub fn skips_compaction(&self) -> bool {
         let mut inner = self.inner.lock();
-        let is_needed =
-            !inner.transfers.is_empty() || inner.until.is_some_and(|until| Instant::now() < until);
-        let skips = is_needed && inner.skipped < SKIPPED_MAX;
+        let skips = inner.is_active() && inner.skipped < SKIPPED_MAX;
         inner.skipped = if skips { inner.skipped + 1 } else { 0 };
         skips
     }

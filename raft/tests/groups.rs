@@ -329,7 +329,8 @@ async fn commands_that_wait_together_share_an_entry_in_a_ministry_and_in_no_clus
 
 #[tokio::test(start_paused = true)]
 async fn the_state_is_flushed_after_so_many_commands_however_few_their_entries() {
-    let compaction = Compaction { entries: 1_000_000, commands: 500, keep: 20 };
+    let compaction =
+        Compaction { entries: 1_000_000, commands: 500, keep: 20, ..Compaction::default() };
     let settings = Settings { compaction, ..Settings::simulation(1) };
     let mut cluster = Cluster::appointed(settings, &[1, 2, 3]).await;
     cluster.propose(1, 0..1).await;
@@ -347,6 +348,29 @@ async fn the_state_is_flushed_after_so_many_commands_however_few_their_entries()
         let kept = cluster.nodes[&number].list.len();
         assert!(kept >= 700, "{number} has flushed {kept} of 1201");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_is_bounded_in_bytes_and_shrinks_with_the_free_space() {
+    let compaction = Compaction { bytes: 24 << 20, ..Compaction::default() };
+    let settings = Settings { compaction, ..Settings::simulation(1) };
+    let cluster = Cluster::appointed(settings, &[1, 2, 3]).await;
+    cluster.propose(1, 0..1).await;
+    let mebibyte = Bytes::from(vec![0; 1 << 20]);
+    for _ in 0..40 {
+        cluster.group(1).propose(mebibyte.clone()).await.unwrap();
+    }
+    let kept = |number| {
+        let status = cluster.group(number).status();
+        status.last_log.index.0 - status.purged.0
+    };
+    sleep(SOON).await;
+    for number in [1, 2, 3] {
+        assert!((11..24).contains(&kept(number)), "{number} keeps {}", kept(number));
+    }
+    cluster.nodes[&2].groups.as_ref().unwrap().set_free_space(1 << 20);
+    sleep(SOON).await;
+    assert!(kept(2) < 8, "{}", kept(2));
 }
 
 #[tokio::test(start_paused = true)]

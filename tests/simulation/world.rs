@@ -53,7 +53,8 @@ pub const NODES_MIN: usize = 5;
 /// A start time in 2026, for realistic timestamps.
 const EPOCH_SECONDS: i64 = 1_770_000_000;
 /// A small log, so that it is compacted and snapshots are sent within a short run.
-const COMPACTION: Compaction = Compaction { entries: 300, commands: 500, keep: 150 };
+const COMPACTION: Compaction =
+    Compaction { entries: 300, commands: 500, keep: 150, bytes: 2 << 20 };
 
 thread_local! {
     static NODES: Cell<usize> = const { Cell::new(0) };
