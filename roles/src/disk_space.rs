@@ -66,12 +66,19 @@ impl DiskSpace {
         }
     }
 
-    /// Polls the usage of the disk `device` until dropped. The query can block, and a report must not.
-    pub async fn poll(self: Arc<Self>, device: String, chunks: Arc<ChunkStore>, threads: Threads) {
+    /// Polls the usage of the disk `device` until dropped. The query can block, and a report must not. `tell` gets the free bytes.
+    pub async fn poll(
+        self: Arc<Self>,
+        device: String,
+        chunks: Arc<ChunkStore>,
+        threads: Threads,
+        tell: impl Fn(u64),
+    ) {
         loop {
             let chunks = Arc::clone(&chunks);
             if let Some(Ok(usage)) = threads.call(move || chunks.usage()).await {
                 self.note(&device, &usage);
+                tell(usage.available);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -138,7 +145,7 @@ mod tests {
         disk.set_capacity(Some(100 << 20));
         let chunks = ChunkStore::open(disk.clone(), ChunkStoreOptions::new(Incarnation(1)));
         let (room, chunks) = (Arc::new(DiskSpace::default()), Arc::new(chunks.unwrap()));
-        tokio::spawn(Arc::clone(&room).poll("8:1".into(), chunks, Threads::InPlace));
+        tokio::spawn(Arc::clone(&room).poll("8:1".into(), chunks, Threads::InPlace, drop));
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert!(room.report().available_bytes > 50 << 20);
         disk.set_capacity(Some(1 << 20));

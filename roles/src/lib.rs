@@ -39,6 +39,7 @@ mod reporter;
 mod revival;
 mod services;
 mod snapshot;
+mod state_sizes;
 mod status;
 pub mod stored_state;
 pub mod storekeeper;

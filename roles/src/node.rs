@@ -53,6 +53,7 @@ use crate::replicas::Replicas;
 pub use crate::replicas::StartError;
 use crate::reporter::{KnownUsage, Reporter};
 use crate::services::ServiceRouter;
+use crate::state_sizes::StateSizes;
 pub use crate::status::NodeView;
 use crate::status::StatusSource;
 use crate::storekeeper::{Storekeeper, Threads};
@@ -217,6 +218,7 @@ impl Node {
             client_reports: Arc::default(),
             folder_level: Arc::default(),
             has_rejoined: false.into(),
+            sizes: StateSizes::new(Arc::clone(&kv)),
             meter: load,
         });
         let calls = Arc::new(NodeCalls {
@@ -266,7 +268,9 @@ impl Node {
         tasks.spawn(Arc::clone(&replicas).refill_diverged());
         tasks.spawn(log.clone().follow_revocations(revocations));
         tasks.spawn(president::run_when_elected(Arc::new(president)));
-        tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads));
+        let logs = groups.clone();
+        let bound_logs = move |free| logs.set_free_space(free);
+        tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads, bound_logs));
         tasks.spawn(Arc::clone(&calls.reporter).measure_load(threads));
         let folder_level = Arc::clone(&calls.reporter.folder_level);
         let (raise, store) = (parts.marker, Arc::clone(&chunks));

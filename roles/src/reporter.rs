@@ -23,6 +23,7 @@ use crate::disk_space::DiskSpace;
 use crate::folder_level::FolderLevel;
 use crate::load::NodeMeter;
 use crate::replicas::Replicas;
+use crate::state_sizes::StateSizes;
 use crate::storekeeper::{Storekeeper, Threads};
 
 /// The space in the file system, as last reported by the president. Clones share it.
@@ -47,6 +48,7 @@ pub struct Reporter {
     pub usage: KnownUsage,
     pub client_reports: Arc<ClientReports>,
     pub meter: Arc<NodeMeter>,
+    pub sizes: StateSizes,
     pub folder_level: Arc<FolderLevel>,
     /// See [`NodeHealth::has_rejoined`].
     pub has_rejoined: AtomicBool,
@@ -91,7 +93,7 @@ impl Reporter {
             reverted: self.groups.reverted_members().into_keys().collect(),
             has_rejoined: self.has_rejoined.load(Ordering::Relaxed),
         };
-        Checkup { incarnation: self.incarnation, health, history }
+        Checkup { incarnation: self.incarnation, health, history, state_bytes: self.sizes.last() }
     }
 
     /// Returns the load of the last complete interval.
@@ -103,12 +105,15 @@ impl Reporter {
         Some(load)
     }
 
-    /// Measures the load at regular intervals. Cancel safe.
+    /// Measures the load and the sizes at regular intervals. Cancel safe.
     pub async fn measure_load(self: Arc<Self>, threads: Threads) {
         loop {
             let epochs = self.replicas.all().iter().map(|of| (of.id(), of.reigned())).collect();
             let meter = Arc::clone(&self.meter);
             threads.call(move || meter.measure(epochs)).await;
+            let ministries = self.replicas.all().iter().map(|of| of.id()).collect();
+            let reporter = Arc::clone(&self);
+            threads.call(move || reporter.sizes.measure(ministries)).await;
             tokio::time::sleep(LOAD_INTERVAL).await;
         }
     }

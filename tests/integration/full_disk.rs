@@ -226,3 +226,31 @@ fn a_write_that_was_answered_stays_when_the_next_minister_has_no_room() {
     assert_eq!(fs::read(mount.join("held")).unwrap(), b"longer than it was");
     healthy(&mut cluster);
 }
+
+#[test]
+fn a_migration_ends_before_it_fills_the_disk_of_a_clerk() {
+    let mut cluster = cluster();
+    cluster.add_ministries(&["apart"]);
+    for number in 0..300 {
+        fs::write(cluster.mount(0).join(format!("apart/{number}")), b"kept").unwrap();
+    }
+    Program::new("sync").arg("-f").arg(cluster.mount(0)).ok();
+    let ministers = [1, 2].map(|ministry| cluster.minister(ministry));
+    let clerk = (0..3).find(|node| !ministers.contains(node)).unwrap();
+    // A file with a lock stays, so the merge lasts for some seconds.
+    let locked = File::open(cluster.mount(0).join("apart/0")).unwrap();
+    locked.lock().unwrap();
+    cluster.ctl(&["ministry", "merge", "2", "--batch-inodes", "1"]).ok();
+    let ballast = make_short(&cluster.data(clerk));
+    let cause = format!("the disk of node {} is too full", &cluster.id(clerk)[..8]);
+    wait::until_true(MINUTE, &cause, || cluster.json(&["events"]).to_string().contains(&cause));
+    drop(locked);
+    let refused = cluster.ctl(&["ministry", "merge", "2"]).fails();
+    assert!(refused.err.contains(&cause), "{refused}");
+    fs::remove_file(ballast).unwrap();
+    wait::until_true(MINUTE, "the merge succeeds", || {
+        cluster.ctl(&["ministry", "merge", "2", "--wait"]).run().status.success()
+    });
+    assert_eq!(fs::read_dir(cluster.mount(0).join("apart")).unwrap().count(), 300);
+    cluster.assert_all_run();
+}

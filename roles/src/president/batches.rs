@@ -18,6 +18,7 @@ use ministry_wire::migration::{BatchRequest, BatchStatus};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::context::PresidentContext;
+use super::migration_room;
 use super::migrations::{decide_batch, is_paced, ready_minister};
 use super::view::Decision;
 use crate::government::{Order, OrderReply};
@@ -38,6 +39,8 @@ pub(super) async fn drive(node: Arc<PresidentContext>, id: MapVersion) {
     while let Some(migration) = node.log.government().migration(id).cloned() {
         let decision = if must_abort {
             Decision { order: Order::AbortBatch { batch: migration.batch }, reason: String::new() }
+        } else if let Some(reason) = shortage_now(&node, &migration) {
+            Decision { order: Order::EndMigration { migration: id, remainder: None }, reason }
         } else if let Some(minister) = minister_now(&node, &migration) {
             let status = tokio::select! {
                 biased;
@@ -74,10 +77,16 @@ fn minister_now(node: &PresidentContext, migration: &Migration) -> Option<NodeId
     ready_minister(&node.log.government(), &last_reports, migration)
 }
 
+fn shortage_now(node: &PresidentContext, migration: &Migration) -> Option<String> {
+    let last_reports = node.failure_detector.snapshot(Instant::now());
+    migration_room::shortage(&node.log.government(), &last_reports, migration)
+}
+
 /// Returns when it is of no use to wait for this minister.
 async fn interrupted(node: &PresidentContext, migration: &Migration, minister: NodeId) {
     while node.log.government().migration(migration.id).is_some()
         && minister_now(node, migration) == Some(minister)
+        && shortage_now(node, migration).is_none()
     {
         sleep(HEARTBEAT_INTERVAL).await;
     }

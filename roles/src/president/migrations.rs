@@ -10,8 +10,8 @@ use ministry_types::{InodeId, MinistryId, NodeId};
 use ministry_wire::admin::{MigrationGoal, MigrationRequest};
 use ministry_wire::migration::BatchStatus;
 
-use super::placement;
 use super::view::{Decision, LastReports, View, is_served};
+use super::{migration_room, placement};
 use crate::government::{Government, NewMigration, Order};
 
 /// Failed batches in a row after which a migration is given up. They take about three minutes.
@@ -64,6 +64,11 @@ pub fn resolve(view: &View<'_>, request: MigrationRequest) -> Result<NewMigratio
             return Err(format!("ministry {id} is down: {why}"));
         }
     }
+    // The size of a subtree is not known, so only the check before each batch limits it.
+    let size = migration_room::size(government, view.last_reports, source);
+    let bytes = size.filter(|_| kind == MigrationKind::Merge).unwrap_or(0);
+    let receivers = [new.members.clone(), migration_room::holders(government, target)].concat();
+    migration_room::check(view.last_reports, &receivers, bytes)?;
     Ok(new)
 }
 

@@ -11,13 +11,15 @@ use ministry_types::load::Permille;
 use ministry_types::{MinistryId, NodeId, mutant};
 
 use crate::cluster::Cluster;
-use crate::input::{Ministry, NodeIndex, Obstacle, Unfit};
+use crate::input::{Ministry, NodeIndex, Obstacle, Unfit, room_needed};
 use crate::proposal::{Goal, Prediction, Proposal};
 
 /// Nodes of the cluster for each migration or copy that may run.
 const NODES_PER_COPY: usize = 10;
 /// Ministries that the policy may make for each node.
 const MINISTRIES_PER_NODE: usize = 2;
+/// Largest ministry that the policy makes by a merge. Otherwise three nodes would get all metadata of an idle cluster.
+const MERGED_BYTES_MAX: u64 = 2 << 30;
 
 /// The hard limit that an order would break.
 #[derive(Debug, Clone, Copy)]
@@ -125,6 +127,7 @@ impl<'a> HardLimits<'a> {
         for node in migrated_to.chain(loaded).chain(&proposal.to) {
             self.check_receiver(*node, rule)?;
         }
+        self.check_size(proposal)?;
         self.check_reversal(proposal)?;
         self.check_layout(proposal)?;
         let prediction = proposal.predict(self.cluster);
@@ -180,7 +183,7 @@ impl<'a> HardLimits<'a> {
     }
 
     /// Checks that a node may get load.
-    pub fn check_receiver(&self, index: NodeIndex, rule: Rule) -> Result<(), Objection> {
+    fn check_receiver(&self, index: NodeIndex, rule: Rule) -> Result<(), Objection> {
         let node = &self.cluster.nodes[index];
         let why = match node.unfit {
             Some(Unfit::Silent) => "does not answer",
@@ -195,6 +198,45 @@ impl<'a> HardLimits<'a> {
             None => return self.check_free(index, rule),
         };
         Err(Objection::Node(node.id, why))
+    }
+
+    /// The size of a subtree is not known, so a split needs room for its whole source too.
+    fn check_size(&self, proposal: &Proposal<'_>) -> Result<(), Objection> {
+        let Proposal { rule, ministry, target, .. } = *proposal;
+        if !copies(rule) || mutant!("balancer-ignores-sizes") {
+            return Ok(());
+        }
+        if let (Rule::Merge, Some(target)) = (rule, target) {
+            let sizes = ministry.bytes.zip(target.bytes);
+            let (own, other) =
+                sizes.ok_or(Objection::Ministry(ministry.id, "has no known size"))?;
+            let too_large =
+                Objection::Ministry(ministry.id, "and its parent are too large to merge");
+            require(own.saturating_add(other) <= MERGED_BYTES_MAX, too_large)?;
+        }
+        let receivers = match target {
+            Some(target) => target.members().map(|member| member.node).collect(),
+            None if rule == Rule::Split => proposal.voters.clone(),
+            None => Vec::from_iter(proposal.to),
+        };
+        receivers.into_iter().try_for_each(|node| self.check_room(node, ministry))
+    }
+
+    /// Checks that a node may become a member for a proposal.
+    pub fn check_newcomer(&self, index: NodeIndex, of: &Proposal<'_>) -> Result<(), Objection> {
+        self.check_receiver(index, of.rule)?;
+        if mutant!("node-without-room-is-chosen") {
+            Ok(())
+        } else {
+            self.check_room(index, of.ministry)
+        }
+    }
+
+    /// Checks that the disk of a node can take a copy of a ministry.
+    fn check_room(&self, index: NodeIndex, ministry: &Ministry) -> Result<(), Objection> {
+        let (node, needed) = (&self.cluster.nodes[index], room_needed(ministry.bytes.unwrap_or(0)));
+        let fits = node.room.is_none_or(|room| room >= needed);
+        require(fits, Objection::Node(node.id, "has too little disk space for the metadata"))
     }
 
     fn check_free(&self, index: NodeIndex, rule: Rule) -> Result<(), Objection> {

@@ -68,6 +68,14 @@ pub struct Node {
     pub is_copying: bool,
     /// Its last report.
     pub usage: Option<Usage>,
+    /// The bytes of its disk that copies of metadata may use, if they are known.
+    pub room: Option<u64>,
+}
+
+/// Returns the room that a node needs to take so many bytes of metadata. They pass through its log and a compaction, and
+/// the newest ones are not measured yet.
+pub fn room_needed(bytes: u64) -> u64 {
+    bytes.saturating_mul(2).saturating_add(16 << 20)
 }
 
 /// Why a node takes no further load.
@@ -117,6 +125,8 @@ pub struct Ministry {
     pub report: Option<MinisterLoad>,
     /// What must end before it is balanced.
     pub obstacle: Option<Obstacle>,
+    /// The size of its state at one member, if it is known.
+    pub bytes: Option<u64>,
 }
 
 impl Ministry {

@@ -274,6 +274,7 @@ impl Model {
             clerks,
             report,
             obstacle: None,
+            bytes: Some(0),
         });
         self.holdings.entry(id).or_default();
     }

@@ -73,9 +73,8 @@ impl<'a> Placement<'a> {
     ) -> Result<NodeIndex, String> {
         let cluster = self.cluster;
         let is_wanted = |node: &NodeIndex| !peers.contains(node) && is_wanted(*node);
-        let is_fit = |node: &NodeIndex| {
-            is_wanted(node) && limits.check_receiver(*node, proposal.rule).is_ok()
-        };
+        let is_fit =
+            |node: &NodeIndex| is_wanted(node) && limits.check_newcomer(*node, proposal).is_ok();
         let apart = self.by_utilization().filter(|node| !self.shares_domain(*node, peers));
         // The proposal may take load from the present members, which makes them better than they seem.
         let shortlist = (apart.filter(is_fit).take(SHORTLIST))
@@ -94,7 +93,7 @@ impl<'a> Placement<'a> {
         });
         ranks.min().map(|rank| rank.node).ok_or_else(|| {
             let nearest = self.by_utilization().find(is_wanted);
-            match nearest.and_then(|node| limits.check_receiver(node, proposal.rule).err()) {
+            match nearest.and_then(|node| limits.check_newcomer(node, proposal).err()) {
                 Some(objection) => format!("no node can take the load ({objection})"),
                 None => "no other node has room".to_owned(),
             }
@@ -111,7 +110,7 @@ impl<'a> Placement<'a> {
             self.by_utilization().filter(|node| proposal.nodes().all(|it| it != *node));
         let describe = |node| {
             let (name, load) = (self.cluster.name(node), percent(self.cluster.utilization(node)));
-            match limits.check_receiver(node, proposal.rule) {
+            match limits.check_newcomer(node, proposal) {
                 Err(Objection::Node(_, why)) => format!("{name} {why}"),
                 _ if self.shares_domain(node, &proposal.voters) => {
                     format!("{name} at {load} in a member's failure domain")

@@ -270,6 +270,11 @@ impl Kv for RocksKv {
         self.store.db.flush_opt(&options).map_err(|error| self.store.failed("flush", &error))
     }
 
+    /// Reads only indexes. Leaves the memtables out, and counts deleted records until their compaction.
+    fn stored_bytes(&self, from: &[u8], to: &[u8]) -> Result<u64, KvError> {
+        Ok(self.store.db.get_approximate_sizes(&[rocksdb::Range::new(from, to)]).iter().sum())
+    }
+
     fn view(&self) -> Box<dyn KvRead + Send> {
         Box::new(View::new(Arc::clone(&self.store), true))
     }

@@ -54,6 +54,16 @@ pub trait Kv: KvRead + Send + Sync + 'static {
     /// Makes all earlier writes durable. Blocks.
     fn flush(&self) -> Result<(), KvError>;
 
+    /// Estimates the space of the records from `from` (included) to `to` (excluded). Blocks.
+    fn stored_bytes(&self, from: &[u8], to: &[u8]) -> Result<u64, KvError> {
+        let mut bytes = 0;
+        self.scan(from, to, &mut |key, value| {
+            bytes += (key.len() + value.len()) as u64;
+            ControlFlow::Continue(())
+        })?;
+        Ok(bytes)
+    }
+
     /// Returns a consistent view of the current records.
     fn view(&self) -> Box<dyn KvRead + Send>;
 

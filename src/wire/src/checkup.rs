@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::stores::{StoreHealth, StoreHistory};
-use ministry_types::{Incarnation, NodeId, PgId};
+use ministry_types::{Incarnation, MinistryId, NodeId, PgId};
 use serde::{Deserialize, Serialize};
 
 /// How the wall clock of a node compares with those of the electors.
@@ -46,6 +46,8 @@ pub struct Checkup {
     pub health: NodeHealth,
     /// What its store knows of the processes that the president has named.
     pub history: StoreHistory,
+    /// About how much of its disk the state of each of its ministries takes.
+    pub state_bytes: BTreeMap<MinistryId, u64>,
 }
 
 /// What the president knows beyond [`crate::admin::Status`]. Empty at other nodes.

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::reports::LoadReports;
 use crate::government::{Government, Ministry};
+use crate::president::migration_room;
 use crate::president::storage_nodes::has_room;
 use crate::president::view::{View, is_served};
 
@@ -38,7 +39,7 @@ impl RoleChanges {
             .collect();
         let mut roles: BTreeMap<NodeId, Roles> = BTreeMap::new();
         for (id, ministry) in government.ministries() {
-            let nodes = nodes_of(government, *id, ministry);
+            let nodes = nodes_of(government, *id);
             disturbed.extend(nodes.iter().filter(|_| migrated.contains(id)));
             for node in &nodes {
                 roles.entry(*node).or_default().push((*id, ministry.epoch, nodes.clone()));
@@ -57,9 +58,8 @@ impl RoleChanges {
     }
 }
 
-fn nodes_of(government: &Government, id: MinistryId, ministry: &Ministry) -> BTreeSet<NodeId> {
-    let joining = ministry.replacement.map(|replacement| replacement.joining);
-    ministry.members.iter().chain(government.learners(id)).copied().chain(joining).collect()
+fn nodes_of(government: &Government, id: MinistryId) -> BTreeSet<NodeId> {
+    migration_room::holders(government, id).into_iter().collect()
 }
 
 /// Returns the input of a round, without timers.
@@ -83,7 +83,7 @@ pub fn gather(
             false => obstacle(view, id, ministry),
         };
         if let Some(Obstacle::Migrating | Obstacle::ChangingMembers) = obstacle {
-            copying.extend(nodes_of(government, id, ministry));
+            copying.extend(nodes_of(government, id));
         }
         copies += usize::from(obstacle == Some(Obstacle::ChangingMembers));
         let described = describe(view, reports, &ids, id, ministry);
@@ -133,6 +133,7 @@ fn nodes(view: &View<'_>, reports: &LoadReports, changes: &RoleChanges, now: Ins
             settled_for: changes.nodes.get(&id).map_or(Duration::ZERO, |(_, since)| now - *since),
             is_copying: changes.copying.contains(&id),
             usage,
+            room: migration_room::room(view.last_reports, id),
         }
     });
     nodes.collect()
@@ -144,7 +145,7 @@ fn lag(view: &View<'_>, id: MinistryId, ministry: &Ministry, node: NodeId) -> Op
 
 fn obstacle(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Obstacle> {
     let government = view.government;
-    let nodes = nodes_of(government, id, ministry);
+    let nodes = nodes_of(government, id);
     let is_served = is_served(view.last_reports, id, ministry);
     let is_filling = |node: &NodeId| {
         is_served
@@ -197,5 +198,6 @@ fn describe(
         clerks: clerks.filter_map(member).collect(),
         report: load(minister).filter(|_| is_complete).and_then(|load| load.minister.clone()),
         obstacle: None,
+        bytes: migration_room::size(view.government, view.last_reports, id),
     })
 }

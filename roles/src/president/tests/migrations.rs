@@ -330,3 +330,35 @@ fn after_random_migrations_and_a_merge_of_all_one_interval_is_left() {
     world.assert_one_ministry_has_all();
     assert_eq!(world.government.ended_migrations().count(), 64);
 }
+
+#[test]
+fn a_migration_begins_and_goes_on_only_while_it_fits_on_each_member_of_its_target() {
+    use crate::president::checkups::LastCheckup;
+    use crate::president::migration_room::shortage;
+
+    let (mut world, ..) = World::governed();
+    world.migrate(split(100, &[]), "/a", 100..200);
+    world.work();
+    let root = world.government.ministries()[&ONE].clone();
+    let clerk = *root.members.iter().find(|node| Some(**node) != root.minister).unwrap();
+    let leave = |world: &mut World, mebibytes: u64| {
+        let disk = &mut world.last_reports.get_mut(&clerk).unwrap().report_mut().unwrap().disk;
+        (disk.total_bytes, disk.available_bytes) = (512 << 20, mebibytes << 20);
+    };
+    (0..5).for_each(|i| world.check_up(i, Default::default(), Default::default()));
+    for last in world.last_reports.values_mut() {
+        if let LastCheckup::Done { checkup, .. } = &mut last.checkup {
+            std::sync::Arc::make_mut(checkup).state_bytes.insert(TWO, 78 << 20);
+        }
+    }
+    leave(&mut world, 200);
+    assert_refused(world.request(merge(2), ""), &format!("node {} is too full", clerk.short()));
+    let migration = world.begin(move_to(100, 1), "/a");
+    assert_eq!(shortage(&world.government, &world.last_reports, &migration), None);
+    leave(&mut world, 52);
+    assert!(shortage(&world.government, &world.last_reports, &migration).is_some());
+    world.order(cancel(&migration)).unwrap();
+    assert_refused(world.request(move_to(100, 1), "/a"), "too full");
+    leave(&mut world, 250);
+    world.begin(merge(2), "");
+}

@@ -74,6 +74,7 @@ impl Input {
                 ..MinisterLoad::default()
             }),
             obstacle: None,
+            bytes: Some(0),
         };
         ministry.members().for_each(|member| self.burden(member.node, member.total()));
         self.ministries.push(ministry);

@@ -156,6 +156,29 @@ fn only_quiet_ministries_of_the_policy_are_merged() {
 }
 
 #[test]
+fn only_small_ministries_that_fit_on_each_member_of_their_parent_are_merged() {
+    let sized = |own: Option<u64>, parent: u64, room: u64| {
+        let mut input = quiet();
+        input.ministries[0].bytes = Some(parent << 20);
+        input.ministries[1].bytes = own.map(|own| own << 20);
+        input.nodes[2].room = Some(room << 20);
+        input
+    };
+    assert_eq!(sized(Some(78), 1, 200).decision(3600).text(), "merge ministry 2 into ministry 1");
+    for mut input in [sized(Some(78), 1, 112), sized(Some(78), 2000, 9000), sized(None, 1, 9000)] {
+        assert_eq!(input.run(3700).decisions, []);
+    }
+}
+
+#[test]
+fn a_split_passes_over_a_node_without_room() {
+    let mut input = saturated(7);
+    let chosen = input.clone().decision(30).members[0];
+    input.nodes[usize::from(chosen.0[0])].room = Some(0);
+    assert!(!input.decision(30).members.contains(&chosen));
+}
+
+#[test]
 fn an_incomplete_merge_is_tried_again_later() {
     let mut input = quiet();
     let step = input.decision(3600).step;
