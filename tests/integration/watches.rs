@@ -162,6 +162,13 @@ done
 echo 3 >> "$A/inbox/conf"
 next modified
 test -z "$(watch "$B/inbox/conf" --cursor conf --wait 1s)"
+
+mkdir "$A"/{site,next}; ln -s site "$A/link"
+watch "$B/link/" --cursor link --count 0
+touch "$A/site/page"
+test "$(watch "$B/link/" --cursor link --count 1)" = "created $B/link/page"
+(until [ -e swapped ]; do sleep 0.1; done; mv "$A/site" "$A/former"; mv "$A/next" "$A/site") &
+fails_with 'directory was replaced' watch "$B/site/conf" --cursor swapped --wait 45s
 "#;
 
 const BAD_INPUT: &str = r#"

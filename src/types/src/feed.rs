@@ -182,7 +182,7 @@ impl FeedEntry {
 pub struct Publication {
     /// The ministry.
     pub source: MinistryId,
-    /// The offsets in its outbox. If empty, it only asks how far that is published.
+    /// The offsets in its outbox. If empty, it has some events of the next change, or only asks how far that is published.
     pub offsets: Range<u64>,
     /// The entries, with whole paths.
     pub entries: Vec<FeedEntry>,

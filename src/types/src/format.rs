@@ -69,6 +69,12 @@ impl FeatureLevel {
     /// From this level on, `mtime` does not follow a `ctime` that a wrong clock has put into the future.
     pub const PRESENT_MTIME: FeatureLevel = FeatureLevel(3);
 
+    /// From this level on, the trash keeps each directory that leads to a name in it, and a journal has the minister's time.
+    pub const TRASH_PATHS: FeatureLevel = FeatureLevel(3);
+
+    /// From this level on, the events of one change can be published in parts.
+    pub const PARTIAL_PUBLICATIONS: FeatureLevel = FeatureLevel(3);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

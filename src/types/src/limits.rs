@@ -470,7 +470,7 @@ pub const FEED_RETENTION: Duration = Duration::from_secs(24 * 3600);
 ///
 /// When met: changes go on without events, and all watches fail.
 pub const OUTBOX_BYTES_MAX: usize = 64 << 20;
-/// Bytes of all paths of one change in the change feed, with the permissions of their directories.
+/// Bytes of the path of an event in the change feed, with the permissions of its directories.
 ///
 /// When met: the watches of the volume fail.
 pub const EVENT_BYTES_MAX: usize = 64 << 10;

@@ -1,6 +1,6 @@
 //! A watcher gets each change once, with its path and in its order, while ministers fail and directories migrate.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,7 +75,35 @@ pub fn play(run: &mut Run) -> Option<()> {
             "inode {inode} had the changes {made:?}, but the events {seen:?}"
         ));
     }
+    call(run, change_file_with_many_names)?;
     (!trace::is_broken()).then_some(())
+}
+
+/// Their paths are too long for one publication.
+async fn change_file_with_many_names(client: Client) -> Result<(), FsError> {
+    const NAMES: usize = 300;
+    let mut directory = InodeId::ROOT;
+    for _ in 0..14 {
+        directory = mkdir(&client, directory, &"d".repeat(250)).await?;
+    }
+    let mut watch = client.watch(&me(), directory, WatchOptions::tree()).await.unwrap();
+    let file = client.create(&me(), directory, b"0", NewObject::file(0o644)).await?.inode;
+    for number in 1..NAMES {
+        client.link(&me(), file, directory, number.to_string().as_bytes()).await?;
+    }
+    let private = SetAttributes { permissions: Some(0o600), ..Default::default() };
+    client.setattr(&me(), file, private).await?;
+    let mut paths = BTreeSet::new();
+    while paths.len() < NAMES {
+        match watch.next().await {
+            Ok(event) if event.kind != Attributes || paths.insert(event.path.clone()) => {}
+            other => {
+                trace::breach(format_args!("after {} names, a watch gives {other:?}", paths.len()));
+                break;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Builds a directory on one side of the border, and takes it apart on the other.

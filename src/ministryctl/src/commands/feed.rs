@@ -1,5 +1,6 @@
 //! `watch`: follows the change feed. The cursor is stored only behind delivered events.
 
+mod anchor;
 mod cursor_file;
 mod delivery;
 
@@ -12,7 +13,7 @@ use ministry_client::{Cursor, Watch, WatchError, WatchEvent, WatchOptions};
 use ministry_report::schema::FeedOffOut;
 use ministry_types::text::{PathText, printable};
 use ministry_types::volumes::{Volume, VolumeSetting};
-use ministry_types::{FileKind, FsError};
+use ministry_types::{FileKind, FsError, InodeId};
 use tokio::time::{Instant, timeout};
 
 use super::argument::{self, Argument, Last};
@@ -22,6 +23,7 @@ use crate::access::Access;
 use crate::cli::Global;
 use crate::cli::feed::FeedArgs;
 use crate::failure::{Failure, Kind};
+use anchor::Anchor;
 use delivery::Delivery;
 
 /// Interval at which the cursor is stored without events, so that the changes of others do not make it too old.
@@ -46,13 +48,14 @@ pub async fn run(global: &Global, args: &FeedArgs) -> Result<(), Failure> {
     let begun = begun.await.unwrap_or_else(|_| Err(explain(args, &FsError::TimedOut.into())));
     // A watch needs no session, so nobody waits for this program when it is killed.
     connection.client.shutdown().await;
-    let (watch, is_of_name) = begun?;
+    let (watch, parent) = begun?;
     let mut directory = std::path::absolute(argument::from_root(&args.path).unwrap_or(&args.path))?;
-    if is_of_name {
+    if parent.is_some() {
         directory.pop();
     }
     let delivery = Delivery { directory, program: args.exec.as_deref(), json: global.json };
-    Follower { args, watch, stored }.follow(&delivery).await
+    let anchor = parent.map(|directory| Anchor { global, args, directory });
+    Follower { args, watch, anchor, stored }.follow(&delivery).await
 }
 
 fn check_program(args: &FeedArgs) -> Result<(), Failure> {
@@ -86,13 +89,13 @@ async fn check_cursor(
     Ok(())
 }
 
-/// Also returns whether it watches the last name of the path, and not a directory.
+/// Also returns the parent if it watches the last name of the path, and not a directory.
 async fn begin(
     connection: &Connection,
     args: &FeedArgs,
     path: &Path,
     cursor: Option<&Cursor>,
-) -> Result<(Watch, bool), WatchError> {
+) -> Result<(Watch, Option<InodeId>), WatchError> {
     let Connection { client, caller, .. } = connection;
     let resumed = |options: WatchOptions| match cursor {
         Some(cursor) => options.after(cursor.clone()),
@@ -105,7 +108,7 @@ async fn begin(
             match client.watch(caller, found.inode, resumed(options)).await {
                 // It may have been no directory when the cursor was taken.
                 Err(WatchError::ForeignCursor) => {}
-                begun => return Ok((begun?, false)),
+                begun => return Ok((begun?, None)),
             }
         }
         Ok(_) | Err(FsError::NotFound) => {}
@@ -117,7 +120,7 @@ async fn begin(
     if found.is_err() && cursor.is_none() && args.count.is_none() && stderr().is_terminal() {
         eprintln!("{} does not exist: waiting for that name", printable(&args.path.text()));
     }
-    Ok((watch, true))
+    Ok((watch, Some(parent)))
 }
 
 fn explain(args: &FeedArgs, error: &WatchError) -> Failure {
@@ -140,6 +143,7 @@ fn explain(args: &FeedArgs, error: &WatchError) -> Failure {
 struct Follower<'a> {
     args: &'a FeedArgs,
     watch: Watch,
+    anchor: Option<Anchor<'a>>,
     /// What the cursor's file has.
     stored: Option<Cursor>,
 }
@@ -169,6 +173,10 @@ impl Follower<'_> {
             self.store()?;
             if let Ok(event) = timeout(left.min(IDLE_STORE), self.watch.next()).await {
                 return event.map(Some).map_err(|error| explain(self.args, &error));
+            }
+            // A short `--wait` must end in time. Its cursor tells the next watch.
+            if let Some(anchor) = self.anchor.as_ref().filter(|_| left > IDLE_STORE) {
+                Box::pin(anchor.check()).await?;
             }
         }
         Ok(None)

@@ -13,9 +13,6 @@ use crate::acl_attributes::AclKind;
 use crate::records::{InodeRecord, Records, read_number};
 use crate::{Namespace, keys};
 
-/// More names than this exceed [`EVENT_BYTES_MAX`] with any paths.
-const NAMES_READ: usize = EVENT_BYTES_MAX / 32;
-
 impl Namespace {
     /// Returns the entries that name an inode of this ministry.
     pub fn naming_entries(&self, state: &dyn KvRead, inode: InodeId) -> Result<Vec<Link>, KvError> {
@@ -45,8 +42,7 @@ impl Records<'_> {
             None => self.each(&self.keys.backlinks(inode), |key, _| {
                 let directory = InodeId(keys::number_before_last(key).unwrap_or_default());
                 links.push(Link { directory, cookie: read_number(key)?, inode });
-                let is_enough = links.len() >= NAMES_READ;
-                Ok(if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+                Ok(ControlFlow::Continue(()))
             })?,
         }
         Ok(links)

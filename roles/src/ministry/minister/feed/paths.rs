@@ -60,12 +60,12 @@ impl Minister {
         Ok(path)
     }
 
-    fn naming_entries(&self, inode: InodeId) -> Result<Vec<Link>, Refusal> {
+    pub(super) fn naming_entries(&self, inode: InodeId) -> Result<Vec<Link>, Refusal> {
         self.read(|state| self.member.machine.namespace().naming_entries(state, inode))
     }
 
     /// Fails while a directory on the way migrates, or a name is being changed.
-    async fn path_of_entry(&self, entry: Link) -> Result<Vec<Component>, Refusal> {
+    pub(super) async fn path_of_entry(&self, entry: Link) -> Result<Vec<Component>, Refusal> {
         let (mut path, mut next) = (Vec::new(), Some(entry));
         while let Some(from) = next.filter(|_| path_bytes(&path) <= EVENT_BYTES_MAX) {
             let owner = self.member.context.map.borrow().ownership.owner(from.directory);

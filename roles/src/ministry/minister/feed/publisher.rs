@@ -1,13 +1,14 @@
-//! Moves the outbox into the feed, in order and exactly once.
+//! Moves the outbox into the feed, in order and exactly once. Only the events of a file with thousands of names can be repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use ministry_namespace::FeedStep;
 use ministry_types::feed::{Change, FeedEntry, Gap, Publication, path_bytes};
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{COMMAND_BYTES_MAX, EVENT_BYTES_MAX};
-use ministry_types::{FileKind, InodeId, MinistryId};
+use ministry_types::{FileKind, InodeId, MinistryId, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -36,7 +37,7 @@ impl Minister {
     /// In the root ministry: returns how far the source's outbox is published, after this part. Cancel safe.
     pub async fn publish(&self, part: Publication) -> Result<u64, Refusal> {
         let (namespace, source) = (self.member.machine.namespace(), part.source);
-        if part.offsets.is_empty() {
+        if part.offsets.is_empty() && part.entries.is_empty() {
             self.linearize().await?;
         } else {
             self.log_feed(FeedStep::Publish(self.member.context.clock.now(), part)).await?;
@@ -91,9 +92,8 @@ impl Publisher<'_> {
         }
         self.next = None;
         let part = self.gather(next).await?;
-        let (count, is_last) = (part.entries.len(), part.offsets.end >= offsets.end);
+        let is_last = part.offsets.end >= offsets.end;
         self.send(part).await?;
-        metrics::counter!("ministry_feed_events_total").increment(count as u64);
         if is_last {
             sleep_until(began + ROUND_INTERVAL).await;
         }
@@ -101,7 +101,7 @@ impl Publisher<'_> {
     }
 
     async fn send(&mut self, part: Publication) -> Result<(), Refusal> {
-        let minister = self.minister;
+        let (minister, count) = (self.minister, part.entries.len());
         let next = if minister.member.ministry == MinistryId::ROOT {
             minister.publish(part).await?
         } else {
@@ -110,6 +110,7 @@ impl Publisher<'_> {
             });
             call.await?
         };
+        metrics::counter!("ministry_feed_events_total").increment(count as u64);
         self.next = Some(next);
         minister.state.feed.published.send_replace(next);
         Ok(())
@@ -126,6 +127,12 @@ impl Publisher<'_> {
         for (entry, entry_end) in stored {
             let whole = match entry {
                 FeedEntry::Change(change) => match found.get(&change.top()) {
+                    Some(Some(paths)) if self.needs_parts(paths)? => {
+                        if end == from {
+                            (entries, end) = (self.publish_names(&change, from).await?, entry_end);
+                        }
+                        break;
+                    }
                     Some(above) => self.complete(&change, above.as_ref()),
                     None => break,
                 },
@@ -143,6 +150,52 @@ impl Publisher<'_> {
             return Err(Refusal::Unknown);
         }
         Ok(Publication { source, offsets: from..end, entries })
+    }
+
+    /// Returns whether these are the first of more paths than one event may have.
+    fn needs_parts(&self, paths: &Paths) -> Result<bool, Refusal> {
+        Ok(paths.len() > 1
+            && paths.iter().map(|path| path_bytes(path)).sum::<usize>() > EVENT_BYTES_MAX
+            && self.minister.level()? >= FeatureLevel::PARTIAL_PUBLICATIONS
+            && !mutant!("many-names-are-a-gap"))
+    }
+
+    /// Publishes the change at an offset for each name of its file, in parts. Returns the last part.
+    async fn publish_names(
+        &mut self,
+        change: &Change,
+        offset: u64,
+    ) -> Result<Vec<FeedEntry>, Refusal> {
+        let (minister, source) = (self.minister, self.minister.member.ministry);
+        let (mut left, mut last_found) = (minister.naming_entries(change.inode)?, Instant::now());
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while let Some(&name) = left.last() {
+            let Ok(path) = minister.path_of_entry(name).await else {
+                minister.check_serves()?;
+                if last_found.elapsed() >= PATH_TIMEOUT {
+                    entries.extend(self.complete(change, None));
+                    break;
+                }
+                sleep(ROUND_INTERVAL).await;
+                // A name that is gone has an event of its own.
+                let names = minister.naming_entries(change.inode)?;
+                let names = BTreeSet::from_iter(names.iter().map(|of| (of.directory, of.cookie)));
+                left.retain(|of| names.contains(&(of.directory, of.cookie)));
+                continue;
+            };
+            left.pop();
+            last_found = Instant::now();
+            let event = self.complete(change, Some(&vec![path]));
+            bytes += event.iter().map(FeedEntry::bytes).sum::<usize>();
+            entries.extend(event);
+            if bytes > PUBLICATION_BYTES {
+                let entries = std::mem::take(&mut entries);
+                self.send(Publication { source, offsets: offset..offset, entries }).await?;
+                bytes = 0;
+            }
+            tokio::task::consume_budget().await;
+        }
+        Ok(entries)
     }
 
     /// Returns the paths of the tops of the first entries. `None`: that path is given up.
