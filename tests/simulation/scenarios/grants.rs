@@ -13,17 +13,21 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_client::{Caching, Client, OpenFlags, RenameMode, SetAttributes};
+use ministry_namespace::announcement;
 use ministry_roles::government::{GrantOrder, Order};
 use ministry_transport::Subject;
 use ministry_types::grants::{Grant, IdMap, IdRange, Squash};
+use ministry_types::operations::{JournalStep, Operation};
 use ministry_types::volumes::VolumeId;
-use ministry_types::{Attributes, ClientId, FsError, InodeId};
+use ministry_types::{Attributes, ClientId, FsError, InodeId, Timestamp};
 use tokio::time::sleep;
 
 use self::probe::Verdict;
 use self::requests::{FILE, Place};
 use self::sweeps::{Places, Sweeper, expect};
-use super::programs::{RECOVERS, Signal, call, create_volume, mkdir, recover, until_working};
+use super::programs::{
+    RECOVERS, Signal, call, create_volume, mkdir, recover, start_with, until_working,
+};
 use super::upheaval;
 use crate::clients::{WorldClock, connect_by, me};
 use crate::operator::Operator;
@@ -71,7 +75,8 @@ fn check(run: &mut Run) -> Option<bool> {
 
     let is_sound = run.steps(APPLIED)
         && sweep(run, READER, places, |of| of.read_only().boxed())
-        && sweep(run, SQUASHED, places, |of| of.ids().boxed());
+        && sweep(run, SQUASHED, places, |of| of.ids().boxed())
+        && journal_into_foreign_directory(run, places);
     let (is_over, rounds) = (Signal::default(), Arc::<AtomicUsize>::default());
     start_worker(run, is_over.clone(), Arc::clone(&rounds));
     let is_sound = is_sound
@@ -152,6 +157,34 @@ fn sweep(
 ) -> bool {
     let has_ended = start_sweeper(run, id, places, program);
     run.until("a sweep ends", RECOVERS, |_| has_ended.is_set())
+}
+
+/// A limited client journals the removal of an empty directory that another one has for itself.
+fn journal_into_foreign_directory(run: &mut Run, places: Places) -> bool {
+    let (parent, is_owned) = (places.inside[0].volume.root(), Signal::default());
+    let signal = is_owned.clone();
+    let is_removed = start_sweeper(run, TEAM, places, move |of| {
+        Box::pin(async move {
+            signal.wait().await;
+            let probe = of.probe(parent).await?;
+            let operation = Operation::RemoveDirectory { parent, name: "foreign".into() };
+            // Both steps have the same outcome, and so the same digest.
+            let step = JournalStep { operation, ..announcement(parent, Timestamp(1)) };
+            probe.send_journal(vec![step]).await?;
+            probe.close().await
+        })
+    });
+    start_with(run, "owner", Caching::Full, move |client| async move {
+        let own = mkdir(&client, parent, "foreign").await?;
+        mkdir(&client, own, "first").await?;
+        client.rmdir(&me(), own, b"first").await?;
+        client.sync_all().await?;
+        is_owned.set();
+        is_removed.wait().await;
+        expect("a removed directory", mkdir(&client, own, "late").await.is_ok(), false);
+        client.sync_all().await.map(|()| client)
+    });
+    until_working(run, 0)
 }
 
 /// Checks that a session is not renewed under the next grant.

@@ -217,11 +217,25 @@ impl GrantCheck {
             }
             Ok(Ok(()))
         };
-        if self.look(check)?.is_ok() {
-            return Ok(());
+        if self.look(check)?.is_err() {
+            self.minister.linearize().await?;
+            self.look(check)??;
         }
-        self.minister.linearize().await?;
-        self.look(check)?
+        self.spare_other_journals(request).await
+    }
+
+    /// Recalls what the steps reach by names too. The handler trusts a client to have these objects for itself.
+    async fn spare_other_journals(&self, request: &JournalRequest) -> Result<(), Refusal> {
+        let namespace = self.minister.member.machine.namespace();
+        let inodes = self.minister.read(|state| {
+            let mut inodes = Vec::new();
+            for step in &request.steps {
+                inodes.extend(namespace.affected(state, &step.operation)?.inodes());
+            }
+            Ok(inodes)
+        })?;
+        // The recalled journals may have given the names to other objects.
+        if self.minister.recall_foreign(self.session, inodes).await? { Err(busy()) } else { Ok(()) }
     }
 
     /// Passes a report on. Writes that the grant does not cover are lost, because they can be from before its change.

@@ -7,7 +7,7 @@ use ministry_namespace::Affected;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SESSION_TIMEOUT};
 use ministry_types::locks::{HeldLock, LockKind};
 use ministry_types::operations::Operation;
-use ministry_types::{ClientId, InodeId, SessionId};
+use ministry_types::{ClientId, InodeId, SessionId, mutant};
 use ministry_wire::minister::{
     ChangeRequest, LeaseKind, LeaseReport, LeasesRequest, LockReport, ObjectLeases, RecallsReply,
     RecallsRequest, Refusal, ReignId,
@@ -86,7 +86,26 @@ impl Minister {
         session: SessionId,
         inodes: BTreeSet<InodeId>,
     ) -> Result<Change<'_>, Refusal> {
-        self.begin_change(inodes.into_iter().collect(), Author::Journal(session)).await
+        let (inodes, deadline) = (Vec::from_iter(inodes), Instant::now() + ATTEMPT_TIMEOUT);
+        let mut change = self.state.leases.begin(Vec::new(), deadline).await?;
+        self.take_back(&mut change, inodes.clone(), Author::Journal(session), deadline).await?;
+        self.recall_foreign(session, inodes).await?;
+        change.begin_logging();
+        Ok(change)
+    }
+
+    /// Recalls those objects of a client's journal that another client has in its own, whose steps would fail after a foreign
+    /// change. Only a modified client or a late request has any. Returns whether there were some.
+    pub(super) async fn recall_foreign(
+        &self,
+        session: SessionId,
+        mut inodes: Vec<InodeId>,
+    ) -> Result<bool, Refusal> {
+        inodes.retain(|inode| self.state.leases.is_journaled_by_others(session, *inode));
+        if inodes.is_empty() || mutant!("journal-enters-a-foreign-directory") {
+            return Ok(false);
+        }
+        self.share(inodes, &[session]).await.map(|()| true)
     }
 
     /// Takes directories, files and regions back from the clients that have them for themselves, except from

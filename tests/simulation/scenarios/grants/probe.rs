@@ -157,7 +157,10 @@ impl Probe {
             operation,
             digest: 0,
         };
-        let steps = operations.iter().cloned().map(step).collect();
+        self.send_journal(operations.iter().cloned().map(step).collect()).await
+    }
+
+    pub async fn send_journal(&self, steps: Vec<JournalStep>) -> Verdict {
         let request = JournalRequest {
             ministry: self.ministry,
             id: self.id(),

@@ -211,6 +211,13 @@ impl LeaseTable {
         self.inner.lock().owners(inode).find(|own| !own.is_file()).map(|own| own.session)
     }
 
+    /// Returns whether only other clients may change an object without the minister.
+    pub fn is_journaled_by_others(&self, session: SessionId, inode: InodeId) -> bool {
+        let inner = self.inner.lock();
+        inner.own.get(&(inode, session)).is_none_or(Own::is_file)
+            && inner.owners(inode).any(|own| !own.is_file())
+    }
+
     /// Returns all such objects.
     pub fn all_journaled(&self) -> Vec<InodeId> {
         let inner = self.inner.lock();
