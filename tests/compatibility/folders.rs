@@ -227,7 +227,7 @@ fn survey(data: &Path) -> Survey {
 
 fn is_journal(bytes: &[u8]) -> bool {
     use ministry_namespace::Command;
-    matches!(Command::decode(bytes), Ok(Command::Journal { .. }))
+    matches!(Command::decode(bytes), Ok(Command::Journal { .. } | Command::JournalReceived { .. }))
 }
 
 /// Writes a tree into each ministry, and a piece into each chunk of the sparse file.

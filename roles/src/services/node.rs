@@ -283,4 +283,14 @@ impl Node for NodeService {
     async fn time(self, _: Context) -> Timestamp {
         self.log.clock.uncorrected()
     }
+
+    async fn trash_holders(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        directories: Vec<InodeId>,
+    ) -> Result<Vec<InodeId>, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        Box::pin(async { replica.await_minister().await?.trash_holders(directories).await }).await
+    }
 }

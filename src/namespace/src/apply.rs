@@ -112,17 +112,26 @@ impl Namespace {
             let change = Change { session, slot, sequence, caller, stamp, operation, has_room };
             return self.change(state, &change);
         }
-        if let Command::SetLevel { level, .. } | Command::JournalAt { level, .. } = command {
+        if let Command::SetLevel { level, .. }
+        | Command::JournalAt { level, .. }
+        | Command::JournalReceived { level, .. } = command
+        {
             self.check_level(*level)?;
         }
         if let Command::Journal { session, slot, sequence, steps, .. } = command {
             return self.at_level(state, FeatureLevel::BASELINE, |state| {
-                self.journal(state, current, (*session, *slot, *sequence), steps)
+                self.journal(state, current, (*session, *slot, *sequence), steps, None)
             });
         }
         if let Command::JournalAt { level, request, steps, .. } = command {
-            return self
-                .at_level(state, *level, |state| self.journal(state, current, *request, steps));
+            return self.at_level(state, *level, |state| {
+                self.journal(state, current, *request, steps, None)
+            });
+        }
+        if let Command::JournalReceived { level, request, steps, time, .. } = command {
+            return self.at_level(state, *level, |state| {
+                self.journal(state, current, *request, steps, Some(*time))
+            });
         }
         if let Command::WriteAgain { caller, stamp, operation, session, .. } = command {
             let again =
@@ -174,6 +183,7 @@ impl Namespace {
             epoch: self.rules.recorded_epoch(epoch),
             rules: self.rules,
             number: None,
+            received: None,
             remote: Remote::default(),
         };
         let settled = settle(carry_out(&mut work))?;
@@ -281,6 +291,7 @@ impl Work<'_> {
             | Command::Transaction { .. }
             | Command::Redirect { .. }
             | Command::JournalAt { .. }
+            | Command::JournalReceived { .. }
             | Command::Journal { .. } => {
                 unreachable!("`Namespace::apply` handles these")
             }

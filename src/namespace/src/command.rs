@@ -331,6 +331,19 @@ pub enum Command {
         /// The step.
         step: FeedStep,
     },
+    /// As [`Command::JournalAt`], from [`FeatureLevel::TRASH_PATHS`] on.
+    JournalReceived {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The level of the session. The ministry has at least this one.
+        level: FeatureLevel,
+        /// The request of the changes.
+        request: RequestKey,
+        /// The changes.
+        steps: Vec<JournalStep>,
+        /// The minister's time. The trash counts from it, because a client can choose the times of its steps.
+        time: Timestamp,
+    },
 }
 
 impl Command {
@@ -411,6 +424,7 @@ impl Command {
             | Command::CompareStates { epoch }
             | Command::CountUsage { epoch, .. }
             | Command::JournalAt { epoch, .. }
+            | Command::JournalReceived { epoch, .. }
             | Command::ReleaseOrphans { epoch, .. }
             | Command::Journal { epoch, .. } => *epoch,
             Command::Traced { command, .. } => command.epoch(),
@@ -421,9 +435,9 @@ impl Command {
     pub fn time(&self) -> Option<Timestamp> {
         match self.untraced() {
             Command::Reign { time, .. } | Command::Change { time, .. } => Some(*time),
-            Command::Journal { steps, .. } | Command::JournalAt { steps, .. } => {
-                Some(steps.last()?.time)
-            }
+            Command::Journal { steps, .. }
+            | Command::JournalAt { steps, .. }
+            | Command::JournalReceived { steps, .. } => Some(steps.last()?.time),
             Command::Settle { then, .. } => then.as_ref()?.time(),
             _ => None,
         }

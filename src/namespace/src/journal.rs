@@ -135,6 +135,7 @@ impl Namespace {
         epoch: Epoch,
         slot: (SessionId, u32, u64),
         steps: &[JournalStep],
+        received: Option<Timestamp>,
     ) -> Result<CommandReply, KvError> {
         let (session, slot, sequence) = slot;
         let records = self.records(state);
@@ -162,8 +163,10 @@ impl Namespace {
                 break;
             }
             let stamp = ChangeStamp { time: step.time, epoch };
-            let repeated =
-                self.attempt(state, &step.caller, stamp, |work| work.repeat(session, step))?;
+            let repeated = self.attempt(state, &step.caller, stamp, |work| {
+                work.received = received;
+                work.repeat(session, step)
+            })?;
             match repeated {
                 Ok(()) => done += 1,
                 Err(Refused::Fs(refused)) => error = Some(refused),

@@ -96,7 +96,7 @@ pub use query::QueryRefusal;
 pub use staging::StagedContent;
 pub use totals::{TotalsCache, TreeChange};
 pub use transactions::{Scope, TransactionLock, TransactionTable};
-pub use trash::TrashScan;
+pub use trash::{DueRecord, TrashScan};
 pub use unlogged::{
     Replay, ReplayNumber, Retold, Unlogged, UnloggedResult, UnloggedView, WriteCommand,
     access_is_due,

@@ -392,6 +392,8 @@ pub(crate) struct Work<'a> {
     pub(crate) epoch: Epoch,
     /// Number of the next object, if a client has chosen it.
     pub(crate) number: Option<InodeId>,
+    /// When the minister has got the journal with this change, if the log says so.
+    pub(crate) received: Option<Timestamp>,
     pub(crate) remote: Remote,
     pub(crate) rules: Rules,
 }

@@ -518,6 +518,7 @@ impl Namespace {
             time,
             epoch,
             number: None,
+            received: None,
             rules: self.rules,
             remote: Remote::default(),
         };

@@ -442,6 +442,11 @@ pub trait Node {
     async fn checkup(ended: BTreeSet<Incarnation>) -> Checkup;
     /// To an elector: returns what the clock of its machine shows. Since wire version 32.
     async fn time() -> Timestamp;
+    /// Between ministers: returns those of these removed directories that the trash must keep. Since wire version 32.
+    async fn trash_holders(
+        ministry: MinistryId,
+        directories: Vec<InodeId>,
+    ) -> Result<Vec<InodeId>, Refusal>;
     /// To a minister: returns the volumes in which it is taking removed trees apart. Since wire version 32.
     async fn shrinking_volumes(ministry: MinistryId) -> Result<BTreeSet<VolumeId>, Refusal>;
 }

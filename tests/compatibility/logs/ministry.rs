@@ -249,7 +249,9 @@ impl Generator {
             }
             Command::WithoutRoom { change, .. } => **change = self.change(Operation::may_add),
             Command::Traced { command, .. } => **command = self.change(|_| true),
-            Command::Journal { steps, .. } | Command::JournalAt { steps, .. } => steps.clear(),
+            Command::Journal { steps, .. }
+            | Command::JournalAt { steps, .. }
+            | Command::JournalReceived { steps, .. } => steps.clear(),
             // A random table would have cycles.
             Command::Volume { step: VolumeStep::Table(table), .. } => {
                 let mut sound = Volumes::default();
@@ -259,7 +261,8 @@ impl Generator {
             }
             Command::ExpireTrash { time, keys, .. } => {
                 let mut scan = TrashScan::default();
-                *keys = self.rules.scan_trash(&*self.log.kv, &mut scan, *time).unwrap();
+                let due = self.rules.scan_trash(&*self.log.kv, &mut scan, *time).unwrap();
+                *keys = due.into_iter().map(|record| record.key).collect();
             }
             // The other steps are valid only before a reign serves.
             Command::Revival { step, .. } => {

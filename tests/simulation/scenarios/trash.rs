@@ -81,9 +81,19 @@ fn try_play(run: &mut Run) -> Option<()> {
         expect("the whole tree", read(&client, top).await?, before);
         Ok(())
     })?;
+    keep(run, 20)?;
     restore_from_journal(run, idle)?;
     keep(run, 1)?;
     call(run, |client| async move { client.remove_tree(&me(), InodeId::ROOT, b"team").await })?;
+    call(run, |client| async move {
+        // The older versions of `notes` have time left, so their directories stay.
+        sleep(Duration::from_secs(8)).await;
+        let (mut versions, notes) = (0, TrashFilter::new("/team/idle/own/notes"));
+        let count = &mut |event| versions += usize::from(matches!(event, TrashEvent::Done(_)));
+        client.list_trash(&me(), &notes, count).await?;
+        expect("the versions below expired directories", versions, VERSIONS);
+        Ok(())
+    })?;
     let is_gone = |run: &Run| run.routing().volumes.get(volume).is_none();
     run.until("the volume expires", 2 * programs::RECOVERS, is_gone).then_some(())?;
     call(run, move |client| async move {

@@ -284,12 +284,14 @@ impl Minister {
             created.push(number.filter(|_| kind == Some(FileKind::Directory)));
         }
         inodes.extend(names.iter().map(|(directory, _)| *directory));
-        let (epoch, level) = (self.epoch, level.min(self.level()?));
+        let own_level = self.level()?;
+        let (epoch, level) = (self.epoch, level.min(own_level));
         self.state.claims.touch(session, inodes.iter().copied());
         let mut change = self.begin_journal(session, inodes).await?;
         self.state.leases.note_names(&names);
-        let journal = match level > FeatureLevel::BASELINE {
-            true => Command::JournalAt { epoch, level, request: (session, slot, sequence), steps },
+        let request = (session, slot, sequence);
+        let journal = match own_level >= FeatureLevel::TRASH_PATHS {
+            true => Command::JournalReceived { epoch, level, request, steps, time: now },
             false => Command::Journal { epoch, session, slot, sequence, steps },
         };
         let reply = self.member.command(&journal).await;

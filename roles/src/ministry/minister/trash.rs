@@ -1,10 +1,12 @@
 //! The minister's part of the trash: expiry, and the recall before a restore.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_namespace::{Command, TrashScan};
+use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::inode_set::InodeSet;
-use ministry_types::{InodeId, Timestamp, mutant};
+use ministry_types::{InodeId, MinistryId, Timestamp, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, sleep};
 
@@ -26,8 +28,17 @@ impl Minister {
             let step = self.scan(move |namespace, state| {
                 Ok((namespace.scan_trash(state, &mut scan, time)?, scan))
             });
-            let keys;
-            (keys, scan) = step.await?;
+            let due;
+            (due, scan) = step.await?;
+            let directories = due.iter().filter_map(|record| record.directory).collect();
+            let needed = self.needed_directories(directories).await;
+            let mut keys = Vec::new();
+            for record in due {
+                match record.directory.is_some_and(|directory| needed.contains(&directory)) {
+                    true => scan.postpone(&record, time),
+                    false => keys.push(scan.expire(record)),
+                }
+            }
             if !keys.is_empty() {
                 while self.check_orphan_backlog().is_err() {
                     self.check_serves()?;
@@ -43,6 +54,45 @@ impl Minister {
             // Clients keep four fifths of the minister's time.
             sleep((4 * began.elapsed()).min(STEP_PAUSE)).await;
         }
+    }
+
+    /// Returns those removed directories that lead to names in the trash, or whose owners do not answer.
+    async fn needed_directories(&self, directories: Vec<InodeId>) -> BTreeSet<InodeId> {
+        let mut by_owner = BTreeMap::<MinistryId, Vec<InodeId>>::new();
+        for directory in directories {
+            if let Some(owner) = self.member.context.map.borrow().ownership.owner(directory) {
+                by_owner.entry(owner).or_default().push(directory);
+            }
+        }
+        let mut needed = BTreeSet::new();
+        for (owner, directories) in by_owner {
+            let asked = directories.clone();
+            let holders = if owner == self.member.ministry {
+                self.trash_holders(asked).await
+            } else {
+                self.call_minister_since(
+                    WIRE_VERSION_OF_LEVEL_3,
+                    owner,
+                    |node, context| async move { node.trash_holders(context, owner, asked).await },
+                )
+                .await
+            };
+            needed.extend(holders.unwrap_or(directories));
+        }
+        needed
+    }
+
+    /// Returns those removed directories of this ministry that lead to names in the trash. Cancel safe.
+    pub async fn trash_holders(&self, directories: Vec<InodeId>) -> Result<Vec<InodeId>, Refusal> {
+        self.linearize().await?;
+        let holders = self.scan(move |namespace, state| {
+            let mut holders = Vec::new();
+            for directory in directories {
+                holders.extend(namespace.leads_to_trash(state, directory)?.then_some(directory));
+            }
+            Ok(holders)
+        });
+        holders.await
     }
 
     /// Takes a file in the trash back from the client that may have created it in a journal. No lease shows such a file,

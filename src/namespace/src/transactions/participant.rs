@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::transactions::{Completion, LockSet, PortableRecords, Prepared, TransactionId};
 use ministry_types::{Caller, ChangeStamp, Epoch, FileKind, InodeId, Timestamp, mutant};
@@ -56,9 +57,14 @@ impl Namespace {
         if self.records(state).volume_header()?.is_some() {
             set.inodes.iter().try_for_each(|inode| records.label(*inode).map(drop))?;
         }
+        let keeps_paths =
+            self.records(state).uses_volumes()? && self.level(state)? >= FeatureLevel::TRASH_PATHS;
         for inode in &set.inodes {
             if let Some(record) = self.records(state).inode_here(*inode)? {
                 records.has_ephemeral_mark(&record)?;
+                if record.is_directory() && keeps_paths {
+                    records.trash_count(*inode, 1)?;
+                }
             }
             if records.inode_here(*inode)?.is_some_and(|of| of.acls.has(AclKind::Access)) {
                 recorder.get(&self.keys.acl(*inode, AclKind::Access))?;

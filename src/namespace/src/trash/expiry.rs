@@ -1,20 +1,23 @@
 //! Finds and deletes the records of the trash that have expired.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_types::Timestamp;
 use ministry_types::kv::{Batch, KvError, KvRead, Step};
 use ministry_types::trash::TrashedName;
+use ministry_types::{FileKind, InodeId, Timestamp, mutant};
 
-use super::RestoredRecord;
+use super::{RestoredRecord, later};
 use crate::Namespace;
 use crate::keys::{Keys, TrashKey};
-use crate::records::{Ruled, Work, read_value};
+use crate::records::{Ruled, Work, read_number, read_value};
 
 /// Records that one step of a scan reads, and the expired ones that it collects.
 const STEP_RECORDS: u64 = 8192;
 const STEP_EXPIRED: usize = 256;
+/// The longest time until a postponed record is looked at again.
+const POSTPONED_MAX: Duration = Duration::from_secs(3600);
 
 /// A scan of the trash of a ministry, with what it has found so far.
 #[derive(Debug, Clone, Default)]
@@ -25,11 +28,41 @@ pub struct TrashScan {
     pub names: u64,
     /// Allocated bytes of the retained files.
     pub bytes: u64,
-    /// The earliest expiry.
+    /// When the next record is due.
     pub earliest: Option<Timestamp>,
     /// Whether all records are read.
     pub has_ended: bool,
     next: Vec<u8>,
+}
+
+/// A record whose time has passed.
+#[derive(Debug, Clone)]
+pub struct DueRecord {
+    /// Its key for [`crate::Command::ExpireTrash`].
+    pub key: Bytes,
+    /// The removed directory that it keeps. The record must stay while that [leads to trash](Namespace::leads_to_trash).
+    pub directory: Option<InodeId>,
+    kind: TrashKey,
+    expires: Timestamp,
+}
+
+impl TrashScan {
+    fn note_due(&mut self, at: Timestamp) {
+        self.earliest = Some(self.earliest.map_or(at, |earliest| earliest.min(at)));
+    }
+
+    /// Notes a record that is to be deleted. `apply` may skip it, so another scan must follow.
+    pub fn expire(&mut self, record: DueRecord) -> Bytes {
+        self.note_due(record.expires);
+        record.key
+    }
+
+    /// Counts a record that stays. Another ministry does not tell when that ends, so it is asked at growing intervals.
+    pub fn postpone(&mut self, record: &DueRecord, now: Timestamp) {
+        self.names += u64::from(record.kind == TrashKey::Name);
+        let overdue = Duration::from_nanos(now.0.abs_diff(record.expires.0));
+        self.note_due(later(now, (overdue / 4).min(POSTPONED_MAX)));
+    }
 }
 
 fn expiry_of(kind: TrashKey, key: &[u8], value: &[u8]) -> Result<Option<Timestamp>, KvError> {
@@ -49,13 +82,46 @@ impl Namespace {
         })
     }
 
-    /// Continues a scan. Returns keys for [`crate::Command::ExpireTrash`].
+    /// Returns whether a removed directory has names in the trash, or may get some. Also if this ministry cannot tell.
+    pub fn leads_to_trash(&self, state: &dyn KvRead, directory: InodeId) -> Result<bool, KvError> {
+        if mutant!("directory-expires-before-its-names") {
+            return Ok(false);
+        }
+        let records = self.records(state);
+        Ok(records.has_frozen([&directory])?
+            || records.is_remote(directory)?
+            || records.inode_here(directory)?.is_some_and(|of| of.entries() > 0)
+            || records.trash_count(directory, 1)? > 0)
+    }
+
+    /// Returns the removed directory that a record keeps.
+    fn kept_directory(
+        &self,
+        state: &dyn KvRead,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<InodeId>, KvError> {
+        Ok(match Keys::trash_subject(key) {
+            Some((TrashKey::Name, _)) => {
+                let kind = read_value::<TrashedName>(key, value)?.kind;
+                (kind == FileKind::Directory).then_some(InodeId(read_number(key)?))
+            }
+            Some((TrashKey::Backlink, inode)) => {
+                // A batch that is being imported may lack the inode.
+                let record = self.records(state).inode_here(inode)?;
+                record.is_none_or(|of| of.is_directory()).then_some(inode)
+            }
+            _ => None,
+        })
+    }
+
+    /// Continues a scan. Each returned record must go to [`TrashScan::expire`] or [`TrashScan::postpone`].
     pub fn scan_trash(
         &self,
         state: &dyn KvRead,
         scan: &mut TrashScan,
         now: Timestamp,
-    ) -> Result<Vec<Bytes>, KvError> {
+    ) -> Result<Vec<DueRecord>, KvError> {
         let ((first, end), mut expired) = (self.keys.all_trash(), Vec::new());
         let (range, before) = ((first.max(std::mem::take(&mut scan.next)), end), scan.records);
         self.records(state).each(&range, |key, value| {
@@ -67,15 +133,19 @@ impl Namespace {
             let Some((kind, _)) = Keys::trash_subject(key) else {
                 return Ok(ControlFlow::Continue(()));
             };
-            let expires = expiry_of(kind, key, value)?;
-            scan.earliest = scan.earliest.into_iter().chain(expires).min();
-            match kind {
-                _ if expires.is_some_and(|at| at <= now) => expired.push(Keys::portable(key)),
-                TrashKey::Name => scan.names += 1,
-                TrashKey::Retained => {
+            match expiry_of(kind, key, value)? {
+                Some(expires) if expires <= now => {
+                    let directory = self.kept_directory(state, key, value)?;
+                    expired.push(DueRecord { key: Keys::portable(key), directory, kind, expires });
+                }
+                Some(expires) => {
+                    scan.note_due(expires);
+                    scan.names += u64::from(kind == TrashKey::Name);
+                }
+                None if kind == TrashKey::Retained => {
                     scan.bytes = scan.bytes.saturating_add(read_value(key, value)?)
                 }
-                _ => {}
+                None => {}
             }
             Ok(ControlFlow::Continue(()))
         })?;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::transactions::DetachedEntry;
 use ministry_types::trash::{TrashId, TrashedName};
@@ -121,12 +122,24 @@ impl Work<'_> {
         let volumes = records.volumes_of_object(id)?;
         let policy = volumes.iter().find_map(|volume| volume.settings.trash());
         let mut keep = policy.map(|policy| policy.keep).unwrap_or_default();
-        if let Some(volume) = volumes.first().filter(|_| keep.is_zero() && is_directory)
-            && self.may_lead_to_trash(id)?
-        {
-            keep = records.longest_retention(volume.id)?;
+        let received = self.received.filter(|_| !mutant!("trash-believes-the-time-of-a-client"));
+        let removed = received.map_or(self.time, |received| received.max(self.time));
+        if keep.is_zero() && is_directory && self.may_lead_to_trash(id)? {
+            if self.keeps_paths()? {
+                // It is due at once, and stays for as long as it has names below it.
+                return Ok(Some(removed));
+            }
+            if let Some(volume) = volumes.first() {
+                keep = records.longest_retention(volume.id)?;
+            }
         }
-        Ok((!keep.is_zero()).then(|| later(self.time, keep)))
+        Ok((!keep.is_zero()).then(|| later(removed, keep)))
+    }
+
+    /// No outcome depends on this rule, so it also applies to the journal of an older mount.
+    fn keeps_paths(&self) -> Result<bool, KvError> {
+        Ok((self.received.is_some() || self.records().level()? >= FeatureLevel::TRASH_PATHS)
+            && !mutant!("path-is-kept-by-present-settings"))
     }
 
     /// Returns whether the path to a name in the trash may need this removed directory.
@@ -135,7 +148,7 @@ impl Work<'_> {
         // In a tree, both owners must decide alike, and neither knows what is below.
         Ok(records.inode_here(id.directory)?.is_none_or(|parent| parent.is_detached())
             || records.inode_here(id.inode)?.is_none_or(|of| of.entries() > 0)
-            || self.remote.inodes.contains(&id.inode)
+            || (self.remote.inodes.contains(&id.inode) && !self.keeps_paths()?)
             || records.trash_count(id.inode, 1)? > 0)
     }
 
@@ -159,7 +172,7 @@ impl Work<'_> {
         // The owner of a remote one does the rest when it gets the result.
         if self.remote.inodes.contains(&inode)
             // A backlink can expire before its name is purged.
-            || !records.is_in_trash(inode)?
+            || !(records.is_in_trash(inode)? || mutant!("expired-orphan-is-queued-twice"))
             || !records.numbers(&self.keys.trash_backlinks(inode), 1)?.is_empty()
         {
             return Ok(());

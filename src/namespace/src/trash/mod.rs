@@ -8,7 +8,7 @@
 //!
 //! No lease covers a record of the trash, and no outcome of another change depends on one.
 //!
-//! The two records of a name expire independently. A restore needs both.
+//! The two records of a name expire independently. A restore needs both. Those of a directory stay while it has removed names.
 
 mod expiry;
 mod keep;
@@ -19,7 +19,7 @@ use std::time::Duration;
 use ministry_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub use expiry::TrashScan;
+pub use expiry::{DueRecord, TrashScan};
 
 /// Protects a restored name from a late step of the removal of its tree.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::{join_all, try_join_all};
 use ministry_namespace::hash_of_cookie;
 use ministry_types::quota::Usage;
-use ministry_types::trash::TrashChange;
+use ministry_types::trash::{TrashChange, TrashId};
 use ministry_types::{FileKind, FsError, InodeId};
 use parking_lot::Mutex;
 
-use super::leftovers::{History, database_of, is_spent};
+use super::leftovers::{History, Removal, database_of, is_spent};
 use super::walk::{CHANGES_AT_ONCE, DIRECTORIES_AT_ONCE, Directory, Removed, Version, Walk};
 use crate::cluster::deadline::timed;
 
@@ -108,34 +108,13 @@ impl Walk<'_> {
         let (mut journals, mut chosen, mut removals) =
             (Vec::new(), BTreeSet::new(), BTreeMap::new());
         loop {
-            for name in self.page(&directory, None, &mut cursor).await? {
-                let rival = newest.get(&name.record.name).map(|rival| rival.record.removed);
-                if self.selects(&name) && rival < Some(name.record.removed) {
-                    newest.insert(name.record.name.clone(), name);
-                }
-            }
-            // The next page can have further versions of these names.
-            let open = cursor.map(|next| hash_of_cookie(next.cookie));
-            let is_open = |name: &Removed| Some(hash_of_cookie(name.id.cookie)) == open;
-            let mut due = Vec::from_iter(newest.values().filter(|name| !is_open(name)).cloned());
-            newest.retain(|_, name| is_open(name));
-            let is_earlier = |name: &mut Removed| {
-                directory.removal.is_some_and(|of| !of.has_taken(&name.record))
-            };
-            due.extract_if(.., is_earlier).for_each(|name| self.report_skipped(&name));
+            let mut due = self.next_due(&directory, &mut newest, &mut cursor).await?;
             if self.filter.skips_leftovers {
                 journals
                     .extend(due.extract_if(.., |name| database_of(&name.record.name).is_some()));
                 chosen.extend(due.iter().map(|name| name.id.inode));
                 if directory.removal.is_none() {
-                    for names in due.chunks(DIRECTORIES_AT_ONCE) {
-                        let tops = try_join_all(Vec::from_iter(
-                            names.iter().map(|name| self.with_removal(name)),
-                        ));
-                        removals.extend(
-                            tops.await?.into_iter().flatten().map(|top| (top.inode, top.removal)),
-                        );
-                    }
+                    removals.extend(self.removals_of(&due).await?);
                 }
             }
             due.extend(earliest);
@@ -162,9 +141,44 @@ impl Walk<'_> {
         }
         let mut below = self.subdirectories(&directory).await?;
         for one in &mut below {
-            one.removal = directory.removal.or(removals.get(&one.inode).copied().flatten());
+            one.removal = directory.removal.or(removals.get(&one.inode).copied());
         }
         Ok(below)
+    }
+
+    /// Reads a page, and returns the newest version of each name that is to be restored. `newest` keeps those of which
+    /// the next page can have further versions.
+    async fn next_due(
+        &self,
+        directory: &Directory,
+        newest: &mut BTreeMap<Vec<u8>, Removed>,
+        cursor: &mut Option<TrashId>,
+    ) -> Result<Vec<Removed>, FsError> {
+        for name in self.page(directory, None, cursor).await? {
+            let rival = newest.get(&name.record.name).map(|rival| rival.record.removed);
+            if self.selects(&name) && rival < Some(name.record.removed) {
+                newest.insert(name.record.name.clone(), name);
+            }
+        }
+        let open = cursor.map(|next| hash_of_cookie(next.cookie));
+        let is_open = |name: &Removed| Some(hash_of_cookie(name.id.cookie)) == open;
+        let mut due = Vec::from_iter(newest.values().filter(|name| !is_open(name)).cloned());
+        newest.retain(|_, name| is_open(name));
+        let is_earlier =
+            |name: &mut Removed| directory.removal.is_some_and(|of| !of.has_taken(&name.record));
+        due.extract_if(.., is_earlier).for_each(|name| self.report_skipped(&name));
+        Ok(due)
+    }
+
+    /// Returns the removal that has taken each of the directories among these names.
+    async fn removals_of(&self, names: &[Removed]) -> Result<Vec<(InodeId, Removal)>, FsError> {
+        let mut removals = Vec::new();
+        for names in names.chunks(DIRECTORIES_AT_ONCE) {
+            let tops = Vec::from_iter(names.iter().map(|name| self.with_removal(name)));
+            let tops = try_join_all(tops).await?.into_iter().flatten();
+            removals.extend(tops.filter_map(|top| Some((top.inode, top.removal?))));
+        }
+        Ok(removals)
     }
 
     /// Returns whether a journal would harm its database. `due`: the names that are about to be restored beside it.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ministry_types::FileKind::{Directory, Regular};
+use ministry_types::format::FeatureLevel;
 use ministry_types::operations::{ChangeResult, Operation, Outcome, RenameMode};
 use ministry_types::transactions::DetachedEntry;
 use ministry_types::trash::{TrashChange, TrashPolicy, TrashQuery, Trashed};
@@ -15,7 +16,7 @@ use super::cluster::{Cluster, MINISTRIES, rename_as};
 use super::volumes::{begin, change_table, finish, label, new_volume, volume_of};
 use crate::keys::Keys;
 use crate::tests::world::{ROOT, SESSION, World, create, user};
-use crate::{Command, RemovalStep, TrashScan};
+use crate::{Command, Overlay, RemovalStep, TrashScan};
 
 const DONE: ChangeResult = Ok(Outcome::Done);
 
@@ -54,11 +55,15 @@ fn unlink(parent: InodeId, name: &str) -> Operation {
 }
 
 fn expire(cluster: &mut Cluster, seconds: i64) {
-    for world in cluster.worlds.values_mut() {
+    for ministry in MINISTRIES {
         // All keys, so that `apply` must tell which are due.
-        let all = world.rules.scan_trash(&world.kv, &mut TrashScan::default(), Timestamp(i64::MAX));
-        let time = Timestamp::new(seconds, 0);
-        world.must(&Command::ExpireTrash { epoch: world.epoch, time, keys: all.unwrap() });
+        let World { rules, kv, .. } = cluster.at(ministry);
+        let mut all = rules.scan_trash(kv, &mut TrashScan::default(), Timestamp(i64::MAX)).unwrap();
+        let stays = |of| cluster.of(of).rules.leads_to_trash(&cluster.of(of).kv, of).unwrap();
+        all.retain(|record| !record.directory.is_some_and(stays));
+        let keys = all.into_iter().map(|record| record.key).collect();
+        let (world, time) = (cluster.at(ministry), Timestamp::new(seconds, 0));
+        world.must(&Command::ExpireTrash { epoch: world.epoch, time, keys });
         world.release_orphans(u64::MAX, &[]);
     }
 }
@@ -234,4 +239,65 @@ fn a_restored_file_follows_its_directory_into_a_new_volume() {
     cluster.run(unlink(top, "file")).unwrap();
     cluster.close(file);
     assert!(!cluster.exists(file), "its volume is exempt");
+}
+
+#[test]
+fn a_directory_stays_as_long_as_a_name_below_it_whatever_the_retention_becomes() {
+    for (later, owner) in [0, 2].into_iter().flat_map(|later| [(later, 0), (later, 1)]) {
+        let mut cluster = Cluster::at_level(FeatureLevel::TRASH_PATHS);
+        keep(&mut cluster, ROOT, 100);
+        let outer = cluster.make(ROOT, "outer", Directory);
+        let [inner, empty] = ["inner", "empty"].map(|name| cluster.make(outer, name, Directory));
+        let file = cluster.make(inner, "file", Regular);
+        cluster.run(unlink(inner, "file")).unwrap();
+        if owner > 0 {
+            [inner, empty].into_iter().for_each(|of| cluster.migrate(of, MINISTRIES[owner]));
+        }
+        keep(&mut cluster, ROOT, later);
+        for (parent, name) in [(outer, "inner"), (outer, "empty"), (ROOT, "outer")] {
+            cluster.run(Operation::RemoveDirectory { parent, name: name.into() }).unwrap();
+        }
+        assert_eq!(list(&cluster, outer).len(), if later == 0 { 1 } else { 2 });
+        [outer, inner, empty, file].into_iter().for_each(|inode| cluster.close(inode));
+        (0..4).for_each(|_| expire(&mut cluster, 50));
+        for (parent, child) in [(ROOT, outer), (outer, inner), (inner, file)] {
+            let names = Vec::from_iter(list(&cluster, parent).iter().map(|of| of.id.inode));
+            assert!(names == [child] && cluster.exists(child), "{later} s, ministry {owner}");
+        }
+        (0..4).for_each(|_| expire(&mut cluster, 200));
+        assert_eq!(cluster.objects(), 1);
+        assert!(cluster.dump().iter().all(|(key, _)| Keys::trash_subject(key).is_none()));
+    }
+}
+
+#[test]
+fn a_backdated_removal_is_kept_for_the_whole_time() {
+    let mut cluster = with_trash();
+    cluster.make(ROOT, "file", Regular);
+    let (world, removal) = (cluster.at(MINISTRIES[0]), unlink(ROOT, "file"));
+    let copy = &mut Overlay::new(&world.kv);
+    let made = world.rules.rehearse(copy, SESSION, &Caller::root(), Timestamp(1), &removal);
+    let journal = Command::JournalReceived {
+        epoch: world.epoch,
+        level: FeatureLevel::BASELINE,
+        request: (SESSION, 9, u64::MAX),
+        steps: Vec::from_iter(made.unwrap().unwrap().step),
+        time: Timestamp::new(1000, 0),
+    };
+    world.apply(&journal);
+    assert_eq!(list(&cluster, ROOT)[0].record.expires, Timestamp::new(1010, 0));
+}
+
+#[test]
+fn a_purge_after_the_expiry_of_the_backlink_queues_no_orphan_again() {
+    let mut cluster = with_trash();
+    let file = cluster.make(ROOT, "file", Regular);
+    cluster.run(unlink(ROOT, "file")).unwrap();
+    cluster.close(file);
+    let (id, world) = (list(&cluster, ROOT)[0].id, cluster.at(MINISTRIES[0]));
+    let keys = vec![Keys::portable(&world.rules.keys.trash_backlink(id))];
+    world.must(&Command::ExpireTrash { epoch: world.epoch, time: Timestamp::new(11, 0), keys });
+    assert_eq!(cluster.run(Operation::Trash(TrashChange::Purge(id))), DONE);
+    let World { rules, kv, .. } = cluster.of(file);
+    assert_eq!(rules.orphan_queue(kv).unwrap(), 0..1);
 }
