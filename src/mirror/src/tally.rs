@@ -68,6 +68,13 @@ impl Tally {
             return Err(error);
         }
         let mut summary = self.0.lock();
+        // Several steps of a run can meet the same problem.
+        let is_same = |of: &Error| of.path() == error.path() && of.to_string() == error.to_string();
+        if summary.problems.iter().any(is_same)
+            && !ministry_types::mutant!("mirror-repeats-problems")
+        {
+            return Ok(());
+        }
         summary.failed += 1;
         if summary.problems.len() < LISTED {
             summary.problems.push(error);

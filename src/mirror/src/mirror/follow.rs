@@ -44,6 +44,14 @@ impl Mirror {
                 ended
             }
             .await;
+            // The old directory is often removed right after its link was swapped.
+            if matches!(error, Error::Gone(_) | Error::Feed(_))
+                && !error.is_outage()
+                && let Some(live) = self.source.live()
+                && live.is_redirected().await.unwrap_or(false)
+            {
+                return Err(Error::Replaced(live.name().into()));
+            }
             // The lock may still be that of this mirror's lost session.
             if !has_begun || !(error.is_outage() || matches!(error, Error::Busy(_))) {
                 return Err(error);

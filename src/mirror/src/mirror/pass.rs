@@ -72,6 +72,8 @@ pub struct Leftovers {
     pub changed: Scope,
     /// What has failed. The surplus may have the only good copy of it, so that must stay.
     pub failed: Scope,
+    /// Names that change between file and directory. They may have the only copy of what was moved.
+    pub occupied: Scope,
 }
 
 /// A directory whose entries are coming.
@@ -105,6 +107,8 @@ pub struct Pass<'p, 'a> {
     pub is_last: bool,
     /// An attribute that the target refuses is no problem.
     pub is_lenient: bool,
+    /// A name changes between file and directory at once.
+    pub may_replace: bool,
 }
 
 impl<'p, 'a> Pass<'p, 'a> {
@@ -126,6 +130,7 @@ impl<'p, 'a> Pass<'p, 'a> {
             checksum: false,
             is_last: false,
             is_lenient: false,
+            may_replace: false,
         }
     }
 
@@ -192,7 +197,7 @@ impl<'p, 'a> Pass<'p, 'a> {
         }
         self.leave_until(Some(&entry.path)).await?;
         if self.levels.last().map(|level| &*level.entry.path) != entry.path.parent() {
-            // Its directory has failed.
+            // Its directory has failed, or comes later.
             return Ok(());
         }
         self.match_name(entry.path.file_name().map(Path::new)).await?;
@@ -236,6 +241,10 @@ impl<'p, 'a> Pass<'p, 'a> {
                 }
             }
             _ if path == top() => return Err(Error::Gone(tree.name().to_owned())),
+            Some(_) if !self.may_replace => {
+                self.left.occupied.add(path, true);
+                return Ok(());
+            }
             other => {
                 if other.is_some() {
                     self.remover.make_room(self.target, path).await?;
@@ -319,6 +328,10 @@ impl<'p, 'a> Pass<'p, 'a> {
         for ((entry, path), found) in files.into_iter().zip(paths).zip(found) {
             let mut found = found.at(tree.name(), &path);
             if matches!(found, Ok(Some(found)) if found.is_directory()) {
+                if !self.may_replace {
+                    self.left.occupied.add(&path, true);
+                    continue;
+                }
                 found = self.remover.make_room(self.target, &path).await.map(|()| None);
             }
             match found {

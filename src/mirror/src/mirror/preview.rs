@@ -30,9 +30,7 @@ pub async fn preview(
     report: Report<'_>,
 ) -> Result<()> {
     let (index, target_top) = match target {
-        Some(tree) => {
-            (target::inspect(source, tree, options.adopt).await?, tree.stat(top()).await?)
-        }
+        Some(tree) => (target::inspect(source, tree, options).await?, tree.stat(top()).await?),
         None => (Index::new()?, None),
     };
     let mut preview = Preview {
@@ -45,6 +43,7 @@ pub async fn preview(
         ahead: None,
         kept: None,
         surplus: PathList::default(),
+        occupied: PathList::default(),
         moved: BTreeSet::new(),
     };
     if let Some(live) = source.live() {
@@ -76,6 +75,8 @@ struct Preview<'a> {
     /// The last path below which nothing more happens.
     kept: Option<PathBuf>,
     surplus: PathList,
+    /// Names that change between file and directory. Their files are counted when all moves are known.
+    occupied: PathList,
     /// The files of the source whose copies would get a new name.
     moved: BTreeSet<Id>,
 }
@@ -138,7 +139,12 @@ impl Preview<'_> {
                 self.remover.ensure_mounted(target, path).await?;
             }
             if found.take_if(|found| found.is_directory() != stat.is_directory()).is_some() {
+                let before = self.remover.deleted;
                 self.remove(path).await?;
+                if self.options.replaces_last(source) {
+                    self.remover.deleted = before;
+                    self.occupied.push(path);
+                }
             }
             if let Some(directory) = found.filter(Stat::is_directory) {
                 return refuse_source(source, &directory).await;
@@ -159,10 +165,16 @@ impl Preview<'_> {
         Ok(())
     }
 
-    async fn remove(&mut self, path: &Path) -> Result<()> {
+    async fn count(&mut self, path: &Path) -> Result<()> {
         let Some(target) = self.target else { return Ok(()) };
         let will_move = |id| self.moved.contains(&id) && !mutant!("preview-counts-moved-files");
         self.remover.deleted += self.remover.count(target, path, &will_move).await?;
+        Ok(())
+    }
+
+    async fn remove(&mut self, path: &Path) -> Result<()> {
+        let Some(target) = self.target else { return Ok(()) };
+        self.count(path).await?;
         let mut walk = Walk::new(target.tree, path);
         while let Some(Entry { path, .. }) = walk.next().await? {
             if !is_temporary(&path) || target.index.get(&path)?.is_some() {
@@ -177,6 +189,10 @@ impl Preview<'_> {
     async fn finish(mut self) -> Result<()> {
         let Remover { source, tally, .. } = self.remover;
         self.advance_to(None).await?;
+        let mut occupied = std::mem::take(&mut self.occupied);
+        while let Some(path) = occupied.pop() {
+            self.count(path).await.or_else(|error| tally.note(error))?;
+        }
         if source.manifest.as_ref().is_none_or(|manifest| manifest.omitted == 0) {
             let mut surplus = std::mem::take(&mut self.surplus);
             while let Some(path) = surplus.pop() {

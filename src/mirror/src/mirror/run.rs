@@ -52,6 +52,13 @@ impl Options {
         }
     }
 
+    /// Returns whether a name changes between file and directory only after all else is copied. A manifest has one pass.
+    pub(super) fn replaces_last(&self, source: &Source) -> bool {
+        !self.deletes_first
+            && source.live().is_some()
+            && !ministry_types::mutant!("mirror-replaces-at-once")
+    }
+
     /// An empty source is more likely a missing mount than a wish.
     pub(super) fn deletion_limit(&self, is_source_empty: bool) -> Option<u64> {
         self.max_delete.or(is_source_empty.then_some(0))
@@ -118,7 +125,7 @@ pub struct Run<'a> {
 impl<'a> Run<'a> {
     pub async fn open(mirror: &'a Mirror, marker: &'a dyn File) -> Result<Run<'a>> {
         let Mirror { source, target, options, tally } = mirror;
-        let target = Target::open(source, &**target, marker, options.adopt).await?;
+        let target = Target::open(source, &**target, marker, options).await?;
         Ok(Run { mirror, target, remover: options.remover(source, tally) })
     }
 
@@ -155,22 +162,44 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Copies a scope, and then again what has changed while it was read.
+    /// Copies a scope, and last the names that change between file and directory.
     pub async fn copy(&mut self, scope: Scope) -> Result<Leftovers> {
         self.ensure_in_place().await?;
         let checksum = self.mirror.options.checksum && scope.is_whole();
-        let mut left = Leftovers { changed: scope, ..Leftovers::default() };
+        let mut left = Leftovers::default();
+        let may_replace = !self.mirror.options.replaces_last(&self.mirror.source);
+        self.passes(scope, &mut left, checksum, may_replace).await?;
+        let occupied = take(&mut left.occupied);
+        if left.failed.is_empty() {
+            self.passes(occupied, &mut left, checksum, true).await?;
+        } else {
+            left.failed.merge(occupied);
+        }
+        Ok(left)
+    }
+
+    /// Passes over a scope, and then again over what has changed while it was read.
+    async fn passes(
+        &mut self,
+        scope: Scope,
+        left: &mut Leftovers,
+        checksum: bool,
+        may_replace: bool,
+    ) -> Result<()> {
+        let earlier = std::mem::replace(&mut left.changed, scope);
         for attempt in 1..=ATTEMPTS {
             let scope = take(&mut left.changed);
             if scope.is_empty() {
                 break;
             }
-            let mut pass = Pass::new(&mut self.target, &mut self.remover, &mut left);
+            let mut pass = Pass::new(&mut self.target, &mut self.remover, left);
+            pass.may_replace = may_replace;
             (pass.checksum, pass.is_last) = (checksum, attempt == ATTEMPTS);
             pass.is_lenient = self.mirror.options.ignores_refused_attributes;
             pass.run(scope).boxed().await?;
         }
-        Ok(left)
+        left.changed.merge(earlier);
+        Ok(())
     }
 }
 

@@ -8,8 +8,9 @@ use ministry_types::mutant;
 
 use super::attributes::{describe, settings, unsafe_bits};
 use super::index::Index;
+use super::run::Options;
 use super::source::Source;
-use crate::entry::{BLOCK_BYTES, Entry, STATE_FOLDER, Stat, as_bytes, parent, top};
+use crate::entry::{BLOCK_BYTES, Entry, STATE_FOLDER, Stat, as_bytes, as_path, parent, top};
 use crate::error::{Error, Locate, Result, is_absent, located};
 use crate::trees::{File, New, Open, Setting, Tree};
 
@@ -19,6 +20,9 @@ const MARKER: &str = ".ministry-mirror/source";
 const FORMAT: &str = "ministry mirror 1\n";
 const INDEX: &str = ".ministry-mirror/index";
 const NEW_INDEX: &str = ".ministry-mirror/index.new";
+/// Names a local source and, after a zero byte, the mount point of its file system.
+const MOUNT: &str = ".ministry-mirror/mount";
+const NEW_MOUNT: &str = ".ministry-mirror/mount.new";
 /// Each run creates it anew.
 const PROBE: &str = ".ministry-mirror/run";
 /// Shows whether the target ignores case.
@@ -95,12 +99,13 @@ async fn ensure_usable(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<
 }
 
 /// Checks a target as a run would, and returns its index. Neither writes nor locks.
-pub async fn inspect(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<Index> {
-    ensure_usable(source, tree, adopt).await?;
+pub async fn inspect(source: &Source, tree: &dyn Tree, options: &Options) -> Result<Index> {
+    ensure_usable(source, tree, options.adopt).await?;
     let failed = state_error(tree);
     if tree.stat(MARKER.as_ref()).await?.is_some() {
         let marker = tree.open(MARKER.as_ref(), Open::Read).await.map_err(failed)?;
-        is_marked(tree, &*marker, source.origin(), adopt).await?;
+        is_marked(tree, &*marker, source.origin(), options.adopt).await?;
+        check_mount(source, tree, options).await?;
     }
     if tree.stat(INDEX.as_ref()).await?.is_none() {
         return Index::new();
@@ -189,7 +194,7 @@ impl<'a> Target<'a> {
         source: &Source,
         tree: &'a dyn Tree,
         marker: &'a dyn File,
-        adopt: bool,
+        options: &Options,
     ) -> Result<Target<'a>> {
         let failed = state_error(tree);
         let probe = recreate(tree, PROBE).await.map_err(failed)?;
@@ -201,7 +206,10 @@ impl<'a> Target<'a> {
         if tree.stat(STATE_FOLDER.as_ref()).await?.is_none_or(|folder| folder.uid != probe.uid) {
             return Err(foreign_state(tree));
         }
-        mark(tree, marker, source.origin(), adopt).await?;
+        mark(tree, marker, source.origin(), options.adopt).await?;
+        if let Some(record) = check_mount(source, tree, options).await? {
+            record_mount(tree, record).await.map_err(failed)?;
+        }
         let stored = open_or_create(tree, INDEX).await.map_err(failed)?;
         let (index, size) = load_index(tree, &*stored).await?;
         let stored_bytes = index.end();
@@ -306,6 +314,40 @@ impl<'a> Target<'a> {
         }
         Ok(())
     }
+}
+
+/// Fails if the source lay on a file system that is no longer mounted. Returns the new record, if it differs.
+async fn check_mount(
+    source: &Source,
+    tree: &dyn Tree,
+    options: &Options,
+) -> Result<Option<Vec<u8>>> {
+    let Some(now) = source.live().and_then(|live| live.identity().mount_point.as_deref()) else {
+        return Ok(None);
+    };
+    let (failed, origin) = (state_error(tree), format!("{}\0", source.origin()));
+    if let Some(Stat { size, .. }) = tree.stat(MOUNT.as_ref()).await? {
+        let file = tree.open(MOUNT.as_ref(), Open::Read).await.map_err(failed)?;
+        let found = file.read(0..size.min(BLOCK_BYTES)).await.map_err(failed)?;
+        let is_guarded = !options.forgets_unmounted && !mutant!("mirror-forgets-its-own-mount");
+        match found.strip_prefix(origin.as_bytes()).map(as_path) {
+            Some(before) if before == now => return Ok(None),
+            Some(before) if is_guarded && before.starts_with(now) => {
+                return Err(Error::Unmounted(before.to_owned()));
+            }
+            _ => {}
+        }
+    }
+    Ok(Some([origin.as_bytes(), as_bytes(now)].concat()))
+}
+
+async fn record_mount(tree: &dyn Tree, record: Vec<u8>) -> io::Result<()> {
+    let file = recreate(tree, NEW_MOUNT).await?;
+    file.write(0, record.into()).await?;
+    file.flush().await?;
+    tree.sync(&[NEW_MOUNT.into()]).await?;
+    tree.rename(NEW_MOUNT.as_ref(), MOUNT.as_ref()).await?;
+    tree.sync(&[STATE_FOLDER.into()]).await
 }
 
 fn marker_text(origin: &str) -> String {

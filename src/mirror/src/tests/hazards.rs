@@ -225,6 +225,63 @@ async fn the_copy_of_an_unmounted_disk_stays_until_the_user_lets_it_go() {
 }
 
 #[tokio::test]
+async fn the_disk_of_the_source_itself_must_stay_mounted() {
+    for source in ["s", "s/below"] {
+        let folders = Folders::with(&format!(
+            "mount -t tmpfs none s; mkdir -p {source}; touch {source}/precious"
+        ));
+        let _mounts = Mounts(&folders);
+        let new = || Mirror::new(Source::tree(folders.tree(source)), folders.tree("t"));
+        new().run().await.unwrap();
+        if source != "s" {
+            folders.shell("cp -a s/below s/new; mv s/below s/old; mv s/new s/below");
+            assert_eq!(new().run().await.unwrap().failed, 0);
+        }
+        folders.shell(&format!("umount -l s; mkdir -p {source}; touch {source}/stray"));
+        if source == "s" {
+            let planned = folders.preview(&Options::default()).await.1;
+            assert!(matches!(planned, Err(Error::Unmounted(_))));
+        }
+        let mut mirror = new();
+        for adopt in [false, true] {
+            mirror.options.adopt = adopt;
+            assert!(matches!(mirror.run().await, Err(Error::Unmounted(_))));
+            assert_eq!(folders.shell("ls t"), "precious\n");
+        }
+        mirror.options.forgets_unmounted = true;
+        mirror.run().await.unwrap();
+        new().run().await.unwrap();
+        assert_eq!(folders.shell("ls t"), "stray\n");
+    }
+}
+
+#[tokio::test]
+async fn an_unmounted_disk_is_reported_once() {
+    let folders = Folders::with("mkdir s/disk; mount -t tmpfs none s/disk; touch s/disk/{a,b}");
+    let _mounts = Mounts(&folders);
+    folders.after("").await;
+    folders.shell("umount -l s/disk");
+    let mut mirror = folders.mirror();
+    mirror.options.deletes_first = true;
+    assert_eq!(mirror.run().await.unwrap().failed, 1);
+}
+
+#[tokio::test]
+async fn a_name_changes_its_kind_only_after_its_files_have_moved() {
+    let folders = Folders::with("mkdir s/data; echo 1 | tee s/data/{a,b,c} s/file");
+    folders.after("").await;
+    folders.shell("cd s; mv data z; ln -s z data; mv file y; mkdir file; touch file/new");
+    let mut mirror = folders.mirror();
+    mirror.options.max_delete = Some(0);
+    folders.preview(&mirror.options).await.1.unwrap();
+    assert_eq!(mirror.run().await.unwrap().sent_bytes, 0);
+    assert_eq!(folders.differences(), "");
+    folders.shell("rm -r s/z; touch s/z");
+    assert!(matches!(folders.preview(&mirror.options).await.1, Err(Error::TooManyDeletions(3))));
+    assert!(matches!(mirror.run().await, Err(Error::TooManyDeletions(3))));
+}
+
+#[tokio::test]
 async fn no_run_removes_what_the_source_has_or_an_unmounted_disk_had() {
     let only = std::env::var("MINISTRY_SEED").ok().map(|seed| seed.parse().unwrap());
     let mut equal_runs = 0;

@@ -22,17 +22,22 @@ use tokio_util::sync::CancellationToken;
 
 use super::tree::{Call, Change, Changes, File, Identity, New, Open, Setting, Tree};
 use crate::entry::{Entry, Id, Stat, as_bytes, as_path, names, parent};
+use crate::error::is_absent;
 use crate::path_list::PathList;
 
 /// How long the lock of a killed run can stay: until its session has expired.
 const LOCK_PATIENCE: Duration = Duration::from_secs(7);
 const LOCK_PAUSE: Duration = Duration::from_millis(250);
+/// As for the kernel.
+const LINKS_MAX: usize = 40;
 
 /// A directory of a cluster.
 #[derive(Debug)]
 pub struct ClusterTree {
     identity: Identity,
+    /// As it was given, and without its symbolic links.
     path: PathBuf,
+    real: PathBuf,
     top: Top,
 }
 
@@ -67,15 +72,55 @@ fn stat_of(of: &Attributes) -> Stat {
     Stat { id: id_of(of.inode), kind, mode, uid, gid, links, size, rdev: of.device, mtime, ctime }
 }
 
+/// Returns a path without its symbolic links, and what is there.
+async fn follow_links(
+    client: &Client,
+    caller: &Caller,
+    path: &Path,
+) -> io::Result<(PathBuf, Attributes)> {
+    let leaves = || {
+        io::Error::other(
+            "a symbolic link in it leads to a place that depends on the machine: give its target",
+        )
+    };
+    let reversed = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
+    let (mut real, mut rest, mut links) = (PathBuf::from("/"), reversed(path), 0);
+    while let Some(name) = rest.pop() {
+        match as_bytes(&name) {
+            b"/" | b"." => continue,
+            b".." => match real.pop() || links == 0 {
+                true => continue,
+                false => return Err(leaves()),
+            },
+            _ => real.push(&name),
+        }
+        let found = call(client.resolve(caller, as_bytes(&real))).await?;
+        if found.kind == FileKind::Symlink {
+            let target = call(client.readlink(caller, found.inode)).await?;
+            links += 1;
+            if links > LINKS_MAX {
+                return Err(io::Error::from_raw_os_error(libc::ELOOP));
+            } else if target.starts_with(b"/") {
+                return Err(leaves());
+            }
+            real.pop();
+            rest.extend(reversed(as_path(&target)));
+        }
+    }
+    let found = call(client.resolve(caller, as_bytes(&real))).await?;
+    Ok((real, found))
+}
+
 impl ClusterTree {
-    /// Opens the directory at `path`, which `caller` accesses. Messages call it `CLUSTER:PATH`.
+    /// Opens the directory at `path`, which `caller` accesses. Messages call it `CLUSTER:PATH`. Only this path may
+    /// contain symbolic links.
     pub async fn new(
         client: Client,
         caller: Caller,
         cluster: &str,
         path: &Path,
     ) -> io::Result<ClusterTree> {
-        let found = call(client.resolve(&caller, as_bytes(path))).await?;
+        let (real, found) = follow_links(&client, &caller, path).await?;
         if found.kind != FileKind::Directory {
             return Err(os_error(FsError::NotDirectory));
         }
@@ -90,7 +135,8 @@ impl ClusterTree {
         let origin = format!("{} in volume {at} of cluster {id}", path.text());
         let name = format!("{cluster}:{}", path.text());
         Ok(ClusterTree {
-            identity: Identity { name, origin, ancestry },
+            identity: Identity { name, origin, ancestry, shown: Vec::new(), mount_point: None },
+            real,
             path: path.to_owned(),
             top,
         })
@@ -212,12 +258,17 @@ impl Tree for ClusterTree {
 
     fn is_in_place(&self) -> Call<'_, bool> {
         let Top { client, caller, inode } = &self.top;
-        call(async move {
-            match client.resolve(caller, as_bytes(&self.path)).boxed().await {
-                Err(FsError::NotFound | FsError::NotDirectory | FsError::Stale) => Ok(false),
-                found => Ok(found?.inode == *inode),
+        Box::pin(async move {
+            match follow_links(client, caller, &self.path).await {
+                Err(error) if is_absent(&error) => Ok(false),
+                found => Ok(found?.1.inode == *inode),
             }
         })
+    }
+
+    fn is_redirected(&self) -> Call<'_, bool> {
+        let Top { client, caller, .. } = &self.top;
+        Box::pin(async move { Ok(follow_links(client, caller, &self.path).await?.0 != self.real) })
     }
 
     fn stat_all<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, Vec<io::Result<Option<Stat>>>> {

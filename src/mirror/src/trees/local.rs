@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use ministry_types::coordination::EPHEMERAL_XATTR;
+use ministry_types::coordination::{EPHEMERAL_XATTR, ID_XATTR};
 use ministry_types::limits::XATTR_VALUE_BYTES_MAX;
 use ministry_types::text::PathText;
 use ministry_types::{FileKind, mutant};
@@ -58,8 +58,12 @@ impl LocalTree {
         let host = fs::read_to_string("/proc/sys/kernel/hostname")?;
         let host = if mutant!("mirror-ignores-the-host") { "" } else { host.trim() };
         let origin = format!("{} on {host}", real.text());
+        let mount_point =
+            real.ancestors().find(|at| is_mount_root(sys::CWD, at)).map(Path::to_owned);
+        let within = real.ancestors().zip(&above).take_while(|(_, of)| of.dev() == above[0].dev());
+        let shown = within.map_while(|(at, _)| shown_at(at)).collect();
         Ok(LocalTree {
-            identity: Identity { name: path.text(), origin, ancestry },
+            identity: Identity { name: path.text(), origin, ancestry, shown, mount_point },
             top: Arc::new(Top {
                 folder,
                 path: path.to_owned(),
@@ -93,6 +97,19 @@ fn holds_ephemerals(directory: &fs::File) -> io::Result<bool> {
     }
 }
 
+fn is_mount_root(from: impl AsFd, path: &Path) -> bool {
+    let found = sys::statx(from, path, AtFlags::EMPTY_PATH, sys::StatxFlags::empty());
+    found.is_ok_and(|of| of.stx_attributes.contains(sys::StatxAttributes::MOUNT_ROOT))
+}
+
+/// Returns the cluster and the inode that a mount shows at this path.
+fn shown_at(path: &Path) -> Option<(String, u64)> {
+    let mut value = [0_u8; 128];
+    let length = sys::getxattr(path, ID_XATTR, &mut value[..]).ok()?;
+    let (cluster, inode) = str::from_utf8(&value[..length]).ok()?.split_once(':')?;
+    Some((cluster.to_owned(), inode.parse().ok()?))
+}
+
 impl Top {
     /// Opens an object with `O_PATH`. The kernel refuses symbolic links on the way, also those that appear meanwhile.
     fn find(&self, path: &Path) -> io::Result<fs::File> {
@@ -118,11 +135,8 @@ impl Top {
     fn stat_of(&self, object: &fs::File) -> io::Result<Stat> {
         let mut stat = stat_of(object, self.device)?;
         let is_top = (stat.id.device, stat.id.inode) == (0, self.inode);
-        if stat.is_directory() && !is_top {
-            let found = sys::statx(object, "", AtFlags::EMPTY_PATH, sys::StatxFlags::empty());
-            if found.is_ok_and(|of| of.stx_attributes.contains(sys::StatxAttributes::MOUNT_ROOT)) {
-                stat.id.device |= MOUNT_ROOT;
-            }
+        if stat.is_directory() && !is_top && is_mount_root(object, Path::new("")) {
+            stat.id.device |= MOUNT_ROOT;
         }
         Ok(stat)
     }

@@ -42,6 +42,10 @@ pub struct Identity {
     pub origin: String,
     /// The top and the directories above it, each as its file system and inode number.
     pub ancestry: Vec<(String, u64)>,
+    /// For a folder on a mount of a cluster, the ancestry within that mount as the cluster knows it.
+    pub(crate) shown: Vec<(String, u64)>,
+    /// For a local folder, the mount point of its file system.
+    pub(crate) mount_point: Option<PathBuf>,
 }
 
 /// How a regular file is opened.
@@ -115,6 +119,11 @@ pub trait Tree: Send + Sync {
     fn is_in_place(&self) -> Call<'_, bool> {
         Box::pin(async { Ok(true) })
     }
+
+    /// Returns whether a changed symbolic link makes that path lead to another place.
+    fn is_redirected(&self) -> Call<'_, bool> {
+        Box::pin(async { Ok(false) })
+    }
 }
 
 impl dyn Tree + '_ {
@@ -148,7 +157,9 @@ impl dyn Tree + '_ {
 
     /// Returns whether the other tree is this one, or a part of it.
     pub(crate) fn contains(&self, other: &dyn Tree) -> bool {
-        other.identity().ancestry.contains(&self.identity().ancestry[0])
+        let (this, other) = (self.identity(), other.identity());
+        let mut tops = this.ancestry.first().into_iter().chain(this.shown.first());
+        tops.any(|top| other.ancestry.contains(top) || other.shown.contains(top))
     }
 }
 
