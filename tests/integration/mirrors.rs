@@ -172,3 +172,43 @@ fn ephemeral_files_are_neither_copied_nor_removed() {
     let admin = cluster.top().join("admin");
     script(&cluster.scratch(), story).env("m", cluster.mount(0)).env("MINISTRY_ADMIN", admin).ok();
 }
+
+#[test]
+fn a_tree_is_recognized_through_mounts_and_links() {
+    let cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let (folder, admin) = (cluster.scratch(), cluster.top().join("admin"));
+    let shell =
+        |text: &str| script(&folder, text).env("m", cluster.mount(0)).env("MINISTRY_ADMIN", &admin);
+    let overlaps = r#"
+        mkdir -p "$m/outer/in"; touch "$m/outer/in/f"
+        fails_with overlap ctl mirror "$m/outer/in" :/outer --adopt
+        fails_with overlap ctl mirror :/outer/in "$m/outer" --adopt
+        fails_with overlap ctl mirror :/outer "$m/outer/new"
+        fails_with overlap ctl mirror "$m" :/outer/new
+        [ "$(cd "$m/outer"; find . | xargs)" = '. ./in ./in/f' ]"#;
+    let links = r#"
+        (cd "$m"; mkdir v{1,2} app; touch v1/one v2/two; ln -s ../v1 app/current; ln -s /v1 far; ln -s .. up; ln -s loop loop)
+        ctl mirror :/app/current copy; same "$m/v1" copy
+        ctl manifest create :/app/current -o manifest; ctl manifest verify manifest copy
+        fails_with overlap ctl mirror :/v1 :/app/current/new
+        for link in far up; do fails_with 'depends on the machine' ctl mirror :/$link new; done
+        fails_with 'Too many levels' ctl mirror :/loop new; rm -r copy"#;
+    let ended = [overlaps, links].map(|story| shell(story).run().status.success());
+    assert_eq!(ended, [true; 2], "overlaps and links");
+
+    let (spawner, log) = (Spawner::new(), cluster.top().join("log/mirror.log"));
+    let mut command = Command::new(binaries().join("ministryctl"));
+    command.args(["mirror", "--follow", ":/app/current"]).arg(folder.join("copy"));
+    command.env("MINISTRY_ADMIN", &admin);
+    let mut follower = spawner.start(command, &log);
+    for (change, name) in
+        [("true", "one"), (r#"cd "$m"; ln -sfn ../v2 app/current; rm -r v1"#, "two")]
+    {
+        shell(change).ok();
+        wait::until_true(MINUTE, "the file is copied", || {
+            assert_eq!(follower.ended(), None, "{:?}", fs::read_to_string(&log));
+            folder.join("copy").join(name).exists()
+        });
+    }
+    assert!(follower.stop(MINUTE).is_some_and(|status| status.success()));
+}

@@ -56,6 +56,9 @@ pub enum Error {
         .0.text()
     )]
     Unmounted(PathBuf),
+    /// This directory of the target is a mount point, or the target of another mirror.
+    #[error("{}: the target has a mounted disk or another mirror here, so that stays: move it out of the target", .0.text())]
+    Nested(PathBuf),
     /// The target takes the first path for the second one.
     #[error("{}: the target ignores case, and has {} in its place", .0.text(), .1.text())]
     Collision(PathBuf, PathBuf),
@@ -96,6 +99,7 @@ impl Error {
             Error::Changed(path)
             | Error::NoContent(path, _)
             | Error::Unmounted(path)
+            | Error::Nested(path)
             | Error::Collision(path, _)
             | Error::Refused(path, _) => Some(path),
             _ => None,

@@ -167,7 +167,7 @@ impl<'a> Follower<'a> {
             self.run.remover.deleted = 0;
         }
         while let Some((_, surplus)) = self.removals.pop_front_if(|(due, _)| *due <= began) {
-            self.run.remover.remove_all(&mut self.run.target, surplus).boxed().await?;
+            self.run.remove_later(surplus).boxed().await?;
         }
         Ok(())
     }

@@ -52,7 +52,7 @@ impl Remover<'_> {
                 continue;
             }
             match self.count(target.contents(), path, &|_| false).await {
-                Err(error @ Error::Unmounted(_)) => self.tally.note(error)?,
+                Err(error @ (Error::Unmounted(_) | Error::Nested(_))) => self.tally.note(error)?,
                 count => {
                     self.deleted += count?;
                     absent.push(path);
@@ -131,8 +131,9 @@ impl Remover<'_> {
         }
     }
 
-    /// Counts the files of a subtree that were not merely moved. Fails if it contains a source, or has to do with a
-    /// file system that is no longer mounted. `will_move` tells of the moves that a preview has not made.
+    /// Counts the files of a subtree that were not merely moved. Fails if it contains a source or a mount point, or has to
+    /// do with another mirror or a file system that is no longer mounted. `will_move` tells
+    /// of the moves that a preview has not made.
     pub async fn count(
         &self,
         target: Contents<'_>,
@@ -141,6 +142,7 @@ impl Remover<'_> {
     ) -> Result<u64> {
         for above in path.ancestors().skip(1) {
             self.ensure_mounted(target, above).await?;
+            target.refuse_other_mirror(above).await?;
         }
         let (mut walk, mut count) = (Walk::new(target.tree, path), 0);
         while let Some(Entry { path, stat, .. }) = walk.next().await? {
@@ -153,6 +155,12 @@ impl Remover<'_> {
             } else {
                 refuse_source(self.source, &stat).await?;
                 self.ensure_mounted(target, &path).await?;
+                target.refuse_other_mirror(&path).await?;
+                if stat.is_mount_root()
+                    && !ministry_types::mutant!("mirror-removes-from-other-disks")
+                {
+                    return Err(Error::Nested(path));
+                }
             }
         }
         Ok(count)

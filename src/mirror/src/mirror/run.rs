@@ -148,6 +148,21 @@ impl<'a> Run<'a> {
         self.ensure_in_place().await.map(|()| left)
     }
 
+    /// Removes the surplus of a later pass.
+    pub async fn remove_later(&mut self, surplus: PathList) -> Result<()> {
+        let mut is_empty = false;
+        if let (Some(live), None) = (self.mirror.source.live(), self.mirror.options.max_delete)
+            && !ministry_types::mutant!("mirror-follows-into-emptiness")
+        {
+            self.remover.deleted = 0;
+            is_empty = match mounts::is_empty(live, top()).await {
+                Err(error) => return live.ensure_present().await.and(Err(error)),
+                Ok(is_empty) => is_empty,
+            };
+        }
+        self.remove(surplus, is_empty).await
+    }
+
     async fn remove(&mut self, surplus: PathList, is_source_empty: bool) -> Result<()> {
         self.remover.limit = self.mirror.options.deletion_limit(is_source_empty);
         self.remover.remove_all(&mut self.target, surplus).boxed().await?;

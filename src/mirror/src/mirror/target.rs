@@ -164,6 +164,18 @@ pub struct Contents<'a> {
 }
 
 impl Contents<'_> {
+    /// Fails if another mirror has this directory as its target. A marker that came from the source has a record.
+    pub async fn refuse_other_mirror(self, directory: &Path) -> Result<()> {
+        let marker = directory.join(MARKER);
+        // The state of another user cannot be entered.
+        let is_other = directory != top()
+            && matches!(self.tree.stat(parent(&marker)).await, Ok(Some(_)))
+            && !matches!(self.tree.stat(&marker).await, Ok(None))
+            && self.index.get(&marker)?.is_none()
+            && !mutant!("mirror-removes-other-mirrors");
+        if is_other { Err(Error::Nested(directory.to_owned())) } else { Ok(()) }
+    }
+
     /// Returns whether an entry, and what was `found` at its path, are as they were after the last copy.
     pub fn is_current(self, source: &Source, entry: &Entry, found: Option<Stat>) -> Result<bool> {
         let Some(mut record) = self.index.get(&entry.path)? else { return Ok(false) };

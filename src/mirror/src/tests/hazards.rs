@@ -282,6 +282,34 @@ async fn a_name_changes_its_kind_only_after_its_files_have_moved() {
 }
 
 #[tokio::test]
+async fn following_keeps_the_copy_of_an_emptied_source() {
+    let folders = Folders::with("touch s/{a,b}");
+    let mut empty = |_| drop(folders.shell("rm -f s/*; ls t/{a,b}"));
+    let Err(ended) =
+        timeout(Duration::from_secs(60), folders.mirror().follow(&mut empty)).await.unwrap();
+    assert!(matches!(ended, Error::TooManyDeletions(_)), "{ended}");
+    folders.shell("ls t/{a,b}");
+}
+
+#[tokio::test]
+async fn disks_and_mirrors_within_the_target_stay() {
+    let folders = Folders::with("mkdir other s/copied; touch s/f other/x");
+    let _mounts = Mounts(&folders);
+    let other = |target| Mirror::new(Source::tree(folders.tree("other")), folders.tree(target));
+    other("s/copied").run().await.unwrap();
+    folders.after("").await;
+    folders.after("rm -r s/copied").await;
+    folders.shell("mkdir t/{second,usb}; mount -t tmpfs none t/usb; touch t/usb/x");
+    other("t/second").run().await.unwrap();
+    for script in ["", "mkdir s/second"] {
+        folders.shell(script);
+        let problems = folders.mirror().run().await.unwrap().problems;
+        folders.shell("ls t/{second,usb}/x");
+        assert!(matches!(problems[..], [Error::Nested(_), Error::Nested(_)]), "{problems:?}");
+    }
+}
+
+#[tokio::test]
 async fn no_run_removes_what_the_source_has_or_an_unmounted_disk_had() {
     let only = std::env::var("MINISTRY_SEED").ok().map(|seed| seed.parse().unwrap());
     let mut equal_runs = 0;
