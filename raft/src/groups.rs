@@ -37,6 +37,7 @@ use crate::refill::{self, Fetch, FetchedState, StateSource};
 use crate::reversions::{Acknowledgements, Reverted};
 use crate::roll_call::{Line, RollCall};
 use crate::snapshot_receiver::Receiver;
+use crate::snapshot_room::BoundedSpool;
 use crate::snapshot_spool::SnapshotSpool;
 use crate::state_machine::StateMachine;
 use crate::state_machine_adapter::{Machine, run_blocking};
@@ -68,7 +69,7 @@ struct Inner {
     node: NodeId,
     log: NodeLog,
     network: Arc<dyn RaftNetwork>,
-    spool: Arc<dyn SnapshotSpool>,
+    spool: Arc<BoundedSpool>,
     settings: Settings,
     fatal: Fatal,
     running: Mutex<BTreeMap<GroupId, Slot>>,
@@ -134,7 +135,7 @@ impl Groups {
             node,
             log,
             network,
-            spool,
+            spool: Arc::new(BoundedSpool::new(spool)),
             settings,
             fatal,
             running: Mutex::default(),
@@ -152,8 +153,10 @@ impl Groups {
         &self.inner.fatal
     }
 
-    /// Takes note of the free space on the disk of the logs. With little, they are purged earlier.
+    /// Takes note of the free space on the disk of the logs. With little, they are purged earlier, and large
+    /// snapshots are refused.
     pub fn set_free_space(&self, bytes: u64) {
+        self.inner.spool.set_free_space(bytes);
         let share = share_of_disk(bytes, self.inner.running.lock().len());
         self.inner.log_share.send_if_modified(|known| std::mem::replace(known, share) != share);
     }
@@ -193,7 +196,7 @@ impl Groups {
         let reserved = self.reserve(group)?;
         let inner = &*self.inner;
         let threads = inner.settings.blocking_threads;
-        let spool = Arc::clone(&inner.spool);
+        let spool: Arc<dyn SnapshotSpool> = inner.spool.clone();
         let source = Arc::new(StateSource::new(Arc::clone(&machine), threads));
         let machine =
             Machine::new(group, machine, Arc::clone(&spool), threads, inner.fatal.clone());
@@ -340,7 +343,7 @@ impl Groups {
         let inner = &*self.inner;
         let fetch = Fetch {
             network: &*inner.network,
-            spool: &inner.spool,
+            spool: inner.spool.clone(),
             blocking_threads: inner.settings.blocking_threads,
             transfer: inner.transfers.fetch_add(1, Ordering::Relaxed),
         };
@@ -544,7 +547,7 @@ impl Inner {
         };
         Ok(Running {
             group: Group { shared: Arc::new(shared) },
-            receiver: Receiver::new(group, Arc::clone(&self.spool), settings.blocking_threads),
+            receiver: Receiver::new(group, self.spool.clone(), settings.blocking_threads),
             source,
             log,
             machine_in_use: started.in_use(),

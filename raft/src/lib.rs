@@ -58,6 +58,7 @@ mod reversions;
 mod revival;
 mod roll_call;
 mod snapshot_receiver;
+mod snapshot_room;
 mod snapshot_spool;
 mod snapshot_window;
 mod state_machine;

@@ -95,7 +95,7 @@ impl StateSource {
 /// The member's side of one transfer.
 pub(crate) struct Fetch<'a> {
     pub network: &'a dyn RaftNetwork,
-    pub spool: &'a Arc<dyn SnapshotSpool>,
+    pub spool: Arc<dyn SnapshotSpool>,
     pub blocking_threads: bool,
     pub transfer: u64,
 }
@@ -121,7 +121,7 @@ impl Fetch<'_> {
             let mut open = match writer {
                 Some(open) => open,
                 None => {
-                    let spool = Arc::clone(self.spool);
+                    let spool = Arc::clone(&self.spool);
                     self.on_disk(move || spool.begin(group, &applied)).await?
                 }
             };

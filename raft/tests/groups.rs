@@ -374,6 +374,23 @@ async fn a_log_is_bounded_in_bytes_and_shrinks_with_the_free_space() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_takes_a_snapshot_only_when_its_disk_has_room() {
+    let mut cluster = Cluster::appointed(small_log(), &[1, 2, 3]).await;
+    cluster.propose(1, 0..1).await;
+    cluster.kill(3).await;
+    for _ in 0..200 {
+        cluster.group(1).propose(Bytes::from(vec![0; 8 << 10])).await.unwrap();
+    }
+    sleep(SOON).await;
+    cluster.restart(3).await;
+    for (free_bytes, catches_up) in [(3 << 20, false), (5 << 20, true)] {
+        cluster.nodes[&3].groups.as_ref().unwrap().set_free_space(free_bytes);
+        sleep(Duration::from_secs(70)).await;
+        assert_eq!(cluster.nodes[&3].list.len() == 201, catches_up);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn too_much_is_refused_before_it_is_done() {
     let cluster = Cluster::appointed(Settings::simulation(1), &[1, 2, 3]).await;
     cluster.propose(1, 0..1).await;
