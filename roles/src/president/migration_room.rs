@@ -34,9 +34,9 @@ pub(super) fn holders(government: &Government, id: MinistryId) -> Vec<NodeId> {
     ministry.members.iter().chain(government.learners(id)).copied().chain(joining).collect()
 }
 
-/// Fails with a sentence for operators unless each of these nodes can take so many bytes of records.
-pub(super) fn check(reports: &LastReports, nodes: &[NodeId], bytes: u64) -> Result<(), String> {
-    let needed = room_needed(bytes);
+/// Fails with a sentence for operators unless each of these nodes can take another batch.
+pub(super) fn check(reports: &LastReports, nodes: &[NodeId]) -> Result<(), String> {
+    let needed = room_needed(0);
     let tightest = nodes.iter().filter_map(|node| Some((room(reports, *node)?, node))).min();
     match tightest {
         Some((room, node)) if room < needed && !mutant!("migration-fills-its-target") => {
@@ -58,6 +58,6 @@ pub(super) fn shortage(
     reports: &LastReports,
     migration: &Migration,
 ) -> Option<String> {
-    let shortage = check(reports, &holders(government, migration.target), 0).err();
+    let shortage = check(reports, &holders(government, migration.target)).err();
     shortage.filter(|_| government.ownership().has_owner(migration.source))
 }

@@ -64,11 +64,8 @@ pub fn resolve(view: &View<'_>, request: MigrationRequest) -> Result<NewMigratio
             return Err(format!("ministry {id} is down: {why}"));
         }
     }
-    // The size of a subtree is not known, so only the check before each batch limits it.
-    let size = migration_room::size(government, view.last_reports, source);
-    let bytes = size.filter(|_| kind == MigrationKind::Merge).unwrap_or(0);
     let receivers = [new.members.clone(), migration_room::holders(government, target)].concat();
-    migration_room::check(view.last_reports, &receivers, bytes)?;
+    migration_room::check(view.last_reports, &receivers)?;
     Ok(new)
 }
 

@@ -333,7 +333,6 @@ fn after_random_migrations_and_a_merge_of_all_one_interval_is_left() {
 
 #[test]
 fn a_migration_begins_and_goes_on_only_while_it_fits_on_each_member_of_its_target() {
-    use crate::president::checkups::LastCheckup;
     use crate::president::migration_room::shortage;
 
     let (mut world, ..) = World::governed();
@@ -345,14 +344,9 @@ fn a_migration_begins_and_goes_on_only_while_it_fits_on_each_member_of_its_targe
         let disk = &mut world.last_reports.get_mut(&clerk).unwrap().report_mut().unwrap().disk;
         (disk.total_bytes, disk.available_bytes) = (512 << 20, mebibytes << 20);
     };
-    (0..5).for_each(|i| world.check_up(i, Default::default(), Default::default()));
-    for last in world.last_reports.values_mut() {
-        if let LastCheckup::Done { checkup, .. } = &mut last.checkup {
-            std::sync::Arc::make_mut(checkup).state_bytes.insert(TWO, 78 << 20);
-        }
-    }
-    leave(&mut world, 200);
+    leave(&mut world, 61);
     assert_refused(world.request(merge(2), ""), &format!("node {} is too full", clerk.short()));
+    leave(&mut world, 200);
     let migration = world.begin(move_to(100, 1), "/a");
     assert_eq!(shortage(&world.government, &world.last_reports, &migration), None);
     leave(&mut world, 52);
