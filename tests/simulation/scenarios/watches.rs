@@ -103,6 +103,19 @@ async fn change_file_with_many_names(client: Client) -> Result<(), FsError> {
             }
         }
     }
+    // As `chmod -R` does.
+    const CHANGES: u32 = 20;
+    let (me, mut events) = (me(), 0);
+    let set = |mode| SetAttributes { permissions: Some(mode), ..Default::default() };
+    let changes = Vec::from_iter((0..CHANGES).map(|mode| client.setattr(&me, file, set(mode))));
+    futures::future::try_join_all(changes).await?;
+    mkdir(&client, directory, "end").await?;
+    while watch.next().await.is_ok_and(|event| event.kind != Created) {
+        events += 1;
+    }
+    if !(NAMES..NAMES * CHANGES as usize * 3 / 4).contains(&events) {
+        trace::breach(format_args!("{CHANGES} changes at once have caused {events} events"));
+    }
     Ok(())
 }
 

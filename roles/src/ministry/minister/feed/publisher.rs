@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use ministry_namespace::FeedStep;
-use ministry_types::feed::{Change, FeedEntry, Gap, Publication, path_bytes};
+use ministry_types::feed::{Change, EventKind, FeedEntry, Gap, Publication, path_bytes};
 use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{COMMAND_BYTES_MAX, EVENT_BYTES_MAX};
 use ministry_types::{FileKind, InodeId, MinistryId, mutant};
@@ -22,6 +22,10 @@ const PUBLICATION_BYTES: usize = COMMAND_BYTES_MAX - 3 * EVENT_BYTES_MAX;
 /// Inodes whose paths one round asks for, and how many of them at a time.
 const ROUND_PATHS: usize = 256;
 const PATHS_AT_ONCE: usize = 16;
+/// Names of a file up to which its changes are published like any other.
+const FEW_NAMES_MAX: usize = 128;
+/// Changes that are remembered as standing for later ones.
+const COVERED_MAX: usize = 1024;
 /// Shortest interval between two rounds, so that a series of changes shares their commits.
 const ROUND_INTERVAL: Duration = Duration::from_millis(5);
 /// Longest pause after a round that has failed.
@@ -48,13 +52,15 @@ impl Minister {
     /// Publishes the outbox until the reign has ended. Sleeps while it is empty. Cancel safe.
     pub(in crate::ministry) async fn run_publisher(&self) {
         let mut outbox = self.member.machine.outbox.subscribe();
-        let mut publisher = Publisher { minister: self, next: None, stalled_since: None };
+        let mut publisher =
+            Publisher { minister: self, next: None, stalled_since: None, covered: Vec::new() };
         let mut pause = ROUND_INTERVAL;
         while outbox.wait_for(|offsets| !offsets.is_empty()).await.is_ok() && !self.has_resigned() {
             pause = match Box::pin(publisher.step()).await {
                 Ok(()) => ROUND_INTERVAL,
                 Err(refusal) => {
                     tracing::debug!(ministry = %self.member.ministry, %refusal, "events are not published yet");
+                    publisher.covered.clear();
                     sleep(pause).await;
                     (2 * pause).min(RETRY_PAUSE_MAX)
                 }
@@ -70,6 +76,9 @@ struct Publisher<'a> {
     next: Option<u64>,
     /// Since when paths have not been found.
     stalled_since: Option<Instant>,
+    /// Changes of files with very many names, each with the end of the outbox when its events were sent. These events also
+    /// stand for the equal changes up to there. Otherwise `chmod -R` would cause an event for each pair of names.
+    covered: Vec<(InodeId, EventKind, u64)>,
 }
 
 impl Publisher<'_> {
@@ -120,10 +129,16 @@ impl Publisher<'_> {
     async fn gather(&mut self, from: u64) -> Result<Publication, Refusal> {
         let (minister, source) = (self.minister, self.minister.member.ministry);
         let namespace = minister.member.machine.namespace();
-        let stored =
+        let mut stored =
             minister.read(|state| namespace.outbox_entries(state, from..from + ROUND_BYTES))?;
+        let stored_end = stored.last().map_or(from, |(_, end)| *end);
+        self.covered.retain(|(.., until)| *until > from);
+        stored.retain(|(entry, end)| !self.is_covered(entry, *end));
         let found = self.find_paths(&stored, from).await;
         let (mut entries, mut end, mut bytes) = (Vec::new(), from, 0);
+        if stored.is_empty() {
+            end = stored_end;
+        }
         for (entry, entry_end) in stored {
             let whole = match entry {
                 FeedEntry::Change(change) => match found.get(&change.top()) {
@@ -152,10 +167,16 @@ impl Publisher<'_> {
         Ok(Publication { source, offsets: from..end, entries })
     }
 
-    /// Returns whether these are the first of more paths than one event may have.
+    fn is_covered(&self, entry: &FeedEntry, end: u64) -> bool {
+        let FeedEntry::Change(Change { inode, kind, .. }) = entry else { return false };
+        self.covered.iter().any(|of| (of.0, of.1) == (*inode, *kind) && end <= of.2)
+            && !mutant!("each-change-of-many-names-is-published")
+    }
+
+    /// Returns whether these paths are of a file whose change gets publications of its own.
     fn needs_parts(&self, paths: &Paths) -> Result<bool, Refusal> {
-        Ok(paths.len() > 1
-            && paths.iter().map(|path| path_bytes(path)).sum::<usize>() > EVENT_BYTES_MAX
+        let bytes: usize = paths.iter().map(|path| path_bytes(path)).sum();
+        Ok((paths.len() > FEW_NAMES_MAX || (paths.len() > 1 && bytes > EVENT_BYTES_MAX))
             && self.minister.level()? >= FeatureLevel::PARTIAL_PUBLICATIONS
             && !mutant!("many-names-are-a-gap"))
     }
@@ -167,6 +188,10 @@ impl Publisher<'_> {
         offset: u64,
     ) -> Result<Vec<FeedEntry>, Refusal> {
         let (minister, source) = (self.minister, self.minister.member.ministry);
+        if self.covered.len() < COVERED_MAX {
+            let logged = minister.member.machine.outbox.borrow().end;
+            self.covered.push((change.inode, change.kind, logged));
+        }
         let (mut left, mut last_found) = (minister.naming_entries(change.inode)?, Instant::now());
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while let Some(&name) = left.last() {
