@@ -75,6 +75,14 @@ ministryctl trash restore /team --since 10m | grep -q 'stay in the trash'
 for name in slow quick live; do [ "$(ls $name)" = db ]; [ "$(rows $name/db)" = 2 ]; done
 ministryctl trash restore slow/lock
 
+commit() { git -C repo -c user.name=a -c user.email=a@localhost commit -q "$@"; }
+git init -q repo; touch repo/f; git -C repo add f; commit -m 1
+ministryctl trash restore repo --since 10m; commit --allow-empty -m 2
+
+mkdir -p tight/links; ministryctl quota set tight --bytes 1M
+head -c 600K /dev/zero > tight/links/a; ln tight/links/a tight/links/b; rm -r tight/links
+ministryctl trash restore tight/links --all; [ tight/links/a -ef tight/links/b ]
+
 touch m/s/f; rm -r m; mkdir -p m/s
 ministryctl trash restore m/s/f; [ -e m/s/f ]
 rm -r m; mkdir m; rmdir m

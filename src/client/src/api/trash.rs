@@ -5,6 +5,7 @@
 mod leftovers;
 mod restore;
 mod walk;
+mod work_files;
 
 use futures::future::try_join_all;
 use ministry_types::trash::TrashChange;
@@ -26,8 +27,8 @@ pub struct TrashFilter {
     pub before: Option<Timestamp>,
     /// Only this one of the objects that have had the path.
     pub inode: Option<InodeId>,
-    /// A restore gives each removed directory the names that it had when its removal began, and brings back no journal that
-    /// SQLite has removed itself.
+    /// A restore gives each removed directory the names that it had when its removal began, and brings back no journal of
+    /// SQLite or lock of git that these have removed themselves. A version that a rename has replaced is no failure then.
     pub skips_leftovers: bool,
 }
 

@@ -17,8 +17,6 @@ use ministry_types::trash::TrashedName;
 const PAUSE: i64 = Duration::from_secs(2).as_nanos() as i64;
 /// Times are rounded down to this, so that a large tree needs little memory.
 const TICK: i64 = Duration::from_millis(50).as_nanos() as i64;
-/// What SQLite appends to the name of a database for a file that it applies to it.
-const JOURNAL_SUFFIXES: [&[u8]; 2] = [b"-journal", b"-wal"];
 
 /// The times at which the names below a directory were removed.
 #[derive(Debug, Default)]
@@ -68,20 +66,6 @@ impl Removal {
     }
 }
 
-/// Returns the name of the database of which this may be a journal.
-pub(super) fn database_of(name: &[u8]) -> Option<&[u8]> {
-    JOURNAL_SUFFIXES
-        .iter()
-        .find_map(|suffix| name.strip_suffix(*suffix))
-        .filter(|it| !it.is_empty())
-}
-
-/// Returns whether SQLite has removed a journal itself: it does so right after it has written the database. Such a journal
-/// would undo a transaction. The arguments are the `mtime` of both, and when the journal was removed.
-pub(super) fn is_spent(journal: Timestamp, database: Timestamp, removed: Timestamp) -> bool {
-    database >= journal && database.0 >= removed.0.saturating_sub(PAUSE)
-}
-
 #[cfg(test)]
 mod tests {
     use ministry_types::FileKind;
@@ -124,16 +108,5 @@ mod tests {
         assert_eq!(taken(&names, 1_000), [false, true, true]);
         let later = [name(1_000, true), name(60_000, false)];
         assert_eq!(taken(&later, 60_001), [false, true], "it was restored, and removed again");
-    }
-
-    #[test]
-    fn the_journal_of_a_crashed_program_is_needed() {
-        assert_eq!(
-            [&b"db-wal"[..], b"-wal", b"db"].map(database_of),
-            [Some(&b"db"[..]), None, None]
-        );
-        assert!(is_spent(at(100), at(105), at(110)));
-        assert!(!is_spent(at(100), at(105), at(9_000)), "it has stayed after the last write");
-        assert!(!is_spent(at(100), at(50), at(110)), "the database lacks its changes");
     }
 }

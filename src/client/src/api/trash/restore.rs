@@ -12,8 +12,9 @@ use ministry_types::trash::{TrashChange, TrashId};
 use ministry_types::{FileKind, FsError, InodeId};
 use parking_lot::Mutex;
 
-use super::leftovers::{History, Removal, database_of, is_spent};
+use super::leftovers::{History, Removal};
 use super::walk::{CHANGES_AT_ONCE, DIRECTORIES_AT_ONCE, Directory, Removed, Version, Walk};
+use super::work_files::{Journal, blocks_git, database_of};
 use crate::cluster::deadline::timed;
 
 impl Walk<'_> {
@@ -110,10 +111,14 @@ impl Walk<'_> {
         loop {
             let mut due = self.next_due(&directory, &mut newest, &mut cursor).await?;
             if self.filter.skips_leftovers {
+                let is_alone = directory.removal.is_none();
+                let blocking = due.extract_if(.., |name| blocks_git(&name.path, is_alone));
+                blocking.for_each(|name| self.report_skipped(&name));
                 journals
                     .extend(due.extract_if(.., |name| database_of(&name.record.name).is_some()));
                 chosen.extend(due.iter().map(|name| name.id.inode));
-                if directory.removal.is_none() {
+                if is_alone {
+                    due = self.without_replaced(due).await?;
                     removals.extend(self.removals_of(&due).await?);
                 }
             }
@@ -170,6 +175,31 @@ impl Walk<'_> {
         Ok(due)
     }
 
+    /// Leaves out the files whose names have never ceased to exist, because a rename has replaced them.
+    async fn without_replaced(&self, names: Vec<Removed>) -> Result<Vec<Removed>, FsError> {
+        let mut removed = Vec::new();
+        for names in names.chunks(CHANGES_AT_ONCE) {
+            let verdicts =
+                try_join_all(Vec::from_iter(names.iter().map(|name| self.is_replaced(name))));
+            for (name, is_replaced) in names.iter().zip(verdicts.await?) {
+                match is_replaced {
+                    true => self.report_skipped(name),
+                    false => removed.push(name.clone()),
+                }
+            }
+        }
+        Ok(removed)
+    }
+
+    /// The successor in a rename was created before it.
+    async fn is_replaced(&self, name: &Removed) -> Result<bool, FsError> {
+        let present = self.lookup(name.id.directory, &name.record.name).await?;
+        let Some((inode, _)) = present.filter(|_| name.directory().is_none()) else {
+            return Ok(false);
+        };
+        Ok(self.attributes(inode).await?.is_some_and(|of| of.btime <= name.record.removed))
+    }
+
     /// Returns the removal that has taken each of the directories among these names.
     async fn removals_of(&self, names: &[Removed]) -> Result<Vec<(InodeId, Removal)>, FsError> {
         let mut removals = Vec::new();
@@ -196,9 +226,16 @@ impl Walk<'_> {
             Some((_, kind)) => return Ok(kind == FileKind::Regular),
             None => due.iter().find(|other| other.record.name == name).map(|other| other.id.inode),
         };
-        let Some(database) = database else { return Ok(false) };
-        let times = self.mtime(journal.id.inode).await?.zip(self.mtime(database).await?);
-        Ok(times.is_some_and(|(own, theirs)| is_spent(own, theirs, journal.record.removed)))
+        let database = match database {
+            Some(inode) => self.attributes(inode).await?.map(|of| of.mtime),
+            None => None,
+        };
+        let (name, removed) = (&journal.record.name, journal.record.removed);
+        let own =
+            self.attributes(journal.id.inode).await?.filter(|of| of.kind == FileKind::Regular);
+        Ok(own.is_some_and(|of| {
+            Journal { name, created: of.btime, written: of.mtime, removed }.is_spent(database)
+        }))
     }
 
     /// Returns whether the name is restored.
@@ -214,7 +251,15 @@ impl Walk<'_> {
             let usage = Usage::new(if has_bytes { removed.size } else { 0 }, 1);
             let charge = |_| self.client.core.metadata.charge(parent, usage);
             let _charge = match removed.links {
-                0 => Some(Box::pin(timed("quota", charge)).await?),
+                0 => match Box::pin(timed("quota", charge)).await {
+                    // Another of its names has come back since the listing, and has paid.
+                    Err(FsError::Quota)
+                        if self.attributes(id.inode).await?.is_some_and(|of| of.links > 0) =>
+                    {
+                        None
+                    }
+                    charge => Some(charge?),
+                },
                 _ => None,
             };
             self.change(TrashChange::Restore { id, parent, name, rewinds_mtime }).await

@@ -6,7 +6,7 @@ use futures::future::{BoxFuture, join_all, try_join_all};
 use ministry_types::limits::LISTING_ENTRIES_MAX;
 use ministry_types::operations::{AccessTimes, Answer, Operation, Query};
 use ministry_types::trash::{TrashChange, TrashId, TrashPage, TrashQuery, Trashed, TrashedName};
-use ministry_types::{Caller, FileKind, FsError, InodeId, Timestamp};
+use ministry_types::{Attributes, Caller, FileKind, FsError, InodeId};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -210,9 +210,9 @@ impl<'a> Walk<'a> {
     }
 
     /// `None`: the object is gone.
-    pub async fn mtime(&self, inode: InodeId) -> Result<Option<Timestamp>, FsError> {
+    pub async fn attributes(&self, inode: InodeId) -> Result<Option<Attributes>, FsError> {
         Ok(match self.query(Query::GetAttributes { inode }).await? {
-            Some(Answer::Attributes(found)) => Some(found.mtime),
+            Some(Answer::Attributes(found)) => Some(found),
             _ => None,
         })
     }
