@@ -32,8 +32,9 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::damage;
 use crate::folder::{DAMAGED_FOLDER, DataFolder};
 
-/// How long the node waits for the president in each of the two steps.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long the node waits for the president in each of the two steps. After a restart of all nodes, the others first wait
+/// 20 s for this one.
+const PATIENCE: Duration = Duration::from_secs(28);
 /// Pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Interval at which a node looks whether its damaged stores are still there.
