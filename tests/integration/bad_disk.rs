@@ -405,6 +405,17 @@ fn single_replicas_go_back_and_are_outvoted() {
 }
 
 #[test]
+fn the_scrub_of_a_directory_covers_its_trash() {
+    let scene = Scene::new(12);
+    let file = scene.followed[0];
+    scene.cluster.ctl(&["trash", "set", "/", "--keep", "1d"]).ok();
+    fs::remove_file(scene.path(file)).unwrap();
+    scene.flip(file, 5_000);
+    wait::until_true(MINUTE, "a whole scrub", || scene.scrub(&[":/"]).0.status.success());
+    scene.assert_intact(&[BAD]);
+}
+
+#[test]
 fn two_replicas_that_differ_stay_until_the_operator_chooses() {
     let [good, away] = GOOD;
     let mut scene = Scene::new(12);

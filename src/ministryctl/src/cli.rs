@@ -676,13 +676,15 @@ pub struct NodeReplaceArgs {
 /// `ministryctl scrub`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each node verifies the placement groups that it is master of, with all their replicas. It does so once
-a week by itself. The members of each ministry also compare their states, as they do every minute.
+Each node verifies the placement groups that it is master of, with all their replicas. It does so
+once a week by itself. The members of each ministry also compare their states, as they do every
+minute.
 
-Where intact replicas differ, the majority wins. Without one, nothing is replaced until --prefer chooses.
+Where intact replicas differ, the majority wins. Without one, nothing is replaced until --prefer
+chooses.
 
-A scrub that waits exits with 1 if it names files, or if it could not verify all replicas, as while a node
-is down. It begins again if placement groups change meanwhile, up to three times.
+A scrub that waits exits with 1 if it names files, or if it could not verify all replicas, as while
+a node is down. It begins again if placement groups change meanwhile, up to three times.
 
 Examples:
   ministryctl scrub --wait

@@ -84,7 +84,7 @@ pub struct FilterArgs {
     /// Only what was removed within this time, such as 10m.
     #[arg(long, value_name = "TIME", value_parser = units::time)]
     pub since: Option<Duration>,
-    /// Only what was removed before this time, such as 3d.
+    /// Only what was removed longer ago than this, such as 3d.
     #[arg(long, value_name = "TIME", value_parser = units::time)]
     pub older_than: Option<Duration>,
     /// Only this version of PATH, as 'trash list' shows it.

@@ -173,7 +173,9 @@ pub fn find(map: &ClusterMap, text: &str) -> Result<NodeId, Failure> {
     let found: Vec<NodeId> = map.nodes.keys().filter(fits).copied().collect();
     match found.as_slice() {
         [node] => Ok(*node),
-        [] => Err(anyhow!("there is no node '{text}': 'ministryctl node list' shows all").into()),
+        [] => {
+            Err(anyhow!("there is no node '{text}': 'ministryctl node list' shows all ids").into())
+        }
         several => {
             let text = format!("'{text}' can be {} nodes: give more digits", several.len());
             Err(Failure::text(Kind::Usage, text))

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use ministry_check::Cluster;
-use ministry_client::{AccessRules, Client};
+use ministry_client::{AccessRules, Client, TrashEvent, TrashFilter};
 use ministry_report::node_names::NodeNames;
 use ministry_telemetry::progress::Progress;
 use ministry_transport::CallError;
@@ -267,7 +267,7 @@ impl Scrub {
     }
 }
 
-/// Returns the objects of a file, or of all files below a directory.
+/// Returns the objects of a file, or of all files below a directory, also in its trash.
 async fn objects_below(
     client: &Client,
     map: &ClusterMap,
@@ -291,6 +291,29 @@ async fn objects_below(
         for entry in listing.entries {
             todo.extend((entry.kind == FileKind::Directory).then_some((entry.inode, 0)));
             objects.extend(entry.attributes.iter().flat_map(|file| objects_of(map, file)));
+        }
+    }
+    if top.kind == FileKind::Directory {
+        objects.extend(objects_in_trash(client, map, path).await?);
+    }
+    Ok(objects)
+}
+
+async fn objects_in_trash(
+    client: &Client,
+    map: &ClusterMap,
+    path: &[u8],
+) -> Result<BTreeSet<ObjectId>, FsError> {
+    let (mut files, mut objects) = (BTreeSet::new(), BTreeSet::new());
+    let note = &mut |event| match event {
+        TrashEvent::Done(entry) if entry.kind == FileKind::Regular => _ = files.insert(entry.inode),
+        _ => {}
+    };
+    client.list_trash(&Caller::root(), &TrashFilter::new(path), note).await?;
+    for file in files {
+        match client.getattr(&Caller::root(), file).await {
+            Err(FsError::NotFound | FsError::Stale) => {}
+            found => objects.extend(objects_of(map, &found?)),
         }
     }
     Ok(objects)
