@@ -68,7 +68,10 @@ for row in sys.argv[2:]:
     db.execute("insert into t values (?)", [row]); db.commit()
 print(db.execute("select count(*) from t").fetchone()[0])' "$@"; }
 mkdir -p "$A/team"/{slow,quick,live,m/s}; ministryctl trash set /team --keep 1d; cd "$A/team"
+mkdir crashed; echo > crashed/db; echo > crashed/db-wal
 rows slow/db 1 2; touch slow/lock; rm slow/lock; sleep 2.5; rm -r slow
+rm -r crashed; ministryctl trash restore crashed/db
+fails ministryctl trash restore crashed; ministryctl trash restore crashed/db-wal
 rows quick/db 1 2; rm -r quick
 rows live/db 1 2
 ministryctl trash restore /team --since 10m | grep -q 'stay in the trash'

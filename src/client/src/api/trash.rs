@@ -72,6 +72,7 @@ pub enum TrashEvent {
     /// A name is listed, restored or purged.
     Done(TrashEntry),
     /// This path is left out, with all below it. [`FsError::Exists`]: another object has the name.
+    /// [`FsError::Invalid`]: it is a journal of SQLite that an existing database may need.
     Failed(Vec<u8>, FsError),
     /// So many directories are searched, of so many that are known by now.
     Progress(u64, u64),

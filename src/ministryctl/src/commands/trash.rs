@@ -46,6 +46,9 @@ impl Action {
     fn explain(self, error: FsError) -> String {
         match error {
             FsError::Exists => "the name exists; rename it, or use --to",
+            FsError::Invalid if self == Action::Restore => {
+                "if its database was just restored, restore this path too before you open that"
+            }
             FsError::CrossMinistry => "the directory is in another volume or pool",
             FsError::NotFound => "it has left the trash, or its directory was removed",
             FsError::NotPermitted if self == Action::Purge => "only operators may purge",
@@ -235,8 +238,10 @@ fn page(out: &TrashOut, action: Action) -> String {
     if out.skipped > 0 {
         let names =
             counted(out.skipped, "name of an earlier state stays", "names of earlier states stay");
-        text +=
-            &format!("{names} in the trash: see 'trash list', and restore with --all or --inode\n");
+        text += &format!(
+            "{names} in the trash: see 'trash list', and restore with --all or --inode; \
+             --all includes old journals and locks, which can harm databases and git\n"
+        );
     }
     if action == Action::Purge && out.names > out.entries.len() as u64 {
         text += "all selected names were purged: --limit only shortens the output\n";

@@ -17,6 +17,15 @@ use super::walk::{CHANGES_AT_ONCE, DIRECTORIES_AT_ONCE, Directory, Removed, Vers
 use super::work_files::{Journal, blocks_git, database_of};
 use crate::cluster::deadline::timed;
 
+/// What becomes of a removed journal of SQLite.
+enum Verdict {
+    Spent,
+    Needed,
+    /// Its database exists, but was not written since. An earlier restore may have brought that back, and then it needs the
+    /// journal. Or it is another database by now, which the journal would damage.
+    Doubtful,
+}
+
 impl Walk<'_> {
     /// Restores the path of the filter itself. Returns the directories in which to go on.
     pub async fn restore_path(&self, to: Option<Directory>) -> Result<Vec<Directory>, FsError> {
@@ -125,9 +134,12 @@ impl Walk<'_> {
             due.extend(earliest);
             if cursor.is_none() {
                 for journal in std::mem::take(&mut journals) {
-                    match self.is_spent(&journal, &due, &chosen).await? {
-                        true => self.report_skipped(&journal),
-                        false => due.push(journal),
+                    match self.judge(&journal, &due, &chosen).await? {
+                        Verdict::Spent => self.report_skipped(&journal),
+                        Verdict::Needed => due.push(journal),
+                        Verdict::Doubtful => {
+                            _ = self.report_result(&journal, Err(FsError::Invalid))?
+                        }
                     }
                 }
             }
@@ -213,19 +225,19 @@ impl Walk<'_> {
 
     /// Returns whether a journal would harm its database. `due`: the names that are about to be restored beside it.
     /// `chosen`: the objects of these, and of those that are restored already.
-    async fn is_spent(
+    async fn judge(
         &self,
         journal: &Removed,
         due: &[Removed],
         chosen: &BTreeSet<InodeId>,
-    ) -> Result<bool, FsError> {
+    ) -> Result<Verdict, FsError> {
         let name = database_of(&journal.record.name).unwrap_or_default();
         let database = match self.lookup(journal.id.directory, name).await? {
-            Some((inode, FileKind::Regular)) if chosen.contains(&inode) => Some(inode),
-            // It has gone on without the journal.
-            Some((_, kind)) => return Ok(kind == FileKind::Regular),
+            Some((inode, FileKind::Regular)) => Some(inode),
+            Some(_) => return Ok(Verdict::Needed),
             None => due.iter().find(|other| other.record.name == name).map(|other| other.id.inode),
         };
+        let has_stayed = database.is_some_and(|inode| !chosen.contains(&inode));
         let database = match database {
             Some(inode) => self.attributes(inode).await?.map(|of| of.mtime),
             None => None,
@@ -233,9 +245,14 @@ impl Walk<'_> {
         let (name, removed) = (&journal.record.name, journal.record.removed);
         let own =
             self.attributes(journal.id.inode).await?.filter(|of| of.kind == FileKind::Regular);
-        Ok(own.is_some_and(|of| {
+        let is_spent = own.is_some_and(|of| {
             Journal { name, created: of.btime, written: of.mtime, removed }.is_spent(database)
-        }))
+        });
+        Ok(match (is_spent, has_stayed) {
+            (true, _) => Verdict::Spent,
+            (false, true) => Verdict::Doubtful,
+            (false, false) => Verdict::Needed,
+        })
     }
 
     /// Returns whether the name is restored.

@@ -18,11 +18,20 @@ const GIT_STATES: [&str; 7] =
 /// Returns whether a path is a lock of git, or the state of a finished command. `is_alone`: its directory was not removed.
 pub(super) fn blocks_git(path: &[u8], is_alone: bool) -> bool {
     let names = Vec::from_iter(path.rsplit(|byte| *byte == b'/'));
-    // A working tree can be called like a bare repository, and can have a `Cargo.lock`.
+    // A bare repository can have any name, and a working tree can have a `Cargo.lock`.
     let is_bare = |depth: usize| {
         let below = names[depth - 1];
-        let known = ["refs", "objects", "HEAD.lock", "packed-refs.lock", "config.lock"];
-        names[depth].ends_with(b".git") && known.iter().any(|name| name.as_bytes() == below)
+        let known = [
+            "refs",
+            "objects",
+            "HEAD.lock",
+            "packed-refs.lock",
+            "config.lock",
+            "gc.pid.lock",
+            "gc.log.lock",
+        ];
+        (is_alone || names[depth].ends_with(b".git"))
+            && known.iter().any(|name| name.as_bytes() == below)
     };
     let depth = (1..names.len()).find(|depth| names[*depth] == b".git" || is_bare(*depth));
     let is_state = GIT_STATES.iter().any(|start| names[0].starts_with(start.as_bytes()));
@@ -100,6 +109,7 @@ mod tests {
         for (path, is_alone, blocks) in [
             ("/p/.git/HEAD.lock", false, true),
             ("/p.git/refs/heads/main.lock", false, true),
+            ("/bare/packed-refs.lock", true, true),
             ("/p.git/Cargo.lock", true, false),
             ("/p/Cargo.lock", true, false),
             ("/p/.git/MERGE_HEAD", true, true),
