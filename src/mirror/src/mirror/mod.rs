@@ -12,6 +12,7 @@ mod copy;
 mod follow;
 mod index;
 mod mounts;
+mod options;
 mod pass;
 mod preview;
 mod removal;
@@ -19,7 +20,8 @@ mod run;
 mod source;
 mod target;
 
+pub use options::Options;
 pub use preview::preview;
-pub use run::{Mirror, Options};
+pub use run::Mirror;
 pub use source::Source;
 pub use target::create_target;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use ministry_types::mutant;
 
 use super::index::Index;
+use super::options::Options;
 use super::removal::{Remover, refuse_source};
-use super::run::Options;
 use super::source::Source;
 use super::target::{self, Contents, is_reserved, is_temporary};
 use crate::entry::{Entry, Id, Stat, top};

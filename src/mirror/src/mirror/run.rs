@@ -2,11 +2,11 @@
 
 use std::mem::take;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 
 use super::mounts;
+use super::options::Options;
 use super::pass::{Leftovers, Pass, Scope};
 use super::removal::Remover;
 use super::source::Source;
@@ -17,28 +17,6 @@ use crate::error::Result;
 use crate::path_list::PathList;
 use crate::tally::{Summary, Tally};
 use crate::trees::{File, Tree};
-
-/// The options of a [`Mirror`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct Options {
-    /// Uses a target that has other content, or is the mirror of another source.
-    pub adopt: bool,
-    /// Passes over the whole tree read all files on both sides, whatever their times say.
-    pub checksum: bool,
-    /// How many files a run may delete. Without it, only an empty source is refused.
-    pub max_delete: Option<u64>,
-    /// The interval at which a mirror that follows passes over the whole tree, and begins to count deletions again.
-    pub rescan: Duration,
-    /// Before the first pass, removes what a live source lacks. That frees space, but moved files are copied again.
-    pub deletes_first: bool,
-    /// Removes the copies of file systems that are no longer mounted in the source.
-    pub forgets_unmounted: bool,
-    /// An owner, a mode, a time or an attribute that the target refuses is no problem.
-    pub ignores_refused_attributes: bool,
-    /// Below the mount points in a live source, nothing is copied or removed.
-    pub one_file_system: bool,
-}
 
 impl Options {
     pub(super) fn remover<'a>(&self, source: &'a Source, tally: &'a Tally) -> Remover<'a> {
@@ -62,21 +40,6 @@ impl Options {
     /// An empty source is more likely a missing mount than a wish.
     pub(super) fn deletion_limit(&self, is_source_empty: bool) -> Option<u64> {
         self.max_delete.or(is_source_empty.then_some(0))
-    }
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            adopt: false,
-            checksum: false,
-            max_delete: None,
-            rescan: Duration::from_hours(24),
-            deletes_first: false,
-            forgets_unmounted: false,
-            ignores_refused_attributes: false,
-            one_file_system: false,
-        }
     }
 }
 

@@ -8,7 +8,7 @@ use ministry_types::mutant;
 
 use super::attributes::{describe, settings, unsafe_bits};
 use super::index::Index;
-use super::run::Options;
+use super::options::Options;
 use super::source::Source;
 use crate::entry::{BLOCK_BYTES, Entry, STATE_FOLDER, Stat, as_bytes, as_path, parent, top};
 use crate::error::{Error, Locate, Result, is_absent, located};
