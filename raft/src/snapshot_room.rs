@@ -3,7 +3,7 @@
 //!
 //! # Failure modes
 //!
-//! The member stays behind until there is room. The leader tries again about once a minute.
+//! The member stays behind until there is room. The leader keeps sending the snapshot meanwhile.
 
 use std::io;
 use std::sync::Arc;
