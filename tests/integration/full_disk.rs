@@ -119,6 +119,10 @@ fn one_file_gets_what_df_calls_available() {
     let keep = FallocateFlags::empty();
     rustix::fs::fallocate(&ballast, keep, 0, 60 * MIB as u64).unwrap();
     wait::until_true(MINUTE, "df follows", || available(&mount) + 50 * (MIB as u64) < before);
+    // The node may have measured its disk while the ballast grew.
+    wait::until_true(MINUTE, "df knows all of the ballast", || {
+        available(&mount) + (DISK / 10 + 3 * MIB) as u64 <= available(&cluster.data(1))
+    });
 
     let file = File::create_new(mount.join("one")).unwrap();
     rustix::fs::fallocate(&file, keep, 0, available(&mount)).unwrap();
