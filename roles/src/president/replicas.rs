@@ -239,6 +239,15 @@ impl<'a> Planner<'a> {
             in_sync.remove(node);
             present.remove(node);
             reasons.push(format!("node {} cannot read its copy of a file", node.short()));
+        } else if unfit == Some(&group.master)
+            && present.contains(&group.master)
+            && self.view.government.has_left_under_verifier(pg)
+        {
+            // It repairs its copy from members that may have lost unsynced writes.
+            is_reopened = true;
+            self.losses.insert(pg);
+            let name = group.master.short();
+            reasons.push(format!("node {name} cannot read the only current copy of a file"));
         }
         let master = match in_sync.contains_key(&group.master) {
             true => group.master,

@@ -1,5 +1,6 @@
 //! The tasks of a storekeeper, which all end with it.
 
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -13,9 +14,12 @@ pub(super) struct Tasks {
 impl Tasks {
     /// Spawns a task that ends with the storekeeper.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
         // Boxed, because a request's future is large, and each layer around it would copy it.
-        let task = Box::pin(task);
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
+        let stop = self.stop.clone();
         self.tracker.spawn(async move {
             tokio::select! {
                 () = task => {}

@@ -43,8 +43,9 @@ fn soon() -> Instant {
 }
 
 fn bytes(seed: u64, length: usize) -> Bytes {
-    let mut random = SmallRng::seed_from_u64(seed);
-    (0..length).map(|_| random.random::<u8>()).collect::<Vec<_>>().into()
+    let mut bytes = vec![0; length];
+    SmallRng::seed_from_u64(seed).fill(&mut bytes[..]);
+    bytes.into()
 }
 
 fn mark(sequence: u64, size: u64) -> TruncateMark {

@@ -74,6 +74,11 @@ impl Government {
         OrderReply::Epoch(epoch)
     }
 
+    /// Returns whether a member that is away has left since the group got its write verifier.
+    pub fn has_left_under_verifier(&self, pg: PgId) -> bool {
+        self.departures.get(&pg).and_then(|left| left.values().max()) > self.losses.get(&pg)
+    }
+
     pub(super) fn add_group(&mut self, group: PlacementGroup, range: GroupRange) -> PgId {
         let pg = PgId(self.pgs.groups.len() as u32);
         self.pgs.groups.push(group);

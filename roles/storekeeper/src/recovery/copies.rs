@@ -17,7 +17,7 @@ use ministry_wire::data::{
 
 use super::Recovery;
 use super::failure::Failure;
-use crate::disk::local::Digested;
+use crate::disk::local::{ALL_BYTES, Digested};
 use crate::replication::Replication;
 use crate::replication::forwarding::{Delivery, deliver};
 use crate::replication::loans::lend;
@@ -105,6 +105,13 @@ pub async fn answer_compare(
     align: Option<Alignment>,
 ) -> Result<(DataOutcome, Bytes), DataError> {
     let (object, standing) = (request.object(), replication.view.standing(request.pg));
+    // The holes of a member that has no usable files say nothing.
+    if matches!(align, Some(Alignment::Exactly(_)))
+        && replication.local.examine(object).await?.sequence().is_none()
+        && !mutant!("lost-object-counts-as-holes")
+    {
+        replication.dirty.note_copy(object, ALL_BYTES);
+    }
     let changes = Arc::clone(&replication.changes);
     let record = move || changes.align(object, standing);
     let compared =

@@ -10,6 +10,7 @@
 //!                                                              └─ walk: chooses the regions
 //!  knowledge, review: find out where a member that has left may differ
 //!  disputes, recount: refuse to read what differs without a majority
+//!  losses: lets `fsync` fail if a repair may lose unsynced writes
 //!  on_demand: repairs and refills what a request needs
 //!  tenure: remembers since when this process is in sync
 //!  leftovers: removes the objects of groups that this node has left
@@ -22,6 +23,7 @@ mod failure;
 mod knowledge;
 pub mod leftovers;
 mod levelling;
+mod losses;
 mod majority;
 pub mod master_tasks;
 pub mod on_demand;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Recovery;
+use super::copies::Copies;
 use super::failure::Failure;
 use super::levelling::Levelling;
 use super::purpose::Purpose;
@@ -95,7 +96,7 @@ pub async fn repair_block(
     }
     let is_whole = replication.view.map().pgs.get(request.pg).is_none_or(PlacementGroup::is_whole);
     let is_list = matches!(request.action, DataAction::WriteList { .. });
-    match repair::block(replication, since, object, damaged, &request.truncates).await? {
+    match repair::block(Copies { recovery, since, object }, damaged, &request.truncates).await? {
         Repair::Done => Ok(()),
         _ if is_whole || is_list => Err(DataError::Damaged { block: damaged }),
         _ => Err(DataError::Waiting(format!(

@@ -18,6 +18,7 @@ use ministry_wire::data::{DataAction, DataError, Mend};
 
 use super::copies::{Ballot, Copies};
 use super::failure::{Failure, Victim};
+use super::losses;
 use super::vote::Findings;
 use crate::disk::local::NO_CHECKSUM;
 
@@ -140,12 +141,13 @@ async fn copy(
     let Some(&(source, Replica::Usable { sequence, length, .. })) = sources.first() else {
         return Err(Failure::Unusable(victims[0].node, DataError::Damaged { block: 0 }));
     };
+    let sources: Vec<NodeId> = sources.iter().map(|(node, _)| *node).collect();
+    losses::announce(copies, &sources).await?;
     for Victim { node, is_damage } in victims {
         tracing::warn!(inode = %copies.object.inode, at = node.short(), from = source.short(), is_damage,
             "replacing a whole replica");
         copies.mend(*node, Mend::Reset { is_damage: *is_damage }).await?;
     }
-    let sources: Vec<NodeId> = sources.iter().map(|(node, _)| *node).collect();
     let (mut next, mut copied) = (Some(0), 0);
     while let Some(start) = next.map(|next| next / BLOCK * BLOCK) {
         let ballots = copies.ballots(&sources, &(start..super::walk::region_end(start))).await?;

@@ -14,10 +14,11 @@ use bytes::Bytes;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
-use ministry_types::{Epoch, NodeId, ObjectId, TruncateMark, mutant};
+use ministry_types::{NodeId, ObjectId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, checksums};
 
-use super::copies;
+use super::copies::{self, Copies};
+use super::losses;
 use crate::disk::local::NO_CHECKSUM;
 use crate::replication::Replication;
 
@@ -33,15 +34,14 @@ pub(super) enum Repair {
 
 /// Replaces a damaged block by the copy of another member. `truncates`: those that the members may not have made yet.
 pub(super) async fn block(
-    replication: &Replication,
-    since: Epoch,
-    object: ObjectId,
+    of: Copies<'_>,
     block: u64,
     truncates: &[TruncateMark],
 ) -> Result<Repair, DataError> {
     if mutant!("damaged-block-is-not-repaired") {
         return Ok(Repair::Failed { unanswered: None });
     }
+    let (replication, Copies { since, object, .. }) = (&*of.recovery.replication, of);
     let (view, offset) = (&replication.view, block * BLOCK_BYTES as u64);
     let (map, pg) = (view.map(), view.group_of(object));
     let in_sync = view.in_sync_slaves(pg, since);
@@ -97,6 +97,7 @@ pub(super) async fn block(
     if let Some(first) =
         copies.first().filter(|(_, first)| copies.iter().all(|(_, copy)| copy == first))
     {
+        losses::announce(of, &Vec::from_iter(copies.iter().map(|(node, _)| *node))).await?;
         return replace(replication, object, block, first.clone()).await;
     }
     tracing::error!(inode = %object.inode, block, unconfirmed = current.len() + unconfirmed.len(),

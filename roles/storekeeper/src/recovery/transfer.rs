@@ -152,6 +152,9 @@ impl Transfer<'_> {
         if !is_missing || is_disputed || !self.purpose.is_catch_up() {
             return Ok(None);
         }
+        if matches!(check, Check::Alone) && !self.are_holes_outdated(bytes.start..end).await? {
+            return Ok(None);
+        }
         let _room =
             self.copies.recovery.copying.acquire_many((end - bytes.start) as u32).await.ok();
         let Some(blocks) = self.local().read_dense(self.copies.object, bytes.start..end).await
@@ -291,7 +294,6 @@ impl Transfer<'_> {
     /// Repairs the damaged blocks of this master. Returns the number of repaired bytes.
     async fn mend(&self, mine: &[Digest]) -> Result<u64, Failure> {
         let (bytes, truncates) = (self.bytes, self.purpose.truncates());
-        let replication = &self.copies.recovery.replication;
         let may_wait = self.purpose.is_catch_up()
             && self
                 .copies
@@ -302,16 +304,7 @@ impl Transfer<'_> {
             && !mutant!("last-good-copies-are-spoiled-in-turn");
         let mut repaired = 0;
         for block in damaged(bytes, mine) {
-            match repair::block(
-                replication,
-                self.copies.since,
-                self.copies.object,
-                block,
-                truncates,
-            )
-            .await
-            .map_err(self.here())?
-            {
+            match repair::block(self.copies, block, truncates).await.map_err(self.here())? {
                 Repair::Done => repaired += BLOCK,
                 Repair::Failed { unanswered: Some(node) } if may_wait => {
                     return Err(Failure::Failed(format!(

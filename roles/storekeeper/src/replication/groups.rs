@@ -353,6 +353,16 @@ impl Groups {
         }
     }
 
+    /// Reports this master as unfit. Without a slave it stays, and the president changes the group's write verifier.
+    pub fn ask_for_verifier(&self, pg: PgId, since: Epoch) {
+        self.state.lock().unfit.insert(pg, (since, self.view.me));
+    }
+
+    /// Ends that report.
+    pub fn withdraw_own_exclusion(&self, pg: PgId) {
+        self.state.lock().unfit.retain(|of, (_, node)| (*of, *node) != (pg, self.view.me));
+    }
+
     /// Returns the members of [`Groups::exclude`], for the president.
     pub fn unfit(&self) -> BTreeMap<PgId, NodeId> {
         let mut state = self.state.lock();

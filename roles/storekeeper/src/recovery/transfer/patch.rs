@@ -60,7 +60,18 @@ impl Transfer<'_> {
         Ok(ranges)
     }
 
-    /// Takes those blocks out of `wanted` in which the member's data counts as much as that of a master without slaves.
+    /// Returns whether the members may have missed a change of all these bytes.
+    pub(super) async fn are_holes_outdated(&self, bytes: Range<u64>) -> Result<bool, Failure> {
+        let covers = |range: &Range<u64>| range.start <= bytes.start && bytes.end <= range.end;
+        for node in self.members {
+            if !self.dirty(*node).await?.iter().any(covers) {
+                return Ok(mutant!("lone-master-fills-empty-regions"));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Takes those blocks out of `wanted` in which the member's copy counts as much as that of a master without slaves.
     pub(super) async fn spare(
         &self,
         node: NodeId,
@@ -68,8 +79,8 @@ impl Transfer<'_> {
         theirs: &[Digest],
     ) -> Result<(), Failure> {
         let differs = |at: &usize| {
-            is_data(&theirs[*at])
-                && wanted[*at] != DAMAGED_DIGEST
+            (is_data(&theirs[*at]) || !mutant!("lone-master-fills-holes"))
+                && ![wanted[*at], theirs[*at]].contains(&DAMAGED_DIGEST)
                 && !reads_same(wanted[*at], theirs[*at])
         };
         let places = Vec::from_iter((0..wanted.len().min(theirs.len())).filter(differs));
