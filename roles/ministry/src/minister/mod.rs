@@ -61,7 +61,7 @@ use tokio::time::{Instant, timeout};
 use super::member::Member;
 use super::runner::Runner;
 pub use grants::GrantCheck;
-pub(super) use jobs::Jobs;
+pub(super) use jobs::{Jobs, Settler};
 use state::ReignState;
 use state::sessions::Sessions;
 

@@ -191,34 +191,6 @@ impl Minister {
         self.state.unlogged.files() > 0
     }
 
-    /// Logs the writes made so far, and with `accesses` also access times.
-    pub(crate) async fn settle_round(&self, accesses: bool) -> Result<(), Refusal> {
-        let changes = self.state.leases.take_doubtful();
-        if !changes.is_empty() {
-            let barrier = self.member.command(&Command::barrier(self.epoch)).await;
-            self.state.leases.resolved(changes, barrier.is_ok());
-            barrier?;
-        }
-        let doubtful = self.state.unlogged.take_doubtful();
-        if !doubtful.is_empty() {
-            let resolved = self.resolve(&doubtful).await;
-            self.state.unlogged.resolved(doubtful, resolved.is_ok());
-            resolved?;
-        }
-        let (until, files) = self.state.unlogged.to_settle(accesses);
-        self.settle_files(files).await?;
-        self.state.unlogged.settled(until);
-        Ok(())
-    }
-
-    /// Settles files after changes with an unknown outcome, before they accept writes again. Such a
-    /// change may have been applied together with the unlogged changes that are still in memory. A
-    /// write that builds on those would undo it.
-    async fn resolve(&self, doubtful: &[InodeId]) -> Result<(), Refusal> {
-        self.member.command(&Command::barrier(self.epoch)).await?;
-        self.settle_files(doubtful.iter().copied()).await
-    }
-
     /// Logs the unlogged changes of these files.
     pub(super) async fn settle_files(
         &self,

@@ -16,7 +16,7 @@ use ministry_wire::node::Appointment;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::Replica;
-use crate::minister::Minister;
+use crate::minister::{Minister, Settler};
 use crate::runner::until;
 
 /// Interval between two attempts.
@@ -184,7 +184,7 @@ impl Replica {
         // Clients report unlogged writes to the next minister, but one of them may have failed.
         if let Some(outgoing) = self.minister()
             && !mutant!("minister-hands-over-unsettled")
-            && let Err(refusal) = outgoing.settle_round(false).await
+            && let Err(refusal) = Settler::new(&outgoing).round(false).await
         {
             tracing::debug!(%ministry, %refusal, "unlogged writes could not be settled");
         }

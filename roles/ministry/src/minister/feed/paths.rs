@@ -23,7 +23,14 @@ impl Minister {
         let ascent = self.read(|state| namespace.ascend(state, from, before))?;
         (reads_frozen() == before).then_some(ascent).ok_or_else(busy)
     }
+}
 
+/// The publisher's search for paths.
+pub(super) struct PathFinder<'a> {
+    pub minister: &'a Minister,
+}
+
+impl PathFinder<'_> {
     /// Returns the paths of a file, until they exceed [`EVENT_BYTES_MAX`].
     pub(super) async fn file_paths(&self, file: InodeId) -> Result<Paths, Refusal> {
         let (mut paths, mut bytes) = (Vec::new(), 0);
@@ -51,7 +58,8 @@ impl Minister {
                 break;
             }
             // Its parent has migrated here or thawed, so that its removal did not wait for the outbox.
-            let former = self.scan(move |rules, state| rules.former_path(state, directory, offset));
+            let former =
+                self.minister.scan(move |rules, state| rules.former_path(state, directory, offset));
             let mut former = former.await?;
             let Some(top) = former.last() else { break };
             directory = top.directory;
@@ -61,22 +69,24 @@ impl Minister {
     }
 
     pub(super) fn naming_entries(&self, inode: InodeId) -> Result<Vec<Link>, Refusal> {
-        self.read(|state| self.member.machine.namespace().naming_entries(state, inode))
+        self.minister
+            .read(|state| self.minister.member.machine.namespace().naming_entries(state, inode))
     }
 
     /// Fails while a directory on the way migrates, or a name is being changed.
     pub(super) async fn path_of_entry(&self, entry: Link) -> Result<Vec<Component>, Refusal> {
         let (mut path, mut next) = (Vec::new(), Some(entry));
         while let Some(from) = next.filter(|_| path_bytes(&path) <= EVENT_BYTES_MAX) {
-            let owner = self.member.context.map.borrow().ownership.owner(from.directory);
+            let owner = self.minister.member.context.map.borrow().ownership.owner(from.directory);
             let owner = owner.ok_or_else(busy)?;
-            let mut ascent = if owner == self.member.ministry {
-                self.ascend(from).await?
+            let mut ascent = if owner == self.minister.member.ministry {
+                self.minister.ascend(from).await?
             } else {
-                self.call_minister(owner, |node, context| async move {
-                    node.ascend(context, owner, from).await
-                })
-                .await?
+                self.minister
+                    .call_minister(owner, |node, context| async move {
+                        node.ascend(context, owner, from).await
+                    })
+                    .await?
             };
             if ascent.next == next {
                 return Err(busy());

@@ -12,7 +12,7 @@ use ministry_types::{FileKind, InodeId, MinistryId, mutant};
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::paths::Paths;
+use super::paths::{PathFinder, Paths};
 use crate::minister::Minister;
 use crate::runner::{Backoff, Failure, Job, Step, until};
 
@@ -194,10 +194,11 @@ impl<'a> Publisher<'a> {
             let logged = minister.member.machine.outbox.borrow().end;
             self.covered.push((change.inode, change.kind, logged));
         }
-        let (mut left, mut last_found) = (minister.naming_entries(change.inode)?, Instant::now());
+        let finder = PathFinder { minister };
+        let (mut left, mut last_found) = (finder.naming_entries(change.inode)?, Instant::now());
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while let Some(&name) = left.last() {
-            let Ok(path) = minister.path_of_entry(name).await else {
+            let Ok(path) = finder.path_of_entry(name).await else {
                 minister.check_serves()?;
                 if last_found.elapsed() >= PATH_TIMEOUT {
                     entries.extend(self.complete(change, None));
@@ -205,7 +206,7 @@ impl<'a> Publisher<'a> {
                 }
                 sleep(ROUND_INTERVAL).await;
                 // A name that is gone has an event of its own.
-                let names = minister.naming_entries(change.inode)?;
+                let names = finder.naming_entries(change.inode)?;
                 let names = BTreeSet::from_iter(names.iter().map(|of| (of.directory, of.cookie)));
                 left.retain(|of| names.contains(&(of.directory, of.cookie)));
                 continue;
@@ -231,7 +232,7 @@ impl<'a> Publisher<'a> {
         stored: &[(FeedEntry, u64)],
         from: u64,
     ) -> BTreeMap<InodeId, Option<Paths>> {
-        let (minister, mut tops) = (self.minister, Vec::new());
+        let (finder, mut tops) = (&PathFinder { minister: self.minister }, Vec::new());
         for (entry, _) in stored {
             if let FeedEntry::Change(change) = entry {
                 let is_file = change.path.is_empty() && change.file_kind != FileKind::Directory;
@@ -243,8 +244,8 @@ impl<'a> Publisher<'a> {
         }
         let find = |(top, is_file)| async move {
             match is_file {
-                true => (top, minister.file_paths(top).await),
-                false => (top, minister.directory_path(top, from).await.map(|path| vec![path])),
+                true => (top, finder.file_paths(top).await),
+                false => (top, finder.directory_path(top, from).await.map(|path| vec![path])),
             }
         };
         let mut results = stream::iter(tops).map(find).buffered(PATHS_AT_ONCE);

@@ -26,6 +26,7 @@ use tokio::time::sleep;
 use super::{Minister, feed, migration, transactions};
 use crate::runner::Reign;
 use cleanup::{Cleaner, CleanupKind};
+pub(crate) use settling::Settler;
 
 /// Interval at which a leader that does not serve looks again.
 const SERVING_POLL: Duration = Duration::from_millis(200);
@@ -71,7 +72,7 @@ impl<'a> Jobs<'a> {
         };
         tokio::join!(
             runner.run(reign, "upkeep", || upkeep::Upkeep::new(minister, self)),
-            runner.run(reign, "settling", || settling::Settler::new(minister)),
+            runner.run(reign, "settling", || Settler::new(minister)),
             claims,
             runner.run(reign, "transactions", || transactions::Recovery::new(
                 minister,

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use ministry_namespace::Command;
+use ministry_types::InodeId;
 use ministry_types::limits::{ACCESS_SETTLE_INTERVAL, SETTLE_INTERVAL};
+use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, sleep};
 
 use crate::minister::Minister;
 use crate::runner::{Failure, Job, Step};
 
-pub(super) struct Settler<'a> {
+pub(crate) struct Settler<'a> {
     minister: &'a Minister,
     accesses_due: Instant,
     /// The longest wait for an unlogged write, or for a change with an unknown outcome.
@@ -20,6 +23,35 @@ impl<'a> Settler<'a> {
         let accesses_due = Instant::now() + ACCESS_SETTLE_INTERVAL;
         Settler { minister, accesses_due, wait: Duration::ZERO }
     }
+
+    /// Logs the writes made so far, and with `accesses` also access times.
+    pub async fn round(&self, accesses: bool) -> Result<(), Refusal> {
+        let changes = self.minister.state.leases.take_doubtful();
+        if !changes.is_empty() {
+            let barrier =
+                self.minister.member.command(&Command::barrier(self.minister.epoch)).await;
+            self.minister.state.leases.resolved(changes, barrier.is_ok());
+            barrier?;
+        }
+        let doubtful = self.minister.state.unlogged.take_doubtful();
+        if !doubtful.is_empty() {
+            let resolved = self.resolve(&doubtful).await;
+            self.minister.state.unlogged.resolved(doubtful, resolved.is_ok());
+            resolved?;
+        }
+        let (until, files) = self.minister.state.unlogged.to_settle(accesses);
+        self.minister.settle_files(files).await?;
+        self.minister.state.unlogged.settled(until);
+        Ok(())
+    }
+
+    /// Settles files after changes with an unknown outcome, before they accept writes again. Such a
+    /// change may have been applied together with the unlogged changes that are still in memory. A
+    /// write that builds on those would undo it.
+    async fn resolve(&self, doubtful: &[InodeId]) -> Result<(), Refusal> {
+        self.minister.member.command(&Command::barrier(self.minister.epoch)).await?;
+        self.minister.settle_files(doubtful.iter().copied()).await
+    }
 }
 
 impl Job for Settler<'_> {
@@ -30,7 +62,7 @@ impl Job for Settler<'_> {
         if accesses {
             self.accesses_due = Instant::now() + ACCESS_SETTLE_INTERVAL;
         }
-        let settled = self.minister.settle_round(accesses).await;
+        let settled = self.round(accesses).await;
         let unlogged = &self.minister.state.unlogged;
         metrics::gauge!("ministry_minister_unlogged_files").set(unlogged.files() as f64);
         metrics::gauge!("ministry_minister_unlogged_bytes").set(unlogged.bytes() as f64);

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::freeze::{Freezer, Frozen};
 use super::plan::{Next, Plan};
+use super::transfer::export;
 use super::walk::Walk;
 use crate::minister::Minister;
 use crate::minister::accession::take_ranges;
@@ -219,7 +220,7 @@ impl<'a> Source<'a> {
         let (minister, Frozen { selection, since }) = (self.minister, frozen);
         minister.reached("frozen", request.batch);
         let inodes =
-            minister.export(self.migration.target, request.batch, &selection.numbers).await;
+            export(minister, self.migration.target, request.batch, &selection.numbers).await;
         let inodes = inodes.inspect_err(|_| self.answer(request, BatchStatus::Failed))?;
         minister.reached("imported", request.batch);
         let left = self.plan.left().saturating_sub(inodes);

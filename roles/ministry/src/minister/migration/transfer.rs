@@ -21,45 +21,48 @@ use crate::runner::{Backoff, Failure, Job, JobGauge, Step, until};
 /// Pause between two attempts to finish a batch.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-impl Minister {
-    /// Returns the number of inodes, when the target's log has all records.
-    pub(super) async fn export(
-        &self,
-        target: MinistryId,
-        batch: BatchNumber,
-        numbers: &InodeSet,
-    ) -> Result<u64, Refusal> {
-        self.drain_before_export().await?;
-        let (namespace, mut view) = (*self.member.machine.namespace(), self.member.machine.view());
-        let (mut next, mut part, mut inodes) = (Some(Vec::new()), 0, 0);
-        while let Some(from) = next {
-            let all = numbers.clone();
-            let read = move || (namespace.export_part(&*view, &all, &from), view);
-            let exported;
-            (exported, view) = self.member.context.threads.call(read).await.ok_or_else(busy)?;
-            let exported = exported.map_err(|error| self.member.unreadable(&error))?;
-            let (numbers, records) = (numbers.clone(), exported.records);
-            let is_last = exported.next.is_none();
-            let volumes = self.member.machine.volumes.borrow().version;
-            let request = ImportRequest {
+/// Returns the number of inodes, when the target's log has all records.
+pub(super) async fn export(
+    minister: &Minister,
+    target: MinistryId,
+    batch: BatchNumber,
+    numbers: &InodeSet,
+) -> Result<u64, Refusal> {
+    minister.drain_before_export().await?;
+    let (namespace, mut view) =
+        (*minister.member.machine.namespace(), minister.member.machine.view());
+    let (mut next, mut part, mut inodes) = (Some(Vec::new()), 0, 0);
+    while let Some(from) = next {
+        let all = numbers.clone();
+        let read = move || (namespace.export_part(&*view, &all, &from), view);
+        let exported;
+        (exported, view) = minister.member.context.threads.call(read).await.ok_or_else(busy)?;
+        let exported = exported.map_err(|error| minister.member.unreadable(&error))?;
+        let (numbers, records) = (numbers.clone(), exported.records);
+        let is_last = exported.next.is_none();
+        let volumes = minister.member.machine.volumes.borrow().version;
+        let request = ImportRequest {
+            target,
+            batch,
+            numbers,
+            part,
+            records,
+            is_last,
+            level: minister.level()?,
+            volumes,
+        };
+        minister
+            .call_minister(
                 target,
-                batch,
-                numbers,
-                part,
-                records,
-                is_last,
-                level: self.level()?,
-                volumes,
-            };
-            self.call_minister(target, |node, context| async move {
-                node.import(context, request).await
-            })
+                |node, context| async move { node.import(context, request).await },
+            )
             .await?;
-            (next, part, inodes) = (exported.next, part + 1, inodes + exported.inodes);
-        }
-        Ok(inodes)
+        (next, part, inodes) = (exported.next, part + 1, inodes + exported.inodes);
     }
+    Ok(inodes)
+}
 
+impl Minister {
     /// Logs a part of a batch for this ministry. Cancel safe: the source then has the batch aborted.
     pub(crate) async fn import(&self, request: ImportRequest) -> Result<(), Refusal> {
         let ImportRequest { batch, numbers, part, records, is_last, level, volumes, .. } = request;
