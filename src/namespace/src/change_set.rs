@@ -75,6 +75,10 @@ impl<'a> ChangeSet<'a> {
         let mut inodes =
             Vec::from_iter(self.written.iter().filter(is_leased).filter_map(|of| of.inode));
         for (from, to) in &self.cleared {
+            let kind = Kind::of(from).filter(|kind| Kind::of(to) == Some(*kind));
+            if kind.is_some_and(|kind| kind.traits().is_none_or(|of| !of.leased)) {
+                continue;
+            }
             if !Keys::have_one_subject(from, to) {
                 return None;
             }

@@ -237,6 +237,9 @@ impl Namespace {
         inode: InodeId,
         entries_max: u32,
     ) -> Result<Option<OwnRecords>, KvError> {
+        // An existing object comes without its content and its backlinks.
+        crate::keys::covers!(leased: true, in_copy: true
+            => Inode | Content | Dentry | Backlink | AclAccess | AclDefault | Xattr | Label);
         let Some(mut record) = self.ownable(state, inode)? else { return Ok(None) };
         let (keys, mut records) = (self.keys, Vec::new());
         for kind in AclKind::ALL.into_iter().filter(|kind| record.acls.has(*kind)) {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::{Epoch, InodeId, SessionId};
 
-pub(crate) use schema::{Handover, Kind, Traits, Travels, Watched};
+pub(crate) use schema::{Handover, Kind, Traits, Travels, Watched, covers};
 
 mod schema;
 mod trash;

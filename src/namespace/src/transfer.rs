@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::acl::Acl;
 use crate::acl_attributes::AclKind;
 use crate::command::{decode, encode};
-use crate::keys::{Handover, Kind, Traits};
+use crate::keys::{Handover, Kind, covers};
 use crate::records::{AdoptedRecord, DirectoryRecord, GivenRecord, InodeRecord, Ruled, Work};
 use crate::remove::check_empty;
 
@@ -34,16 +34,7 @@ struct TransferRecord {
     name: Name,
 }
 
-const _: () = {
-    use Kind::{AclAccess, AclDefault, Inode, Label, Xattr};
-    let mut rest = Kind::ALL;
-    while let [kind, others @ ..] = rest {
-        let goes = matches!(kind.traits(), Some(Traits { handover: Handover::Goes, .. }));
-        let is_sent = matches!(kind, Inode | Xattr | AclAccess | AclDefault | Label);
-        assert!(goes == is_sent, "the encoding of a transfer has each kind that goes");
-        rest = others;
-    }
-};
+covers!(handover: Handover::Goes => Inode | Xattr | AclAccess | AclDefault | Label);
 
 impl Work<'_> {
     /// Removes an empty directory for a transfer, and returns its record.

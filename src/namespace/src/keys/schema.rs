@@ -282,6 +282,23 @@ const _: () = {
     }
 };
 
+/// Stops the build unless exactly these kinds have some traits. It is for code that must treat each of them in its own way.
+macro_rules! covers {
+    ($($field:ident: $value:pat),+ => $($kind:ident)|+) => {
+        const _: () = {
+            use $crate::keys::{Kind, Traits};
+            let mut rest = Kind::ALL;
+            while let [kind, others @ ..] = rest {
+                let has_them = matches!(kind.traits(), Some(Traits { $($field: $value,)+ .. }));
+                let is_listed = matches!(kind, $(Kind::$kind)|+);
+                assert!(has_them == is_listed, "this code must handle each kind with these traits");
+                rest = others;
+            }
+        };
+    };
+}
+pub(crate) use covers;
+
 impl Kind {
     /// `None`: no inode owns such records.
     pub(crate) const fn traits(self) -> Option<Traits> {

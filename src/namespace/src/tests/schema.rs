@@ -146,4 +146,5 @@ fn a_deleted_range_concerns_one_lease_or_all() {
     assert_eq!(leased(KEYS.backlinks(INODE)), Some(vec![INODE]));
     assert_eq!(leased(KEYS.slots(SESSION)), Some(vec![]));
     assert_eq!(leased(KEYS.inodes(&(ROOT..INODE))), None);
+    assert_eq!(leased((KEYS.outbox(0), KEYS.outbox(9))), Some(vec![]));
 }

@@ -50,6 +50,7 @@ impl Namespace {
 
     /// Returns all records that a rule can read about a set.
     fn export(&self, state: &dyn KvRead, set: &LockSet) -> Result<PortableRecords, KvError> {
+        keys::covers!(travels: Travels::Selected => Dentry | Xattr | Label | Trash | TrashBacklink);
         let recorder = Recorder::new(state);
         let records = self.records(&recorder);
         if self.records(state).volume_header()?.is_some() {
