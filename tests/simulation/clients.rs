@@ -12,7 +12,6 @@ use ministry_types::{Caller, FileKind, FsError, InodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, RngCore, SeedableRng};
 use std::sync::Arc;
-use tokio::spawn;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -677,4 +676,9 @@ async fn inspect_all(shared: &Shared, client: &Client) -> Result<(), FsError> {
     episodes::inspect(shared, client).await?;
     appends::inspect(shared, client).await?;
     files::inspect(shared, client).await
+}
+
+/// Boxes the task, so that all share one instance of tokio's code.
+fn spawn(task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
+    tokio::spawn(futures::FutureExt::boxed(task))
 }

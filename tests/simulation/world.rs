@@ -131,6 +131,8 @@ pub struct World {
     pub replicas: Replicas,
     /// The load that work puts on the nodes that start from now on. It takes no time.
     pub costs: CostModel,
+    /// The limit of leased inodes that a fifth of these nodes have.
+    pub few_leases: usize,
     /// The highest feature level of the nodes and clients that start from now on.
     pub level: FeatureLevel,
     /// They offer no higher wire version.
@@ -183,6 +185,7 @@ impl World {
             network,
             replicas: Replicas::default(),
             costs: CostModel::default(),
+            few_leases: 64,
             level: FeatureLevel::SUPPORTED,
             wire_version_max: u32::MAX,
             hosts: Vec::new(),
@@ -448,7 +451,11 @@ impl World {
             raft: Settings { compaction: COMPACTION, ..Settings::simulation(seed) },
             recovery,
             // So that some ministers evict leases.
-            leased_inodes_max: if seed.is_multiple_of(5) { 64 } else { LEASED_INODES_MAX },
+            leased_inodes_max: if seed.is_multiple_of(5) {
+                self.few_leases
+            } else {
+                LEASED_INODES_MAX
+            },
             founding,
             seeds: (0..node_count())
                 .filter(|other| *other != number)
@@ -578,7 +585,9 @@ impl World {
         let peer = PeerIdentity { cluster: self.cluster, subject: subject(id) };
         let security = security(peer, self.level, self.wire_version_max);
         let rng = SmallRng::seed_from_u64(self.rng.next_u64());
-        runtime.spawn(program(link, security, rng));
+        // Boxed, or tokio's tasks would be compiled again for each program.
+        let program: BoxFuture<'static, ()> = Box::pin(program(link, security, rng));
+        runtime.spawn(program);
         self.hosts[number].runtime = Some(runtime);
         number
     }

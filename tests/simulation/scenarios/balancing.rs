@@ -26,11 +26,15 @@ const COST: Duration = Duration::from_millis(120);
 const OVERLOADED: Permille = 850;
 /// Time without further orders after one, in milliseconds. A new president that did not know it would split sooner.
 const REST: u64 = 25_000;
+/// Time for which a split can wait for the restarted node, in milliseconds.
+const PROBATION: u64 = 60_000;
 /// Timeout of an order that is due, in milliseconds.
 const DUE: u64 = 25_000;
 
 pub fn play(run: &mut Run) -> bool {
     run.world.costs.write = COST;
+    // A rest goes by the wall clocks, which may differ by more than this short one.
+    (0..node_count()).for_each(|node| run.world.set_clock(node, 0));
     if !run.come_up() {
         return false;
     }
@@ -74,7 +78,7 @@ fn until_ministries(run: &mut Run, count: usize, limit: u64) -> bool {
 fn waits_after_a_new_president(run: &mut Run) -> bool {
     let (ended, node) = (run.world.tick(), president(run).expect("it has given an order"));
     if !kill_nodes(run, node..node + 1)
-        || !run.until("a second split", REST + DUE, |run| !run.routing().migrations.is_empty())
+        || !run.until("a second split", PROBATION + DUE, |run| !run.routing().migrations.is_empty())
     {
         return false;
     }

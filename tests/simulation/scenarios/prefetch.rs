@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ministry_client::{Caching, Client, NewObject, OpenFlags};
-use ministry_types::limits::SETTLE_INTERVAL;
+use ministry_types::limits::{LEASED_INODES_MAX, SETTLE_INTERVAL};
 use ministry_types::{FsError, InodeId, MinistryId};
 
 use super::programs::{RECOVERS, Signal, kill, mkdir, recover, start_with, until_working};
@@ -25,6 +25,8 @@ struct Clients {
 }
 
 pub fn play(run: &mut Run) -> bool {
+    // The counts hold for a minister that evicts no lease.
+    run.world.few_leases = LEASED_INODES_MAX;
     if !run.come_up() {
         return false;
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use ministry_client::{Caching, Client, NewObject};
 use ministry_transport::{Security, Subject};
 use ministry_types::migration::Migration;
@@ -95,6 +96,12 @@ pub fn start_with<F>(
 where
     F: Future<Output = Result<Client, FsError>> + Send,
 {
+    start_boxed(run, name, cache, Box::new(|client| Box::pin(async { program(client).await })))
+}
+
+type Program = Box<dyn FnOnce(Client) -> BoxFuture<'static, Result<Client, FsError>> + Send>;
+
+fn start_boxed(run: &mut Run, name: &str, cache: Caching, program: Program) -> HostId {
     let shared = run.shared.clone();
     shared.works(true);
     run.world.start_client(
