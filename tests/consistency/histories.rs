@@ -328,7 +328,7 @@ fn judge_appends(mounts: &[&Path], file: &str, written: &Written) {
 /// Runs `work` with a seed and the mounts of a new cluster.
 fn with_mounts(test: &'static str, work: impl FnOnce(u64, &[&Path])) {
     let seed = Seed::of(test);
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     work(seed.number, &[cluster.mount(0), cluster.mount(1)]);
     cluster.assert_all_run();
 }
@@ -350,7 +350,7 @@ fn names_of_two_mounts_are_linearizable() {
 #[test]
 fn names_across_ministries_are_linearizable() {
     let seed = Seed::of("names_across_ministries_are_linearizable");
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     cluster.add_ministries(&spread::HOMES);
     let mounts = [cluster.mount(0), cluster.mount(1)];
     let migrator = Migrator::start(&cluster, &spread::HOMES, 2);

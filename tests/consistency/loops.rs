@@ -10,7 +10,7 @@ const MOVES: [(&str, &str); 2] = [("left/a", "right/b/x/y/a"), ("right/b", "left
 
 #[test]
 fn directories_that_migrate_are_never_moved_into_each_other() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     Program::script("mkdir -p {left/a,right/b}/x/y").dir(cluster.mount(0)).ok();
     let list = Program::script(r"find left right -printf '%p %i %n\n'");
     let before = list.clone().dir(cluster.mount(0)).ok();

@@ -49,7 +49,7 @@ const NOT_PERMITTED: &str = "Operation not permitted";
 
 #[test]
 fn lists_are_set_shown_and_enforced() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0).to_owned(), cluster.mount(1).to_owned());
     file(&here.join("f"), OTHER, OTHER, 0o600);
     may_not(&here, USER, &[], "cat f", DENIED);
@@ -79,7 +79,7 @@ fn lists_are_set_shown_and_enforced() {
 
 #[test]
 fn folders_with_lists_are_searched_listed_and_changed_by_them() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::light(1);
     let top = cluster.mount(0);
     std::fs::create_dir(top.join("d")).unwrap();
     file(&top.join("d/f"), 0, 0, 0o644);
@@ -138,7 +138,7 @@ mv shared/d plain/moved; show plain/moved/e; mv plain/f shared/moved; show share
 
 #[test]
 fn lists_come_out_as_on_a_local_disk() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::light(1);
     let (mount, local) = (cluster.mount(0).join("work"), cluster.scratch().join("work"));
     for top in [&mount, &local] {
         std::fs::create_dir(top).unwrap();
@@ -155,7 +155,7 @@ fn lists_come_out_as_on_a_local_disk() {
 
 #[test]
 fn attributes_of_all_name_spaces_follow_their_rules_and_limits() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::light(1);
     let top = cluster.mount(0);
     file(&top.join("f"), USER, USER, 0o644);
     symlink("f", top.join("l")).unwrap();
@@ -201,7 +201,7 @@ fn attributes_of_all_name_spaces_follow_their_rules_and_limits() {
 
 #[test]
 fn rights_that_a_program_lends_are_lost_with_its_owner_and_its_content() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::light(1);
     let (mount, local) = (cluster.mount(0).join("work"), cluster.scratch().join("work"));
     let lines = r#"
 seen() { stat -c "$1 %a" f; if getfattr -n security.capability f >/dev/null 2>&1; then echo capable; fi; }

@@ -43,7 +43,7 @@ fn missing(path: &Path) -> bool {
 
 #[test]
 fn content_written_here_is_read_there() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     both_ways(&cluster, |here, there, round| {
         let (mine, yours) = (here.join("file"), there.join("file"));
         let mut content = tree::bytes(round as u64, SIZES[round / 2 % SIZES.len()]);
@@ -80,7 +80,7 @@ fn content_written_here_is_read_there() {
 
 #[test]
 fn names_changed_here_are_changed_there() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     both_ways(&cluster, |here, there, round| {
         let at = |top: &Path, name: &str| top.join(format!("{name}-{round}"));
         // A cached negative lookup of the other mount must not persist.
@@ -115,7 +115,7 @@ fn names_changed_here_are_changed_there() {
 
 #[test]
 fn attributes_changed_here_are_changed_there() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     std::fs::write(cluster.mount(0).join("file"), "x").unwrap();
     both_ways(&cluster, |here, there, round| {
         let (mine, yours) = (here.join("file"), there.join("file"));
@@ -154,7 +154,7 @@ fn attributes_changed_here_are_changed_there() {
 
 #[test]
 fn files_that_stay_open_on_both_mounts_show_each_others_writes() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let open = |mount: usize| {
         let path = cluster.mount(mount).join("shared");
         OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).unwrap()
@@ -228,7 +228,7 @@ fn data_that_was_read_is_cached_and_never_old() {
 
 #[test]
 fn what_is_written_through_a_shared_mapping_is_read_on_the_other_mount_after_msync() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     const LENGTH: usize = 5 * 4_096 + 10;
     let open = |mount: usize| {
         let path = cluster.mount(mount).join("mapped");
@@ -285,7 +285,7 @@ fn append_at_once(cluster: &Cluster, name: &str, mounts: &[usize], records: usiz
 
 #[test]
 fn records_appended_at_once_are_all_there_and_whole() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     append_at_once(&cluster, "one-mount", &[0], 250);
     // An inline file: the minister assigns the offsets. It stays under 4 KiB.
     for round in 0..20 {
@@ -296,14 +296,14 @@ fn records_appended_at_once_are_all_there_and_whole() {
 
 #[test]
 fn records_appended_on_both_mounts_at_once_to_a_file_in_chunks_are_all_there() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     append_at_once(&cluster, "two-mounts", &[0, 1], 250);
     healthy(&mut cluster);
 }
 
 #[test]
 fn of_two_mounts_that_want_the_same_name_one_gets_it() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     for round in 0..rounds() {
         let create = |mount: usize| {
             File::create_new(cluster.mount(mount).join(format!("lock-{round}"))).is_ok()
@@ -330,7 +330,7 @@ fn of_two_mounts_that_want_the_same_name_one_gets_it() {
 
 #[test]
 fn a_file_replaced_by_rename_is_always_seen_whole_and_never_older() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let done = AtomicBool::new(false);
     let version = |number: usize| format!("{number:06} ").repeat(1 + number % 3_000);
     std::fs::write(cluster.mount(0).join("current"), version(0)).unwrap();
@@ -362,7 +362,7 @@ fn a_file_replaced_by_rename_is_always_seen_whole_and_never_older() {
 
 #[test]
 fn a_file_opened_for_truncation_there_is_empty_here() {
-    let cluster = Cluster::with_two_mounts();
+    let cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0).join("f"), cluster.mount(1).join("f"));
     for length in SIZES {
         std::fs::write(&here, tree::bytes(1, length)).unwrap();
@@ -455,7 +455,7 @@ fn a_mount_that_stood_still_answers_nothing_from_its_cache() {
 #[test]
 fn appends_do_not_overwrite_what_another_mount_writes_at_the_end() {
     const RECORD: usize = 3_000;
-    let cluster = Cluster::with_two_mounts();
+    let cluster = Cluster::light(2);
     let [here, there] = [0, 1].map(|mount| cluster.mount(mount).join("log"));
     std::fs::write(&here, [b'a'; 2 * RECORD]).unwrap();
     let mut appender = OpenOptions::new().append(true).open(&here).unwrap();

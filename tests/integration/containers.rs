@@ -6,7 +6,7 @@ use crate::{MINUTE, healthy};
 
 #[test]
 fn an_overlay_has_its_upper_directory_on_a_mount() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::light(1);
     let story = "
         cd \"$scratch\"
         mkdir -p lower/dir/deep lower/gone lower/replaced merged \"$mnt/upper\" \"$mnt/work\"

@@ -46,7 +46,7 @@ fn allocated(path: &Path) -> u64 {
 
 #[test]
 fn holes_read_as_zeros_and_take_no_room() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0).join("sparse"), cluster.mount(1).join("sparse"));
     let file = create(&here);
     let page = tree::bytes(1, 4_096);
@@ -77,7 +77,7 @@ fn holes_read_as_zeros_and_take_no_room() {
 
 #[test]
 fn what_was_cut_off_never_comes_back() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let mounts = [cluster.mount(0).to_owned(), cluster.mount(1).to_owned()];
     let lengths = [10_u64, 4_000, 4_096, 4_097, 8_192, 100_000, MIB + 1];
     for (number, (&from, &to)) in
@@ -157,7 +157,7 @@ fn compare_with_array(cluster: &Cluster, seed: u64, operations: usize, length_ma
 
 #[test]
 fn random_writes_and_truncations_on_both_mounts_equal_an_array() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     for seed in 0..size("MINISTRY_ROUNDS", 1, 6) {
         compare_with_array(&cluster, seed, 400, 12_000);
         compare_with_array(&cluster, seed + 100, 300, 300_000);
@@ -167,7 +167,7 @@ fn random_writes_and_truncations_on_both_mounts_equal_an_array() {
 
 #[test]
 fn mappings_write_to_the_file_if_shared_and_never_if_private() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     for (number, length) in [100_usize, 4_096, 10_000, 300_000].into_iter().enumerate() {
         let name = format!("m{number}");
         let (here, there) = (cluster.mount(0).join(&name), cluster.mount(1).join(&name));
@@ -200,7 +200,7 @@ fn mappings_write_to_the_file_if_shared_and_never_if_private() {
 
 #[test]
 fn a_file_over_several_chunks_is_whole_at_their_borders() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0).join("large"), cluster.mount(1).join("large"));
     let file = create(&here);
     let length = 150 * MIB;

@@ -62,7 +62,7 @@ fn text(mut file: File) -> String {
 
 #[test]
 fn a_file_is_opened_by_its_handle_wherever_its_name_went() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0).to_owned(), cluster.mount(1).to_owned());
     let mount = File::open(&here).unwrap();
     std::fs::create_dir_all(here.join("a/b")).unwrap();
@@ -105,7 +105,7 @@ fn a_file_is_opened_by_its_handle_wherever_its_name_went() {
 
 #[test]
 fn directories_are_found_on_mounts_that_never_saw_them() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::light(1);
     let here = cluster.mount(0).to_owned();
     for name in ["top/a/b/c", "beside/d"] {
         std::fs::create_dir_all(here.join(name)).unwrap();

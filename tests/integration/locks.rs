@@ -379,7 +379,7 @@ fn locks_and_waits_outlive_their_minister() {
 
 #[test]
 fn shells_on_both_mounts_count_without_losing_one() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     std::fs::write(cluster.mount(0).join("count"), "0\n").unwrap();
     std::fs::write(cluster.mount(0).join("lock"), "").unwrap();
     let count = r#"for i in $(seq 15); do

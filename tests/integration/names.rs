@@ -24,7 +24,7 @@ fn listed(folder: &Path) -> Vec<OsString> {
 
 #[test]
 fn names_of_any_bytes_up_to_255_are_kept() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0), cluster.mount(1));
     let mut names: BTreeSet<OsString> = BTreeSet::new();
     names.insert("n".repeat(255).into());
@@ -57,7 +57,7 @@ fn names_of_any_bytes_up_to_255_are_kept() {
 
 #[test]
 fn links_and_paths_as_long_as_the_kernel_allows() {
-    let cluster = Cluster::with_two_mounts();
+    let cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0), cluster.mount(1));
     let target = "t".repeat(4_095);
     std::os::unix::fs::symlink(&target, here.join("long")).unwrap();
@@ -98,7 +98,7 @@ fn churn(folder: &Path, who: usize, stop: &AtomicBool) {
 
 #[test]
 fn a_large_folder_lists_each_name_once_while_it_changes() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let folders = [0, 1].map(|mount| cluster.mount(mount).join("many"));
     std::fs::create_dir(&folders[0]).unwrap();
     let next = AtomicUsize::new(0);
@@ -159,7 +159,7 @@ fn list_once(folder: &Path) {
 
 #[test]
 fn many_processes_at_once_get_what_each_of_them_asked_for() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let script = "me=$0
         mkdir $me; cd $me
         for i in $(seq 30); do
@@ -182,7 +182,7 @@ fn many_processes_at_once_get_what_each_of_them_asked_for() {
 
 #[test]
 fn one_file_written_by_many_threads_in_separate_parts_is_whole() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     const PART: usize = 10_000;
     let path = |mount: usize| cluster.mount(mount).join("parts");
     File::create(path(0)).unwrap();
@@ -212,7 +212,7 @@ fn one_file_written_by_many_threads_in_separate_parts_is_whole() {
 
 #[test]
 fn mounts_move_a_directory_in_turns_without_looking_first() {
-    let cluster = Cluster::with_two_mounts();
+    let cluster = Cluster::light(2);
     for path in ["0/job-0/part", "1", "2"] {
         std::fs::create_dir_all(cluster.mount(0).join(path)).unwrap();
     }

@@ -28,7 +28,7 @@ fn read(file: &File, length: usize) -> Vec<u8> {
 
 #[test]
 fn a_file_removed_there_lives_on_here_until_it_is_closed() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     for (number, length) in [LENGTH, 50].into_iter().enumerate() {
         let name = format!("f{number}");
         let (here, there) = (cluster.mount(0).join(&name), cluster.mount(1).join(&name));
@@ -67,7 +67,7 @@ fn a_file_removed_there_lives_on_here_until_it_is_closed() {
 
 #[test]
 fn more_open_removed_files_than_a_keep_alive_names_keep_no_other_space() {
-    let cluster = Cluster::with_two_mounts();
+    let cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0).join("held"), cluster.mount(1).join("new"));
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
@@ -88,7 +88,7 @@ fn more_open_removed_files_than_a_keep_alive_names_keep_no_other_space() {
 
 #[test]
 fn the_room_of_removed_files_comes_back() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0), cluster.mount(1));
     for number in 0..60 {
         std::fs::write(here.join(format!("f{number}")), tree::bytes(number, 50_000)).unwrap();
@@ -109,7 +109,7 @@ fn the_room_of_removed_files_comes_back() {
 
 #[test]
 fn a_file_replaced_by_rename_lives_on_where_it_is_open() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0).join("f"), cluster.mount(1).join("f"));
     let content = tree::bytes(3, LENGTH);
     std::fs::write(&here, &content).unwrap();
@@ -127,7 +127,7 @@ fn a_file_replaced_by_rename_lives_on_where_it_is_open() {
 
 #[test]
 fn a_second_name_keeps_a_file() {
-    let cluster = Cluster::with_two_mounts();
+    let cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0), cluster.mount(1));
     let content = tree::bytes(4, LENGTH);
     std::fs::write(here.join("one"), &content).unwrap();
@@ -145,7 +145,7 @@ fn a_second_name_keeps_a_file() {
 
 #[test]
 fn what_a_killed_mount_had_open_is_given_up_with_its_session() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0).join("f"), cluster.mount(1).join("f"));
     std::fs::write(&here, tree::bytes(5, LENGTH)).unwrap();
     let file = open(&there);
@@ -163,7 +163,7 @@ fn what_a_killed_mount_had_open_is_given_up_with_its_session() {
 
 #[test]
 fn a_folder_that_is_gone_takes_nothing_new() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let (here, there) = (cluster.mount(0).join("d"), cluster.mount(1).join("d"));
     std::fs::create_dir(&here).unwrap();
     let folder = File::open(&here).unwrap();
@@ -185,7 +185,7 @@ fn a_folder_that_is_gone_takes_nothing_new() {
 
 #[test]
 fn a_removed_directory_stays_while_it_is_open() {
-    let cluster = Cluster::with_two_mounts();
+    let cluster = Cluster::light(2);
     let [directory, file] = ["directory", "file"].map(|name| cluster.mount(0).join(name));
     std::fs::create_dir(&directory).unwrap();
     std::fs::write(&file, tree::bytes(1, LENGTH)).unwrap();
@@ -199,7 +199,7 @@ fn a_removed_directory_stays_while_it_is_open() {
 
 #[test]
 fn a_removed_fifo_keeps_its_attributes_while_it_is_open() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let path = cluster.mount(0).join("fifo");
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
     let fifo = open(&path);

@@ -64,7 +64,7 @@ const NOT_PERMITTED: &str = "Operation not permitted";
 
 #[test]
 fn files_open_only_for_those_whom_their_mode_names() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::light(1);
     let home = Home { top: cluster.mount(0) };
     home.file("secret", 0, 0, 0o600);
     home.may_not("cat secret", DENIED);
@@ -98,7 +98,7 @@ fn files_open_only_for_those_whom_their_mode_names() {
 
 #[test]
 fn folders_are_searched_listed_and_changed_by_their_mode() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::light(1);
     let home = Home { top: cluster.mount(0) };
     home.folder("closed", 0, 0, 0o700);
     home.file("closed/f", 0, 0, 0o666);
@@ -137,7 +137,7 @@ fn folders_are_searched_listed_and_changed_by_their_mode() {
 
 #[test]
 fn what_is_made_belongs_to_its_maker_with_the_umask_and_the_folders_group() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::light(1);
     let home = Home { top: cluster.mount(0) };
     home.folder("open", 0, 0, 0o777);
     home.may("umask 027; cd open; touch f; mkdir d; mkfifo p; ln -s f l; umask 0; touch g");
@@ -155,7 +155,7 @@ fn what_is_made_belongs_to_its_maker_with_the_umask_and_the_folders_group() {
 
 #[test]
 fn attributes_are_changed_by_the_owner_alone() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::light(1);
     let home = Home { top: cluster.mount(0) };
     home.file("theirs", OTHER, OTHER, 0o666);
     home.may_not("chmod 777 theirs", NOT_PERMITTED);
@@ -177,7 +177,7 @@ fn attributes_are_changed_by_the_owner_alone() {
 
 #[test]
 fn the_bits_that_lend_rights_fall_when_others_change_the_file() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::light(1);
     let home = Home { top: cluster.mount(0) };
     home.file("suid", 0, 0, 0o6777);
     home.may("echo x >> suid");

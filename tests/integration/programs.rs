@@ -35,7 +35,7 @@ fn git(folder: &Path, words: &[&str]) -> String {
 
 #[test]
 fn git_clones_commits_collects_and_checks() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let origin = repository(&cluster.scratch());
     let (here, there) = (cluster.mount(0).to_owned(), cluster.mount(1).to_owned());
     // Without --no-local, git would try hard links, which cannot work across file systems.
@@ -69,7 +69,7 @@ fn git_clones_commits_collects_and_checks() {
 
 #[test]
 fn sqlite_keeps_its_database_whole_and_both_mounts_read_it() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let sql = |mount: usize, text: &str| {
         let path = cluster.mount(mount).join("data.db");
         Program::new("sqlite3").arg(path).arg(text).within(3 * MINUTE).ok()
@@ -149,7 +149,7 @@ fn c_project(folder: &Path, sources: usize) {
 
 #[test]
 fn make_builds_a_c_project_and_knows_what_is_up_to_date() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let project = cluster.mount(0).join("project");
     let twin = cluster.mount(1).join("project");
     c_project(&project, 60);
@@ -233,7 +233,7 @@ fn rsync_brings_a_tree_there_and_back_without_a_difference() {
 
 #[test]
 fn tar_unpacks_and_packs_a_tree() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let source = cluster.scratch().join("tree");
     std::fs::create_dir(&source).unwrap();
     let files = size("MINISTRY_FILES", 300, 5_000) as usize;

@@ -35,7 +35,7 @@ fn lasting(of: &Metadata) -> impl PartialEq + std::fmt::Debug + use<> {
 
 #[test]
 fn they_keep_their_attributes_after_the_purge() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::light(1);
     let uncached = cluster.add_mount_with("cache=none");
     let mounts = [cluster.mount(0), cluster.mount(uncached)];
     let mut held = Vec::new();
@@ -70,7 +70,7 @@ fn they_keep_their_attributes_after_the_purge() {
 
 #[test]
 fn stat_shows_no_links_through_a_descriptor_but_never_through_a_replaced_name() {
-    let cluster = Cluster::with_two_mounts();
+    let cluster = Cluster::light(2);
     let [here, there] = [0, 1].map(|mount| cluster.mount(mount).join("name"));
     // The mount sees the same requests as for a `stat` of the name: a lookup, and then the attributes.
     let ways: [fn(&File) -> u64; 3] = [

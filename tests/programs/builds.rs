@@ -62,7 +62,7 @@ pub fn history(folder: &Path, commits: usize) {
 
 #[test]
 fn git_collects_and_checks_a_repository_with_history() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let origin = cluster.scratch().join("origin");
     std::fs::create_dir(&origin).unwrap();
     history(&origin, 400);
@@ -172,7 +172,7 @@ fn expected(seed: u64) -> String {
 
 #[test]
 fn cargo_builds_a_crate_again_only_where_it_changed() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let folder = cluster.mount(0).join("small");
     let twin = cluster.mount(1).join("small");
     crate_source(&folder);

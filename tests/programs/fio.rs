@@ -26,7 +26,7 @@ fn fio(folder: &Path, name: &str, words: &[&str]) {
 /// Runs parallel random overwrites, large sequential writes, and small writes with syncs. Each is
 /// verified after all writes, and again by the other mount.
 fn engine(engine: &str, further: &[&str]) {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let engine = format!("--ioengine={engine}");
     let jobs: [(&str, &[&str]); 3] = [
         ("random", &["--rw=randwrite", "--bsrange=4k-64k", "--iodepth=16"]),

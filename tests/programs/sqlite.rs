@@ -112,7 +112,7 @@ fn kill_a_writer(database: &Path, scratch: &Path) {
 }
 
 fn one_mount(mode: &str) {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::light(1);
     let database = cluster.mount(0).join("data.db");
     create(&database, mode);
     write_at_once(std::slice::from_ref(&database), &cluster.scratch());
@@ -132,7 +132,7 @@ fn sqlite_with_a_write_ahead_log_and_several_writers_loses_no_row() {
 
 #[test]
 fn sqlite_with_a_journal_and_writers_on_two_mounts_loses_no_row() {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let databases = [0, 1].map(|mount| cluster.mount(mount).join("data.db"));
     create(&databases[0], "delete");
     write_at_once(&databases, &cluster.scratch());

@@ -40,7 +40,7 @@ fn every_sentence_holds_on_a_local_disk_but_for_the_listed_differences() {
 #[test]
 fn every_sentence_holds_on_the_mounts() {
     raw::signals_interrupt();
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     run::run_all(run::Place::Mount, cluster.mount(0), cluster.mount(1), None);
     cluster.assert_all_run();
 }
@@ -48,7 +48,7 @@ fn every_sentence_holds_on_the_mounts() {
 #[test]
 fn every_sentence_holds_in_a_directory_that_migrates() {
     raw::signals_interrupt();
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let migrator = start_migrator(&cluster, &["cases"]);
     let [near, far] = [0, 1].map(|mount| cluster.mount(mount).join("cases"));
     migrator.repeat(|| run::run_all(run::Place::Mount, &near, &far, None));
@@ -71,7 +71,7 @@ fn the_sentences_about_names_hold_across_ministries_that_migrate() {
 }
 
 fn across_ministries(drive: fn(&Cluster, &dyn Fn())) {
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::light(2);
     let spread = Arc::new(spread::Spread::over(&cluster));
     let (near, far) = (cluster.mount(0), cluster.mount(1));
     drive(&cluster, &|| run::run_all(run::Place::Mount, near, far, Some(&spread)));

@@ -19,10 +19,12 @@ use crate::mount::Mount;
 use crate::network::Network;
 use crate::ports::Ports;
 use crate::process::{Process, Spawner};
-use crate::{Ended, Program, fake_clock, sandbox, threads, wait};
+use crate::{Ended, Program, fake_clock, sandbox, sizes, threads, wait};
 
 /// Timeout until the cluster serves. It takes less than a second on an idle machine.
 const SERVING: Duration = Duration::from_secs(60);
+/// Only what is written takes memory.
+const LIGHT_DISK_BYTES: u64 = 16 << 30;
 /// Lines printed of each log when a test fails.
 const LINES_SHOWN: usize = 40;
 
@@ -111,6 +113,14 @@ impl Cluster {
     /// Starts a cluster with five nodes and two mounts.
     pub fn with_two_mounts() -> Cluster {
         Cluster::with(Plan { mounts: 2, ..Plan::default() })
+    }
+
+    /// Starts a cheap cluster, for tests that are about neither faults nor disks: three nodes on tmpfs. A long run gets
+    /// five nodes on the disk.
+    pub fn light(mounts: usize) -> Cluster {
+        let plan = Plan { mounts, ..Plan::default() };
+        let light = Plan { nodes: 3, disk_bytes: Some(LIGHT_DISK_BYTES), ..plan };
+        Cluster::with(if sizes::is_long() { plan } else { light })
     }
 
     /// Starts a cluster. When this returns, every ministry serves and the mounts are ready.
