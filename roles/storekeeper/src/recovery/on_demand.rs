@@ -94,11 +94,14 @@ pub async fn repair_block(
     if replication.local.is_unusable(object).await {
         return Err(refill(recovery, since, object));
     }
-    let is_whole = replication.view.map().pgs.get(request.pg).is_none_or(PlacementGroup::is_whole);
+    // Members can leave while they are asked.
+    let is_whole =
+        || replication.view.map().pgs.get(request.pg).is_none_or(PlacementGroup::is_whole);
+    let was_whole = is_whole();
     let is_list = matches!(request.action, DataAction::WriteList { .. });
     match repair::block(Copies { recovery, since, object }, damaged, &request.truncates).await? {
         Repair::Done => Ok(()),
-        _ if is_whole || is_list => Err(DataError::Damaged { block: damaged }),
+        _ if (was_whole && is_whole()) || is_list => Err(DataError::Damaged { block: damaged }),
         _ => Err(DataError::Waiting(format!(
             "block {damaged} is damaged, and a member that is not in sync may have a good copy"
         ))),

@@ -10,6 +10,9 @@
 //! must confirm one. So it must for members that are not in sync, unless all other members agree: each synced write is
 //! at one of them.
 
+use std::cmp::Reverse;
+use std::time::Duration;
+
 use bytes::Bytes;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::BLOCK_BYTES;
@@ -21,6 +24,9 @@ use super::copies::{self, Copies};
 use super::losses;
 use crate::disk::local::NO_CHECKSUM;
 use crate::replication::Replication;
+
+/// Time for which a master without slaves hopes for the copy of a member that is down. It covers a reboot.
+const AWAITED_FOR: Duration = Duration::from_secs(300);
 
 /// The result of an attempt to repair a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,11 +55,22 @@ pub(super) async fn block(
     let is_alive = |node: &&NodeId| {
         map.nodes.get(node).is_some_and(|entry| entry.condition == NodeCondition::Alive)
     };
-    let away = others.iter().filter(|node| !in_sync.contains(node)).filter(is_alive);
+    let left = |node: NodeId| (of.recovery.departures)(pg, node);
+    let mut away =
+        Vec::from_iter(others.iter().filter(|node| !in_sync.contains(node)).filter(is_alive));
+    away.sort_by_key(|node| Reverse(left(**node)));
     let (mut current, mut unconfirmed) = (Vec::new(), Vec::new());
     let mut unanswered = others.iter().find(|node| !is_alive(node)).copied();
     for &node in in_sync.iter().chain(away) {
         if !in_sync.contains(&node) && !current.is_empty() {
+            break;
+        }
+        // The checksum may be the part that is outdated. So a member that has the last change is awaited.
+        if unanswered.is_some_and(|later| left(later) > left(node))
+            && may_wait(of)
+            && replication.changes.is_missed(object, offset)
+            && !mutant!("old-checksum-confirms-an-old-block")
+        {
             break;
         }
         let action = DataAction::Fetch { offset, length: BLOCK_BYTES as u32 };
@@ -103,6 +120,11 @@ pub(super) async fn block(
     tracing::error!(inode = %object.inode, block, unconfirmed = current.len() + unconfirmed.len(),
         "no member has a good copy of a damaged block");
     Ok(Repair::Failed { unanswered })
+}
+
+/// Returns whether this master has no slave, and still hopes for the members that are down.
+pub(super) fn may_wait(copies: Copies<'_>) -> bool {
+    copies.recovery.tenures.alone_for(copies.pg()).is_some_and(|time| time < AWAITED_FOR)
 }
 
 async fn replace(

@@ -11,7 +11,7 @@
 //!
 //! # Failure modes
 //!
-//! A store that has gone back in time has no vote. If only one other member votes, the master's intact blocks stay.
+//! A store that has gone back in time has no vote. If only one other member votes, the master's intact blocks stay, except for its holes.
 
 use std::collections::BTreeSet;
 

@@ -38,8 +38,6 @@ use crate::replication::forwarding::{Delivery, deliver};
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Runs of blocks in one region that are copied at the same time.
 const RUNS_AT_ONCE: usize = 8;
-/// Time for which a master without slaves hopes for the copy of a member that is down. It covers a reboot.
-const AWAITED_FOR: Duration = Duration::from_secs(300);
 
 /// Result for a region.
 #[derive(Default, Clone, Copy)]
@@ -295,12 +293,7 @@ impl Transfer<'_> {
     async fn mend(&self, mine: &[Digest]) -> Result<u64, Failure> {
         let (bytes, truncates) = (self.bytes, self.purpose.truncates());
         let may_wait = self.purpose.is_catch_up()
-            && self
-                .copies
-                .recovery
-                .tenures
-                .alone_for(self.copies.pg())
-                .is_some_and(|time| time < AWAITED_FOR)
+            && repair::may_wait(self.copies)
             && !mutant!("last-good-copies-are-spoiled-in-turn");
         let mut repaired = 0;
         for block in damaged(bytes, mine) {

@@ -188,6 +188,18 @@ impl Poll<'_> {
             && self.length(newest).is_some_and(|length| block >= length / BLOCK)
     }
 
+    /// Returns the place of the copy that wins a tie.
+    fn preferred(&self, digests: &[Digest]) -> Option<usize> {
+        if let Voters::InSync(chosen) = self.voters {
+            return self.ballots.iter().position(|ballot| chosen == Some(ballot.node));
+        }
+        // Under a new verifier, either copy is valid if both disks are good. But recovery turns lost data into holes.
+        let verifier = self.copies.recovery.replication.view.map().verifier(self.copies.pg());
+        let has_more = matches!(digests, [HOLE_DIGEST, _]) && self.sequence(0) == self.sequence(1);
+        (has_more && verifier == self.copies.since && !mutant!("recovered-hole-wins-a-tie"))
+            .then_some(1)
+    }
+
     fn decide(&self, block: u64, voted: &mut Voted) -> Result<Vec<Replacement>, Failure> {
         let digests = self.digests(block);
         let intact = || (0..digests.len()).filter(|at| digests[*at] != DAMAGED_DIGEST);
@@ -198,8 +210,7 @@ impl Poll<'_> {
             voted.findings.trouble.get_or_insert(text);
             return Ok(Vec::new());
         }
-        let preferred =
-            self.ballots.iter().position(|ballot| self.voters == Voters::InSync(Some(ballot.node)));
+        let preferred = self.preferred(&digests);
         let is_tied =
             self.ballots.iter().any(|of| of.tied.contains(&((block - self.first_block) as usize)));
         let verdict = match count(&digests, preferred) {

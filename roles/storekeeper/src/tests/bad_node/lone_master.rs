@@ -24,10 +24,10 @@ async fn members_that_have_left_together_outvote_a_master_without_a_record() {
 #[tokio::test(start_paused = true)]
 async fn the_member_that_has_left_last_is_the_witness_for_the_next() {
     let mut bench = Bench::new().await;
-    bench.make_outdated(0).await;
     bench.stop(2).await;
-    bench.write(50_000, bytes(3, 4)).await;
-    sleep(REST).await;
+    bench.write(0, bytes(3, 9_000)).await;
+    sleep(2 * REST).await;
+    bench.put_back(0, &bench.earlier[0]);
     bench.write(LENGTH - 4, bytes(4, 4)).await;
     bench.stop(1).await;
     // The witness needs longer to return.
@@ -40,7 +40,13 @@ async fn the_member_that_has_left_last_is_the_witness_for_the_next() {
         sleep(Duration::from_millis(10)).await;
     }
     bench.cluster.network.set_latency(Latency::None);
-    bench.start(2).await;
+    bench.launch(&[2]);
+    let mut maps = bench.cluster.map.subscribe();
+    let grown = maps.wait_for(|map| map.pgs.groups[0].in_sync.len() > 1);
+    let map = Arc::clone(&timeout(REST, grown).await.unwrap().unwrap());
+    assert!(map.pgs.groups[0].in_sync.contains_key(&bench.members[1]), "it has not waited");
+    sleep(REST).await;
+    bench.cluster.until_whole().await;
     bench.scrub(None).await;
     assert!(bench.are_right()[1]);
 }
@@ -171,6 +177,73 @@ async fn a_lone_master_refills_an_object_that_a_member_has_lost() {
     sleep(4 * REST).await;
     assert!(bench.are_right()[1]);
     bench.assert_read().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_master_adds_nothing_behind_the_end_of_the_others() {
+    let mut bench = Bench::new().await;
+    let (client, inode) = (bench.cluster.client(1), bench.object.inode);
+    bench.marks = vec![mark(2, 0)];
+    client.space(inode, 0..4_096, SpaceChange::Punch, CHUNK, &bench.marks, soon()).await.unwrap();
+    sleep(REST).await;
+    bench.earlier[1] = bench.disk(1).copy();
+    bench.write(0, bytes(3, 9_000)).await;
+    sleep(REST).await;
+    restart_master_alone(&mut bench).await;
+    // As if only the master's disk had made these bytes up.
+    bench.put_back(1, &bench.earlier[1]);
+    bench.bytes.fill(0);
+    bench.launch(&[1]);
+    sleep(4 * REST).await;
+    assert!(bench.are_right()[1]);
+    assert_eq!(bench.keeper(0).health().disputed, [bench.object.inode]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_slave_does_not_get_what_only_another_member_has_missed() {
+    let mut bench = Bench::new().await;
+    bench.stop(2).await;
+    bench.write(0, bytes(3, 9_000)).await;
+    sleep(2 * REST).await;
+    bench.stop(1).await;
+    bench.put_back(0, &bench.earlier[0]);
+    bench.launch(&[1]);
+    sleep(REST).await;
+    assert_eq!(bench.cluster.map.borrow().pgs.groups[0].in_sync.len(), 2);
+    assert!(bench.are_right()[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_master_whose_open_files_were_cut_is_refilled() {
+    for (ending, length) in [(".sum", 0), (".sum", 4_100), (".data", 100)] {
+        let mut bench = Bench::new().await;
+        bench.write(0, bytes(3, 9_000)).await;
+        let path = data_path(bench.object).replace(".data", ending);
+        bench.disk(1).open(&path, false).unwrap().unwrap().set_size(length).unwrap();
+        // It does not know yet that the write is complete, so its takeover reads the file.
+        bench.cluster.order(0, bench.members[1], &bench.members[1..2]);
+        sleep(REST).await;
+        bench.cluster.until_whole().await;
+        bench.scrub(None).await;
+        assert_eq!(bench.are_right(), [true; 3], "{ending} has {length} bytes");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_checksum_of_a_lone_master_does_not_bring_an_old_block_back() {
+    for delay in [Duration::ZERO, REST] {
+        let mut bench = Bench::new().await;
+        let before = bench.disk(0).copy();
+        bench.stop(1).await;
+        bench.write(0, bytes(3, 9_000)).await;
+        sleep(2 * REST).await;
+        bench.stop(2).await;
+        bench.disk(0).put_back(&before, |path| path.ends_with(".sum"));
+        bench.launch(&[1]);
+        sleep(delay).await;
+        bench.start(2).await;
+        assert_eq!(bench.are_right(), [true; 3], "{delay:?}");
+    }
 }
 
 /// Leaves a master without a record of what the others have missed. These are down.
