@@ -169,7 +169,11 @@ fn crash_beside_writers(run: &mut Run, sweeper: HostId) -> bool {
         });
     }
     start_with(run, "visitor", Caching::Read, |client| async move {
+        let began = trace::tick();
         list_all(&client, find(&client, &(SWEPT - 1).to_string()).await?).await?;
+        if trace::tick() - began < SILENCE + PAUSE_MAX {
+            trace::breach("a directory was served without its silent owner");
+        }
         // The oracle compares this lease with those of the sweeper.
         sleep(Duration::from_millis(50)).await;
         Ok(client)
