@@ -16,7 +16,7 @@ use ministry_tests::process::Process;
 use ministry_tests::{Cluster, tree, wait};
 use rustix::fs::{XattrFlags, removexattr, setxattr};
 
-use super::scene::{MOUNTS, NODES, PATIENCE, SURVIVOR, Scene};
+use super::scene::{MOUNTS, NODES, PATIENCE, STATE_CACHE_MIB, SURVIVOR, Scene};
 
 const GROWTH_MAX: f64 = 1.2;
 const BALLAST: &str = "user.ballast";
@@ -33,6 +33,7 @@ impl Footprint {
         println!("before the log is filled: {:.1?}", Footprint::sample(cluster).0);
         // The balancer would take the ballast for load.
         scene.ctl("balance off").ok();
+        fill_state_cache(root);
         let log_mib = ministry_raft::Compaction::default().bytes >> 20;
         let value = tree::bytes(0, 64 << 10);
         let log_one_mib =
@@ -96,6 +97,22 @@ impl Footprint {
     fn add(&mut self, name: String, value: f64) {
         assert!(value > 0.0, "not measured: {name}");
         *self.0.entry(name).or_default() += value;
+    }
+}
+
+/// A node's cache of metadata would otherwise grow for the whole run. Each member reads an attribute that it removes.
+fn fill_state_cache(root: &Path) {
+    // Zeros take no room on the disk.
+    let value = vec![0; 32 << 10];
+    let files = 3 * (STATE_CACHE_MIB << 20) / value.len();
+    let paths = Vec::from_iter((0..files).map(|number| root.join(format!("ballast-{number}"))));
+    for path in &paths {
+        fs::write(path, "").unwrap();
+        setxattr(path, BALLAST, &value, XattrFlags::empty()).unwrap();
+    }
+    for path in &paths {
+        removexattr(path, BALLAST).unwrap();
+        fs::remove_file(path).unwrap();
     }
 }
 

@@ -18,6 +18,8 @@ pub const NODES: usize = 3;
 pub const MOUNTS: usize = 3;
 /// The node that is never restarted, so that its leaks add up.
 pub const SURVIVOR: usize = 2;
+/// The smallest cache that a node can have.
+pub const STATE_CACHE_MIB: usize = 16;
 /// Time limit of a command or a wait, on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 /// The directories that exist while the lanes run. `team` has a quota, a trash and a change feed.
@@ -46,7 +48,7 @@ impl Scene {
             // So little that the balancer sees overload.
             cluster.set(node, "cpu_budget", "0.1");
             // By default it grows with the machine.
-            cluster.set(node, "state_cache_mib", "16");
+            cluster.set(node, "state_cache_mib", &STATE_CACHE_MIB.to_string());
         }
         cluster.start_all();
         for mount in 0..MOUNTS {
