@@ -41,9 +41,15 @@ fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], ParseIdError> {
 #[inline]
 fn compare<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Ordering {
     const { assert!(N.is_multiple_of(size_of::<u64>())) };
-    let [one, other] =
-        [one, other].map(|id| id.as_chunks().0.iter().copied().map(u64::from_be_bytes));
-    one.cmp(other)
+    // A plain loop, because the profile of `up` does not inline iterator adapters.
+    let (mut one, mut other) = (&one[..], &other[..]);
+    while let (Some(mine), Some(theirs)) = (one.split_first_chunk(), other.split_first_chunk()) {
+        match u64::from_be_bytes(*mine.0).cmp(&u64::from_be_bytes(*theirs.0)) {
+            Ordering::Equal => (one, other) = (mine.1, theirs.1),
+            unequal => return unequal,
+        }
+    }
+    Ordering::Equal
 }
 
 macro_rules! byte_identity {
