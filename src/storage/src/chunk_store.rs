@@ -259,6 +259,7 @@ pub struct ChunkStore {
     replaced: replaced::Replaced,
     lists: region_lists::RegionLists,
     uncertain: UncertainRegions,
+    recomputed: recovery::Recomputed,
     kept: Mutex<UncertainRegions>,
 }
 
@@ -279,14 +280,16 @@ impl ChunkStore {
             intents.rewrite()?;
         }
         let uncertain = left.uncertain();
+        let mut recomputed = recovery::Recomputed::default();
         if in_doubt || !processes::was_closed(&disk)? || mutant!("closed-store-is-recomputed") {
-            recovery::recover(&*disk, &tombstones, left, in_doubt)?;
+            recomputed = recovery::recover(&*disk, &tombstones, left, in_doubt)?;
         }
         if in_doubt {
             recovery::end_doubt(&*disk)?;
         }
         let processes = processes::Processes::open(Arc::clone(&disk), options.process)?;
         Ok(ChunkStore {
+            recomputed,
             generations: generations::Generations::open(&disk)?,
             replaced: replaced::Replaced::default(),
             lists: region_lists::RegionLists::read(&*disk),
@@ -324,6 +327,11 @@ impl ChunkStore {
     /// process [kept](ChunkStore::keep). Replicas may differ there.
     pub fn uncertain(&self) -> &UncertainRegions {
         &self.uncertain
+    }
+
+    /// Returns whether a block did not match its checksum after an unclean stop, and has got a new one.
+    pub fn was_recomputed(&self, object: ObjectId, block: u64) -> bool {
+        self.recomputed.contains(object, block)
     }
 
     /// Sets the regions that the next process must find in [`ChunkStore::uncertain`], even if it

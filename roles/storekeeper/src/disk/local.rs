@@ -563,6 +563,11 @@ impl Local {
         (processes, self.store.uncertain())
     }
 
+    /// See [`ChunkStore::was_recomputed`].
+    pub fn was_recomputed(&self, object: ObjectId, block: u64) -> bool {
+        self.store.was_recomputed(object, block)
+    }
+
     async fn run<T: Send + 'static>(
         &self,
         permits: &Arc<Permits>,

@@ -11,7 +11,8 @@
 //!
 //! # Failure modes
 //!
-//! A store that has gone back in time has no vote. If only one other member votes, the master's intact blocks stay, except for its holes.
+//! A store that has gone back in time has no vote. If only one other member votes, the master's intact blocks stay, except for its holes and
+//! those whose checksums it has recomputed.
 
 use std::collections::BTreeSet;
 

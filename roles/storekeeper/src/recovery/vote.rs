@@ -21,6 +21,7 @@ use super::copies::{Ballot, Copies};
 use super::failure::{Failure, Victim};
 use super::majority::{Verdict, count, merge_sectors, reads_same};
 use super::walk::span;
+use crate::replication::Replication;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -189,15 +190,19 @@ impl Poll<'_> {
     }
 
     /// Returns the place of the copy that wins a tie.
-    fn preferred(&self, digests: &[Digest]) -> Option<usize> {
+    fn preferred(&self, block: u64, digests: &[Digest]) -> Option<usize> {
         if let Voters::InSync(chosen) = self.voters {
             return self.ballots.iter().position(|ballot| chosen == Some(ballot.node));
         }
-        // Under a new verifier, either copy is valid if both disks are good. But recovery turns lost data into holes.
-        let verifier = self.copies.recovery.replication.view.map().verifier(self.copies.pg());
-        let has_more = matches!(digests, [HOLE_DIGEST, _]) && self.sequence(0) == self.sequence(1);
-        (has_more && verifier == self.copies.since && !mutant!("recovered-hole-wins-a-tie"))
-            .then_some(1)
+        // Under a new verifier, either copy is valid if both disks are good. But recovery turns lost data into holes, and
+        // gives damaged data a checksum that fits.
+        let Replication { view, local, .. } = &*self.copies.recovery.replication;
+        let is_doubtful =
+            digests[0] == HOLE_DIGEST || local.was_recomputed(self.copies.object, block);
+        let is_free = view.map().verifier(self.copies.pg()) == self.copies.since
+            && digests.len() == 2
+            && self.sequence(0) == self.sequence(1);
+        (is_doubtful && is_free && !mutant!("recovered-block-wins-a-tie")).then_some(1)
     }
 
     fn decide(&self, block: u64, voted: &mut Voted) -> Result<Vec<Replacement>, Failure> {
@@ -210,7 +215,7 @@ impl Poll<'_> {
             voted.findings.trouble.get_or_insert(text);
             return Ok(Vec::new());
         }
-        let preferred = self.preferred(&digests);
+        let preferred = self.preferred(block, &digests);
         let is_tied =
             self.ballots.iter().any(|of| of.tied.contains(&((block - self.first_block) as usize)));
         let verdict = match count(&digests, preferred) {

@@ -26,7 +26,7 @@ use super::checksums::{
     BLOCK, HEADER_BYTES, HEADER_USED, HOLE, Header, SUM_BYTES, crc_padded, decode_sums,
     encode_sums, fits, is_spoiled, is_zero, parts, spoil_mark, sum_offset, written_down, wrong_sum,
 };
-use super::intents::REGION_BYTES;
+use super::intents::{REGION_BYTES, RegionSet, Regions};
 use crate::disk::{Disk, DiskFile, SpaceReservation};
 pub(super) use opening::Defect;
 
@@ -401,13 +401,14 @@ impl BlockFiles {
 
     /// Recomputes checksums from `first` to `end` that do not match the data, after an unclean stop
     /// or a failed write. With `rewrite`, writes data and checksums again even if they match: see
-    /// the recovery module.
+    /// the recovery module. Returns the numbers of the blocks that have got another checksum.
     pub(super) fn make_sums_anew(
         &self,
         first: u64,
         end: u64,
         rewrite: bool,
-    ) -> Result<(), ChunkError> {
+    ) -> Result<RegionSet, ChunkError> {
+        let mut changed = RegionSet::default();
         let end = end.min(self.end()?.div_ceil(BLOCK));
         let step = REGION_BYTES / BLOCK;
         let mut at = first;
@@ -445,10 +446,14 @@ impl BlockFiles {
             if rewrite || new != old {
                 self.write_sums(at, &new)?;
             }
+            for (block, _) in (at..).zip(old.iter().zip(&new)).filter(|(_, (old, new))| old != new)
+            {
+                changed.insert(Regions { first: block, end: block + 1 });
+            }
             at = to;
         }
         *self.counts.lock() = Counts::default();
-        Ok(())
+        Ok(changed)
     }
 
     /// Writes the data that was read from the block `first` on. Skips holes, because the disk may have no space for them.

@@ -114,7 +114,7 @@ impl RegionSet {
     }
 
     /// Returns the range of the set that contains `wanted`, if any.
-    fn covering(&self, wanted: Regions) -> Option<Regions> {
+    pub(super) fn covering(&self, wanted: Regions) -> Option<Regions> {
         let at = self.0.partition_point(|have| have.end < wanted.end);
         self.0.get(at).copied().filter(|have| have.first <= wanted.first)
     }

@@ -20,6 +20,8 @@
 //! If the files of an object cannot be read, the error is logged and other objects are served. The
 //! existing checksums of that object stay valid.
 
+use std::collections::BTreeMap;
+
 use ministry_types::{InodeId, ObjectId};
 
 use super::ChunkError;
@@ -32,6 +34,17 @@ use crate::disk::Disk;
 
 const DOUBT: &str = "sync-failed";
 const REGION_BLOCKS: u64 = REGION_BYTES / BLOCK;
+
+/// The blocks whose checksums did not fit at the start. Each had a write under way, or is damaged.
+#[derive(Debug, Default)]
+pub(super) struct Recomputed(BTreeMap<ObjectId, RegionSet>);
+
+impl Recomputed {
+    pub(super) fn contains(&self, object: ObjectId, block: u64) -> bool {
+        let block = Regions { first: block, end: block + 1 };
+        self.0.get(&object).is_some_and(|blocks| blocks.covering(block).is_some())
+    }
+}
 
 /// Records that a sync failed. The record need not be durable, because only a process before the
 /// next reboot needs it. Errors are only logged.
@@ -63,21 +76,21 @@ pub(super) fn recover(
     tombstones: &Tombstones,
     mut left: Declared,
     in_doubt: bool,
-) -> Result<(), ChunkError> {
+) -> Result<Recomputed, ChunkError> {
     for object in made_among(disk, &left.new_files)? {
         left.regions.entry(object).or_default().insert(Regions::WHOLE_FILE);
     }
     if left.regions.is_empty() && !in_doubt {
-        return Ok(());
+        return Ok(Recomputed::default());
     }
-    let mut objects = 0;
+    let mut objects = BTreeMap::new();
     for (object, regions) in left.regions {
         if tombstones.contains(object.inode) {
             continue;
         }
         let is_new = regions.iter().eq([Regions::WHOLE_FILE]);
         match recover_one(disk, &object_path(object), &regions, is_new, in_doubt) {
-            Ok(is_found) => objects += usize::from(is_found),
+            Ok(found) => objects.extend(found.map(|blocks| (object, blocks))),
             Err(
                 error @ (ChunkError::Damaged { .. } | ChunkError::Device(_) | ChunkError::Io(_)),
             ) => {
@@ -90,8 +103,11 @@ pub(super) fn recover(
         leave_doubt(disk);
         ChunkError::sync("the data folder", &error)
     })?;
-    tracing::info!(objects, "recomputed the checksums of the regions in the intent log");
-    Ok(())
+    tracing::info!(
+        objects = objects.len(),
+        "recomputed the checksums of the regions in the intent log"
+    );
+    Ok(Recomputed(objects))
 }
 
 /// Returns the objects that have files and whose inodes are in these ranges.
@@ -108,25 +124,27 @@ fn made_among(disk: &dyn Disk, numbers: &RegionSet) -> Result<Vec<ObjectId>, Chu
     Ok(found)
 }
 
-/// Returns whether the object has files. `is_new`: it may have been created without a sync.
+/// Returns the blocks with new checksums, if the object has files. `is_new`: it may have been created without a sync.
 pub(super) fn recover_one(
     disk: &dyn Disk,
     path: &str,
     regions: &RegionSet,
     is_new: bool,
     in_doubt: bool,
-) -> Result<bool, ChunkError> {
+) -> Result<Option<RegionSet>, ChunkError> {
     let Some(mut files) = BlockFiles::open(disk, path, false)? else {
-        return Ok(false);
+        return Ok(None);
     };
     if is_new && files.defect() == Some(Defect::Headerless) {
         files.set_truncate_sequence(0)?;
     }
+    let mut changed = RegionSet::default();
     for Regions { first, end } in regions.iter() {
         let blocks = |region: u64| region.saturating_mul(REGION_BLOCKS);
-        files.make_sums_anew(blocks(first), blocks(end), in_doubt)?;
+        let more = files.make_sums_anew(blocks(first), blocks(end), in_doubt)?;
+        more.iter().for_each(|blocks| changed.insert(blocks));
     }
     // Always, because a header in the page cache may be from a sync that failed two processes ago.
     files.handles().touch_header()?;
-    Ok(true)
+    Ok(Some(changed))
 }

@@ -111,17 +111,18 @@ async fn a_disk_that_loses_its_last_write_in_an_orderly_stop_is_outvoted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_data_file_does_not_win_among_two_members_after_a_blackout() {
-    for bad in 0..2 {
+async fn an_old_or_lost_data_file_does_not_win_among_two_members_after_a_blackout() {
+    for (bad, is_lost) in [(0, false), (1, false), (0, true), (1, true)] {
         let mut bench = Bench::new().await;
         bench.stop(2).await;
         bench.write(50_000, bytes(3, 4)).await;
         bench.cut_power(&[0, 1]);
-        assert!(bench.disk(bad).remove(&data_path(bench.object)).unwrap());
+        let earlier = if is_lost { &MemoryDisk::default() } else { &bench.earlier[bad] };
+        bench.disk(bad).put_back(earlier, |path| path == data_path(bench.object));
         bench.launch(&[0, 1, 2]);
         bench.assert_read().await;
         bench.cluster.until_whole().await;
         bench.scrub(None).await;
-        assert_eq!(bench.are_right(), [true; 3], "member {bad} is bad");
+        assert_eq!(bench.are_right(), [true; 3], "member {bad} is bad, lost: {is_lost}");
     }
 }
