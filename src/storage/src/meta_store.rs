@@ -46,6 +46,11 @@ const CACHE_BYTES: usize = 16 << 20;
 /// The number of open table files: one for each MiB of the cache, within this range.
 const OPEN_FILES: (usize, usize) = (128, 8192);
 
+/// The part of a table file that is written at a time.
+const SYNCED_PART_BYTES: u64 = 256 << 10;
+/// A table file with so many deletions in a row is compacted.
+const DELETED_RUN: usize = 2048;
+
 /// The state store. Clones share the database.
 #[derive(Clone)]
 pub struct RocksKv {
@@ -137,7 +142,12 @@ fn options(cache_bytes: usize) -> Options {
     tables.set_partition_filters(true);
     tables.set_pin_top_level_index_and_filter(true);
     tables.set_format_version(5);
-    let mut options = Options::default();
+    // Flushes and compactions wait for each small part to reach the disk. Otherwise a sync of the log would queue behind
+    // megabytes, which on a slow disk looks like a failed minister.
+    let strict = Options::default().get_options_from_string("strict_bytes_per_sync=true");
+    let mut options = strict.expect("RocksDB has this option");
+    options.set_bytes_per_sync(SYNCED_PART_BYTES);
+    options.set_writable_file_max_buffer_size(SYNCED_PART_BYTES);
     options.create_if_missing(true);
     options.set_block_based_table_factory(&tables);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);
@@ -154,9 +164,8 @@ fn options(cache_bytes: usize) -> Options {
     options.set_max_bytes_for_level_base(WRITE_BUFFER_BYTES as u64);
     options.set_target_file_size_base(WRITE_BUFFER_BYTES as u64 / 4);
     options.set_target_file_size_multiplier(2);
-    // Write flushes and compactions to the disk gradually, so that syncs of the log do not wait
-    // behind megabytes.
-    options.set_bytes_per_sync(1 << 20);
+    // A migration or a removal deletes long runs of keys. No later write comes there, so their space would stay in use.
+    options.add_compact_on_deletion_collector_factory(DELETED_RUN, DELETED_RUN, 0.0);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
     options.set_stats_dump_period_sec(0);
