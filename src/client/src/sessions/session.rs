@@ -100,6 +100,18 @@ impl Session {
             self.steps_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, step).is_err();
     }
 
+    /// Returns the number of steps since its last use.
+    pub(super) fn idle_steps(&self) -> u32 {
+        IDLE_STEPS - self.steps_left.load(Ordering::Acquire)
+    }
+
+    /// Counts it as unused, if it has been idle for so many steps.
+    pub(super) fn expire_after(&self, steps: u32) {
+        let expire = |left: u32| (left + steps <= IDLE_STEPS).then_some(0);
+        let _is_used =
+            self.steps_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, expire).is_err();
+    }
+
     pub(super) fn was_used(&self) -> bool {
         self.steps_left.load(Ordering::Acquire) > 0
     }

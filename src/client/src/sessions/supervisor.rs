@@ -33,6 +33,10 @@ use crate::cluster::routing::Ministries;
 
 /// How long an unused session stays after the last notice. A new minister may not know of its migration at once.
 const UNUSED_FOR: Duration = Duration::from_secs(10);
+/// Only so many sessions, the last used, are kept for [`SESSION_IDLE_TIMEOUT`]. The others go after [`SHORT_IDLE_STEPS`], so
+/// that the keep-alives of an idle client do not grow with the number of ministries.
+const IDLE_SESSIONS_MAX: usize = 3;
+const SHORT_IDLE_STEPS: u32 = 3;
 /// Pause before a job tries again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -93,9 +97,20 @@ impl Supervisor {
                 () = one_ends => {}
                 () = sleep_until(next_step) => {
                     next_step = Instant::now() + step;
-                    sessions.all().iter().for_each(|session| session.count_idle_step());
+                    self.count_idle_step();
                 }
             }
+        }
+    }
+
+    fn count_idle_step(&self) {
+        let mut all = self.sessions.all();
+        all.iter().for_each(|session| session.count_idle_step());
+        all.sort_by_cached_key(|session| session.idle_steps());
+        if !mutant!("idle-client-keeps-all-sessions") {
+            all.iter()
+                .skip(IDLE_SESSIONS_MAX)
+                .for_each(|session| session.expire_after(SHORT_IDLE_STEPS));
         }
     }
 
