@@ -86,6 +86,7 @@ pub use api::conditional::ConditionalError;
 pub use api::ephemeral::EphemeralFile;
 pub use api::held_leases::{HeldLease, HeldLeases, LeaseCounts};
 pub use api::outer_cache::Coverage;
+pub use api::region_lock::{RegionLock, RegionMode};
 pub use api::trash::{TrashEntry, TrashEvent, TrashFilter};
 pub use api::watch::{Watch, WatchOptions};
 pub use cache::data_cache::DataCacheUsage;

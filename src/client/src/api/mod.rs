@@ -12,6 +12,7 @@ pub mod names;
 pub mod open;
 pub(crate) mod outer_cache;
 pub mod read;
+pub(crate) mod region_lock;
 pub mod regions;
 pub mod space;
 pub(crate) mod trash;

@@ -32,7 +32,8 @@ impl Drop for Region {
 
 impl Client {
     /// Announces that this client will write these bytes. A write to them then requests a lease on the announced
-    /// regions, and the client does not guess. It is no lock: others can still read and write there.
+    /// regions, and the client does not guess. It is no lock: others can still read and write there. For that, use
+    /// [`Client::lock_region`].
     ///
     /// # Errors
     ///

@@ -2,6 +2,7 @@
 
 pub(crate) mod lock_book;
 pub(crate) mod lock_leases;
+pub(crate) mod locked_ranges;
 pub mod open_files;
 pub(crate) mod reports;
 pub(crate) mod term;

@@ -12,6 +12,8 @@ use ministry_types::regions::Regions;
 use ministry_wire::minister::RegionsWanted;
 use tokio::time::Instant;
 
+use super::locked_ranges::{Access, LockedRanges};
+
 /// How far a stream's region reaches ahead, at most.
 const AHEAD_MAX: u64 = 64 << 20;
 /// Number of runs of adjacent writes that are remembered.
@@ -49,6 +51,7 @@ pub(crate) struct WritePattern {
     /// From the lowest written byte to the highest.
     span: Option<Range<u64>>,
     announced: Vec<Range<u64>>,
+    pub locked: LockedRanges,
     /// Number of writes since the last request.
     writes: u32,
     /// Those of them that were not kept.
@@ -92,6 +95,7 @@ impl WritePattern {
         let mut announced = self.announced.iter();
         let region =
             announced.find(|region| region.start <= bytes.start && bytes.end <= region.end);
+        let (locked, is_due) = self.locked.miss(Access::Write, bytes).unzip();
         self.unkept = self.unkept.saturating_add(1);
         if self.writes.saturating_sub(self.unkept) >= WRITES_PER_RECALL {
             // Otherwise each recall would cost the long pause of an earlier conflict.
@@ -101,6 +105,8 @@ impl WritePattern {
         match standing {
             RegionAccess::Alone => return None,
             RegionAccess::Uncontested if region.is_none() => return None,
+            // The lock has ended whatever conflict the pause is for.
+            _ if is_due == Some(true) => {}
             RegionAccess::Outside => {
                 let is_poor = self.writes < WRITES_PER_REQUEST;
                 self.poor_requests = if is_poor { self.poor_requests + 1 } else { 0 };
@@ -126,7 +132,10 @@ impl WritePattern {
             Some(region) => {
                 RegionsWanted { required: region.clone(), desired: self.announced.clone().into() }
             }
-            None => RegionsWanted { required: bytes.clone(), desired: self.predict(bytes) },
+            None => RegionsWanted {
+                required: bytes.clone(),
+                desired: locked.map_or_else(|| self.predict(bytes), Regions::from),
+            },
         })
     }
 

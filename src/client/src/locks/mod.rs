@@ -32,7 +32,7 @@ use futures::future::ready;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::locks::{LockOwner, LockRange};
 use ministry_types::operations::{Operation, Outcome, Query};
-use ministry_types::{Caller, FsError, InodeId};
+use ministry_types::{Caller, FsError, InodeId, mutant};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -45,6 +45,7 @@ use self::polls::LockPolls;
 pub use self::request::{LockConflict, LockRequest, WaitFor};
 use crate::cluster::deadline::timed;
 use crate::files::lock_book::{Key, LockBook};
+use crate::files::locked_ranges::LockedRanges;
 use crate::files::open_files::FileHandle;
 use crate::metadata::Metadata;
 
@@ -117,12 +118,24 @@ impl Locks {
             };
             tokio::select! {
                 biased;
-                result = acquisition.take() => return result,
+                result = acquisition.take() => {
+                    let LockRequest { inode, owner, range, .. } = *request;
+                    return result.map(|()| self.predict(inode, |all| all.add(owner, range)));
+                }
                 () = interrupted.cancelled() => {}
             }
         }
         // The request has ended here. If the ministry grants it, no program uses the lock.
         self.cancel(caller, request, number).await
+    }
+
+    /// Tells reads and writes which ranges they will have to themselves.
+    fn predict(&self, inode: InodeId, change: impl FnOnce(&mut LockedRanges)) {
+        if let Some(file) = self.metadata.sessions.files.open.find(inode)
+            && !mutant!("lock-announces-no-region")
+        {
+            change(&mut file.pattern.lock().locked);
+        }
     }
 
     pub async fn unlock(
@@ -132,6 +145,7 @@ impl Locks {
         owner: LockOwner,
         range: LockRange,
     ) -> Result<(), FsError> {
+        self.predict(inode, |all| all.remove(owner, range));
         let Some(under_way) = self.book.begin_known((inode, owner)) else { return Ok(()) };
         let (router, caller) = (Arc::clone(&self.router), caller.clone());
         self.within("unlock", async move {
@@ -203,6 +217,7 @@ impl Locks {
         key: Key,
         by_handle: Option<u64>,
     ) -> Result<(), FsError> {
+        self.predict(key.0, |all| all.remove(key.1, LockRange::WHOLE));
         let Some(under_way) = self.book.begin_known(key) else { return Ok(()) };
         let (router, caller) = (Arc::clone(&self.router), caller.clone());
         // Acquired at once if it is free, so that later requests wait for this task.

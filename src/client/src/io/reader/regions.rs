@@ -19,6 +19,7 @@ use ministry_types::operations::{AccessTimes, Answer, Query};
 
 use super::Reader;
 use crate::cluster::retry::Attempt;
+use crate::files::locked_ranges::Access;
 use crate::files::open_files::FileHandle;
 
 impl Reader {
@@ -53,7 +54,9 @@ impl Reader {
                 .then_some(attributes);
         }
         file.known().filter(has_bytes)?;
-        if session.journal.has(inode) || !file.read_pacing.lock().is_due() {
+        let is_due =
+            file.pattern.lock().locked.miss(Access::Read, bytes).is_some_and(|(_, is_due)| is_due);
+        if session.journal.has(inode) || !(is_due || file.read_pacing.lock().is_due()) {
             return None;
         }
         let _place = session.slots.ask().await;
