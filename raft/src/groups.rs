@@ -122,6 +122,14 @@ impl Drop for Reserved<'_> {
 }
 
 impl Groups {
+    /// Returns for how long the node's log has been written to a disk so far.
+    pub fn log_busy_time(&self) -> Duration {
+        match &self.inner.log {
+            NodeLog::Rocks(log) => log.busy_time(),
+            NodeLog::Memory(_) => Duration::ZERO,
+        }
+    }
+
     /// Creates the groups of `node`. None is running. Storage errors are reported to `fatal`.
     pub fn new(
         node: NodeId,

@@ -37,7 +37,7 @@ use crate::fatal::Fatal;
 use crate::log_cache::{Tail, cut_to_bytes, entry_bytes, is_contiguous};
 use crate::log_reclaimer::Reclaimer;
 use crate::log_record::{self, Kind};
-use crate::log_writer::{Operation, QUEUE_MAX, Step, Writer};
+use crate::log_writer::{BusyTime, Operation, QUEUE_MAX, Step, Writer};
 use crate::state_machine::Committed;
 use crate::type_config::{Entry, LogId, TypeConfig, Vote};
 use crate::watermark::Watermark;
@@ -62,6 +62,7 @@ struct Shared {
     db: Arc<DB>,
     queue: Option<mpsc::Sender<Operation>>,
     writer: Option<JoinHandle<()>>,
+    busy: Arc<Mutex<BusyTime>>,
     fatal: Fatal,
 }
 
@@ -74,11 +75,18 @@ impl Drop for Shared {
     }
 }
 
+/// The part of a table file that is written at a time.
+const SYNCED_PART_BYTES: u64 = 256 << 10;
+
 fn options() -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     table.set_format_version(5);
-    let mut options = Options::default();
+    // As for the state: a sync of the log must not queue behind a whole table file.
+    let strict = Options::default().get_options_from_string("strict_bytes_per_sync=true");
+    let mut options = strict.expect("RocksDB has this option");
+    options.set_bytes_per_sync(SYNCED_PART_BYTES);
+    options.set_writable_file_max_buffer_size(SYNCED_PART_BYTES);
     options.create_if_missing(true);
     options.set_block_based_table_factory(&table);
     options.set_compression_type(DBCompressionType::None);
@@ -155,11 +163,18 @@ impl RocksLog {
     fn start(db: Arc<DB>, watermark: Watermark, fatal: Fatal) -> io::Result<RocksLog> {
         let (sender, queue) = mpsc::channel(QUEUE_MAX);
         let reclaimer = Reclaimer::start(Arc::clone(&db))?;
-        let writer =
-            Writer { db: Arc::clone(&db), watermark, queue, reclaimer, fatal: fatal.clone() };
+        let busy = Arc::default();
+        let writer = Writer {
+            db: Arc::clone(&db),
+            watermark,
+            queue,
+            reclaimer,
+            fatal: fatal.clone(),
+            busy: Arc::clone(&busy),
+        };
         let writer =
             std::thread::Builder::new().name("raft-log".to_owned()).spawn(|| writer.run())?;
-        let shared = Shared { db, queue: Some(sender), writer: Some(writer), fatal };
+        let shared = Shared { db, queue: Some(sender), writer: Some(writer), busy, fatal };
         Ok(RocksLog { shared: Arc::new(shared) })
     }
 
@@ -169,6 +184,11 @@ impl RocksLog {
         let tail = self.load(group)?;
         let tail = Arc::new(Mutex::new(tail));
         Ok(RocksGroupLog { group, shared: Arc::clone(&self.shared), tail })
+    }
+
+    /// Returns for how long the log has been written so far.
+    pub fn busy_time(&self) -> std::time::Duration {
+        self.shared.busy.lock().total()
     }
 
     /// Returns the groups that have any record. Blocks.

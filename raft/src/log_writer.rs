@@ -12,7 +12,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ministry_types::{GroupId, mutant};
 use openraft::storage::IOFlushed;
@@ -126,6 +126,24 @@ impl Operation {
     }
 }
 
+/// Measures how long the writer waits for the disk.
+#[derive(Default)]
+pub(crate) struct BusyTime {
+    ended: Duration,
+    since: Option<Instant>,
+}
+
+impl BusyTime {
+    /// Includes the write that is under way, which can take seconds.
+    pub fn total(&self) -> Duration {
+        self.ended + self.since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    fn set_busy(&mut self, is_busy: bool) {
+        *self = BusyTime { ended: self.total(), since: is_busy.then(Instant::now) };
+    }
+}
+
 /// State of the writer thread.
 pub(crate) struct Writer {
     pub db: Arc<DB>,
@@ -133,6 +151,7 @@ pub(crate) struct Writer {
     pub queue: mpsc::Receiver<Operation>,
     pub reclaimer: Reclaimer,
     pub fatal: Fatal,
+    pub busy: Arc<Mutex<BusyTime>>,
 }
 
 impl Writer {
@@ -142,7 +161,9 @@ impl Writer {
         while let Some(first) = self.queue.blocking_recv() {
             let operations = self.gather(first);
             if failed.is_none() {
+                self.busy.lock().set_busy(true);
                 failed = self.write(&operations).err();
+                self.busy.lock().set_busy(false);
                 if let Some(reason) = &failed {
                     self.fatal.report(format!("the log could not be written: {reason}"));
                 }

@@ -67,15 +67,16 @@ impl NodeCalls {
         &self,
         to: NodeId,
         ended: &BTreeSet<Incarnation>,
+        large: &BTreeSet<MinistryId>,
     ) -> Result<Checkup, CallError> {
         if to == self.me {
-            return Ok(self.reporter.checkup(ended).await);
+            return Ok(self.reporter.checkup(ended, large).await);
         }
         self.call_since(
             WIRE_VERSION_OF_LEVEL_3,
             to,
             ATTEMPT_TIMEOUT,
-            |client, context| async move { client.checkup(context, ended.clone()).await },
+            |client, context| async move { client.checkup(context, ended.clone(), large.clone()).await },
         )
         .await
     }

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ministry_raft::Groups;
-use ministry_types::Incarnation;
+use ministry_types::balance::Resource;
 use ministry_types::load::{LOAD_INTERVAL, NodeLoad};
 use ministry_types::stores::StoreHistory;
+use ministry_types::{Incarnation, MinistryId};
 use ministry_wire::checkup::{Checkup, NodeHealth};
 use ministry_wire::minister::FsUsage;
 use ministry_wire::node::{NodeReport, Ping};
@@ -22,6 +23,7 @@ use crate::cluster_log::ClusterLog;
 use crate::disk_space::DiskSpace;
 use crate::folder_level::FolderLevel;
 use crate::load::NodeMeter;
+use crate::president::migration_room;
 use crate::replicas::Replicas;
 use crate::state_sizes::StateSizes;
 use crate::storekeeper::{Storekeeper, Threads};
@@ -77,8 +79,12 @@ impl Reporter {
         }
     }
 
-    /// Returns the node's health, and what its store knows of these processes.
-    pub async fn checkup(&self, ended: &BTreeSet<Incarnation>) -> Checkup {
+    /// Returns the node's health, and what its store knows of these processes. The `large` ministries count their subtrees.
+    pub async fn checkup(
+        &self,
+        ended: &BTreeSet<Incarnation>,
+        large: &BTreeSet<MinistryId>,
+    ) -> Checkup {
         // The answer can make this node the only in-sync member of a group. It could then not be retired.
         if !ended.is_empty() {
             self.groups.until_checked().await;
@@ -94,7 +100,19 @@ impl Reporter {
             has_rejoined: self.has_rejoined.load(Ordering::Relaxed),
             failing_jobs: self.replicas.all().iter().flat_map(|of| of.failing_jobs()).collect(),
         };
-        Checkup { incarnation: self.incarnation, health, history, state_bytes: self.sizes.last() }
+        let mut load = self.meter.details();
+        for replica in self.replicas.all() {
+            let (meter, is_large) = (replica.meter(), large.contains(&replica.id()));
+            meter.is_large.send_if_modified(|known| std::mem::replace(known, is_large) != is_large);
+            load.ministries.insert(replica.id(), meter.details.lock().clone());
+        }
+        Checkup {
+            incarnation: self.incarnation,
+            health,
+            history,
+            state_bytes: self.sizes.last(),
+            load,
+        }
     }
 
     /// Returns the load of the last complete interval.
@@ -110,8 +128,12 @@ impl Reporter {
     pub async fn measure_load(self: Arc<Self>, threads: Threads) {
         loop {
             let epochs = self.replicas.all().iter().map(|of| (of.id(), of.reigned())).collect();
-            let meter = Arc::clone(&self.meter);
-            threads.call(move || meter.measure(epochs)).await;
+            let (meter, log_busy) = (Arc::clone(&self.meter), self.groups.log_busy_time());
+            threads.call(move || meter.measure(epochs, log_busy)).await;
+            if let Some(disk) = migration_room::disk(&self.disk.report()) {
+                metrics::gauge!("ministry_node_resource_ratio", "resource" => Resource::Space.name())
+                    .set(1.0 - disk.room as f64 / disk.bytes as f64);
+            }
             let ministries = self.replicas.all().iter().map(|of| of.id()).collect();
             let reporter = Arc::clone(&self);
             threads.call(move || reporter.sizes.measure(ministries)).await;

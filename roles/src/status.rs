@@ -105,6 +105,7 @@ impl StatusSource {
                 nodes: nodes.collect(),
                 undecided: replicas::undecided(view),
                 stuck_electors,
+                balance: self.balancer.details(view),
             }
         })
     }

@@ -90,6 +90,7 @@ fn dependencies_point_in_one_direction() {
                 "transport",
                 "namespace",
                 "raft",
+                "balance",
                 "roles-common",
                 "roles-government",
             ],

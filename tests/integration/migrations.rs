@@ -198,3 +198,35 @@ fn a_drained_node_and_limits_that_contradict_each_other_are_refused() {
     cluster.ctl(&["balance", "set", "rest=5m"]).ok();
     assert_ne!(limits(), before);
 }
+
+#[test]
+fn a_spread_directory_deals_old_and_new_trees_out_until_that_is_ended() {
+    let cluster = Cluster::light(1);
+    let spread = |words: &[&str]| cluster.ctl(&["ministry", "spread", "--fs-path"]).args(words);
+    run(cluster.mount(0), "mkdir -p home/{0..5}; for n in {0..5}; do echo $n >home/$n/file; done");
+    for (words, cause) in [
+        (&["/home", "--off"][..], "is not spread"),
+        (&["/home", "--ministries", "1"], "2..=64"),
+        (&["/home/0/file"], "directory"),
+    ] {
+        let ended = spread(words).fails();
+        assert!(ended.to_string().contains(cause), "{ended}");
+    }
+    let until_dealt = |homes: std::ops::Range<u32>| {
+        wait::until_true(MINUTE, "each ministry has a home", || {
+            let owners = Vec::from_iter(
+                homes.clone().map(|it| owner(&cluster, &format!("/home/{it}/file"))),
+            );
+            (1..=3).all(|ministry| owners.contains(&ministry.into()))
+        });
+    };
+    spread(&["/home"]).ok();
+    until_dealt(0..6);
+    run(cluster.mount(0), "mkdir home/{6..11}; for n in {6..11}; do echo $n >home/$n/file; done");
+    until_dealt(6..12);
+    run(cluster.mount(0), "cat home/{0..11}/file | cmp - <(seq 0 11)");
+    spread(&["/home"]).ok();
+    assert_eq!(cluster.json(&["balance"])["spread"][0]["ministries"], serde_json::json!([1, 2, 3]));
+    spread(&["/home", "--off"]).ok();
+    assert_eq!(cluster.json(&["balance"])["spread"], serde_json::json!([]));
+}

@@ -755,6 +755,26 @@ fn the_president_splits_under_load_and_merges_after_it() {
 }
 
 #[test]
+fn overlapping_writes_under_region_locks_never_mix() {
+    play(Scenario::RegionLocks);
+}
+
+#[test]
+fn a_spread_directory_deals_its_trees_out() {
+    play(Scenario::Spreading);
+}
+
+#[test]
+fn a_move_crosses_borders_and_names_what_it_waits_for() {
+    play(Scenario::Borders);
+}
+
+#[test]
+fn a_large_directory_moves_while_its_names_change() {
+    play(Scenario::LargeMoves);
+}
+
+#[test]
 fn the_answers_of_clerks_are_never_stale() {
     play(Scenario::Clerks);
 }

@@ -187,6 +187,14 @@ impl Operator {
         self.order_at_once(request).await.is_some()
     }
 
+    /// Spreads a directory over ministries, or ends that. `None`: it was refused, or that is unknown.
+    pub async fn spread(&self, directory: InodeId, ministries: Option<u32>) -> Option<()> {
+        self.order_at_once(|admin, context| async move {
+            admin.spread(context, directory, format!("/{directory}"), ministries).await
+        })
+        .await
+    }
+
     /// Changes a setting of the balancer. Returns whether that is certain.
     pub async fn set_balance(&self, order: &BalanceOrder) -> bool {
         self.order(|admin, context| async move { admin.set_balance(context, order.clone()).await })

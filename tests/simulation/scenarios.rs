@@ -3,6 +3,7 @@
 pub mod bad_node;
 mod balancing;
 mod batches;
+mod borders;
 mod capabilities;
 mod clerks;
 mod clocks;
@@ -15,6 +16,7 @@ mod interrupted_append;
 mod interrupted_migrations;
 mod kernel_caches;
 mod large_directories;
+mod large_moves;
 mod late_writes;
 mod many_migrations;
 mod migrations;
@@ -29,12 +31,14 @@ mod quota_calls;
 mod quotas;
 mod read_leases;
 mod recoveries;
+mod region_locks;
 mod removal_burst;
 mod reverted_logs;
 mod revival;
 mod sharing;
 mod silent_clients;
 mod slow_read;
+mod spreading;
 mod stray_orders;
 mod transactions;
 mod trash;
@@ -196,6 +200,14 @@ pub enum Scenario {
     Capabilities,
     /// A modelled load comes and goes. The president fails after its first split.
     Balancing,
+    /// Clients write overlapping ranges under region locks, while the minister and a master fail.
+    RegionLocks,
+    /// A directory is spread, also across failures. Its trees are removed, and the ownership map shrinks again.
+    Spreading,
+    /// A move collects files below a third ministry, and waits for a client. That client then idles.
+    Borders,
+    /// A large directory migrates while its names change, through a failure and a cancellation.
+    LargeMoves,
     /// Clerks are asked for what only the minister or another client knows.
     Clerks,
     /// Clerks are added, dismissed, promoted, and paused under load.
@@ -213,7 +225,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 71] = [
+    const ALL: [Scenario; 75] = [
         Scenario::Generated,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
@@ -278,6 +290,10 @@ impl Scenario {
         Scenario::GrowthAfterSync,
         Scenario::Capabilities,
         Scenario::Balancing,
+        Scenario::RegionLocks,
+        Scenario::Spreading,
+        Scenario::Borders,
+        Scenario::LargeMoves,
         Scenario::Clerks,
         Scenario::ChangingClerks,
         Scenario::RollingUpgrade,
@@ -354,6 +370,10 @@ impl Scenario {
             Scenario::GrowthAfterSync => "growth-after-sync",
             Scenario::Capabilities => "capabilities",
             Scenario::Balancing => "balancing",
+            Scenario::RegionLocks => "region-locks",
+            Scenario::Spreading => "spreading",
+            Scenario::Borders => "borders",
+            Scenario::LargeMoves => "large-moves",
             Scenario::Clerks => "clerks",
             Scenario::ChangingClerks => "changing-clerks",
             Scenario::RollingUpgrade => "rolling-upgrade",
@@ -448,6 +468,10 @@ impl Scenario {
             Scenario::GrowthAfterSync => young_files::growth_after_a_sync(run),
             Scenario::Capabilities => capabilities::play(run),
             Scenario::Balancing => balancing::play(run),
+            Scenario::RegionLocks => region_locks::play(run),
+            Scenario::Spreading => spreading::play(run),
+            Scenario::Borders => borders::play(run),
+            Scenario::LargeMoves => large_moves::play(run),
             Scenario::Clerks => clerks::play(run),
             Scenario::ChangingClerks => clerks::changes(run),
             Scenario::RollingUpgrade => upgrade::idle(run, seed),

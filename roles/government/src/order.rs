@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ministry_types::balance::{BalanceOrder, Step};
+use ministry_types::balance::{BalanceOrder, Buckets, Holder, Resource, Step};
 use ministry_types::format::{FeatureLevel, GOVERNMENT_FORMAT};
 use ministry_types::government::{Divergence, MinistryCondition, NodeCondition, NodeProfile};
 use ministry_types::grants::Grant;
@@ -274,6 +274,38 @@ pub enum Order {
     Grant(GrantOrder),
     /// Changes the table of volumes.
     Volume(VolumeOrder),
+    /// As [`Order::Balanced`], from feature level 3 on.
+    Relieve {
+        /// The order.
+        order: Box<Order>,
+        /// What later decisions must know of it.
+        step: Step,
+        /// The resource that its prediction is about.
+        resource: Resource,
+        /// The buckets that the target of a migration gets, and the path of their directory.
+        buckets: Option<(Buckets, String)>,
+    },
+    /// Spreads the subdirectories of a directory over ministries, or ends that.
+    Spread {
+        /// The directory.
+        directory: InodeId,
+        /// Its path, as a label.
+        path: String,
+        /// The number of ministries. `None`: the subdirectories stay where they are.
+        ministries: Option<u32>,
+    },
+    /// Begins the split that makes a planned holder of a spread directory.
+    CreateHolder {
+        /// The spread directory.
+        directory: InodeId,
+        /// The holder.
+        holder: Holder,
+        /// The split.
+        split: NewMigration,
+    },
+    /// Begins a move that leaves no history, and gives way to any other migration. Without roots, it takes the intervals that
+    /// have no inodes.
+    BeginChore(NewMigration),
 }
 
 /// An order about the grant of a client.
@@ -400,7 +432,10 @@ impl Order {
             Order::EndMigration { .. } => "end-migration",
             Order::RemoveMinistry { .. } => "remove-ministry",
             Order::SetLearners { .. } => "clerks",
-            Order::Balanced { order, .. } => order.word(),
+            Order::Balanced { order, .. } | Order::Relieve { order, .. } => order.word(),
+            Order::Spread { .. } => "spread",
+            Order::CreateHolder { .. } => "split",
+            Order::BeginChore(_) => "chore",
             Order::Balance(order) => order.word(),
         }
     }
@@ -414,7 +449,11 @@ impl Order {
     pub fn metric_label(&self) -> &'static str {
         match self {
             Order::Appoint { succeeds: Epoch(0), .. } => "first-minister",
-            Order::Balanced { order, .. } if matches!(**order, Order::Appoint { .. }) => "lead",
+            Order::Balanced { order, .. } | Order::Relieve { order, .. }
+                if matches!(**order, Order::Appoint { .. }) =>
+            {
+                "lead"
+            }
             _ => self.word(),
         }
     }

@@ -14,6 +14,7 @@ mod nodes;
 mod pools;
 pub(super) mod records;
 mod revival;
+mod spreads;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -22,7 +23,7 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ministry_types::balance::BalanceState;
+use ministry_types::balance::{BalanceState, Resource};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::{Divergence, Event};
 use ministry_types::ownership::OwnershipMap;
@@ -87,6 +88,10 @@ pub struct Government {
     learners: BTreeMap<MinistryId, BTreeSet<NodeId>>,
     #[serde(skip)]
     balance: BalanceState,
+    #[serde(skip)]
+    step_resources: BTreeMap<LogIndex, Resource>,
+    #[serde(skip)]
+    spreading: spreads::Spreading,
     #[serde(skip)]
     host_names: BTreeMap<NodeId, String>,
     #[serde(skip)]
@@ -227,6 +232,19 @@ impl Government {
             }
             Order::Balanced { order, step } => self.take_step(order, step, time),
             Order::Balance(order) => reply(self.set_balance(order)),
+            _ if !self.can_spread() => {
+                refused("this needs feature level 3: see 'ministryctl upgrade status'")
+            }
+            Order::Relieve { order, step, resource, buckets } => {
+                self.relieve(order, step, *resource, buckets.as_ref(), time)
+            }
+            Order::Spread { directory, path, ministries } => {
+                reply(self.spread(*directory, path, *ministries))
+            }
+            Order::CreateHolder { directory, holder, split } => {
+                reply(self.create_holder(*directory, *holder, split, time))
+            }
+            Order::BeginChore(new) => reply(self.begin_chore(new, time)),
         }
     }
 }

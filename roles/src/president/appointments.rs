@@ -34,6 +34,8 @@ use crate::government::{Ministry, Order};
 /// How long an appointed member may take until it serves: the previous minister's lease must
 /// expire, and the member must win an election and commit one entry.
 pub const GRACE: Duration = Duration::from_secs(3);
+/// How often that time doubles after failed appointments.
+const DOUBLINGS_MAX: u32 = 2;
 
 const _: () = assert!(
     GRACE.as_millis() > ATTEMPT_TIMEOUT.as_millis() + 2 * ELECTION_TIMEOUT_MAX.as_millis(),
@@ -122,13 +124,20 @@ fn why_replace(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<S
     if unserved >= SUSPECT_AFTER && cannot_win(view, id, ministry, minister) {
         return Some(format!("minister {} lacks log entries and cannot win", minister.short()));
     }
-    (unserved >= GRACE).then(|| {
+    (unserved >= grace(view, id, ministry)).then(|| {
         format!(
             "minister {} has not begun to serve within {} ms",
             minister.short(),
             unserved.as_millis()
         )
     })
+}
+
+/// Returns how long the appointed member may take. If all have failed in turn, their disks may need longer for the syncs of
+/// an election, and each further appointment would begin it again.
+fn grace(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Duration {
+    let failures: u32 = view.vacancies.get(&id).map_or(0, |vacancy| vacancy.failed.values().sum());
+    GRACE * 2u32.pow(failures.saturating_sub(ministry.members.len() as u32).min(DOUBLINGS_MAX))
 }
 
 /// Returns whether the members that answer now reject the appointed one. Others may have answered when it was chosen.

@@ -10,16 +10,18 @@ mod input;
 mod orders;
 mod reports;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_balance::history::{encode, is_idle, is_repeat};
-use ministry_balance::input::Timers;
+use ministry_balance::input::{Condition, Timers};
 use ministry_balance::{Input, Outcome};
 use ministry_storage::Disk;
+use ministry_types::MinistryId;
 use ministry_types::balance::{
-    BalanceState, BalanceStatus, HistoryCursor, HistoryPage, Mode, Rule,
+    BalanceDetails, BalanceState, BalanceStatus, HistoryCursor, HistoryPage, Mode, Rule,
 };
 use ministry_wire::node::NodeReport;
 use parking_lot::Mutex;
@@ -77,6 +79,29 @@ impl Balancer {
             status.advice.clear();
         }
         BalanceStatus { settings: state.settings.clone(), pins: state.pins.clone(), ..status }
+    }
+
+    /// Returns what the released status has no place for.
+    pub fn details(&self, view: &View<'_>) -> BalanceDetails {
+        let round = self.last_round.lock().clone();
+        let sources = view.government.migrations().keys();
+        BalanceDetails {
+            spreads: view.government.spreads().as_ref().clone(),
+            waits: sources
+                .filter_map(|id| Some((*id, super::migrations::waits_for(view, *id)?)))
+                .collect(),
+            ..round.map(|round| ministry_balance::details(&round.0)).unwrap_or_default()
+        }
+    }
+
+    /// Returns the ministries that the policy wants to divide by size.
+    pub fn large_ministries(&self) -> BTreeSet<MinistryId> {
+        let round =
+            self.last_round.lock().clone().filter(|round| round.0.state.settings.mode != Mode::Off);
+        let conditions = round.iter().flat_map(|round| round.1.timers.keys());
+        conditions
+            .filter_map(|it| if let Condition::Large(id) = it { Some(*id) } else { None })
+            .collect()
     }
 
     /// Reads the rounds that this node has recorded as president.

@@ -117,7 +117,10 @@ async fn await_batch(
 /// Logs an order. Returns whether it was applied.
 async fn give(node: &PresidentContext, Decision { order, reason }: Decision) -> bool {
     let word = order.word();
-    if !order.is_about_batch() {
+    let government = node.log.government();
+    let ends_chore = matches!(order, Order::EndMigration { migration, .. }
+        if government.migration(migration).is_some_and(|one| government.is_chore(one)));
+    if !order.is_about_batch() && !ends_chore {
         tracing::info!(order = word, %reason, "order");
     }
     let reply = node.log.order(order, reason).await;

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ministry_types::balance::LoadDetails;
 use ministry_types::{Incarnation, NodeId};
 use ministry_wire::checkup::{Checkup, NodeHealth};
 
@@ -31,6 +32,14 @@ impl LastCheckup {
     pub fn health(&self) -> Option<&NodeHealth> {
         match self {
             LastCheckup::Done { checkup, .. } => Some(&checkup.health),
+            LastCheckup::Unsupported | LastCheckup::Awaited => None,
+        }
+    }
+
+    /// Returns what it has told the balancer.
+    pub fn load(&self) -> Option<&LoadDetails> {
+        match self {
+            LastCheckup::Done { checkup, .. } => Some(&checkup.load),
             LastCheckup::Unsupported | LastCheckup::Awaited => None,
         }
     }

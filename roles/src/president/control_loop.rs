@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::balance::Rounds;
+use super::chores::Chores;
 use super::context::PresidentContext;
 use super::gauges::Gauges;
 use super::pace::Pace;
@@ -42,6 +43,7 @@ struct President {
     vacancies: Vacancies,
     reconciler: Reconciler,
     balancing: Rounds,
+    chores: Chores,
     gauges: Gauges,
     pace: Pace,
 }
@@ -54,6 +56,7 @@ impl President {
         let since = Instant::now();
         President {
             balancing: Rounds::new(Arc::clone(&node.balancer)),
+            chores: Chores::default(),
             node,
             since,
             vacancies: Vacancies::default(),
@@ -145,6 +148,9 @@ impl President {
         self.gauges.update(&view);
         let mut decisions = plan(&view);
         decisions.extend(self.balancing.plan(&view, now, &decisions));
+        if decisions.is_empty() {
+            decisions = self.chores.plan(&view, now);
+        }
         if !self.give(decisions).await {
             return;
         }
@@ -169,7 +175,9 @@ impl President {
         }
         let given = decisions.into_iter().map(|Decision { order, reason }| {
             let word = order.word();
-            tracing::info!(order = word, %reason, "order");
+            if !matches!(order, Order::BeginChore(_)) {
+                tracing::info!(order = word, %reason, "order");
+            }
             let reply = self.node.log.order(order, reason);
             async move { (word, reply.await) }
         });

@@ -97,6 +97,20 @@ pub(super) fn ready_minister(
     minister(migration.target).and(minister(migration.source))
 }
 
+/// Returns what the migration of a source waits for, if it does not advance.
+pub(super) fn waits_for(view: &View<'_>, source: MinistryId) -> Option<String> {
+    let government = view.government;
+    let obstacle =
+        [source, government.migrations().get(&source)?.target].into_iter().find_map(|id| {
+            match (&government.ministries().get(&id)?.condition, government.diverged(id)) {
+                (MinistryCondition::Down(_), _) => Some(format!("ministry {id}, which is down")),
+                (_, Some(_)) => Some(format!("the repair of a member of ministry {id}")),
+                _ => None,
+            }
+        });
+    obstacle.or_else(|| view.details(source)?.waits_for.clone())
+}
+
 /// Returns whether a member of one of the two ministries is overloaded.
 pub(super) fn is_paced(
     government: &Government,
@@ -116,11 +130,11 @@ pub(super) fn decide_batch(
     status: BatchStatus,
     failures: u32,
 ) -> Decision {
-    let Migration { id, kind, source, batch, .. } = *migration;
+    let Migration { id, source, batch, .. } = *migration;
     let end = |remainder| Order::EndMigration { migration: id, remainder };
     let (order, reason) = match status {
         BatchStatus::Imported { numbers, inodes, left }
-            if government.has_room_for_batch(kind, numbers.intervals().len()) =>
+            if government.has_room_for_batch(&migration.roots, numbers.intervals().len()) =>
         {
             (Order::CommitBatch { batch, numbers, inodes, left }, "")
         }

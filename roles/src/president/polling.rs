@@ -30,6 +30,9 @@ const PINGS_PER_NODE_MAX: usize = 3;
 /// Interval of the checkups of a node, while no decision waits for one.
 const CHECKUP_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The same for the minister of a spread directory, whose new subdirectories wait for it.
+const SPREAD_CHECKUP_INTERVAL: Duration = Duration::from_millis(200);
+
 /// Polls until dropped. Notifies `news` after each round, and when a ministry's state changes.
 pub(super) async fn poll_nodes(node: Arc<PresidentContext>, news: Arc<Notify>) {
     let mut polling = Polling {
@@ -98,13 +101,21 @@ impl Polling {
 
     /// Begins the checkups that are due.
     fn check_up(&mut self, last_reports: &LastReports) {
-        let ended = Arc::new(ended_processes(&self.node.log.government(), last_reports));
+        let government = self.node.log.government();
+        let ended = Arc::new(ended_processes(&government, last_reports));
+        let owners =
+            government.spreads().all().keys().filter_map(|at| government.ownership().owner(*at));
+        let spreading: BTreeSet<_> =
+            owners.filter_map(|id| government.ministries().get(&id)?.minister).collect();
         self.checked.retain(|node, _| last_reports.contains_key(node));
         for (node, last) in last_reports.iter().filter(|(_, last)| last.answers()) {
             let is_awaited = !last.checkup.covers(ended.iter());
-            let is_due = self.checked.get(node).is_none_or(|at| {
-                at.is_some_and(|at| is_awaited || at.elapsed() >= CHECKUP_INTERVAL)
-            });
+            let interval =
+                if spreading.contains(node) { SPREAD_CHECKUP_INTERVAL } else { CHECKUP_INTERVAL };
+            let is_due = self
+                .checked
+                .get(node)
+                .is_none_or(|at| at.is_some_and(|at| is_awaited || at.elapsed() >= interval));
             if let Some(report) = last.report.as_ref().filter(|_| is_due) {
                 self.checked.insert(*node, None);
                 self.examine(*node, report.incarnation, Arc::clone(&ended), is_awaited);
@@ -121,13 +132,14 @@ impl Polling {
     ) {
         let (node, news) = (Arc::clone(&self.node), Arc::clone(&self.news));
         self.checkups.spawn(async move {
-            let (process, checkup) = match node.calls.checkup(to, &asked).await {
-                Ok(checkup) => {
-                    (checkup.incarnation, LastCheckup::Done { asked, checkup: checkup.into() })
-                }
-                Err(CallError::Unsendable { .. }) => (process, LastCheckup::Unsupported),
-                Err(_) => return to,
-            };
+            let (process, checkup) =
+                match node.calls.checkup(to, &asked, &node.balancer.large_ministries()).await {
+                    Ok(checkup) => {
+                        (checkup.incarnation, LastCheckup::Done { asked, checkup: checkup.into() })
+                    }
+                    Err(CallError::Unsendable { .. }) => (process, LastCheckup::Unsupported),
+                    Err(_) => return to,
+                };
             node.failure_detector.record_checkup(to, process, checkup);
             if is_awaited {
                 news.notify_one();

@@ -476,6 +476,26 @@ fn who_was_appointed_in_vain_comes_after_the_others_that_can_win() {
 }
 
 #[test]
+fn an_appointed_member_gets_more_time_after_all_have_failed() {
+    for (failures, seconds) in [(3, 3), (4, 6), (5, 12), (500, 12)] {
+        let (mut world, minister, _, _) = World::governed();
+        world.answer(minister, vec![group(MinistryId::ROOT, 5, 99, None, Epoch(0))]);
+        for (waited, expected) in [(seconds - 1, 0), (seconds, 1)] {
+            let failed = BTreeMap::from([(node(minister), failures)]);
+            world.vacancies.insert(
+                MinistryId::ROOT,
+                Vacancy { unserved: Duration::from_secs(waited), failed },
+            );
+            assert_eq!(
+                appointments(&world.plan()).len(),
+                expected,
+                "{failures} failures, {waited} s"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_short_silence_of_a_majority_is_not_written_down() {
     let (mut world, minister, clerks, _) = World::governed();
     world.silence(minister, SUSPECT_AFTER);

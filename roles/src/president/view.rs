@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ministry_types::balance::MemberDetails;
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER, UNREACHED_FOR};
 use ministry_types::load::Permille;
 use ministry_types::placement::PlacementGroup;
@@ -115,6 +116,12 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
+    /// Returns what the minister of a ministry has told the balancer with its last checkup.
+    pub fn details(&self, id: MinistryId) -> Option<&MemberDetails> {
+        let minister = self.government.ministries().get(&id)?.minister?;
+        self.last_reports.get(&minister)?.checkup.load()?.ministries.get(&id)
+    }
+
     /// Returns how long the node has not answered; zero if it was not polled yet.
     pub fn silence(&self, node: NodeId) -> Duration {
         self.last_reports.get(&node).map_or(Duration::ZERO, |last| last.silence)

@@ -359,6 +359,19 @@ impl Admin for AdminService {
         self.progress(id).await
     }
 
+    async fn spread(
+        self,
+        _: Context,
+        directory: InodeId,
+        path: String,
+        ministries: Option<u32>,
+    ) -> Result<(), AdminError> {
+        self.check_president().await?;
+        self.order(Order::Spread { directory, path, ministries }, "an operator asked for it")
+            .await
+            .map(drop)
+    }
+
     async fn set_clerks(
         self,
         _: Context,

@@ -122,7 +122,9 @@ impl MinistryService {
                 minister
             }
         };
-        let room = self.shared.admission.admit_in_time(cost, self.shared.slices.delay());
+        let delay = self.shared.slices.delay();
+        replica.node_meter().count_request(delay);
+        let room = self.shared.admission.admit_in_time(cost, delay);
         let room = room.inspect_err(|_| minister.note_refused(session, self.client()))?;
         Ok((minister, room))
     }

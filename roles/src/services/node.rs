@@ -7,7 +7,7 @@ use ministry_types::check::{Probe, Probed};
 use ministry_types::feed::{Ascent, Publication};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
-use ministry_types::migration::Survey;
+use ministry_types::migration::{EntriesPart, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
@@ -191,6 +191,16 @@ impl Node for NodeService {
         Box::pin(replica.import(request)).await
     }
 
+    async fn copy_entries(
+        self,
+        _: Context,
+        target: MinistryId,
+        part: EntriesPart,
+    ) -> Result<(), Refusal> {
+        let replica = self.replicas.get(target).ok_or(Refusal::Unknown)?;
+        Box::pin(replica.copy_entries(part)).await
+    }
+
     async fn children(
         self,
         _: Context,
@@ -276,8 +286,13 @@ impl Node for NodeService {
         Box::pin(async { replica.await_minister().await?.volume_task(task).await }).await
     }
 
-    async fn checkup(self, _: Context, ended: BTreeSet<Incarnation>) -> Checkup {
-        self.reporter.checkup(&ended).await
+    async fn checkup(
+        self,
+        _: Context,
+        ended: BTreeSet<Incarnation>,
+        large: BTreeSet<MinistryId>,
+    ) -> Checkup {
+        self.reporter.checkup(&ended, &large).await
     }
 
     async fn time(self, _: Context) -> Timestamp {

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use ministry_types::MinistryId;
-use ministry_types::balance::Limit;
+use ministry_types::balance::{Limit, Resource};
 use ministry_types::load::{LOAD_INTERVAL, Permille};
 
 use crate::input::{Input, Ministry, Node, NodeIndex, Usage};
@@ -40,6 +40,8 @@ pub struct Cluster<'a> {
     /// For each node, the first node of its host.
     host_of: Vec<NodeIndex>,
     hosts: Vec<Host>,
+    /// The transactions between two ministries, whichever has coordinated them.
+    transactions: BTreeMap<MinistryId, BTreeMap<MinistryId, u32>>,
 }
 
 impl Deref for Cluster<'_> {
@@ -63,7 +65,28 @@ impl<'a> Cluster<'a> {
             host.busiest = host.busiest.max(usage.utilization);
             first
         });
-        Cluster { input, host_of: host_of.collect(), hosts }
+        let mut transactions = BTreeMap::<_, BTreeMap<_, u32>>::new();
+        for ministry in &input.ministries {
+            for (other, count) in &ministry.details.transactions {
+                for (a, b) in [(ministry.id, *other), (*other, ministry.id)] {
+                    *transactions.entry(a).or_default().entry(b).or_default() += count;
+                }
+            }
+        }
+        Cluster { input, host_of: host_of.collect(), hosts, transactions }
+    }
+
+    /// Returns the number of a ministry's transactions with each other one, in the last interval.
+    pub fn transactions(&self, id: MinistryId) -> impl Iterator<Item = (MinistryId, u32)> {
+        self.transactions.get(&id).into_iter().flatten().map(|(other, count)| (*other, *count))
+    }
+
+    /// Returns what an overloaded node lacks.
+    pub fn bottleneck(&self, node: NodeIndex) -> Resource {
+        match self.hosts[self.host(node)].cpu > self.ratio(Limit::Overloaded) {
+            true => Resource::Cpu,
+            false => Resource::Thread,
+        }
     }
 
     pub fn ratio(&self, limit: Limit) -> Permille {

@@ -10,7 +10,7 @@ use ministry_types::limits::OWNERSHIP_INTERVALS_MAX;
 use ministry_types::load::Permille;
 use ministry_types::{MinistryId, NodeId, mutant};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, WHOLE};
 use crate::input::{Ministry, NodeIndex, Obstacle, Unfit, room_needed};
 use crate::proposal::{Goal, Prediction, Proposal};
 
@@ -18,8 +18,9 @@ use crate::proposal::{Goal, Prediction, Proposal};
 const NODES_PER_COPY: usize = 10;
 /// Ministries that the policy may make for each node.
 const MINISTRIES_PER_NODE: usize = 2;
-/// Largest ministry that the policy makes by a merge. Otherwise three nodes would get all metadata of an idle cluster.
-const MERGED_BYTES_MAX: u64 = 2 << 30;
+/// Largest ministry that the policy makes by a merge, as a part of the size for a split.
+/// Otherwise three nodes would get all metadata of an idle cluster.
+const MERGED_SIZE_MAX: Permille = WHOLE / 4;
 
 /// The hard limit that an order would break.
 #[derive(Debug, Clone, Copy)]
@@ -160,7 +161,10 @@ impl<'a> HardLimits<'a> {
             };
             return Err(Objection::Ministry(ministry.id, why));
         }
-        let rest = self.within(ministry.id, Limit::Rest).map(|(_, left)| left).max();
+        let rest = self
+            .within(ministry.id, |step| self.cluster.waits().rest(step.rule))
+            .map(|(_, left)| left)
+            .max();
         if let Some(left) = rest.filter(|_| !mutant!("balancer-does-not-rest")) {
             return Err(Objection::Rests(ministry.id, left));
         }
@@ -200,7 +204,6 @@ impl<'a> HardLimits<'a> {
         Err(Objection::Node(node.id, why))
     }
 
-    /// The size of a subtree is not known, so a split needs room for its whole source too.
     fn check_size(&self, proposal: &Proposal<'_>) -> Result<(), Objection> {
         let Proposal { rule, ministry, target, .. } = *proposal;
         if !copies(rule) || mutant!("balancer-ignores-sizes") {
@@ -212,30 +215,30 @@ impl<'a> HardLimits<'a> {
                 sizes.ok_or(Objection::Ministry(ministry.id, "has no known size"))?;
             let too_large =
                 Objection::Ministry(ministry.id, "and its parent are too large to merge");
-            require(own.saturating_add(other) <= MERGED_BYTES_MAX, too_large)?;
+            let crowds = |node| self.cluster.crowds(node, 2 * (own + other), 2 * own);
+            require(
+                ministry.size() + target.size() <= MERGED_SIZE_MAX && !target.voters().any(crowds),
+                too_large,
+            )?;
         }
         let receivers = match target {
             Some(target) => target.members().map(|member| member.node).collect(),
             None if rule == Rule::Split => proposal.voters.clone(),
-            None => Vec::from_iter(proposal.to),
+            None => proposal.to.clone(),
         };
-        receivers.into_iter().try_for_each(|node| self.check_room(node, ministry))
+        receivers.into_iter().try_for_each(|node| self.check_room(node, proposal))
     }
 
     /// Checks that a node may become a member for a proposal.
     pub fn check_newcomer(&self, index: NodeIndex, of: &Proposal<'_>) -> Result<(), Objection> {
         self.check_receiver(index, of.rule)?;
-        if mutant!("node-without-room-is-chosen") {
-            Ok(())
-        } else {
-            self.check_room(index, of.ministry)
-        }
+        if mutant!("node-without-room-is-chosen") { Ok(()) } else { self.check_room(index, of) }
     }
 
-    /// Checks that the disk of a node can take a copy of a ministry.
-    fn check_room(&self, index: NodeIndex, ministry: &Ministry) -> Result<(), Objection> {
-        let (node, needed) = (&self.cluster.nodes[index], room_needed(ministry.bytes.unwrap_or(0)));
-        let fits = node.room.is_none_or(|room| room >= needed);
+    /// Checks that the disk of a node can take what a proposal copies.
+    fn check_room(&self, index: NodeIndex, of: &Proposal<'_>) -> Result<(), Objection> {
+        let (node, needed) = (&self.cluster.nodes[index], room_needed(of.bytes()));
+        let fits = node.disk.is_none_or(|disk| disk.room >= needed);
         require(fits, Objection::Node(node.id, "has too little disk space for the metadata"))
     }
 
@@ -246,21 +249,45 @@ impl<'a> HardLimits<'a> {
         require(self.cluster.is_measured(index), Objection::Node(node.id, "is not measured yet"))
     }
 
-    /// Returns the steps of a ministry that have ended less than `limit` ago, with the time left.
-    fn within(&self, id: MinistryId, limit: Limit) -> impl Iterator<Item = (&Step, Duration)> {
-        let (now, time) = (self.cluster.now, self.cluster.time(limit));
+    /// Returns the steps of a ministry that have ended less than their `time` ago, with the time left.
+    fn within(
+        &self,
+        id: MinistryId,
+        time: impl Fn(&Step) -> Duration,
+    ) -> impl Iterator<Item = (&Step, Duration)> {
+        let now = self.cluster.now;
         let entries = self.earlier.get(&id).into_iter().flatten();
-        let left = entries.map(move |entry| (&entry.step, time.saturating_sub(entry.age(now))));
+        let left = entries
+            .map(move |entry| (&entry.step, time(&entry.step).saturating_sub(entry.age(now))));
         left.filter(|(_, left)| !left.is_zero())
     }
 
+    /// Returns how often a clerk of a ministry was needed again soon after its removal.
+    pub fn regrowths(&self, id: MinistryId) -> u32 {
+        let (now, soon) = (self.cluster.now, self.cluster.waits().reversal());
+        let pairs = self.earlier.get(&id).into_iter().flat_map(|entries| entries.windows(2));
+        let regrown = pairs.filter(|pair| {
+            (pair[0].step.rule, pair[1].step.rule) == (Rule::Shrink, Rule::Grow)
+                && pair[0].age(now) < pair[1].age(now) + soon
+        });
+        regrown.count() as u32
+    }
+
     fn check_reversal(&self, new: &Proposal<'_>) -> Result<(), Objection> {
-        let id = new.ministry.id;
-        for (old, left) in self.within(id, Limit::MergeAfter) {
+        let (id, waits) = (new.ministry.id, self.cluster.waits());
+        let is_retried = |step: &Step| step.rule == Rule::Merge && step.ministry == id;
+        let merges =
+            self.within(id, |_| waits.memory()).filter(|(step, _)| is_retried(step)).count();
+        let doublings = |step: &Step| if is_retried(step) { merges.clamp(1, 4) - 1 } else { 0 };
+        // A correction does not wait, and neither does a disk that fills.
+        let is_correction = new.rule == Rule::Grow || matches!(new.goal, Goal::Undo);
+        let is_exempt =
+            (is_correction || new.goal.is_about_size()) && waits.adapts(Limit::MergeAfter);
+        for (old, left) in self.within(id, |step| waits.reversal() * (1 << doublings(step))) {
             let was_target = old.target == Some(id);
             let reverses = match (old.rule, new.rule) {
                 (Rule::Lead, Rule::Lead) | (Rule::Member, Rule::Member) => {
-                    old.from == new.to.map(|node| self.cluster.nodes[node].id)
+                    old.from == new.to.first().map(|node| self.cluster.nodes[*node].id)
                 }
                 (Rule::Grow, Rule::Shrink) | (Rule::Shrink, Rule::Grow) => true,
                 (Rule::Split, Rule::Split) => {
@@ -275,7 +302,7 @@ impl<'a> HardLimits<'a> {
                 _ => false,
             };
             require(
-                !reverses || mutant!("balancer-reverses-orders"),
+                !reverses || is_exempt || mutant!("balancer-reverses-orders"),
                 Objection::Reverses(old.rule, left),
             )?;
         }
@@ -294,6 +321,7 @@ impl<'a> HardLimits<'a> {
         } else if proposal.rule == Rule::Split && cluster.intervals >= OWNERSHIP_INTERVALS_MAX / 2 {
             "half of the ownership map is used"
         } else if proposal.creates_target()
+            && !proposal.goal.is_about_size()
             && self.made >= MINISTRIES_PER_NODE * cluster.nodes.len()
         {
             "balancing has made two ministries for each node"
@@ -312,10 +340,15 @@ impl<'a> HardLimits<'a> {
         let receiver = prediction
             .fullest
             .filter(|(after, _)| proposal.rule == Rule::Split && *after == prediction.after)
+            .filter(|_| !proposal.goal.is_about_disks())
             .map(|(after, node)| (cluster.nodes[node].id, after));
         let gains = || {
             let gain = prediction.before.saturating_sub(prediction.after);
-            let needed = cluster.ratio_of(Limit::Gain, prediction.before);
+            let needed = match proposal.goal {
+                // Space does not fluctuate, and nearly full disks take only small parts.
+                Goal::Free(_) => cluster.ratio(Limit::Gain) / 4,
+                _ => cluster.ratio_of(Limit::Gain, prediction.before),
+            };
             require(
                 gain >= needed || mutant!("balancer-needs-no-gain"),
                 Objection::Gain { gain, needed, receiver },
@@ -328,8 +361,11 @@ impl<'a> HardLimits<'a> {
             _ => Ok(()),
         };
         match proposal.goal {
-            Goal::Relieve(_) => gains(),
-            Goal::RelieveApply => gains().and(fits(cluster.ratio(Limit::Overloaded))),
+            Goal::Relieve(_) | Goal::Free(_) | Goal::Divide => gains(),
+            Goal::Undo => fits(prediction.before.max(cluster.ratio(Limit::Overloaded))),
+            Goal::RelieveApply | Goal::RelieveLog => {
+                gains().and(fits(cluster.ratio(Limit::Overloaded)))
+            }
             Goal::StayBelow(limit) => fits(limit),
         }
     }

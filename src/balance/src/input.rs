@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ministry_types::balance::BalanceState;
+use ministry_types::balance::{BalanceState, MinisterDetails, Resource, Waits};
+use ministry_types::format::FeatureLevel;
 use ministry_types::load::{MinisterLoad, Permille};
 use ministry_types::pools::PoolId;
-use ministry_types::{MinistryId, NodeId, Timestamp};
+use ministry_types::{LogIndex, MinistryId, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// A position in [`Input::nodes`].
@@ -31,6 +32,16 @@ pub struct Input {
     pub copies: usize,
     /// The timers after the round before.
     pub timers: Timers,
+    /// The feature level of the cluster.
+    pub level: FeatureLevel,
+    /// The resources that the steps in the ledger relieve. Those from before level 3 are missing.
+    pub resources: BTreeMap<LogIndex, Resource>,
+}
+
+impl Input {
+    pub(crate) fn waits(&self) -> Waits<'_> {
+        self.state.waits(self.level)
+    }
 }
 
 /// How long each condition has held.
@@ -49,6 +60,12 @@ pub enum Condition {
     ClerksLow(MinistryId),
     /// It is below `merge-below`, together with its parent.
     Quiet(MinistryId),
+    /// Its callers queue for the disks of its log.
+    LogHigh(MinistryId),
+    /// It is too large for one ministry, or for the disk of a member.
+    Large(MinistryId),
+    /// Its transactions with another ministry are much of the work of both.
+    Entangled(MinistryId),
 }
 
 /// A node.
@@ -68,8 +85,19 @@ pub struct Node {
     pub is_copying: bool,
     /// Its last report.
     pub usage: Option<Usage>,
-    /// The bytes of its disk that copies of metadata may use, if they are known.
-    pub room: Option<u64>,
+    /// Its disk, if that is known.
+    pub disk: Option<Disk>,
+}
+
+/// The space on the disk of a node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disk {
+    /// Equal for nodes that share it.
+    pub device: usize,
+    /// Its size.
+    pub bytes: u64,
+    /// The bytes that copies of metadata may use.
+    pub room: u64,
 }
 
 /// Returns the room that a node needs to take so many bytes of metadata. They pass through its log and a compaction, and
@@ -104,6 +132,10 @@ pub struct Usage {
     pub utilization: Permille,
     /// Its CPU time by its capacity.
     pub cpu: Permille,
+    /// See [`ministry_types::balance::LoadDetails::thread`].
+    pub thread: Permille,
+    /// The part of the time in which it writes its log.
+    pub log_disk: Permille,
     /// Its capacity in thousandths of a core.
     pub capacity: u32,
     /// Equal for nodes that share their cores.
@@ -127,6 +159,10 @@ pub struct Ministry {
     pub obstacle: Option<Obstacle>,
     /// The size of its state at one member, if it is known.
     pub bytes: Option<u64>,
+    /// The number of its inodes.
+    pub inodes: u64,
+    /// What else the minister reports.
+    pub details: MinisterDetails,
 }
 
 impl Ministry {
@@ -186,6 +222,8 @@ pub struct Member {
     pub apply_busy: Permille,
     /// Changes per second.
     pub writes: u32,
+    /// Its part of [`Usage::log_disk`].
+    pub log_disk: Permille,
 }
 
 impl Member {

@@ -15,6 +15,8 @@ pub mod input;
 pub mod model;
 mod placement;
 mod policy;
+pub mod popularity;
+mod pressure;
 mod proposal;
 mod results;
 mod rules;
@@ -26,5 +28,5 @@ mod workload;
 
 pub use input::Input;
 pub use policy::{Decision, Outcome, decide};
-pub use status::status;
+pub use status::{details, status};
 pub use workload::Workload;

@@ -3,20 +3,25 @@
 //! It begins with one ministry on equal nodes. Clients keep up their demand whatever a node can
 //! do. Like a real one, a node reports at most 100 %, so the policy does not see the excess.
 
+mod tree;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ministry_types::balance::{BalanceSettings, Limit, Rule, Step};
+use ministry_types::balance::{BalanceSettings, Candidate, Limit, MinisterDetails, Rule, Step};
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::MINISTRY_MEMBERS;
-use ministry_types::load::{LOAD_INTERVAL, MinisterLoad, Permille, SplitCandidate};
+use ministry_types::load::{LOAD_INTERVAL, MinisterLoad, Permille};
 use ministry_types::pools::PoolId;
-use ministry_types::{InodeId, LogIndex, MinistryId, NodeId, Timestamp};
+use ministry_types::{LogIndex, MinistryId, NodeId, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use self::tree::Directories;
 use crate::cluster::WHOLE;
-use crate::input::{Input, Member, Ministry, Node, NodeIndex, Obstacle, Usage};
+use crate::input::{Condition, Disk, Input, Member, Ministry, Node, NodeIndex, Obstacle, Usage};
 use crate::policy::{Decision, Outcome, decide};
+use crate::popularity::{CROSSING_COST, Popularity};
 use crate::workload::{Demand, Workload};
 
 /// What a write costs a clerk, by its cost to the minister.
@@ -31,16 +36,22 @@ const CLERK_READS_ABOVE: f64 = 0.5;
 const WRITES_PER_NODE: f64 = 10_000.0;
 /// Largest relative error of a report.
 const NOISE: f64 = 0.02;
-/// Duration of a migration, or of the copy for a new member.
-const COPY_TIME: Duration = Duration::from_secs(60);
-/// Time for which the demand stays the same.
-const DEMAND_INTERVAL: Duration = Duration::from_secs(60);
+/// A migration, or the copy for a new member, takes this time and that of its bytes.
+const COPY_TIME: Duration = Duration::from_secs(20);
+const COPIED_BYTES_PER_SECOND: u64 = 4 << 20;
+const INODE_BYTES: u64 = 1024;
+/// The time of a commit on an idle disk, and the number of callers that can queue for a busy one.
+const COMMIT_TIME: Duration = Duration::from_millis(5);
+const CALLERS: f64 = 40.0;
+/// Sampling is most of the model's work. So under lasting overload it pauses after so many rounds of each period.
+const SAMPLED_ROUNDS: u32 = 18;
+const SAMPLING_PERIOD: u32 = 120;
 const FAILURE_DOMAINS: usize = 20;
 
 /// The state of the model after a round. Utilizations are demand by capacity, so 2.0 is possible.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Sample {
-    /// Utilization of the busiest node.
+    /// Utilization of the busiest node: of its CPU, or of the time or space of its disk.
     pub highest: f64,
     /// No arrangement has a lower one: the mean of all nodes, or what one directory costs its minister.
     pub lower_bound: f64,
@@ -50,11 +61,14 @@ pub struct Sample {
     pub ministries: usize,
 }
 
-/// The directories of a ministry.
-#[derive(Debug, Default)]
-struct Holding {
-    directories: Vec<usize>,
-    demand: Demand,
+/// What all ministries demand of a node.
+#[derive(Debug, Clone, Copy, Default)]
+struct Burden {
+    cpu: f64,
+    log_disk: f64,
+    bytes: u64,
+    /// The part of the load that its report shows.
+    reported: f64,
 }
 
 /// An order that is being carried out.
@@ -71,10 +85,10 @@ pub struct Model {
     input: Input,
     time: Duration,
     workload: Workload,
-    peaks: Vec<Demand>,
-    demands: Vec<Demand>,
+    directories: Directories,
     lower_bound: f64,
-    holdings: BTreeMap<MinistryId, Holding>,
+    /// The samples of the busy ministries, each with its number of rounds.
+    samples: BTreeMap<MinistryId, (Popularity, u32)>,
     running: Vec<Running>,
     orders: u64,
     random: SmallRng,
@@ -116,15 +130,14 @@ impl Model {
         let mut input =
             Input { nodes: nodes.collect(), next_ministry: MinistryId::ROOT, ..Input::default() };
         input.state.settings = settings;
-        let all = Holding { directories: (0..peaks.len()).collect(), ..Holding::default() };
+        input.level = FeatureLevel::SUPPORTED;
         let mut model = Model {
             input,
             time: Duration::ZERO,
             workload,
-            peaks,
-            demands: Vec::new(),
+            directories: Directories::new(workload, peaks),
             lower_bound: 0.0,
-            holdings: BTreeMap::from([(MinistryId::ROOT, all)]),
+            samples: BTreeMap::new(),
             running: Vec::new(),
             orders: 0,
             random,
@@ -140,12 +153,13 @@ impl Model {
 
     /// Lets the time of one round pass, and shows that round to `observe`.
     pub fn round(&mut self, observe: impl FnOnce(&Input, &Outcome)) -> Sample {
-        if self.time.as_secs().is_multiple_of(DEMAND_INTERVAL.as_secs()) {
+        if self.time.as_secs().is_multiple_of(self.workload.step().as_secs()) {
             self.update_demands();
         }
         self.time += LOAD_INTERVAL;
         self.input.now = Timestamp(self.time.as_nanos() as i64);
         let sample = self.measure();
+        self.offer_candidates();
         let outcome = decide(&self.input);
         observe(&self.input, &outcome);
         self.input.timers = outcome.timers;
@@ -158,95 +172,143 @@ impl Model {
             ended.iter().for_each(|running| self.complete(running));
             let changing: BTreeSet<_> =
                 self.running.iter().map(|it| it.decision.step.ministry).collect();
-            let exists = |id| self.holdings.contains_key(&id);
-            self.input.state.update(self.input.now, exists, |id| changing.contains(&id));
+            let exists = |id| self.directories.holdings.contains_key(&id);
+            self.input
+                .state
+                .update(self.input.now, self.input.level, exists, |id| changing.contains(&id));
+            self.input.resources.retain(|index, _| self.input.state.ledger.contains_key(index));
         }
         self.input.copies = self.running.len();
         sample
     }
 
     fn update_demands(&mut self) {
-        let demands = self.peaks.iter().enumerate().map(|(directory, peak)| {
-            let level = self.workload.level(directory, self.time);
-            Demand { read: peak.read * level, write: peak.write * level }
-        });
-        self.demands = demands.collect();
+        self.directories.advance(self.time);
         let write_cost = 1.0 + (MINISTRY_MEMBERS - 1) as f64 * APPLY_COST;
-        let work: f64 = self.demands.iter().map(|it| it.read + it.write * write_cost).sum();
-        let indivisible = self.demands.iter().map(|it| it.read * VALIDATION_COST + it.write);
+        let work: f64 = self.directories.demands().map(|it| it.read + it.write * write_cost).sum();
+        let indivisible = self.directories.demands().map(|it| it.read * VALIDATION_COST + it.write);
         self.lower_bound = indivisible.fold(work / self.input.nodes.len() as f64, f64::max);
-        let ids: Vec<_> = self.holdings.keys().copied().collect();
-        ids.into_iter().for_each(|id| self.survey(id));
     }
 
-    /// Sums up the demand of a ministry, and picks directories with about half of it.
-    fn survey(&mut self, id: MinistryId) {
-        let Some(Holding { directories, demand }) = self.holdings.get_mut(&id) else { return };
-        let demands = directories.iter().map(|directory| self.demands[*directory]);
-        *demand = Demand {
-            read: demands.clone().map(|it| it.read).sum(),
-            write: demands.map(|it| it.write).sum(),
-        };
-        let load = |directory: &usize| self.demands[*directory].total();
-        directories.sort_by(|a, b| load(b).total_cmp(&load(a)));
-        let (mut roots, mut sum, half) = (Vec::new(), 0.0, demand.total() / 2.0);
-        for directory in &*directories {
-            if (sum + load(directory) - half).abs() < (sum - half).abs() {
-                roots.push(InodeId(*directory as u64));
-                sum += load(directory);
+    /// Lets the ministers sample whose candidates the policy may need.
+    fn offer_candidates(&mut self) {
+        let Input { nodes, ministries, timers, .. } = &mut self.input;
+        let mut earlier = std::mem::take(&mut self.samples);
+        for ministry in ministries {
+            let (id, directories) = (ministry.id, &self.directories);
+            let of_nodes = ministry.members().map(|it| Condition::NodeHigh(nodes[it.node].id));
+            let is_busy =
+                of_nodes.chain([Condition::LogHigh(id)]).any(|it| timers.contains_key(&it));
+            let details = &mut ministry.details;
+            if !timers.contains_key(&Condition::Large(id)) {
+                details.by_size.clear();
+            } else if details.by_size.is_empty() {
+                details.by_size = directories.candidates(id, &directories.count(id));
             }
+            if !is_busy || ministry.obstacle.is_some() {
+                details.by_load.clear();
+                continue;
+            }
+            let (mut samples, round) = earlier
+                .remove(&id)
+                .filter(|(_, round)| *round < SAMPLING_PERIOD)
+                .unwrap_or_default();
+            if round < SAMPLED_ROUNDS {
+                directories.sample(id, self.time, &mut samples, &mut self.random);
+                if round >= 3 {
+                    details.by_load = directories.candidates(id, &samples);
+                }
+            }
+            self.samples.insert(id, (samples, round + 1));
         }
-        let share = permille(sum / demand.total());
-        let candidate = (250..=750).contains(&share).then(|| SplitCandidate {
-            path: format!("/{}", roots[0]),
-            roots,
-            share,
-        });
-        self.ministry(id).report.get_or_insert_default().candidate = candidate;
+    }
+
+    /// Returns the demand on each ministry, with the work of its transactions.
+    fn demands(&self) -> Vec<Demand> {
+        let renames = self.directories.border().map_or(0.0, |_| self.workload.renames(self.time));
+        let factor = 1.0 + renames * f64::from(CROSSING_COST);
+        self.directories
+            .holdings
+            .values()
+            .map(|it| Demand { write: it.demand.write * factor, ..it.demand })
+            .collect()
     }
 
     /// Fills in the reports of all nodes.
     fn measure(&mut self) -> Sample {
-        let Input { nodes, ministries, state, .. } = &mut self.input;
-        let mut demands = vec![0.0; nodes.len()];
-        for (ministry, holding) in ministries.iter().zip(self.holdings.values()) {
-            let (minister, clerk) = costs(holding.demand, ministry.clerks.len());
-            demands[ministry.minister.node] += minister.iter().sum::<f64>();
-            ministry.clerks.iter().for_each(|it| demands[it.node] += clerk.iter().sum::<f64>());
+        let (demands, workload) = (self.demands(), self.workload);
+        let Input { nodes, ministries, .. } = &mut self.input;
+        let mut burdens = vec![Burden::default(); nodes.len()];
+        let holdings = self.directories.holdings.values();
+        for ((ministry, demand), holding) in ministries.iter_mut().zip(&demands).zip(holdings) {
+            let bytes = holding.directories.len() as u64 * workload.directory_bytes(self.time);
+            (ministry.bytes, ministry.inodes) = (Some(bytes), bytes / INODE_BYTES);
+            let (minister, clerk) = costs(*demand, ministry.clerks.len());
+            for (seat, member) in ministry.members().enumerate() {
+                let burden = &mut burdens[member.node];
+                burden.cpu += if seat == 0 { minister } else { clerk }.iter().sum::<f64>();
+                burden.log_disk += demand.write * workload.disk_cost();
+                burden.bytes += bytes;
+            }
         }
-        let mut factors = Vec::with_capacity(nodes.len());
-        for (node, demand) in nodes.iter_mut().zip(&demands) {
-            let factor = (1.0 + self.random.random_range(-NOISE..NOISE)).min(1.0 / demand);
-            let cpu = permille(demand * factor);
+        let bytes = workload.disk_bytes();
+        for (device, (node, burden)) in nodes.iter_mut().zip(&mut burdens).enumerate() {
+            burden.reported = (1.0 + self.random.random_range(-NOISE..NOISE))
+                .min(1.0 / burden.cpu.max(burden.log_disk));
+            let [cpu, log_disk] =
+                [burden.cpu, burden.log_disk].map(|it| permille(it * burden.reported));
             node.usage = Some(Usage {
                 age: LOAD_INTERVAL,
                 utilization: cpu,
                 cpu,
+                log_disk,
                 capacity: WHOLE,
-                machine: None,
+                ..Usage::default()
             });
+            node.disk = Some(Disk { device, bytes, room: bytes.saturating_sub(burden.bytes) });
             node.answered_for = self.time;
             node.settled_for =
                 if node.is_copying { Duration::ZERO } else { node.settled_for + LOAD_INTERVAL };
-            factors.push(factor);
         }
-        for (ministry, holding) in ministries.iter_mut().zip(self.holdings.values()) {
+        self.report_ministries(&demands, &burdens);
+        let limit = self.input.state.settings.ratio(Limit::Overloaded);
+        let levels =
+            burdens.iter().map(|it| it.cpu.max(it.log_disk).max(it.bytes as f64 / bytes as f64));
+        Sample {
+            highest: levels.clone().fold(0.0, f64::max),
+            lower_bound: self.lower_bound,
+            overloaded: levels.filter(|level| permille(*level) > limit).count(),
+            ministries: self.input.ministries.len(),
+        }
+    }
+
+    fn report_ministries(&mut self, demands: &[Demand], burdens: &[Burden]) {
+        let ministries = self.input.ministries.iter_mut().zip(demands);
+        for ((ministry, demand), holding) in ministries.zip(self.directories.holdings.values()) {
             let report = |member: &mut Member, costs: [f64; 3]| {
-                let factor = factors[member.node];
+                let factor = burdens[member.node].reported;
                 [member.read, member.write, member.apply] = costs.map(|it| permille(it * factor));
                 member.apply_busy = member.apply;
+                member.log_disk = permille(demand.write * self.workload.disk_cost() * factor);
                 member.writes = (holding.demand.write * factor * WRITES_PER_NODE) as u32;
             };
-            let (minister, clerk) = costs(holding.demand, ministry.clerks.len());
+            let (minister, clerk) = costs(*demand, ministry.clerks.len());
             report(&mut ministry.minister, minister);
             ministry.clerks.iter_mut().for_each(|member| report(member, clerk));
-        }
-        let limit = state.settings.ratio(Limit::Overloaded);
-        Sample {
-            highest: demands.iter().copied().fold(0.0, f64::max),
-            lower_bound: self.lower_bound,
-            overloaded: demands.iter().filter(|demand| permille(**demand) > limit).count(),
-            ministries: ministries.len(),
+            let Ministry { id, minister, details, .. } = ministry;
+            let queue = 1.0 / (1.0 - burdens[minister.node].log_disk).max(1.0 / CALLERS);
+            (details.commit_delay, details.commits_waiting) =
+                (COMMIT_TIME.mul_f64(queue), queue as u32);
+            let renames = f64::from(minister.writes)
+                * self.workload.renames(self.time)
+                * LOAD_INTERVAL.as_secs_f64();
+            let others = self
+                .directories
+                .border()
+                .into_iter()
+                .flatten()
+                .filter(|it| it != id && renames > 0.0);
+            details.transactions = others.map(|other| (other, renames as u32)).collect();
         }
     }
 
@@ -275,14 +337,17 @@ impl Model {
             report,
             obstacle: None,
             bytes: Some(0),
+            inodes: 0,
+            details: MinisterDetails::default(),
         });
-        self.holdings.entry(id).or_default();
+        self.directories.holdings.entry(id).or_default();
     }
 
     fn begin(&mut self, decision: Decision) {
         let step = &decision.step;
         self.orders += 1;
         self.input.state.begin(LogIndex(self.orders), step.clone());
+        self.input.resources.insert(LogIndex(self.orders), decision.resource);
         if step.creates_target {
             self.create(
                 decision.members.iter().map(|id| self.node(*id)).collect(),
@@ -294,14 +359,19 @@ impl Model {
             Rule::Grow | Rule::Member => Some(Obstacle::ChangingMembers),
             Rule::Split | Rule::Merge => Some(Obstacle::Migrating),
         };
-        let mut nodes = Vec::from_iter(step.to.map(|id| self.node(id)));
+        let mut nodes =
+            Vec::from_iter(step.to.iter().chain(&decision.members).map(|id| self.node(*id)));
         for id in step.ministries() {
             let ministry = self.ministry(id);
             ministry.obstacle = obstacle;
             nodes.extend(ministry.members().map(|member| member.node));
         }
         nodes.iter().for_each(|node| self.input.nodes[*node].is_copying = true);
-        let ends = self.time + obstacle.map_or(Duration::ZERO, |_| COPY_TIME);
+        let copied =
+            self.directories.select(step.ministry, decision.subtrees.as_ref()).len() as u64;
+        let seconds = copied * self.workload.directory_bytes(self.time) / COPIED_BYTES_PER_SECOND;
+        let ends = self.time
+            + obstacle.map_or(Duration::ZERO, |_| COPY_TIME + Duration::from_secs(seconds));
         self.running.push(Running { decision, nodes, ends });
     }
 
@@ -314,6 +384,15 @@ impl Model {
         step.ministries().for_each(|id| self.ministry(id).obstacle = None);
         match step.target {
             Some(target) => self.migrate(step.ministry, target, decision.subtrees.as_ref()),
+            None if step.rule == Rule::Grow => {
+                let added = decision.members.iter().map(|id| Member {
+                    node: self.node(*id),
+                    is_added: true,
+                    ..Member::default()
+                });
+                let mut added = added.collect();
+                self.ministry(step.ministry).clerks.append(&mut added);
+            }
             None => self.change_roles(step),
         }
     }
@@ -324,33 +403,21 @@ impl Model {
         match clerks.iter_mut().find(|clerk| Some(clerk.node) == to) {
             Some(successor) => std::mem::swap(minister, successor),
             None => {
+                let is_added =
+                    clerks.iter().any(|clerk| Some(clerk.node) == from && clerk.is_added);
                 clerks.retain(|clerk| Some(clerk.node) != from);
-                let is_added = step.rule == Rule::Grow;
                 clerks.extend(to.map(|node| Member { node, is_added, ..Member::default() }));
             }
         }
     }
 
     /// Moves subtrees, or without them everything.
-    fn migrate(
-        &mut self,
-        source: MinistryId,
-        target: MinistryId,
-        subtrees: Option<&SplitCandidate>,
-    ) {
-        let roots =
-            subtrees.map(|it| BTreeSet::from_iter(it.roots.iter().map(|root| root.0 as usize)));
-        let moves = |directory: &mut usize| roots.as_ref().is_none_or(|it| it.contains(directory));
-        let held = &mut self.holdings.entry(source).or_default().directories;
-        let moved: Vec<_> = held.extract_if(.., moves).collect();
-        self.holdings.entry(target).or_default().directories.extend(moved);
+    fn migrate(&mut self, source: MinistryId, target: MinistryId, subtrees: Option<&Candidate>) {
+        self.directories.migrate(source, target, subtrees);
         if subtrees.is_none() {
-            self.holdings.remove(&source);
             self.input.ministries.retain(|ministry| ministry.id != source);
             let reports = self.input.ministries.iter_mut().filter_map(|it| it.report.as_mut());
             reports.filter(|it| it.parent == Some(source)).for_each(|it| it.parent = Some(target));
         }
-        self.survey(source);
-        self.survey(target);
     }
 }

@@ -76,16 +76,21 @@ impl<'a> Placement<'a> {
         let is_fit =
             |node: &NodeIndex| is_wanted(node) && limits.check_newcomer(*node, proposal).is_ok();
         let apart = self.by_utilization().filter(|node| !self.shares_domain(*node, peers));
+        let listed = if proposal.goal.is_about_disks() { usize::MAX } else { SHORTLIST };
         // The proposal may take load from the present members, which makes them better than they seem.
         let shortlist = (apart.filter(is_fit).take(SHORTLIST))
-            .chain(self.by_utilization().filter(is_fit).take(SHORTLIST))
+            .chain(self.by_utilization().filter(is_fit).take(listed))
             .chain(proposal.ministry.voters().filter(is_fit));
         let ranks = shortlist.map(|node| {
             let utilization = proposal.utilization(cluster, node).saturating_add(cost(node));
+            let level = match proposal.goal.is_about_disks() {
+                true => proposal.disk_level(cluster, node, &[node]),
+                false => utilization,
+            };
             Rank {
                 shares_domain: self.shares_domain(node, peers),
                 shares_host: peers.iter().any(|peer| cluster.host(*peer) == cluster.host(node)),
-                step: utilization / UTILIZATION_STEP,
+                step: level / UTILIZATION_STEP,
                 roles: self.roles(node).len(),
                 utilization,
                 node,
@@ -109,7 +114,10 @@ impl<'a> Placement<'a> {
         let mut others =
             self.by_utilization().filter(|node| proposal.nodes().all(|it| it != *node));
         let describe = |node| {
-            let (name, load) = (self.cluster.name(node), percent(self.cluster.utilization(node)));
+            let (name, load) = (
+                self.cluster.name(node),
+                percent(self.cluster.level(proposal.goal.resource(self.cluster), node)),
+            );
             match limits.check_newcomer(node, proposal) {
                 Err(Objection::Node(_, why)) => format!("{name} {why}"),
                 _ if self.shares_domain(node, &proposal.voters) => {

@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use ministry_types::balance::{BalanceOrder, Limit, Mode, Rule, Step, Unrelieved, percent};
-use ministry_types::load::SplitCandidate;
+use ministry_types::balance::{
+    BalanceOrder, Candidate, Limit, Mode, Resource, Rule, Step, Unrelieved, percent,
+};
 use ministry_types::{MinistryId, NodeId, mutant};
 use serde::{Deserialize, Serialize};
 
@@ -22,10 +23,12 @@ const REJECTIONS_MAX: usize = 6;
 pub struct Decision {
     /// What it does.
     pub step: Step,
-    /// The members of the ministry that it creates, the minister first.
+    /// The members of the ministry that it creates, the minister first, or the clerks that it adds.
     pub members: Vec<NodeId>,
     /// What a split moves.
-    pub subtrees: Option<SplitCandidate>,
+    pub subtrees: Option<Candidate>,
+    /// The resource that the prediction is about.
+    pub resource: Resource,
     /// The rule, its inputs with their limits, the rejected alternatives and the prediction.
     pub reason: String,
 }
@@ -37,13 +40,16 @@ impl Decision {
         let [from, to] = [from, to].map(|node| node.unwrap_or_default().short());
         let target = target.unwrap_or_default();
         let path = self.subtrees.as_ref().map(label).unwrap_or_default();
+        let members = self.members.iter().map(NodeId::short).collect::<Vec<_>>().join(", ");
         match rule {
             Rule::Lead => format!("appoint {to} in place of {from} in ministry {ministry}"),
+            Rule::Grow if self.members.len() > 1 => {
+                format!("add clerks {members} to ministry {ministry}")
+            }
             Rule::Grow => format!("add clerk {to} to ministry {ministry}"),
             Rule::Member => format!("replace {from} by {to} in ministry {ministry}"),
             Rule::Split if creates_target => {
-                let members: Vec<_> = self.members.iter().map(NodeId::short).collect();
-                format!("split {path} from ministry {ministry}, onto {}", members.join(", "))
+                format!("split {path} from ministry {ministry}, onto {members}")
             }
             Rule::Split => format!("move {path} from ministry {ministry} to ministry {target}"),
             Rule::Shrink => format!("remove clerk {from} from ministry {ministry}"),
@@ -71,10 +77,15 @@ pub fn decide(input: &Input) -> Outcome {
     let timers = timers::advance(&cluster);
     let rules = Rules::new(&cluster, &timers);
     let mut round = Round { rules, next_ministry: input.next_ministry, decisions: Vec::new() };
-    let unrelieved = round.relieve_nodes();
-    if input.state.settings.mode != Mode::Off {
-        timers.keys().for_each(|condition| round.adjust_ministry(*condition));
-    }
+    // A full disk stops programs, and a wrong split is what overloads its nodes.
+    let (urgent, others): (Vec<Condition>, Vec<Condition>) =
+        timers.keys().partition(|it| matches!(it, Condition::Large(_) | Condition::Entangled(_)));
+    let mut unrelieved =
+        Vec::from_iter(urgent.into_iter().filter_map(|it| round.adjust_ministry(it)));
+    unrelieved.extend(round.relieve_nodes());
+    unrelieved.extend(others.into_iter().filter_map(|it| round.adjust_ministry(it)));
+    let mut named = BTreeSet::new();
+    unrelieved.retain(|it| named.insert(it.node));
     Outcome { decisions: round.decisions, results: results::due(&cluster), unrelieved, timers }
 }
 
@@ -139,11 +150,9 @@ impl<'a> Round<'a> {
             );
         }
         let roles = rules.placement.roles(node).iter();
-        let mut busy: Vec<_> = roles.filter_map(|it| Some((*it, it.member(node)?))).collect();
-        let metadata = busy.iter().map(|(_, member)| member.total()).sum();
+        let metadata = roles.filter_map(|it| Some(it.member(node)?.total())).sum();
         let least = cluster.ratio_of(Limit::Gain, cluster.utilization(node));
-        busy.retain(|(_, member)| member.total() >= least);
-        busy.sort_by_key(|(_, member)| Reverse(member.total()));
+        let busy = rules.busy_roles(node);
         if busy.is_empty() {
             return Err(format!(
                 "its ministries use {}, and each less than {}; the rest is file data and upkeep",
@@ -164,7 +173,7 @@ impl<'a> Round<'a> {
                         "the clerks have not been above {} for long enough",
                         percent(cluster.ratio(Limit::GrowAbove))
                     )),
-                    Rule::Member if busy.len() > 1 && !leads && !member.is_added => {
+                    Rule::Member if busy.len() > 1 && !leads => {
                         rules.member(ministry, member, busy.len())
                     }
                     Rule::Split => rules.split(ministry, Goal::Relieve(node)),
@@ -197,11 +206,32 @@ impl<'a> Round<'a> {
         Err(rejections.texts().collect::<Vec<_>>().join("; "))
     }
 
-    /// Tries the rule for a condition of a ministry, which needs no overloaded node.
-    fn adjust_ministry(&mut self, condition: Condition) {
-        if let Some((_, Ok(approved))) = self.rules.answer(condition) {
-            self.accept(approved, &Rejections::default());
-        }
+    /// Tries the rule for a condition of a ministry, which needs no overloaded node. Returns a node whose disk gets no relief.
+    fn adjust_ministry(&mut self, condition: Condition) -> Option<Unrelieved> {
+        let cluster = self.rules.cluster;
+        let why = match self.rules.answer(condition)? {
+            _ if cluster.state.settings.mode == Mode::Off => "balancing is off".to_owned(),
+            (rule, Err(why)) => format!("not {rule}: {why}"),
+            (_, Ok(approved)) => {
+                self.accept(approved, &Rejections::default());
+                return None;
+            }
+        };
+        let (resource, node) = match condition {
+            Condition::LogHigh(id) => {
+                (Resource::LogDisk, cluster.congested_member(cluster.ministry(id)?)?)
+            }
+            Condition::Large(id) => {
+                (Resource::Space, cluster.crowded_member(cluster.ministry(id)?)?)
+            }
+            _ => return None,
+        };
+        let (utilization, reason) = (
+            cluster.level(resource, node),
+            format!("the bottleneck is {}; {why}", resource.text()),
+        );
+        (utilization > cluster.ratio(Limit::Overloaded) && !self.rules.limits.is_taken(node))
+            .then_some(Unrelieved { node: cluster.nodes[node].id, utilization, reason })
     }
 
     fn accept(&mut self, approved: Approved<'a>, rejections: &Rejections) {
@@ -209,6 +239,10 @@ impl<'a> Round<'a> {
         let (cluster, rule) = (self.rules.cluster, proposal.rule);
         let creates_target = proposal.creates_target();
         let mut reason = vec![format!("rule {rule}: {inputs}")];
+        let resource = proposal.goal.resource(cluster);
+        if !matches!(rule, Rule::Shrink | Rule::Merge) {
+            reason.push(format!("the bottleneck is {}", resource.text()));
+        }
         reason.extend(rejections.texts());
         if creates_target || matches!(rule, Rule::Grow | Rule::Member) {
             reason.extend(self.rules.placement.not_chosen(&self.rules.limits, &proposal));
@@ -224,16 +258,27 @@ impl<'a> Round<'a> {
                 .or(creates_target.then_some(self.next_ministry)),
             creates_target,
             from: proposal.from.map(id),
-            to: proposal.to.map(id),
+            to: proposal.to.first().copied().map(id),
             watched: prediction.watched.into_iter().map(id).collect(),
             before: prediction.before,
             predicted: prediction.after,
             write_cost: results::write_cost(proposal.ministry)
-                .filter(|_| matches!(rule, Rule::Grow | Rule::Shrink)),
+                .filter(|_| matches!(rule, Rule::Grow | Rule::Shrink) && proposal.to.len() < 2),
         };
-        let members = proposal.voters.iter().copied().filter(|_| creates_target).map(id).collect();
+        let members = match rule {
+            Rule::Grow => &proposal.to[..],
+            _ if creates_target => &proposal.voters,
+            _ => &[],
+        };
+        let members = members.iter().copied().map(id).collect();
         let subtrees = proposal.subtrees.cloned();
-        self.decisions.push(Decision { step, members, subtrees, reason: reason.join("; ") });
+        self.decisions.push(Decision {
+            step,
+            members,
+            subtrees,
+            resource,
+            reason: reason.join("; "),
+        });
         self.next_ministry.0 += u64::from(creates_target);
         self.rules.limits.charge(&proposal);
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ministry_types::balance::Rule;
-use ministry_types::load::{Permille, SplitCandidate};
+use ministry_types::balance::{BUCKETS, Candidate, Resource, Rule};
+use ministry_types::load::Permille;
 
 use crate::cluster::{Cluster, WHOLE, scale};
 use crate::input::{Member, Ministry, NodeIndex};
@@ -12,7 +12,14 @@ use crate::input::{Member, Ministry, NodeIndex};
 const RISE_IGNORED: i64 = 10;
 
 /// Names the subtrees of a split.
-pub fn label(subtrees: &SplitCandidate) -> String {
+pub fn label(Candidate { subtrees, buckets, .. }: &Candidate) -> String {
+    if let Some(buckets) = buckets {
+        return format!(
+            "{}/{BUCKETS} of the directories in {}",
+            buckets.numbers.len(),
+            subtrees.path
+        );
+    }
     match subtrees.roots.len() {
         ..2 => subtrees.path.clone(),
         count => format!("{} and {} more", subtrees.path, count - 1),
@@ -28,6 +35,37 @@ pub enum Goal {
     RelieveApply,
     /// To keep the nodes that get load at this utilization or below.
     StayBelow(Permille),
+    /// To lower the busy time of the log's disk at all members, and to overload no node.
+    RelieveLog,
+    /// To free space on the disk of this node.
+    Free(NodeIndex),
+    /// To make the ministry smaller.
+    Divide,
+    /// To end the transactions between two ministries, without a higher load than now.
+    Undo,
+}
+
+impl Goal {
+    /// Returns the resource that the prediction is about.
+    pub fn resource(self, cluster: &Cluster<'_>) -> Resource {
+        match self {
+            Goal::Relieve(node) => cluster.bottleneck(node),
+            Goal::RelieveApply => Resource::Thread,
+            Goal::StayBelow(_) | Goal::Undo => Resource::Cpu,
+            Goal::RelieveLog => Resource::LogDisk,
+            Goal::Free(_) => Resource::Space,
+            Goal::Divide => Resource::Size,
+        }
+    }
+
+    /// Returns whether shares are parts of the ministry's size, and not of its load.
+    pub fn is_about_size(self) -> bool {
+        matches!(self, Goal::Free(_) | Goal::Divide)
+    }
+
+    pub fn is_about_disks(self) -> bool {
+        self.is_about_size() || matches!(self, Goal::RelieveLog)
+    }
 }
 
 /// An order that has not passed the hard limits yet.
@@ -38,11 +76,11 @@ pub struct Proposal<'a> {
     /// The target of a migration, if it exists.
     pub target: Option<&'a Ministry>,
     /// What a split moves.
-    pub subtrees: Option<&'a SplitCandidate>,
+    pub subtrees: Option<&'a Candidate>,
     /// The node that loses a role.
     pub from: Option<NodeIndex>,
-    /// The node that gets one.
-    pub to: Option<NodeIndex>,
+    /// The nodes that get one.
+    pub to: Vec<NodeIndex>,
     /// The voters that have the inodes afterwards. Those of a new ministry begin with its minister.
     pub voters: Vec<NodeIndex>,
     /// The change in the utilization of each node.
@@ -70,7 +108,7 @@ impl<'a> Proposal<'a> {
             target: None,
             subtrees: None,
             from: None,
-            to: None,
+            to: Vec::new(),
             voters,
             shifts,
         }
@@ -83,7 +121,7 @@ impl<'a> Proposal<'a> {
     /// Returns all nodes that it concerns, some more than once.
     pub fn nodes(&self) -> impl Iterator<Item = NodeIndex> {
         let members = [self.ministry].into_iter().chain(self.target).flat_map(Ministry::members);
-        members.map(|member| member.node).chain(self.voters.iter().copied()).chain(self.to)
+        members.map(|member| member.node).chain(self.voters.iter().chain(&self.to).copied())
     }
 
     pub fn add(&mut self, node: NodeIndex, load: Permille) {
@@ -164,23 +202,71 @@ impl<'a> Proposal<'a> {
         after.clamp(0, Permille::MAX.into()) as Permille
     }
 
+    fn share(&self) -> Permille {
+        self.subtrees.map_or(WHOLE, |it| it.subtrees.share)
+    }
+
+    /// Returns the bytes that a receiver gets at most. A share of the load says nothing about them.
+    pub fn bytes(&self) -> u64 {
+        match self.goal.is_about_size() {
+            true => self.ministry.live_bytes() / u64::from(WHOLE) * u64::from(self.share()),
+            false => self.ministry.bytes.unwrap_or(0),
+        }
+    }
+
+    /// Returns the time or the space of a node's disk afterwards, if these nodes get what moves.
+    pub fn disk_level(
+        &self,
+        cluster: &Cluster<'_>,
+        node: NodeIndex,
+        receivers: &[NodeIndex],
+    ) -> Permille {
+        let (source, resource) = (self.ministry, self.goal.resource(cluster));
+        let device = |node: NodeIndex| cluster.nodes[node].disk.map(|disk| disk.device);
+        let is_here = |it: &NodeIndex| {
+            *it == node || (self.goal.is_about_size() && device(*it) == device(node))
+        };
+        let moved = match resource {
+            Resource::LogDisk => {
+                scale(source.member(node).unwrap_or(&source.minister).log_disk, self.share(), WHOLE)
+            }
+            _ => cluster.space_for(self.bytes(), node),
+        };
+        let [comes, goes] = [
+            receivers.iter().copied().filter(is_here).count(),
+            source.voters().filter(is_here).count(),
+        ]
+        .map(|copies| moved.saturating_mul(copies as u32));
+        cluster.level(resource, node).saturating_add(comes).saturating_sub(goes)
+    }
+
     pub fn predict(&self, cluster: &Cluster<'_>) -> Prediction {
         let rises = |node: &NodeIndex| self.host_shift(cluster, *node) > RISE_IGNORED;
         let mut watched: Vec<NodeIndex> = self.shifts.keys().copied().filter(rises).collect();
         let fullest = watched.iter().map(|node| (self.utilization(cluster, *node), *node)).max();
+        let of_ministries = |figure: fn(&Ministry) -> Permille| {
+            let before = figure(self.ministry);
+            let moved = scale(before, self.share(), WHOLE);
+            let after = before.saturating_sub(moved).max(self.target.map_or(0, figure) + moved);
+            Prediction { watched: Vec::new(), before, after, fullest }
+        };
+        let newcomers =
+            self.voters.iter().copied().filter(|node| self.ministry.member(*node).is_none());
         match self.goal {
             Goal::Relieve(node) => watched.push(node),
-            Goal::StayBelow(_) => watched = self.shifts.keys().copied().collect(),
-            Goal::RelieveApply => {
-                let before = self.ministry.minister.apply_busy;
-                let moved = self.subtrees.map_or(0, |it| scale(before, it.share, WHOLE));
-                let there = self.target.map_or(0, |target| target.minister.apply_busy);
-                let after = before.saturating_sub(moved).max(there + moved);
-                return Prediction { watched: Vec::new(), before, after, fullest };
-            }
+            Goal::StayBelow(_) | Goal::Undo => watched = self.shifts.keys().copied().collect(),
+            Goal::RelieveLog => watched = newcomers.chain(self.ministry.voters()).collect(),
+            Goal::Free(node) => watched = newcomers.chain([node]).collect(),
+            Goal::RelieveApply => return of_ministries(|it| it.minister.apply_busy),
+            Goal::Divide => return of_ministries(Ministry::size),
         }
-        let before = watched.iter().map(|node| cluster.utilization(*node)).fold(0, Ord::max);
-        let after = watched.iter().map(|node| self.utilization(cluster, *node)).fold(0, Ord::max);
+        let after = |node: &NodeIndex| match self.goal.is_about_disks() {
+            true => self.disk_level(cluster, *node, &self.voters),
+            false => self.utilization(cluster, *node),
+        };
+        let resource = self.goal.resource(cluster);
+        let before = watched.iter().map(|node| cluster.level(resource, *node)).fold(0, Ord::max);
+        let after = watched.iter().map(after).fold(0, Ord::max);
         Prediction { watched, before, after, fullest }
     }
 }

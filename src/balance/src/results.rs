@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ministry_types::balance::{BalanceOrder, Limit, Rule, Step, percent, time_text};
+use ministry_types::balance::{BalanceOrder, Resource, Rule, Step, percent, time_text};
 use ministry_types::load::Permille;
 
 use crate::cluster::{Cluster, WHOLE};
@@ -25,20 +25,25 @@ pub fn write_cost(ministry: &Ministry) -> Option<u64> {
 
 /// Returns the results that should be recorded now, with their reasons.
 pub fn due(cluster: &Cluster<'_>) -> Vec<(BalanceOrder, String)> {
-    let wait = MEASURED_AFTER.min(cluster.time(Limit::Rest));
+    let wait = |step: &Step| MEASURED_AFTER.min(cluster.waits().rest(step.rule));
     let ledger = cluster.state.ledger.iter();
-    let open = ledger.filter(|(_, entry)| !entry.has_result && entry.age(cluster.now) >= wait);
+    let open = ledger
+        .filter(|(_, entry)| !entry.has_result && entry.age(cluster.now) >= wait(&entry.step));
     let results = open.filter_map(|(&index, entry)| {
         let (step, age) = (&entry.step, entry.age(cluster.now));
-        let measured = measure(cluster, step);
+        let resource = cluster.resources.get(&index).copied().unwrap_or(Resource::Cpu);
+        let measured = measure(cluster, step, resource);
         let sigma = measured.and_then(|_| sigma(cluster, step));
-        let what = match step.watched.is_empty() {
-            true => "the busy time of apply",
-            false => "the highest utilization of the nodes concerned",
+        let what = match resource {
+            Resource::LogDisk => "the highest busy time of the log's disk at the nodes concerned",
+            Resource::Space => "the used space on the fullest disk concerned",
+            Resource::Size => "the size of the larger ministry, as a part of the limit",
+            _ if step.watched.is_empty() => "the busy time of apply",
+            _ => "the highest utilization of the nodes concerned",
         };
         let mut reason = match measured {
             Some(_) => format!("{what}, {} after the end", time_text(age)),
-            None if age < wait + PATIENCE => return None,
+            None if age < wait(step) + PATIENCE => return None,
             None => "its nodes were silent, or took part in other orders".to_owned(),
         };
         reason.extend(sigma.map(|it| format!("; a clerk costs the minister {} (σ)", percent(it))));
@@ -47,16 +52,20 @@ pub fn due(cluster: &Cluster<'_>) -> Vec<(BalanceOrder, String)> {
     results.collect()
 }
 
-fn measure(cluster: &Cluster<'_>, step: &Step) -> Option<Permille> {
+fn measure(cluster: &Cluster<'_>, step: &Step, resource: Resource) -> Option<Permille> {
     if step.watched.is_empty() {
         return step.ministries().try_fold(0, |most, id| {
             let ministry = cluster.ministry(id).filter(|it| cluster.has_loads(it))?;
-            Some(ministry.minister.apply_busy.max(most))
+            Some(most.max(if resource == Resource::Size {
+                ministry.size()
+            } else {
+                ministry.minister.apply_busy
+            }))
         });
     }
     step.watched.iter().try_fold(0, |most, id| {
         let node = cluster.nodes.binary_search_by_key(id, |node| node.id).ok()?;
-        cluster.is_measured(node).then(|| cluster.utilization(node).max(most))
+        cluster.is_measured(node).then(|| cluster.level(resource, node).max(most))
     })
 }
 

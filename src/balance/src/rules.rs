@@ -1,21 +1,24 @@
 //! The six rules. Each returns an order that has passed the hard limits, or why it has none.
 
+mod split;
+
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use ministry_types::balance::{Limit, Rule, percent, time_text};
-use ministry_types::limits::{LEARNERS_MAX, MINISTRY_MEMBERS};
-use ministry_types::load::{Permille, SplitCandidate};
-use ministry_types::{MinistryId, mutant};
+use ministry_types::limits::LEARNERS_MAX;
+use ministry_types::load::Permille;
+use ministry_types::mutant;
 
 use crate::cluster::{Cluster, WHOLE, scale};
 use crate::hard_limits::HardLimits;
 use crate::input::{Condition, Member, Ministry, NodeIndex, Timers};
 use crate::placement::Placement;
+use crate::pressure::ADDED_WORK_MAX;
 use crate::proposal::{Goal, Prediction, Proposal};
 
-/// Existing ministries that are tried as the target of a split.
-const TARGETS_TRIED: usize = 8;
+/// Utilization from which clerks hide how many more reads their clients want.
+const SATURATED: Permille = 995;
 
 /// A proposal that has passed the hard limits.
 pub struct Approved<'a> {
@@ -50,16 +53,23 @@ impl<'a> Rules<'a> {
         self.timers.get(&condition).copied().unwrap_or_default()
     }
 
-    /// Returns whether a condition has held for long enough.
+    /// Returns whether a condition holds, and has held for long enough.
     pub fn is_due(&self, condition: Condition) -> bool {
-        let limit = match condition {
-            Condition::NodeHigh(_) | Condition::ApplyHigh(_) | Condition::ClerksHigh(_) => {
-                Limit::OverloadedFor
+        let (cluster, timer) = (self.cluster, self.timer(condition));
+        let needed = match condition {
+            Condition::ClerksLow(id)
+                if cluster.waits().adapts(Limit::ShrinkAfter)
+                    && !mutant!("shrink-does-not-learn") =>
+            {
+                cluster.time(Limit::ShrinkAfter) * 3_u32.pow(self.limits.regrowths(id).min(2))
             }
-            Condition::ClerksLow(_) => Limit::ShrinkAfter,
-            Condition::Quiet(_) => Limit::MergeAfter,
+            Condition::ClerksLow(_) => cluster.time(Limit::ShrinkAfter),
+            Condition::Quiet(_) => cluster.time(Limit::MergeAfter),
+            // Files that a migration has left behind cause transactions for a while.
+            Condition::Entangled(_) => 2 * cluster.time(Limit::OverloadedFor),
+            _ => cluster.time(Limit::OverloadedFor),
         };
-        self.timer(condition) >= self.cluster.time(limit)
+        timer >= needed && cluster.timers.get(&condition).is_none_or(|before| timer >= *before)
     }
 
     /// Returns a figure with its limit, and how long it has been beyond it.
@@ -77,12 +87,30 @@ impl<'a> Rules<'a> {
             Condition::ClerksHigh(id) => (Rule::Grow, self.grow(due(id)?)),
             Condition::ClerksLow(id) => (Rule::Shrink, self.shrink(due(id)?)),
             Condition::Quiet(id) => (Rule::Merge, self.merge(due(id)?)),
+            Condition::Entangled(id) => (Rule::Merge, self.undo(due(id)?)),
+            Condition::LogHigh(id) => (Rule::Split, self.split(due(id)?, Goal::RelieveLog)),
+            Condition::Large(id) => {
+                let ministry = due(id)?;
+                let crowded =
+                    self.cluster.crowded_member(ministry).filter(|_| ministry.size() <= WHOLE);
+                (Rule::Split, self.split(ministry, crowded.map_or(Goal::Divide, Goal::Free)))
+            }
         })
     }
 
     fn approve(&self, proposal: Proposal<'a>, inputs: impl FnOnce() -> String) -> Verdict<'a> {
         let prediction = self.limits.check(&proposal)?;
         Ok(Approved { proposal, prediction, inputs: inputs() })
+    }
+
+    /// Returns the roles of a node whose removal would gain enough, the busiest first.
+    pub fn busy_roles(&self, node: NodeIndex) -> Vec<(&'a Ministry, &'a Member)> {
+        let least = self.cluster.ratio_of(Limit::Gain, self.cluster.utilization(node));
+        let roles =
+            self.placement.roles(node).iter().filter_map(|it| Some((*it, it.member(node)?)));
+        let mut busy: Vec<_> = roles.filter(|(_, member)| member.total() >= least).collect();
+        busy.sort_by_key(|(_, member)| Reverse(member.total()));
+        busy
     }
 
     fn has_room(&self, node: NodeIndex) -> bool {
@@ -96,7 +124,7 @@ impl<'a> Rules<'a> {
         let voters = ministry.clerks.iter().filter(|clerk| !clerk.is_added);
         let verdicts = voters.filter(|clerk| self.has_room(clerk.node)).map(|clerk| {
             let mut proposal = Proposal::new(Rule::Lead, ministry, Goal::Relieve(minister.node));
-            (proposal.from, proposal.to) = (Some(minister.node), Some(clerk.node));
+            (proposal.from, proposal.to) = (Some(minister.node), vec![clerk.node]);
             proposal.transfer(cluster, minister.total(), minister.node, clerk.node);
             proposal.transfer(cluster, clerk.total(), clerk.node, minister.node);
             let approved = self.approve(proposal, || {
@@ -123,7 +151,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// Adds a clerk, while `n < (R - W + 1) / (1 + σ)`.
+    /// Adds clerks, while `n < (R - W + 1) / (1 + σ)`.
     pub fn grow(&self, ministry: &'a Ministry) -> Verdict<'a> {
         self.limits.check_ministry(ministry, Rule::Grow)?;
         let (cluster, count) = (self.cluster, ministry.clerks.len());
@@ -136,20 +164,37 @@ impl<'a> Rules<'a> {
         if count as u32 * WHOLE >= useful {
             return Err(formula);
         }
-        if ministry.clerks.iter().filter(|clerk| clerk.is_added).count() >= LEARNERS_MAX {
+        let free =
+            LEARNERS_MAX.saturating_sub(ministry.clerks.iter().filter(|it| it.is_added).count());
+        if free == 0 {
             return Err(format!("ministry {} has {LEARNERS_MAX} added clerks", ministry.id));
         }
         let mean = cluster.clerk_utilization(ministry, 0);
+        // An unknown demand doubles the clerks, as far as the minister can validate their answers.
+        let validated = count * WHOLE as usize / ministry.minister.total().max(1) as usize;
+        let wanted = match mean {
+            SATURATED.. => (useful as usize / WHOLE as usize).max(validated.min(2 * count)),
+            _ => 0,
+        };
         let mut proposal = Proposal::new(Rule::Grow, ministry, Goal::StayBelow(mean));
-        let is_apart =
-            |node| ministry.members().all(|it| cluster.host(it.node) != cluster.host(node));
-        let cost = |node| proposal.clerk_cost(cluster, WHOLE, count + 1, node);
-        let node = self.placement.choose(&self.limits, &proposal, &[], is_apart, cost)?;
-        let cost = cost(node);
-        proposal.to = Some(node);
-        proposal.add(node, cost);
+        for _ in 0..wanted.saturating_sub(count).clamp(1, free) {
+            let cost = |node| proposal.clerk_cost(cluster, WHOLE, count + 1, node);
+            let is_wanted = |node| {
+                proposal.nodes().all(|it| cluster.host(it) != cluster.host(node))
+                    && (proposal.to.is_empty() || cluster.utilization(node) + cost(node) <= mean)
+            };
+            match self.placement.choose(&self.limits, &proposal, &[], is_wanted, cost) {
+                Ok(node) => proposal.to.push(node),
+                Err(why) if proposal.to.is_empty() => return Err(why),
+                Err(_) => break,
+            }
+        }
+        let added = proposal.to.len();
+        for node in proposal.to.clone() {
+            proposal.add(node, proposal.clerk_cost(cluster, WHOLE, count + added, node));
+        }
         for clerk in &ministry.clerks {
-            proposal.remove(clerk.node, clerk.read / (count as u32 + 1));
+            proposal.remove(clerk.node, scale(clerk.read, added as u32, (count + added) as u32));
         }
         self.approve(proposal, || {
             let clerks = self.lasting(mean, Limit::GrowAbove, Condition::ClerksHigh(ministry.id));
@@ -157,7 +202,7 @@ impl<'a> Rules<'a> {
         })
     }
 
-    /// Replaces a voting clerk whose node is in `busy` busy ministries.
+    /// Replaces a clerk whose node is in `busy` busy ministries.
     pub fn member(&self, ministry: &'a Ministry, clerk: &Member, busy: usize) -> Verdict<'a> {
         self.limits.check_ministry(ministry, Rule::Member)?;
         let cluster = self.cluster;
@@ -167,154 +212,13 @@ impl<'a> Rules<'a> {
         let cost = |node| cluster.convert(clerk.total(), clerk.node, node);
         let node =
             self.placement.choose(&self.limits, &proposal, &proposal.voters, is_wanted, cost)?;
-        proposal.voters.push(node);
-        (proposal.from, proposal.to) = (Some(clerk.node), Some(node));
+        proposal.voters.extend((!clerk.is_added).then_some(node));
+        (proposal.from, proposal.to) = (Some(clerk.node), vec![node]);
         proposal.transfer(cluster, clerk.total(), clerk.node, node);
         self.approve(proposal, || {
             let load = percent(clerk.total());
             format!("it is in {busy} busy ministries, and ministry {} uses {load}", ministry.id)
         })
-    }
-
-    /// Migrates the minister's candidate to an existing ministry, or else to a new one.
-    pub fn split(&self, ministry: &'a Ministry, goal: Goal) -> Verdict<'a> {
-        self.limits.check_ministry(ministry, Rule::Split)?;
-        let (cluster, id) = (self.cluster, ministry.id);
-        let cause = if let Goal::Relieve(node) = goal {
-            let load = ministry.member(node).map_or(0, Member::total);
-            let part = scale(load, WHOLE, cluster.utilization(node).max(WHOLE));
-            let limit = cluster.ratio(Limit::SplitShare);
-            let cause =
-                format!("ministry {id} uses {} of the node (limit {})", percent(part), limit / 10);
-            if part < limit {
-                return Err(cause);
-            }
-            cause
-        } else {
-            let busy = ministry.minister.apply_busy;
-            let busy = self.lasting(busy, Limit::Overloaded, Condition::ApplyHigh(id));
-            format!("the apply of ministry {id} is busy {busy}")
-        };
-        let subtrees = ministry.report.as_ref().and_then(|report| report.candidate.as_ref());
-        let subtrees = subtrees
-            .ok_or_else(|| format!("the load of ministry {id} cannot be divided by subtrees"))?;
-        let proposal = match self.to_existing(ministry, goal, subtrees) {
-            Some(proposal) => proposal,
-            None => self.to_new(Proposal::new(Rule::Split, ministry, goal), subtrees)?,
-        };
-        let subject = if subtrees.roots.len() == 1 { "subtree has" } else { "subtrees have" };
-        let inputs = || format!("{cause}; the {subject} {} of its load", percent(subtrees.share));
-        self.approve(proposal, inputs)
-            .or_else(|why| self.make_room(ministry, goal, subtrees).ok_or(why))
-    }
-
-    fn to_existing(
-        &self,
-        source: &'a Ministry,
-        goal: Goal,
-        subtrees: &'a SplitCandidate,
-    ) -> Option<Proposal<'a>> {
-        let (cluster, limit) = (self.cluster, self.cluster.ratio(Limit::MoveBelow));
-        let blank =
-            || Proposal { subtrees: Some(subtrees), ..Proposal::new(Rule::Split, source, goal) };
-        let probe = blank();
-        let stays_low = |node| {
-            cluster.utilization(node) + probe.minister_cost(cluster, subtrees.share, node) < limit
-        };
-        let mut targets: Vec<_> = (cluster.input.ministries.iter())
-            .filter(|it| it.pool == source.pool && stays_low(it.minister.node))
-            .filter(|it| cluster.host(it.minister.node) != cluster.host(source.minister.node))
-            // An operator has made the others to keep their trees apart.
-            .filter(|it| it.id == MinistryId::ROOT || cluster.state.made.contains(&it.id))
-            .filter(|it| self.limits.check_ministry(it, Rule::Split).is_ok())
-            .collect();
-        let transactions = &source.report.as_ref()?.transactions;
-        targets.sort_by_key(|it| {
-            (Reverse(transactions.get(&it.id)), cluster.utilization(it.minister.node))
-        });
-        targets.into_iter().take(TARGETS_TRIED).find_map(|target| {
-            let mut proposal = blank();
-            proposal.migrate_to(cluster, subtrees.share, target);
-            self.limits.check(&proposal).is_ok().then_some(proposal)
-        })
-    }
-
-    fn to_new(
-        &self,
-        mut proposal: Proposal<'a>,
-        subtrees: &'a SplitCandidate,
-    ) -> Result<Proposal<'a>, String> {
-        let (cluster, source, share) = (self.cluster, proposal.ministry, subtrees.share);
-        proposal.subtrees = Some(subtrees);
-        proposal.voters.clear();
-        proposal.unload(share);
-        for seat in 0..MINISTRY_MEMBERS {
-            let is_wanted =
-                |node| seat > 0 || cluster.host(node) != cluster.host(source.minister.node);
-            let cost = |node| match seat {
-                0 => proposal.minister_cost(cluster, share, node),
-                // The new ministry can grow as the source has. If its two clerks had to bear the
-                // reads of many, a ministry with added clerks could never split.
-                _ => proposal.clerk_cost(cluster, share, source.clerks.len(), node),
-            };
-            let node = self.placement.choose(
-                &self.limits,
-                &proposal,
-                &proposal.voters,
-                is_wanted,
-                cost,
-            )?;
-            let cost = cost(node);
-            proposal.add(node, cost);
-            proposal.voters.push(node);
-        }
-        match self.awaited_node(&proposal) {
-            Some(node) => {
-                Err(format!("waits until the new node {} may get load", cluster.name(node)))
-            }
-            None => Ok(proposal),
-        }
-    }
-
-    /// Returns a node that can soon take the seat which a split would give to the overloaded node.
-    fn awaited_node(&self, proposal: &Proposal<'_>) -> Option<NodeIndex> {
-        let (cluster, Goal::Relieve(busy)) = (self.cluster, proposal.goal) else { return None };
-        // A node that keeps restarting must not hold the split up.
-        let wait_max = cluster.time(Limit::OverloadedFor) + cluster.probation();
-        let has_waited = self.timer(Condition::NodeHigh(cluster.nodes[busy].id)) >= wait_max;
-        if has_waited || !proposal.voters.contains(&busy) || mutant!("split-awaits-no-new-node") {
-            return None;
-        }
-        self.placement.by_utilization().find(|index| {
-            let node = &cluster.nodes[*index];
-            node.unfit.is_none() && node.answered_for < cluster.probation() && self.has_room(*index)
-        })
-    }
-
-    /// Takes an added clerk from the ministry with the lowest R, if a split is possible afterwards.
-    fn make_room(
-        &self,
-        source: &'a Ministry,
-        goal: Goal,
-        subtrees: &'a SplitCandidate,
-    ) -> Option<Approved<'a>> {
-        let cluster = self.cluster;
-        let others = cluster.input.ministries.iter().filter(|it| it.id != source.id);
-        let donor = others
-            .filter(|it| it.clerks.iter().any(|clerk| clerk.is_added))
-            .filter(|it| self.limits.check_ministry(it, Rule::Shrink).is_ok())
-            .min_by_key(|it| it.read())?;
-        let shrink = self.without_clerk(donor)?;
-        let mut split = Proposal::new(Rule::Split, source, goal);
-        split.shifts.extend(shrink.shifts.iter().filter(|(_, shift)| **shift < 0));
-        self.limits.check(&self.to_new(split, subtrees).ok()?).ok()?;
-        let inputs = || {
-            format!(
-                "no node has room for a split of ministry {}, and ministry {} has the fewest reads",
-                source.id, donor.id
-            )
-        };
-        self.approve(shrink, inputs).ok()
     }
 
     /// Removes an added clerk.
@@ -343,6 +247,27 @@ impl<'a> Rules<'a> {
             proposal.transfer(cluster, part, leaving.node, clerk.node);
         }
         Some(proposal)
+    }
+
+    /// Merges a ministry into the one with which it has too many transactions.
+    fn undo(&self, ministry: &'a Ministry) -> Verdict<'a> {
+        let (partner, added) = self.cluster.partner(ministry).ok_or("it has few transactions")?;
+        let mut proposal = Proposal::new(Rule::Merge, ministry, Goal::Undo);
+        let kept = scale(WHOLE, WHOLE, WHOLE + added);
+        proposal.migrate_to(self.cluster, kept, partner);
+        for member in ministry.members().chain(partner.members()) {
+            proposal.remove(member.node, scale(member.total(), WHOLE - kept, WHOLE));
+        }
+        self.approve(proposal, || {
+            format!(
+                "transactions between ministry {} and ministry {} add {} to their work (limit {}) for {}",
+                ministry.id,
+                partner.id,
+                percent(added),
+                ADDED_WORK_MAX / 10,
+                time_text(self.timer(Condition::Entangled(ministry.id))),
+            )
+        })
     }
 
     /// Merges a ministry into its parent.

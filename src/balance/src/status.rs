@@ -1,7 +1,8 @@
 //! Describes a round for operators.
 
 use ministry_types::balance::{
-    Advice, BalanceStatus, Limit, MinistryBalance, Mode, NodeBalance, time_text,
+    Advice, BalanceDetails, BalanceStatus, Limit, MinistryBalance, Mode, NodeBalance,
+    NodeResources, Resource, time_text,
 };
 
 use crate::cluster::{Cluster, recent_usage};
@@ -27,14 +28,14 @@ pub fn status(input: &Input, outcome: &Outcome) -> BalanceStatus {
     });
     let ministries = input.ministries.iter().filter_map(|ministry| {
         recent_usage(&input.nodes[ministry.minister.node])?;
-        let candidate = ministry.report.as_ref().and_then(|report| report.candidate.as_ref());
+        let candidate = ministry.details.by_load.first().filter(|it| it.divides());
         let balance = MinistryBalance {
             minister: ministry.minister.total(),
             read: ministry.read(),
             write: ministry.minister.write,
             apply_busy: ministry.minister.apply_busy,
             sigma: state.sigma(ministry.id),
-            candidate: candidate.map(|it| (label(it), it.share)),
+            candidate: candidate.map(|it| (label(it), it.subtrees.share)),
             is_automatic: state.made.contains(&ministry.id),
             note: note(&rules, ministry),
         };
@@ -57,6 +58,44 @@ pub fn status(input: &Input, outcome: &Outcome) -> BalanceStatus {
     }
 }
 
+/// Returns the resources of the nodes and the sizes of the ministries in a round.
+pub fn details(input: &Input) -> BalanceDetails {
+    let (cluster, mut found) = (Cluster::new(input), BalanceDetails::default());
+    let limit = cluster.ratio(Limit::Overloaded);
+    for (index, node) in input.nodes.iter().enumerate() {
+        let Some(usage) = recent_usage(node) else { continue };
+        let used = [
+            (Resource::Cpu, usage.cpu),
+            (Resource::Thread, usage.thread),
+            (Resource::LogDisk, usage.log_disk),
+            (Resource::Space, cluster.level(Resource::Space, index)),
+        ];
+        let bottleneck = cluster.bottleneck(index);
+        let short =
+            (bottleneck == Resource::Cpu || usage.utilization > limit).then_some(bottleneck);
+        found.nodes.insert(
+            node.id,
+            NodeResources { used: used.into(), short: short.into_iter().collect() },
+        );
+    }
+    for ministry @ Ministry { minister, .. } in &input.ministries {
+        found.bytes.extend(ministry.bytes.map(|bytes| (ministry.id, bytes)));
+        let is_congested = cluster.congested_member(ministry).is_some();
+        for node in ministry.voters() {
+            let Some(resources) = found.nodes.get_mut(&input.nodes[node].id) else { continue };
+            let all = [
+                (Resource::Thread, node == minister.node && minister.apply_busy > limit),
+                (Resource::LogDisk, is_congested && cluster.level(Resource::LogDisk, node) > limit),
+                (Resource::Space, cluster.crowds(node, ministry.live_bytes(), 0)),
+            ];
+            resources
+                .short
+                .extend(all.into_iter().filter_map(|(it, is_short)| is_short.then_some(it)));
+        }
+    }
+    found
+}
+
 fn note(rules: &Rules<'_>, ministry: &Ministry) -> Option<String> {
     match rules.limits.check_ready(ministry) {
         Err(Objection::Ministry(_, why)) => return Some(why.to_owned()),
@@ -65,7 +104,17 @@ fn note(rules: &Rules<'_>, ministry: &Ministry) -> Option<String> {
         }
         _ => {}
     }
-    let conditions = [Condition::ApplyHigh, Condition::ClerksLow, Condition::Quiet];
+    if rules.cluster.state.settings.mode == Mode::Off {
+        return None;
+    }
+    let conditions = [
+        Condition::Large,
+        Condition::Entangled,
+        Condition::LogHigh,
+        Condition::ApplyHigh,
+        Condition::ClerksLow,
+        Condition::Quiet,
+    ];
     let mut answers = conditions.into_iter().filter_map(|it| rules.answer(it(ministry.id)));
     let refusal =
         answers.find_map(|(rule, verdict)| Some(format!("no {rule}: {}", verdict.err()?)));

@@ -3,5 +3,7 @@
 mod fixture;
 mod limits;
 mod modelled;
+mod real_loads;
+mod resources;
 mod rules;
 mod settings;

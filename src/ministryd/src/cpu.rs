@@ -25,7 +25,7 @@ impl Cpu for ProcessCpu {
         let busy = (0..workers).map(|worker| self.runtime.worker_total_busy_duration(worker));
         CpuUsage {
             time: cpu::process_time(),
-            busy: busy.sum::<Duration>() / workers as u32,
+            busy: busy.collect(),
             cores: self.budget.map_or(capacity.cores, |budget| budget.min(capacity.cores)),
             machine: capacity.shared.filter(|_| self.budget.is_none()),
         }

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! Old values are read only on demand. Of the records of an inode, only allocations are deleted by range.
+//! Old values are read only on demand. Of the records of an inode, only allocations and the entries of a
+//! directory that another ministry owns are deleted by range.
 
 use ministry_types::InodeId;
 use ministry_types::kv::{Batch, KvRead, Step};
@@ -25,7 +26,7 @@ pub(crate) struct Written<'a> {
 pub struct ChangeSet<'a> {
     pub(crate) before: Records<'a>,
     pub(crate) written: Vec<Written<'a>>,
-    cleared: Vec<(&'a [u8], &'a [u8])>,
+    pub(crate) cleared: Vec<(&'a [u8], &'a [u8])>,
 }
 
 impl Namespace {

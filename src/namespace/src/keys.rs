@@ -257,6 +257,11 @@ impl Keys {
         Some((InodeId(number_before_last(key)?), last_number(key)?))
     }
 
+    /// All entries of a directory. No cookie is the largest number.
+    pub(crate) fn dentries(self, directory: InodeId) -> (Vec<u8>, Vec<u8>) {
+        (self.dentry(directory, 0), self.dentry(directory, u64::MAX))
+    }
+
     pub(crate) fn backlinks(self, inode: InodeId) -> (Vec<u8>, Vec<u8>) {
         let from = self.key(Kind::Backlink, &[&inode.0.to_be_bytes()]);
         (from, self.backlink(inode, InodeId(u64::MAX), u64::MAX))

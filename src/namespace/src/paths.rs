@@ -2,9 +2,9 @@
 
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::paths::{PathCursor, PathSuffix};
-use ministry_types::{InodeId, text};
+use ministry_types::{FileKind, InodeId, Timestamp, text};
 
-use crate::Namespace;
+use crate::{Namespace, keys};
 
 /// Depth from which on a directory is not found. No system call takes a longer path.
 const DEPTH_MAX: usize = 2048;
@@ -23,6 +23,35 @@ impl Namespace {
             Some(directory) => Some((directory.parent, Some(directory.entries))),
             None => self.parents(state, inode)?.pop().map(|parent| (parent, None)),
         })
+    }
+
+    /// Returns when an inode was made, if it is here.
+    pub fn birth(&self, state: &dyn KvRead, inode: InodeId) -> Result<Option<Timestamp>, KvError> {
+        Ok(self.records(state).inode_here(inode)?.map(|record| record.attributes.btime))
+    }
+
+    /// Returns a file below a directory, chosen by a seed. `None`: the way has led to an empty or remote directory.
+    pub fn any_file(
+        &self,
+        state: &dyn KvRead,
+        mut at: InodeId,
+        seed: u64,
+    ) -> Result<Option<InodeId>, KvError> {
+        for _ in 0..DEPTH_MAX {
+            if self.entry_count(state, at)?.unwrap_or(0) == 0 {
+                break;
+            }
+            let cookie = keys::first_cookie([seed, at.0].map(u64::to_le_bytes).as_flattened());
+            let entry = match self.entries(state, at, cookie, 1)?.0.pop() {
+                None => self.entries(state, at, 0, 1)?.0.pop(),
+                found => found,
+            };
+            match entry {
+                Some(entry) if entry.kind == FileKind::Directory => at = entry.inode,
+                other => return Ok(other.map(|entry| entry.inode)),
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the part of a directory's path that this ministry has. `None`: the object has no name.

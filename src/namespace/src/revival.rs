@@ -57,6 +57,7 @@ impl Work<'_> {
         // The end of their sessions would purge these files, which may exist in another ministry by now.
         let (from, to) = self.keys.all_staged();
         self.state.delete_range(&from, &to);
+        self.drop_entry_copy(..)?;
         let key = self.keys.transactions();
         let mut table: TransactionTable = self.records().read(&key)?.unwrap_or_default();
         table.skip_lock_numbers();

@@ -36,12 +36,19 @@ pub enum TreeChange {
     Entry(InodeId, u64),
     /// At all names of an object.
     Object(InodeId),
+    /// At all cookies of a directory that has left.
+    Entries(InodeId),
 }
 
 impl ChangeSet<'_> {
     /// Returns where these writes change the sums.
     pub fn tree_changes(&self) -> Result<Vec<TreeChange>, KvError> {
-        let mut changes = Vec::new();
+        let cleared = self.cleared.iter().filter_map(|(from, _)| self.before.keys.subject(from));
+        let mut changes = Vec::from_iter(
+            cleared
+                .filter(|(kind, _)| *kind == Kind::Dentry)
+                .map(|(_, of)| TreeChange::Entries(of)),
+        );
         for &Written { kind, inode, key, value } in &self.written {
             if let Kind::Dentry | Kind::Backlink = kind {
                 changes
@@ -126,6 +133,7 @@ impl TotalsCache {
                     })?;
                 }
                 TreeChange::Object(_) => {}
+                TreeChange::Entries(directory) => self.runs.retain(|(of, _), _| *of != directory),
             }
         }
         Ok(())

@@ -90,9 +90,9 @@ impl Namespace {
             found.extend((read_value::<VolumeId>(key, value)? == volume).then_some(inode));
             Ok(ControlFlow::Continue(()))
         })?;
-        // A transaction that restores an orphan can bring a label.
+        // A transaction that restores an orphan or makes a directory can bring a label.
         for inode in self.transactions(state)?.locks().iter().flat_map(|lock| &lock.set.inodes) {
-            if records.inode_here(*inode)?.is_some_and(|record| record.is_orphan()) {
+            if records.inode_here(*inode)?.is_none_or(|record| record.is_orphan()) {
                 return Ok(None);
             }
         }

@@ -327,7 +327,9 @@ metrics_table! {
     "ministry_node_clock_ahead_seconds" Gauge Seconds Stable []
         "How far the clock of this node is ahead of the majority of the electors; negative if it is behind.";
     "ministry_node_utilization_ratio" Gauge Count Stable []
-        "CPU time by the node's cores, quota or budget, or the busy time of its worker threads if that is larger.";
+        "CPU time by the node's cores, quota or budget, or the busy time of its busiest worker thread if that is larger.";
+    "ministry_node_resource_ratio" Gauge Count Stable ["resource"]
+        "The used part of each resource that the balancer watches: `cpu`, `thread`, `log-disk` and `space`.";
     "ministry_node_disk_bytes" Gauge Bytes Stable []
         "Size of the disk with the node's data folder.";
     "ministry_node_disk_available_bytes" Gauge Bytes Stable []

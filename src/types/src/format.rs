@@ -78,6 +78,12 @@ impl FeatureLevel {
     /// From this level on, an access control list can allow a change to a caller with unknown groups.
     pub const ACL_WITHOUT_GROUPS: FeatureLevel = FeatureLevel(3);
 
+    /// The entries of a large directory are copied ahead of its batch, and deleted at once.
+    pub const COPIED_ENTRIES: FeatureLevel = FeatureLevel(3);
+
+    /// The balancer relieves disks, spreads directories, undoes splits and adapts its waiting times.
+    pub const ADAPTIVE_BALANCING: FeatureLevel = FeatureLevel(3);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

@@ -212,7 +212,8 @@ pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 pub const READ_LEASE: Duration = Duration::from_millis(400);
 /// How long changes wait for a client that does not confirm the recall of something that it only caches.
 pub const RECALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// A client closes a session without open files that no call has used for this long.
+/// A client closes a session without open files that no call has used for this long. All but the three that it has used
+/// last go after a tenth of that.
 pub const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval at which a minister logs the unlogged changes of files. A longer interval needs fewer
 /// log entries; with a shorter one, clients keep less.
@@ -363,7 +364,7 @@ pub const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Intervals of their numbers.
 /// When met: the next batch takes the rest.
 pub const BATCH_INTERVALS_MAX: usize = 1024;
-/// Entries of a directory that migrates without `--large-directories`.
+/// Below feature level 3: entries of a directory that migrates without `--large-directories`.
 /// When met: the directory and its files stay.
 pub const MIGRATED_ENTRIES_MAX: u64 = 100_000;
 /// Clerks that a ministry can have for reads, beside its voters.

@@ -18,7 +18,7 @@ pub type Permille = u32;
 pub struct NodeLoad {
     /// Time since the beginning of that interval.
     pub age: Duration,
-    /// The larger of `cpu` and the busy time of the runtime's threads.
+    /// The larger of `cpu` and [`crate::balance::LoadDetails::thread`].
     pub utilization: Permille,
     /// CPU time by the node's cores, quota or budget. A budget is not enforced, so this can be far above 1,000.
     pub cpu: Permille,
@@ -72,13 +72,13 @@ pub struct MinisterLoad {
     pub transactions: BTreeMap<MinistryId, u32>,
 }
 
-/// Subtrees with about half of a ministry's load.
+/// Subtrees with a part of a ministry's load.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitCandidate {
     /// Their top directories, the busiest first.
     pub roots: Vec<InodeId>,
     /// The path of the first, as a label.
     pub path: String,
-    /// Their part of the ministry's load, from 250 to 750.
+    /// Their part of the ministry's load.
     pub share: Permille,
 }

@@ -2,9 +2,14 @@
 //!
 //! These types are sent and logged.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::inode_set::InodeSet;
 use crate::{InodeId, MapVersion, MinistryId, Timestamp};
+
+/// Subtrees of one migration.
+pub const ROOTS_MAX: usize = 256;
 
 /// Identifies a batch in the cluster: the index of the order that opened it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,10 +29,28 @@ pub enum MigrationKind {
 /// How a migration forms its batches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationOptions {
-    /// Also moves directories above [`crate::limits::MIGRATED_ENTRIES_MAX`], with a long pause.
+    /// Below feature level 3: also moves directories above [`crate::limits::MIGRATED_ENTRIES_MAX`], with a long pause.
     pub large_directories: bool,
     /// A lower limit than [`crate::limits::BATCH_INODES_MAX`].
     pub batch_inodes: Option<u32>,
+}
+
+/// Stored entries of a directory, by cookie. `None`: there is none any more.
+pub type CopiedEntries = Vec<(u64, Option<Bytes>)>;
+
+/// Some entries of a large directory, which are copied ahead of its batch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntriesPart {
+    /// The batch.
+    pub batch: BatchNumber,
+    /// The directory.
+    pub directory: InodeId,
+    /// Position of this part in the copy, from 0.
+    pub part: u32,
+    /// They replace those of earlier parts.
+    pub entries: CopiedEntries,
+    /// In the last part: the numbers that the source has frozen. The whole copy then counts as part 0 of the batch.
+    pub frozen: Option<InodeSet>,
 }
 
 /// A running migration.
@@ -41,7 +64,7 @@ pub struct Migration {
     pub source: MinistryId,
     /// The ministry that gets them.
     pub target: MinistryId,
-    /// The top directories of the subtrees. Empty for a merge.
+    /// The top directories of the subtrees. Empty for a merge, and for a move of the intervals without inodes.
     pub roots: Vec<InodeId>,
     /// Their path when it began, as a label.
     pub path: String,

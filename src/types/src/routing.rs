@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::balance::Spreads;
 use crate::format::FeatureLevel;
 use crate::government::ClusterMap;
 use crate::migration::{BatchNumber, Migration, Remainder};
@@ -35,6 +36,8 @@ pub struct Routing {
     pub revivals: BTreeMap<MinistryId, Revival>,
     /// The table of volumes.
     pub volumes: Arc<Volumes>,
+    /// The spread directories.
+    pub spreads: Arc<Spreads>,
 }
 
 /// Why a migration has ended.

@@ -374,4 +374,11 @@ pub trait Admin {
     async fn trust_store(node: NodeId) -> Result<u32, AdminError>;
     /// To each node: returns what its last scrub, of all data or of a part, has found. Since wire version 32.
     async fn scrub_findings(of_part: bool) -> ScrubFindings;
+    /// Spreads the subdirectories of a directory over so many ministries, or ends that with `None`. `path` is a label. Since
+    /// wire version 32.
+    async fn spread(
+        directory: InodeId,
+        path: String,
+        ministries: Option<u32>,
+    ) -> Result<(), AdminError>;
 }

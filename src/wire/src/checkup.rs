@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ministry_types::balance::{BalanceDetails, LoadDetails};
 use ministry_types::stores::{StoreHealth, StoreHistory};
 use ministry_types::{Incarnation, MinistryId, NodeId, PgId};
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,8 @@ pub struct Checkup {
     pub history: StoreHistory,
     /// About how much of its disk the state of each of its ministries takes.
     pub state_bytes: BTreeMap<MinistryId, u64>,
+    /// What the balancer needs beyond the reply to a ping.
+    pub load: LoadDetails,
 }
 
 /// What the president knows beyond [`crate::admin::Status`]. Empty at other nodes.
@@ -74,4 +77,6 @@ pub struct ClusterHealth {
     pub undecided: BTreeMap<PgId, BTreeSet<NodeId>>,
     /// The electors that answer but do not apply the cluster log, and for how long.
     pub stuck_electors: BTreeMap<NodeId, Duration>,
+    /// The resources of the nodes, spread directories, and migrations that wait.
+    pub balance: BalanceDetails,
 }

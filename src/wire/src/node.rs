@@ -13,7 +13,7 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
 use ministry_types::load::NodeLoad;
-use ministry_types::migration::Survey;
+use ministry_types::migration::{EntriesPart, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
@@ -439,7 +439,8 @@ pub trait Node {
     ) -> Result<Ascent, Refusal>;
     /// From the president: asks for the node's health, and for what its store knows of these processes, which have
     /// ended. Since wire version 32.
-    async fn checkup(ended: BTreeSet<Incarnation>) -> Checkup;
+    /// The ministers of the ministries that are too `large` count their subtrees.
+    async fn checkup(ended: BTreeSet<Incarnation>, large: BTreeSet<MinistryId>) -> Checkup;
     /// To an elector: returns what the clock of its machine shows. Since wire version 32.
     async fn time() -> Timestamp;
     /// Between ministers: returns those of these removed directories that the trash must keep. Since wire version 32.
@@ -449,4 +450,6 @@ pub trait Node {
     ) -> Result<Vec<InodeId>, Refusal>;
     /// To a minister: returns the volumes in which it is taking removed trees apart. Since wire version 32.
     async fn shrinking_volumes(ministry: MinistryId) -> Result<BTreeSet<VolumeId>, Refusal>;
+    /// From the source of a migration to its target: stores entries ahead of their batch. Since wire version 32.
+    async fn copy_entries(target: MinistryId, part: EntriesPart) -> Result<(), Refusal>;
 }

@@ -26,6 +26,8 @@ pub enum TransactionRequest {
     DropLinks(Vec<DetachedEntry>),
     /// Before the transaction of a limited client. Returns [`TransactionReply::Within`].
     IsWithin(InodeId, VolumeId),
+    /// Locks an unused number in this bucket, for a new directory. Returns [`TransactionReply::Prepared`]. From feature level 3 on.
+    PrepareNumber(TransactionId, u8),
 }
 
 /// The reply to a [`TransactionRequest`].

@@ -60,6 +60,7 @@ const LANES: &[Lane] = &[
         pause: Duration::from_secs(5),
         actions: &[
             ("split", 3, operator::split),
+            ("spread", 1, operator::spread),
             ("merge", 2, operator::merge),
             ("scrub", 1, operator::scrub),
             ("check", 1, operator::check),

@@ -26,6 +26,13 @@ pub fn split(scene: &Scene, random: &mut SmallRng) -> bool {
     ministries(scene).len() < MINISTRIES_MAX && migrate(scene, &format!("split --fs-path /{path}"))
 }
 
+pub fn spread(scene: &Scene, _: &mut SmallRng) -> bool {
+    // It makes one attempt, at the present president.
+    let _no_fault = scene.cluster.lock();
+    scene.ctl("ministry spread --fs-path /plain --ministries 2").ok();
+    true
+}
+
 pub fn merge(scene: &Scene, random: &mut SmallRng) -> bool {
     let pair: Vec<u64> = ministries(scene).choose_multiple(random, 2).copied().collect();
     match pair[..] {

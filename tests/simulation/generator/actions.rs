@@ -57,6 +57,7 @@ actions! {
     Create: 60, data::create;
     Put: 20, data::put;
     Write: 60, data::write;
+    WriteLocked: 12, data::write_locked;
     Read: 45, data::read;
     Reread: 30, data::reread;
     Truncate: 30, data::truncate;
@@ -93,6 +94,7 @@ actions! {
     KillMount: 1, mounts::kill;
     Split: 14, cluster::split;
     Move: 14, cluster::move_directory;
+    Spread: 6, cluster::spread;
     Merge: 5, cluster::merge;
     SplitGroups: 3, cluster::split_groups;
     Check: 2, cluster::check;

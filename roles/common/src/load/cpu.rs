@@ -22,12 +22,12 @@ pub trait Cpu: Send + Sync {
 }
 
 /// The CPU time that a process has used, and its limit.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct CpuUsage {
     /// CPU time of all threads.
     pub time: Duration,
-    /// Mean busy time of the runtime's workers.
-    pub busy: Duration,
+    /// The busy time of each of the runtime's workers.
+    pub busy: Vec<Duration>,
     /// Its cores, quota or budget.
     pub cores: f64,
     /// See [`ministry_types::load::NodeLoad::machine`].

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
 
+use ministry_types::balance::MemberDetails;
 use ministry_types::load::{MinisterLoad, MinistryLoad, Permille};
 use ministry_types::operations::{JournalStep, Operation};
 use ministry_types::{Epoch, InodeId, MinistryId};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::cpu::CpuSource;
@@ -36,12 +38,16 @@ pub struct MinistryMeter {
     read_load: AtomicU32,
     read_demand: AtomicU32,
     last: Mutex<Last>,
-    /// Of reads and of writes.
-    pub samples: [Samples; 2],
+    /// Of reads, of writes, and of the writes that concern two directories.
+    pub samples: [Samples; 3],
     /// Signals the first sample of a round.
     pub sampled: Notify,
     /// What this member reports while it is the minister.
     pub as_minister: Mutex<MinisterLoad>,
+    /// What it reports with a checkup.
+    pub details: Mutex<MemberDetails>,
+    /// Whether the president wants to divide it by size.
+    pub is_large: watch::Sender<bool>,
 }
 
 /// The work of the running interval.
@@ -52,6 +58,9 @@ struct Counters {
     write: Timer,
     apply: Timer,
     apply_busy: Timer,
+    commit: Timer,
+    commits: AtomicU32,
+    logged: AtomicU32,
     reads: AtomicU32,
     validated: AtomicU32,
     writes: AtomicU32,
@@ -98,6 +107,8 @@ impl MinistryMeter {
             samples: Default::default(),
             sampled: Notify::new(),
             as_minister: Mutex::default(),
+            details: Mutex::default(),
+            is_large: watch::Sender::default(),
         }
     }
 
@@ -137,6 +148,7 @@ impl MinistryMeter {
             self.counters.apply.add(model.apply * units);
             self.counters.apply_busy.add(model.apply * units);
         }
+        self.counters.logged.fetch_add(units, Relaxed);
         let began = Instant::now();
         let result = self.counters.apply.call(&self.source, 1, apply);
         self.counters.apply_busy.add(began.elapsed());
@@ -156,13 +168,37 @@ impl MinistryMeter {
     /// Counts a client's change.
     pub fn count_change(&self, operation: &Operation) {
         self.count(&self.counters.writes, &self.samples[1], || Sample::of_change(operation));
+        self.count_pair(operation);
     }
 
     /// Counts the steps of a journal.
     pub fn count_journal(&self, steps: &[JournalStep]) {
         for at in 0..steps.len() {
             self.count(&self.counters.writes, &self.samples[1], || Sample::of_step(steps, at));
+            self.count_pair(&steps[at].operation);
         }
+    }
+
+    fn count_pair(&self, operation: &Operation) {
+        if operation.second_inode().is_some_and(|second| second != operation.routing_inode()) {
+            self.samples[2].offer(|| Sample::of_change(operation));
+        }
+    }
+
+    /// Counts a command that has taken this long in the log.
+    pub fn count_commit(&self, time: Duration) {
+        self.counters.commits.fetch_add(1, Relaxed);
+        self.counters.commit.add(time);
+    }
+
+    fn renew_details(&self, seconds: f64, transactions: &BTreeMap<MinistryId, u32>) {
+        let Counters { commit, commits, logged, .. } = &self.counters;
+        let (waited, mut details) = (commit.take(), self.details.lock());
+        details.logged = logged.swap(0, Relaxed);
+        details.minister.commit_delay =
+            Duration::from_secs_f64(waited) / commits.swap(0, Relaxed).max(1);
+        details.minister.commits_waiting = (waited / seconds).round() as u32;
+        details.minister.transactions.clone_from(transactions);
     }
 
     fn count(&self, counter: &AtomicU32, samples: &Samples, sample: impl FnOnce() -> Sample) {
@@ -206,6 +242,7 @@ impl MinistryMeter {
         let [reads, validated, writes] =
             [reads, validated, writes].map(|count| rate(count.swap(0, Relaxed)));
         let mut transactions = std::mem::take(&mut *transactions.lock());
+        self.renew_details(seconds, &transactions);
         transactions.values_mut().for_each(|count| *count = rate(*count).ceil() as u32);
         self.as_minister.lock().transactions = transactions;
 

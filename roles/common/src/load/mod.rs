@@ -12,7 +12,6 @@ mod cpu;
 mod machine;
 mod ministry_meter;
 mod node_meter;
-pub mod popularity;
 pub mod samples;
 mod timer;
 

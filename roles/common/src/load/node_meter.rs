@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use metrics::gauge;
+use ministry_types::balance::{LoadDetails, Resource};
 use ministry_types::load::{MinistryLoad, NodeLoad, Permille};
 use ministry_types::{Epoch, MinistryId};
 use parking_lot::Mutex;
@@ -18,16 +20,24 @@ use super::timer::{TIMED_ONE_IN, Timer};
 /// Work is charged at most this multiple of its timed part. Otherwise a few requests would be charged for a scrub.
 const OVERHEAD_MAX: f64 = 16.0;
 
+/// A request that waits longer for a thread has queued.
+const QUEUED_AFTER: Duration = Duration::from_millis(20);
+/// Fewer requests in an interval saturate no thread, however long they wait.
+const REQUESTS_MIN: u32 = 5000;
+
 /// The load of this node.
 pub struct NodeMeter {
     source: CpuSource,
     data: Timer,
     utilization: AtomicU32,
+    /// The requests of the running interval: those that have not queued, and the others.
+    requests: [AtomicU32; 2],
     ministries: Mutex<BTreeMap<MinistryId, Weak<MinistryMeter>>>,
-    /// The beginning of the running interval.
-    began: Mutex<Option<(Instant, CpuUsage)>>,
+    /// The beginning of the running interval, with the busy time of the log until then.
+    began: Mutex<Option<(Instant, CpuUsage, Duration)>>,
     /// The last complete interval, and its beginning.
     last: Mutex<Option<(Instant, NodeLoad)>>,
+    details: Mutex<LoadDetails>,
 }
 
 impl NodeMeter {
@@ -40,6 +50,8 @@ impl NodeMeter {
             ministries: Mutex::default(),
             began: Mutex::default(),
             last: Mutex::default(),
+            details: Mutex::default(),
+            requests: Default::default(),
         }
     }
 
@@ -61,7 +73,7 @@ impl NodeMeter {
 
     /// Returns [`NodeLoad::machine`].
     pub fn machine(&self) -> Option<u64> {
-        self.began.lock().and_then(|(_, usage)| usage.machine)
+        self.began.lock().as_ref().and_then(|(_, usage, _)| usage.machine)
     }
 
     /// Returns the load of the last interval, without what only ministers know.
@@ -69,19 +81,43 @@ impl NodeMeter {
         self.last.lock().clone().map(|(began, load)| NodeLoad { age: began.elapsed(), ..load })
     }
 
+    /// Returns the other figures of the last interval, without those of ministries.
+    pub fn details(&self) -> LoadDetails {
+        self.details.lock().clone()
+    }
+
+    /// Counts a request that has waited so long for a thread.
+    pub fn count_request(&self, delay: Duration) {
+        self.requests[usize::from(delay > QUEUED_AFTER)].fetch_add(1, Relaxed);
+    }
+
+    /// Returns how busy the busiest thread was. A task that changes its worker shows only in the queue.
+    fn busiest_thread(&self, before: &CpuUsage, now: &CpuUsage, seconds: f64) -> f64 {
+        let workers =
+            now.busy.iter().zip(&before.busy).map(|(now, then)| now.saturating_sub(*then));
+        let [prompt, queued] = self.requests.each_ref().map(|count| count.swap(0, Relaxed));
+        let queued = f64::from(queued) / f64::from((prompt + queued).max(REQUESTS_MIN));
+        (workers.max().unwrap_or_default().as_secs_f64() / seconds).clamp(queued, 1.0)
+    }
+
     /// Runs a data connection, so that no ministry is charged for it.
     pub async fn time_data(&self, connection: impl Future<Output = ()>) {
         self.data.polls(&self.source, TIMED_ONE_IN, pin!(connection)).await;
     }
 
-    /// Ends an interval and begins the next. `epochs` has the ministries of this node. May block.
-    pub fn measure(&self, epochs: BTreeMap<MinistryId, Epoch>) {
+    /// Ends an interval and begins the next. `epochs` has the ministries of this node, and `log_busy` is the time that its
+    /// log has taken so far. May block.
+    pub fn measure(&self, epochs: BTreeMap<MinistryId, Epoch>, log_busy: Duration) {
         let usage = match &self.source {
             CpuSource::Measured(cpu) => cpu.usage(),
             CpuSource::Modelled(_) => CpuUsage { cores: 1.0, ..CpuUsage::default() },
         };
         let now = Instant::now();
-        let Some((began, before)) = self.began.lock().replace((now, usage)) else { return };
+        let Some((began, before, log_before)) =
+            self.began.lock().replace((now, usage.clone(), log_busy))
+        else {
+            return;
+        };
         let seconds = (now - began).as_secs_f64();
         let times: Vec<_> = epochs.keys().map(|id| self.ministry(*id).take_times()).collect();
         let timed = self.data.take() + times.iter().map(|times| times.sum()).sum::<f64>();
@@ -90,8 +126,19 @@ impl NodeMeter {
             CpuSource::Modelled(_) => timed,
         };
         let cpu = used / seconds / usage.cores;
-        let busy = usage.busy.saturating_sub(before.busy).as_secs_f64() / seconds;
-        let utilization = cpu.max(busy.min(1.0));
+        let busy = self.busiest_thread(&before, &usage, seconds);
+        let utilization = cpu.max(busy);
+        let log_disk = (log_busy.saturating_sub(log_before).as_secs_f64() / seconds).min(1.0);
+        for (resource, used) in
+            [(Resource::Cpu, cpu), (Resource::Thread, busy), (Resource::LogDisk, log_disk)]
+        {
+            gauge!("ministry_node_resource_ratio", "resource" => resource.name()).set(used);
+        }
+        *self.details.lock() = LoadDetails {
+            thread: permille(busy),
+            log_disk: permille(log_disk),
+            ..LoadDetails::default()
+        };
         let scale = if timed > 0.0 { utilization / timed.max(used / OVERHEAD_MAX) } else { 0.0 };
         tracing::debug!(seconds, used, timed, busy, "measured the load");
         let ministries = epochs.into_iter().zip(&times).map(|((id, epoch), times)| {
@@ -128,14 +175,12 @@ fn set_gauges(load: &NodeLoad, before: &NodeLoad) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use ministry_types::InodeId;
 
     use super::*;
     use crate::load::{CostModel, Cpu, Work};
 
-    /// One thread with half a core.
+    /// A process with half a core.
     #[derive(Default)]
     struct Clocks(Mutex<CpuUsage>);
 
@@ -147,7 +192,7 @@ mod tests {
 
     impl Cpu for Clocks {
         fn usage(&self) -> CpuUsage {
-            CpuUsage { cores: 0.5, ..*self.0.lock() }
+            CpuUsage { cores: 0.5, ..self.0.lock().clone() }
         }
 
         fn thread_time(&self) -> Duration {
@@ -157,7 +202,7 @@ mod tests {
 
     async fn after_two_seconds(node: &NodeMeter) -> (Permille, MinistryLoad) {
         tokio::time::advance(Duration::from_secs(2)).await;
-        node.measure([(MinistryId::ROOT, Epoch(1))].into());
+        node.measure([(MinistryId::ROOT, Epoch(1))].into(), Duration::ZERO);
         (node.utilization(), node.last().unwrap().ministries[&MinistryId::ROOT].clone())
     }
 
@@ -166,7 +211,8 @@ mod tests {
         let clocks = Arc::new(Clocks::default());
         let node = NodeMeter::new(CpuSource::Measured(Arc::clone(&clocks) as _));
         let meter = node.ministry(MinistryId::ROOT);
-        node.measure(BTreeMap::new());
+        clocks.0.lock().busy = vec![Duration::ZERO; 16];
+        node.measure(BTreeMap::new(), Duration::ZERO);
         meter.time(Work::Journal, async { clocks.spend(30) }).await;
         meter.time_apply(1, || clocks.spend(10));
         for _ in 0..160 {
@@ -183,9 +229,18 @@ mod tests {
         assert_eq!((utilization, load.total()), (900, 16));
 
         meter.time_apply(1, || clocks.spend(100));
-        clocks.0.lock().busy += Duration::from_millis(1900);
+        clocks.0.lock().busy[7] += Duration::from_millis(1900);
         let (utilization, load) = after_two_seconds(&node).await;
-        assert_eq!((utilization, load.total()), (950, 950), "the runtime is the bottleneck");
+        assert_eq!((utilization, load.total()), (950, 950), "one worker is the bottleneck");
+
+        for (requests, expected) in [(100, 10), (10_000, 500)] {
+            (0..requests).for_each(|at| node.count_request(at % 2 * 2 * QUEUED_AFTER));
+            assert_eq!(
+                after_two_seconds(&node).await.0,
+                expected,
+                "half of {requests} have queued"
+            );
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -193,7 +248,7 @@ mod tests {
         let model = CostModel { read: Duration::from_millis(16), ..CostModel::default() };
         let node = NodeMeter::new(CpuSource::Modelled(model));
         let meter = node.ministry(MinistryId::ROOT);
-        node.measure(BTreeMap::new());
+        node.measure(BTreeMap::new(), Duration::ZERO);
         for (own, validated, expected) in
             [(100, 0, (800, 800)), (0, 100, (100, 800)), (0, 0, (0, 0))]
         {

@@ -1,6 +1,7 @@
 //! The sentences that describe orders in the history.
 
 use ministry_types::NodeId;
+use ministry_types::balance::Spreads;
 use ministry_types::government::MinistryCondition;
 use ministry_types::migration::{Migration, MigrationKind};
 use ministry_types::routing::{EndedMigration, MigrationEnd};
@@ -159,14 +160,36 @@ impl Government {
                 };
                 (format!("{count} placement groups"), text)
             }
-            Order::BeginMigration(new) => (format!("ministry {}", new.source), describe_begin(new)),
-            Order::Balanced { order, .. } => self.describe(order)?,
+            Order::BeginMigration(new) | Order::CreateHolder { split: new, .. } => {
+                (format!("ministry {}", new.source), describe_begin(new))
+            }
+            Order::Spread { directory, path, ministries } => {
+                let text = match ministries {
+                    Some(count) => {
+                        format!("the directories in {path} are spread over {count} ministries")
+                    }
+                    None => format!("the directories in {path} are no longer spread"),
+                };
+                (format!("ministry {}", self.ownership.owner(*directory)?), text)
+            }
+            Order::Balanced { order, .. } | Order::Relieve { order, .. } => self.describe(order)?,
             Order::Balance(order) => self.balance.describe(order),
             Order::Volume(order) => self.describe_volumes(order),
-            Order::CommitBatch { .. } | Order::AbortBatch { .. } => return None,
+            Order::CommitBatch { .. } | Order::AbortBatch { .. } | Order::BeginChore(_) => {
+                return None;
+            }
+            // The end of a chore is not recorded.
+            Order::EndMigration { migration, .. }
+                if self.ended_migrations().next_back()?.migration.id != *migration =>
+            {
+                return None;
+            }
             Order::EndMigration { .. } | Order::RemoveMinistry { .. } => {
                 let ended = self.ended_migrations().next_back()?;
-                (format!("ministry {}", ended.migration.source), describe_end(ended))
+                (
+                    format!("ministry {}", ended.migration.source),
+                    describe_end(ended, self.spreads()),
+                )
             }
             Order::SetLearners { ministry, learners } => {
                 let text = match learners.is_empty() {
@@ -190,7 +213,10 @@ fn describe_begin(NewMigration { kind, target, members, path, .. }: &NewMigratio
     }
 }
 
-fn describe_end(EndedMigration { migration, end, time }: &EndedMigration) -> String {
+fn describe_end(
+    EndedMigration { migration, end, time }: &EndedMigration,
+    spreads: &Spreads,
+) -> String {
     let Migration { kind, target, path, moved, began, .. } = migration;
     let seconds = time.0.saturating_sub(began.0).max(0) as f64 / 1e9;
     let unit = if *moved == 1 { "inode" } else { "inodes" };
@@ -209,7 +235,7 @@ fn describe_end(EndedMigration { migration, end, time }: &EndedMigration) -> Str
             }
         }
     }
-    if *kind == MigrationKind::Split && *moved == 0 {
+    if *kind == MigrationKind::Split && *moved == 0 && !spreads.has_holder(*target) {
         text += &format!("; the empty ministry {target} is dissolved");
     }
     text

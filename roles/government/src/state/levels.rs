@@ -61,6 +61,9 @@ impl Government {
         if !self.can_migrate() {
             self.ownership.restamp(self.map_version.0);
         }
+        if !self.can_spread() && level >= FeatureLevel::ADAPTIVE_BALANCING {
+            self.balance.settings = self.balance.settings.clone().upgraded();
+        }
         self.level = level;
         self.upgrade.prepared.take_if(|prepared| *prepared <= level);
         Ok(())

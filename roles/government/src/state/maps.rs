@@ -66,6 +66,7 @@ impl Government {
             last_ministry: self.last_ministry,
             revivals: self.revivals.clone(),
             volumes: self.volumes.clone(),
+            spreads: self.spreads().clone(),
             level: self.level,
             folder_level: self.folder_level(),
         }

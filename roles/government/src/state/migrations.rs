@@ -13,7 +13,7 @@ use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::{
     BATCH_INODES_MAX, BATCH_INTERVALS_MAX, MINISTRY_MEMBERS, OWNERSHIP_INTERVALS_MAX,
 };
-use ministry_types::migration::{BatchNumber, Migration, MigrationKind, Remainder};
+use ministry_types::migration::{BatchNumber, Migration, MigrationKind, ROOTS_MAX, Remainder};
 use ministry_types::routing::{EndedMigration, MigrationEnd};
 use ministry_types::{InodeId, MapVersion, MinistryId, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -23,8 +23,6 @@ use crate::order::NewMigration;
 
 /// Ended migrations that are kept for operators who wait for them.
 const ENDED_MAX: usize = 64;
-/// Subtrees of one migration.
-const ROOTS_MAX: usize = 256;
 /// Labels of further subtrees that a ministry keeps.
 const LABELS_MAX: usize = 16;
 /// Bytes of a label, which is part of each cluster map.
@@ -40,6 +38,13 @@ pub(super) struct MigrationHistory {
     ended: VecDeque<EndedMigration>,
     /// The ministries that have got subtrees outside the directory for which they were made, with a few of them.
     other_subtrees: BTreeMap<MinistryId, BTreeMap<InodeId, String>>,
+}
+
+pub(super) fn check_label(path: &str) -> Result<(), String> {
+    match path.len() > LABEL_BYTES_MAX {
+        true => Err(format!("the path is longer than {LABEL_BYTES_MAX} bytes")),
+        false => Ok(()),
+    }
 }
 
 impl Government {
@@ -95,14 +100,13 @@ impl Government {
     }
 
     /// Returns whether the ownership map has room for a batch of this many intervals. Each can cut another one in
-    /// two. A merge is never held up, because it is what makes room.
-    pub fn has_room_for_batch(&self, kind: MigrationKind, intervals: usize) -> bool {
-        kind == MigrationKind::Merge
+    /// two. A migration without roots is never held up, because it is what makes room.
+    pub fn has_room_for_batch(&self, roots: &[InodeId], intervals: usize) -> bool {
+        roots.is_empty()
             || self.ownership.intervals().len() + 2 * intervals <= OWNERSHIP_INTERVALS_MAX
     }
 
-    /// Fails with the cause if a migration cannot begin now.
-    pub fn check_migration(&self, new: &NewMigration) -> Result<(), String> {
+    pub(super) fn check_parties(&self, new: &NewMigration) -> Result<(), String> {
         let NewMigration { kind, source, target, .. } = *new;
         if kind == MigrationKind::Merge {
             self.mergeable(source)?;
@@ -121,12 +125,18 @@ impl Government {
                  its pool"
             ));
         }
+        Ok(())
+    }
+
+    /// Fails with the cause if a migration cannot begin now.
+    pub fn check_migration(&self, new: &NewMigration) -> Result<(), String> {
+        self.check_parties(new)?;
         self.check_roots(new)?;
         let allowed = 1..=BATCH_INODES_MAX as u32;
         if new.options.batch_inodes.is_some_and(|inodes| !allowed.contains(&inodes)) {
             return Err(format!("a batch must have 1 to {BATCH_INODES_MAX} inodes"));
         }
-        if !self.has_room_for_batch(kind, BATCH_INTERVALS_MAX) {
+        if !self.has_room_for_batch(&new.roots, BATCH_INTERVALS_MAX) {
             return Err(format!(
                 "the ownership map is full, with {} of {OWNERSHIP_INTERVALS_MAX} intervals: merge \
                  ministries first",
@@ -151,9 +161,7 @@ impl Government {
         if !(1..=ROOTS_MAX).contains(&new.roots.len()) {
             return Err(format!("a split or move takes 1 to {ROOTS_MAX} directories"));
         }
-        if new.path.len() > LABEL_BYTES_MAX {
-            return Err(format!("the path is longer than {LABEL_BYTES_MAX} bytes"));
-        }
+        check_label(&new.path)?;
         if new.source == MinistryId::ROOT && new.roots.contains(&InodeId::ROOT) {
             return Err("the root directory stays with ministry 1: name one below it".to_owned());
         }
@@ -176,10 +184,12 @@ impl Government {
         ))
     }
 
-    /// Returns a ministry that takes part in no migration and no handover.
+    /// Returns a ministry that takes part in no handover, and in no migration except a chore.
     fn idle_ministry(&self, id: MinistryId) -> Result<&Ministry, String> {
         let ministry = self.ministry(id)?;
-        self.check_not_migrating(id)?;
+        if !self.migration_of(id).is_some_and(|one| self.is_chore(one)) {
+            self.check_not_migrating(id)?;
+        }
         let mut handovers = self.ministries.values().filter_map(|one| one.handover.as_ref());
         if ministry.handover.is_some() || handovers.any(|handover| handover.from == id) {
             return Err(format!("ministry {id} is migrating a directory to a new pool; try again"));
@@ -193,6 +203,14 @@ impl Government {
         began: Timestamp,
     ) -> Result<Migration, String> {
         self.check_migration(new)?;
+        self.end_chores(&[new.source, new.target]);
+        if new.kind == MigrationKind::Merge {
+            self.bequeath_buckets(new.source, new.target);
+        }
+        Ok(self.start_migration(new, began))
+    }
+
+    pub(super) fn start_migration(&mut self, new: &NewMigration, began: Timestamp) -> Migration {
         let NewMigration { kind, source, target, members, roots, path, options } = new.clone();
         if kind == MigrationKind::Split {
             let pool = self.ministries[&source].pool();
@@ -203,7 +221,7 @@ impl Government {
         let migration =
             Migration { id, kind, source, target, roots, path, options, began, batch, moved, left };
         self.migrations.insert(source, migration.clone());
-        Ok(migration)
+        migration
     }
 
     pub(super) fn commit_batch(
@@ -213,11 +231,11 @@ impl Government {
         inodes: u64,
         left: u64,
     ) -> Result<(), String> {
-        let Migration { kind, source, target, .. } = *self.with_open_batch(batch)?;
+        let Migration { source, target, .. } = *self.with_open_batch(batch)?;
         if !self.ownership.owns_all(source, numbers) || numbers.contains(InodeId::ROOT) {
             return Err(format!("ministry {source} cannot give all numbers of the batch away"));
         }
-        if !self.has_room_for_batch(kind, numbers.intervals().len()) {
+        if !self.has_room_for_batch(&self.migrations[&source].roots, numbers.intervals().len()) {
             return Err("the ownership map is full".to_owned());
         }
         let migration = self.close_batch(batch)?;
@@ -251,12 +269,14 @@ impl Government {
                 "everything has moved: ministry {source} is removed when its mounts have left it"
             ));
         }
+        // Its first subdirectories may be gone, but others follow.
+        let is_needed = remainder.is_some() && self.spreads().has_holder(migration.target);
         self.record_end(
             source,
             remainder.map_or(MigrationEnd::Cancelled, MigrationEnd::Finished),
             time,
         );
-        if migration.kind == MigrationKind::Split && migration.moved == 0 {
+        if migration.kind == MigrationKind::Split && migration.moved == 0 && !is_needed {
             self.undo_empty_split(migration, time);
         }
         Ok(())
@@ -265,6 +285,7 @@ impl Government {
     /// Gets rid of the target of a split that has moved no inode.
     fn undo_empty_split(&mut self, split: Migration, began: Timestamp) {
         let (empty, origin) = (split.target, split.source);
+        self.bequeath_buckets(empty, origin);
         let ranges = self.ministries[&empty].ranges.clone();
         let unused: InodeSet = ranges.iter().map(|(first, end)| *first..*end).collect();
         if self.ownership.numbers_of(empty) != unused {
@@ -311,6 +332,9 @@ impl Government {
 
     fn record_end(&mut self, source: MinistryId, end: MigrationEnd, time: Timestamp) {
         let Some(migration) = self.migrations.remove(&source) else { return };
+        if self.spreading.chores.remove(&migration.id) {
+            return;
+        }
         if migration.moved > 0 {
             self.move_labels(&migration);
         }

@@ -29,6 +29,8 @@ const REVIVALS: u8 = b'v';
 const UPGRADE: u8 = b'u';
 const VOLUMES: u8 = b't';
 const GRANTS: u8 = b'g';
+const STEP_RESOURCES: u8 = b'k';
+const SPREADING: u8 = b'd';
 /// With the number of the group. All other records have the number 0.
 const GROUP: u8 = b'p';
 
@@ -53,6 +55,8 @@ impl Government {
             upgrade: or_default(get(UPGRADE)?)?,
             volumes: or_default(get(VOLUMES)?)?,
             grants: or_default(get(GRANTS)?)?,
+            step_resources: or_default(get(STEP_RESOURCES)?)?,
+            spreading: or_default(get(SPREADING)?)?,
             ..or_default(get(MAIN)?)?
         };
         if let Some(bytes) = get(OWNERSHIP)? {
@@ -121,6 +125,15 @@ impl Government {
             if_changed(HOST_NAMES, &self.host_names, old.map(|old| &old.host_names)),
             if_changed(BALANCE, &self.balance, old.map(|old| &old.balance)),
         ];
+        if self.can_spread() {
+            let old = Some(stored).filter(|stored| stored.can_spread());
+            records.push(if_changed(
+                STEP_RESOURCES,
+                &self.step_resources,
+                old.map(|old| &old.step_resources),
+            ));
+            records.push(if_changed(SPREADING, &self.spreading, old.map(|old| &old.spreading)));
+        }
         self.has_ownership_record = self.can_migrate();
         let ownership = self.ownership.clone();
         if self.has_ownership_record {

@@ -3,6 +3,7 @@
 mod access;
 mod coordinator;
 mod digests;
+pub(crate) mod entry_changes;
 mod ephemeral_signals;
 mod grants;
 mod learners;
@@ -34,7 +35,7 @@ use ministry_types::routing::Routing;
 use ministry_types::{Epoch, InodeId, LogIndex, MinistryId, NodeId, Timestamp};
 use ministry_wire::minister::Refusal;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use coordinator::Coordinator;
 pub use state_machine::NamespaceMachine;
@@ -138,9 +139,10 @@ impl Member {
             Some(id) => Command::Traced { id: id.0, command: Box::new(command.clone()) }.encode(),
             None => command.encode(),
         };
-        let proposed = self.group.propose(Bytes::from(encoded));
+        let (began, proposed) = (Instant::now(), self.group.propose(Bytes::from(encoded)));
         let proposed =
             timeout(ATTEMPT_TIMEOUT, proposed).await.unwrap_or(Err(ProposeError::Unknown));
+        self.meter.count_commit(began.elapsed());
         let Proposed { position, reply } = proposed.map_err(|error| match error {
             ProposeError::NotLeader { .. } => self.not_minister(),
             ProposeError::Busy => Refusal::Busy { retry_after: Duration::from_millis(20) },

@@ -18,6 +18,7 @@ use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, Stat
 use ministry_roles_common::snapshot::{self, kv_failed};
 use ministry_types::format::{FeatureLevel, NAMESPACE_FORMAT};
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
+use ministry_types::migration::BatchNumber;
 use ministry_types::transactions::{Completion, TransactionId};
 use ministry_types::volumes::Volumes;
 use ministry_types::{Epoch, InodeId, LogIndex, MinistryId, NodeId, mutant};
@@ -27,6 +28,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, watch};
 
 use super::digests::Digests;
+use super::entry_changes::EntryChanges;
 use super::ephemeral_signals::EphemeralSignals;
 use super::lock_waits::LockWaits;
 use super::purge_floor::PurgeFloor;
@@ -46,6 +48,8 @@ pub struct NamespaceMachine {
     pub(crate) transactions: watch::Sender<Arc<TransactionTable>>,
     /// The same for the frozen batch.
     pub(crate) frozen: watch::Sender<Option<Arc<FrozenBatch>>>,
+    /// The same for the batch whose entries are being copied here.
+    pub(crate) entry_copy: watch::Sender<Option<BatchNumber>>,
     /// The same for the table of volumes.
     pub(crate) volumes: watch::Sender<Arc<Volumes>>,
     /// The same for the offsets of the outbox.
@@ -69,6 +73,7 @@ pub struct NamespaceMachine {
     /// Recursive totals, which lack `tree_changes`.
     pub(crate) totals: Arc<tokio::sync::Mutex<TotalsCache>>,
     pub(crate) tree_changes: TreeChanges,
+    pub(crate) entry_changes: EntryChanges,
 }
 
 fn encode_applied(applied: &Applied) -> Vec<u8> {
@@ -108,6 +113,7 @@ impl NamespaceMachine {
             reign: watch::Sender::new(None),
             transactions: watch::Sender::default(),
             frozen: watch::Sender::default(),
+            entry_copy: watch::Sender::default(),
             volumes: watch::Sender::default(),
             outbox: watch::Sender::default(),
             feed: watch::Sender::default(),
@@ -121,6 +127,7 @@ impl NamespaceMachine {
             history: WriteHistory::default(),
             totals: Arc::new(TotalsCache::new(namespace, RUN_READS).into()),
             tree_changes: TreeChanges::default(),
+            entry_changes: EntryChanges::default(),
         };
         machine.load()?;
         Ok(machine)
@@ -137,6 +144,7 @@ impl NamespaceMachine {
         self.reign.send_replace(reign);
         self.lock_waits.wake_all();
         self.tree_changes.stop();
+        self.entry_changes.stop();
         if self.namespace.last_batch(self.reader()).map_err(kv_failed)? != Default::default() {
             // The state does not say when, or with which files.
             self.ephemerals.note_import();
@@ -169,6 +177,7 @@ impl NamespaceMachine {
     fn load_frozen(&self) -> Result<(), StateError> {
         let batch = self.namespace.frozen(self.reader()).map_err(kv_failed)?;
         self.frozen.send_replace(batch.map(Arc::new));
+        self.entry_copy.send_replace(self.namespace.entry_copy(self.reader()).map_err(kv_failed)?);
         Ok(())
     }
 
@@ -378,6 +387,7 @@ impl NamespaceMachine {
         let in_trees = self.tree_changes.is_recording().then(|| changes.tree_changes());
         let in_trees = in_trees.transpose().map_err(kv_failed)?;
         self.history.record(applied.position.unwrap_or_default().index, &changes);
+        let in_copies = self.entry_changes.of(&changes);
         let changes_feed = changes.changes_feed();
         let changes_trash = changes.changes_trash();
         let detaches = changes.detaches();
@@ -396,6 +406,7 @@ impl NamespaceMachine {
         }
         *self.applied.lock() = applied;
         self.tree_changes.add(in_trees);
+        in_copies.into_iter().for_each(|(recording, cookies)| recording.add(cookies));
         self.lock_waits.settled(&settled);
         if changes_trash {
             self.trash_changed.notify_one();
@@ -442,7 +453,6 @@ mod tests {
 
     use ministry_types::inode_set::InodeSet;
     use ministry_types::kv::{MemoryKv, Visit};
-    use ministry_types::migration::BatchNumber;
     use ministry_types::{InodeId, LogPosition, SessionId, Term, Timestamp};
 
     use super::*;

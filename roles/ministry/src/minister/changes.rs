@@ -45,10 +45,15 @@ impl Minister {
         let started = Instant::now();
         let word = request.operation.word();
         let is_creation = self.observe_request(&request);
-        let mut reply = match self.needs_transaction(&request).await? {
+        let (is_remote, may_place) =
+            (self.needs_transaction(&request).await?, self.may_place(&request)?);
+        if (is_remote || may_place) && is_logging.is_some() {
             // Not begun, because its batch would abandon it with locks.
-            true if is_logging.is_some() => std::future::pending().await,
-            true => Box::pin(self.coordinate(request)).await?,
+            return std::future::pending().await;
+        }
+        let place = may_place.then(|| self.next_place(&request)).flatten();
+        let mut reply = match is_remote || place.is_some() {
+            true => Box::pin(self.coordinate(request, place)).await?,
             false => self.change_locally(request, is_logging).await?,
         };
         if reply.result == Ok(Outcome::NotHere) {

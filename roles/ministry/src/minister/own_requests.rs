@@ -42,7 +42,9 @@ impl Minister {
         let (started, entries_max) = (Instant::now(), entries_max.min(OWN_ENTRIES_MAX));
         inodes.truncate(OWN_NAMES_AT_ONCE_MAX);
         inodes.retain(|inode| {
-            self.admits_lease(*inode, Lease::Unwritten) && leases.may_give(session, *inode)
+            self.admits_lease(*inode, Lease::Unwritten)
+                && leases.may_give(session, *inode)
+                && self.member.context.map.borrow().spreads.placing(*inode).is_none()
         });
         let wanted = self.ownable(session, &inodes)?;
         let inodes: Vec<InodeId> = wanted.iter().map(|(inode, _)| *inode).collect();

@@ -24,7 +24,7 @@ const TRY_AGAIN: Duration = Duration::from_millis(40);
 /// The same for a transfer of leadership.
 const YIELD_AGAIN: Duration = Duration::from_millis(200);
 /// Longest wait for the result of one election.
-const ELECTION_WAIT_MAX: Duration = Duration::from_millis(640);
+const ELECTION_WAIT_MAX: Duration = Duration::from_millis(2_560);
 /// How long the request of a client waits for an appointed member. Less than the time of an attempt.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 /// Time after which a member that has not begun its reign gives up. The president appoints anew.

@@ -1,6 +1,6 @@
 //! The load of a replica.
 
-use ministry_roles_common::load::MinistryMeter;
+use ministry_roles_common::load::{MinistryMeter, NodeMeter};
 use ministry_types::load::MinisterLoad;
 
 use super::Replica;
@@ -9,6 +9,11 @@ impl Replica {
     /// Returns the meter of the ministry's work on this node.
     pub fn meter(&self) -> &MinistryMeter {
         &self.member.meter
+    }
+
+    /// Returns the meter of the whole node.
+    pub fn node_meter(&self) -> &NodeMeter {
+        &self.member.context.load
     }
 
     /// Returns the minister's part of a load report, if this node serves.

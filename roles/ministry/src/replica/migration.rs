@@ -1,7 +1,7 @@
 //! The calls of migrations.
 
 use ministry_types::InodeId;
-use ministry_types::migration::Survey;
+use ministry_types::migration::{EntriesPart, Survey};
 use ministry_wire::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
 use ministry_wire::minister::Refusal;
 use ministry_wire::node::NodeRefusal;
@@ -24,6 +24,11 @@ impl Replica {
     /// Logs a part of a batch for this ministry. Cancel safe.
     pub async fn import(&self, request: ImportRequest) -> Result<(), Refusal> {
         self.await_minister().await?.import(request).await
+    }
+
+    /// Logs entries ahead of their batch. Cancel safe.
+    pub async fn copy_entries(&self, part: EntriesPart) -> Result<(), Refusal> {
+        self.await_minister().await?.copy_entries(part).await
     }
 
     /// Lists directories for the walk of another ministry. Cancel safe.

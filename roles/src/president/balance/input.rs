@@ -3,19 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ministry_balance::input::{self, Input, Member, Node, Obstacle, Unfit, Usage};
-use ministry_types::load::MinistryLoad;
+use ministry_balance::input::{self, Disk, Input, Member, Node, Obstacle, Unfit, Usage};
+use ministry_types::balance::{LoadDetails, MinisterDetails};
+use ministry_types::load::{MinistryLoad, Permille};
+use ministry_types::migration::{Migration, ROOTS_MAX};
 use ministry_types::{Epoch, MapVersion, MinistryId, NodeId};
 use tokio::time::Instant;
 
 use super::reports::LoadReports;
 use crate::government::{Government, Ministry};
-use crate::president::migration_room;
 use crate::president::storage_nodes::has_room;
 use crate::president::view::{View, is_served};
+use crate::president::{migration_room, migrations};
 
 /// Lag of a member from which its ministry is not balanced.
 const BEHIND: Duration = Duration::from_secs(5);
+
+/// Seconds after which a chore counts as a migration.
+const LONG_CHORE: i64 = 10;
 
 /// A node's ministries, each with its epoch and its nodes.
 type Roles = Vec<(MinistryId, Epoch, BTreeSet<NodeId>)>;
@@ -76,7 +81,9 @@ pub fn gather(
         .flatten()
         .collect();
     let (mut ministries, mut copying) = (Vec::new(), BTreeSet::new());
-    let mut copies = government.migrations().len();
+    // One that waits copies nothing, and must not take the place of others.
+    let running = government.migrations().values().filter(|it| shifts_load(view, it));
+    let mut copies = running.filter(|it| migrations::waits_for(view, it.source).is_none()).count();
     for (&id, ministry) in government.ministries() {
         let obstacle = match handing_over.contains(&id) {
             true => Some(Obstacle::Migrating),
@@ -99,13 +106,33 @@ pub fn gather(
         intervals: government.ownership().intervals().len(),
         copies,
         timers: BTreeMap::new(),
+        level: government.level(),
+        resources: government.step_resources().clone(),
     }
+}
+
+/// Returns whether a migration outdates the loads. Small chores never end, so they are a part of the load.
+fn shifts_load(view: &View<'_>, migration: &Migration) -> bool {
+    !view.government.is_chore(migration)
+        || migration.roots.len() > ROOTS_MAX / 4
+        || view.now.seconds() - migration.began.seconds() > LONG_CHORE
+}
+
+fn details<'a>(view: &View<'a>, node: NodeId) -> Option<&'a LoadDetails> {
+    view.last_reports.get(&node)?.checkup.load()
+}
+
+/// Returns a ministry's part of the time in which a node writes its log.
+fn log_disk(node: &LoadDetails, id: MinistryId) -> Option<Permille> {
+    let all = node.ministries.values().map(|it| u64::from(it.logged)).sum();
+    let own = u64::from(node.ministries.get(&id)?.logged);
+    (own * u64::from(node.log_disk)).checked_div(all)?.try_into().ok()
 }
 
 fn nodes(view: &View<'_>, reports: &LoadReports, changes: &RoleChanges, now: Instant) -> Vec<Node> {
     let answers = view.last_reports.keys().filter_map(|node| view.report(*node));
     let unreached: BTreeSet<_> = answers.flat_map(|report| report.unreached.keys()).collect();
-    let mut domains = BTreeMap::new();
+    let (mut domains, mut devices) = (BTreeMap::new(), BTreeMap::new());
     let nodes = view.government.nodes().enumerate().map(|(index, (id, profile, _))| {
         let storage = view.report(id).map(|report| &report.storage);
         let causes = [
@@ -122,6 +149,8 @@ fn nodes(view: &View<'_>, reports: &LoadReports, changes: &RoleChanges, now: Ins
             age: load.age.saturating_add(now - *arrived),
             utilization: load.utilization,
             cpu: load.cpu,
+            thread: details(view, id).map_or(0, |it| it.thread),
+            log_disk: details(view, id).map_or(0, |it| it.log_disk),
             capacity: load.capacity,
             machine: load.machine,
         });
@@ -133,7 +162,10 @@ fn nodes(view: &View<'_>, reports: &LoadReports, changes: &RoleChanges, now: Ins
             settled_for: changes.nodes.get(&id).map_or(Duration::ZERO, |(_, since)| now - *since),
             is_copying: changes.copying.contains(&id),
             usage,
-            room: migration_room::room(view.last_reports, id),
+            disk: view.report(id).and_then(|report| {
+                let device = *devices.entry(&report.disk.device).or_insert(index);
+                Some(Disk { device, ..migration_room::disk(&report.disk)? })
+            }),
         }
     });
     nodes.collect()
@@ -155,7 +187,7 @@ fn obstacle(view: &View<'_>, id: MinistryId, ministry: &Ministry) -> Option<Obst
     let gets_member =
         ministry.replacement.is_some() || government.learners(id).iter().any(is_filling);
     let causes = [
-        (government.migration_of(id).is_some(), Obstacle::Migrating),
+        (government.migration_of(id).is_some_and(|it| shifts_load(view, it)), Obstacle::Migrating),
         (gets_member, Obstacle::ChangingMembers),
         (!is_served, Obstacle::Unserved),
         (nodes.iter().any(|node| view.group(*node, id).is_none()), Obstacle::MemberMissing),
@@ -185,18 +217,26 @@ fn describe(
         let MinistryLoad { read, write, apply, apply_busy, writes, .. } =
             *load(node).unwrap_or(&unknown);
         let (is_added, lags) = (learners.contains(&node), lag(view, id, ministry, node).is_some());
+        let log_disk = details(view, node).and_then(|of| log_disk(of, id)).unwrap_or(0);
         let node = ids.binary_search(&node).ok()?;
-        Some(Member { node, is_added, lags, read, write, apply, apply_busy, writes })
+        Some(Member { node, is_added, lags, read, write, apply, apply_busy, writes, log_disk })
     };
     let minister = ministry.minister.or(ministry.members.first().copied())?;
     let clerks = ministry.members.iter().chain(learners).copied().filter(|node| *node != minister);
     let is_complete = clerks.clone().all(|node| load(node).is_some());
+    let mut report = load(minister).filter(|_| is_complete).and_then(|load| load.minister.clone());
+    // A minister of the last release offers only this one.
+    let by_load =
+        Vec::from_iter(report.as_mut().and_then(|it| it.candidate.take()).map(Into::into));
+    let details = view.details(id).map(|it| it.minister.clone());
     Some(input::Ministry {
         id,
         pool: ministry.pool(),
         minister: member(minister)?,
         clerks: clerks.filter_map(member).collect(),
-        report: load(minister).filter(|_| is_complete).and_then(|load| load.minister.clone()),
+        report,
+        details: details.unwrap_or(MinisterDetails { by_load, ..Default::default() }),
+        inodes: view.group(minister, id).map_or(0, |it| it.objects),
         obstacle: None,
         bytes: migration_room::size(view.government, view.last_reports, id),
     })

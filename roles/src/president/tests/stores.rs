@@ -19,8 +19,13 @@ impl World {
         let asked = Arc::new(ended_processes(&self.government, &self.last_reports));
         let last = self.last_reports.get_mut(&node(i)).unwrap();
         let incarnation = last.report.as_ref().unwrap().incarnation;
-        let checkup =
-            Arc::new(Checkup { incarnation, health, history, state_bytes: Default::default() });
+        let checkup = Arc::new(Checkup {
+            incarnation,
+            health,
+            history,
+            state_bytes: Default::default(),
+            load: Default::default(),
+        });
         last.checkup = LastCheckup::Done { asked, checkup };
     }
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use ministry_types::balance::Step;
+use ministry_types::balance::{MinisterDetails, Step};
+use ministry_types::format::FeatureLevel;
 use ministry_types::load::{LOAD_INTERVAL, MinisterLoad, Permille, SplitCandidate};
 use ministry_types::pools::PoolId;
 use ministry_types::{InodeId, LogIndex, MinistryId, NodeId};
@@ -62,23 +63,33 @@ impl Input {
         let base = Member { apply, writes: 1000, ..Member::default() };
         let clerk = |seat: usize| Member { node: nodes[seat], is_added: seat > 2, read, ..base };
         let candidate =
-            Some(SplitCandidate { roots: vec![InodeId(7)], path: "/b".to_owned(), share: 460 });
+            SplitCandidate { roots: vec![InodeId(7)], path: "/b".to_owned(), share: 460 };
         let ministry = Ministry {
             id: self.next_ministry,
             pool: PoolId::ROOT,
             minister: Member { node: nodes[0], write: load - apply, ..base },
             clerks: (1..nodes.len()).map(clerk).collect(),
-            report: Some(MinisterLoad {
-                hears_all_sessions: true,
-                candidate,
-                ..MinisterLoad::default()
-            }),
+            report: Some(MinisterLoad { hears_all_sessions: true, ..MinisterLoad::default() }),
             obstacle: None,
             bytes: Some(0),
+            inodes: 0,
+            details: MinisterDetails { by_load: vec![candidate.into()], ..Default::default() },
         };
         ministry.members().for_each(|member| self.burden(member.node, member.total()));
         self.ministries.push(ministry);
         self.next_ministry.0 += 1;
+        self
+    }
+
+    /// Raises the cluster from the level of the last release to this one.
+    pub(super) fn upgraded(mut self) -> Input {
+        (self.level, self.state.settings) =
+            (FeatureLevel::SUPPORTED, self.state.settings.upgraded());
+        self
+    }
+
+    pub(super) fn set(mut self, limit: &str) -> Input {
+        self.state.settings = self.state.settings.with(&[limit.parse().unwrap()]).unwrap();
         self
     }
 
@@ -98,7 +109,7 @@ impl Input {
     /// Records a step that has just ended.
     pub(super) fn after(mut self, step: Step) -> Input {
         self.state.begin(LogIndex(9), step);
-        self.state.update(self.now, |_| true, |_| false);
+        self.state.update(self.now, self.level, |_| true, |_| false);
         self
     }
 

@@ -29,7 +29,7 @@ fn each_limit_stops_a_split_and_is_named() {
     stops("is drained", |it| it.nodes[2].unfit = Some(Unfit::Drained));
     stops("ownership map", |it| it.intervals = OWNERSHIP_INTERVALS_MAX / 2);
     stops("two ministries for each node", |it| it.state.made = (2..8).map(MinistryId).collect());
-    stops("cannot be divided", |it| it.report(0).candidate = None);
+    stops("cannot be divided", |it| it.ministries[0].details.by_load.clear());
 }
 
 #[test]
@@ -79,5 +79,8 @@ fn the_log_refuses_a_step_that_another_order_has_overtaken() {
     off.state.settings.mode = Mode::Off;
     pinned.state.pins.insert(step.ministry, [Rule::Split].into());
     let all = [fresh, off, pinned, saturated(6).after(step.clone())];
-    assert_eq!(all.map(|it| it.state.admits(&step, it.now).is_ok()), [true, false, false, false]);
+    assert_eq!(
+        all.map(|it| it.state.admits(&step, it.now, it.level).is_ok()),
+        [true, false, false, false]
+    );
 }

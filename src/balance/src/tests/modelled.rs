@@ -11,6 +11,8 @@ use crate::model::{Model, Sample};
 use crate::{Input, Outcome, Workload};
 
 const HOUR: i64 = 3600;
+/// Waiting times that an operator has set, and which the policy must keep exactly.
+const FIXED: [&str; 2] = ["rest=601s", "merge-after=1h"];
 
 fn run(
     nodes: u32,
@@ -20,10 +22,16 @@ fn run(
     mut observe: impl FnMut(&Input, &Outcome),
 ) -> Sample {
     println!(
-        "repeat: ministryctl balance simulate --nodes {nodes} --load {} --seed {seed}",
-        load.name()
+        "repeat: ministryctl balance simulate --nodes {nodes} --load {} --seed {seed} --set {}",
+        load.name(),
+        FIXED.join(" ")
     );
-    let mut model = Model::new(nodes, load, BalanceSettings::default(), seed);
+    let mut model = Model::new(
+        nodes,
+        load,
+        BalanceSettings::default().with(&FIXED.map(|it| it.parse().unwrap())).unwrap(),
+        seed,
+    );
     loop {
         let sample = model.round(&mut observe);
         if model.time().as_secs() as i64 >= hours * HOUR {
@@ -52,7 +60,7 @@ fn constant_load_comes_to_rest() {
     }
 }
 
-/// Checks the default limits from what happens to the cluster, without the policy's ledger.
+/// Checks the limits from what happens to the cluster, without the policy's ledger.
 #[derive(Default)]
 struct Referee {
     /// When each ministry was last seen to change.
@@ -117,7 +125,13 @@ impl Referee {
 fn changing_load_keeps_the_hard_limits() {
     let mut rules = BTreeSet::new();
     let alternating = [60, 30, 12, 8].map(|nodes| (nodes, Workload::Alternating, 5));
-    let others = [(30, Workload::Daily, 26), (60, Workload::Zipf, 4)];
+    let others = [
+        (30, Workload::Daily, 26),
+        (60, Workload::Zipf, 4),
+        (100, Workload::Zipf, 4),
+        (4, Workload::Alternating, 5),
+        (100, Workload::Alternating, 5),
+    ];
     for (seed, (nodes, load, hours)) in (1..).zip(alternating.into_iter().chain(others)) {
         let mut referee = Referee::default();
         run(nodes, load, seed, hours, |input, outcome| referee.observe(input, outcome));

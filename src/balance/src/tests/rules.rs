@@ -4,6 +4,7 @@ use ministry_types::balance::{BalanceOrder, Mode, Rule};
 use ministry_types::{LogIndex, MinistryId};
 
 use super::fixture::{id, idle, quiet, read_heavy, saturated};
+use crate::input::Disk;
 use crate::status;
 
 #[test]
@@ -13,7 +14,8 @@ fn a_saturated_ministry_splits_onto_idle_nodes_and_says_why() {
     assert_eq!(
         decision.reason,
         "rule split: node 00000000 at 100 % (limit 85) for 30 s; ministry 1 uses 100 % of the node \
-         (limit 30); the subtree has 46 % of its load; not lead: gains 0 of the 10 points needed; \
+         (limit 30); the subtree has 46 % of its load; the bottleneck is CPU; \
+         not lead: gains 0 of the 10 points needed; \
          not chosen: 06060606 at 0 %; predicted 54 %"
     );
 }
@@ -27,14 +29,14 @@ fn a_split_helps_on_three_nodes_and_far_above_a_budget() {
 }
 
 #[test]
-fn a_dip_of_the_load_restarts_the_wait() {
+fn a_dip_of_the_load_counts_the_wait_down() {
     let mut input = saturated(6);
     input.run(25);
     let high = *input.usage(0);
     (input.usage(0).utilization, input.usage(0).cpu) = (850, 850);
     assert_eq!(input.run(5).decisions, []);
     *input.usage(0) = high;
-    assert_eq!(input.decision(30).step.rule, Rule::Split);
+    assert_eq!(input.decision(10).step.rule, Rule::Split);
 }
 
 #[test]
@@ -113,10 +115,10 @@ fn a_clerk_of_several_busy_ministries_is_replaced_in_one() {
 fn clerks_are_added_as_far_as_the_formula_allows() {
     assert_eq!(read_heavy().decision(30).text(), "add clerk 03030303 to ministry 1");
     let mut writing = idle(6).with(&[0, 1, 2], 800, 400, 590);
-    writing.report(0).candidate = None;
+    writing.ministries[0].details.by_load.clear();
     writing.refuses("R 1.18, W 0.40 and σ 0.05 call for 1.7 clerks, and it has 2");
     let mut largest = idle(12).with(&Vec::from_iter(0..9), 0, 0, 1000);
-    largest.report(0).candidate = None;
+    largest.ministries[0].details.by_load.clear();
     largest.refuses("has 6 added clerks");
 }
 
@@ -161,7 +163,7 @@ fn only_small_ministries_that_fit_on_each_member_of_their_parent_are_merged() {
         let mut input = quiet();
         input.ministries[0].bytes = Some(parent << 20);
         input.ministries[1].bytes = own.map(|own| own << 20);
-        input.nodes[2].room = Some(room << 20);
+        input.nodes[2].disk = Some(Disk { device: 2, bytes: 1 << 40, room: room << 20 });
         input
     };
     assert_eq!(sized(Some(78), 1, 200).decision(3600).text(), "merge ministry 2 into ministry 1");
@@ -174,7 +176,7 @@ fn only_small_ministries_that_fit_on_each_member_of_their_parent_are_merged() {
 fn a_split_passes_over_a_node_without_room() {
     let mut input = saturated(7);
     let chosen = input.clone().decision(30).members[0];
-    input.nodes[usize::from(chosen.0[0])].room = Some(0);
+    input.nodes[usize::from(chosen.0[0])].disk = Some(Disk::default());
     assert!(!input.decision(30).members.contains(&chosen));
 }
 
@@ -236,7 +238,7 @@ fn a_split_waits_a_limited_time_for_new_nodes() {
 fn clerks_below_the_limit_for_growing_need_no_relief() {
     for (read, unrelieved) in [(900, 0), (910, 2)] {
         let mut input = idle(3).with(&[0, 1, 2], 200, 50, read);
-        input.report(0).candidate = None;
+        input.ministries[0].details.by_load.clear();
         assert_eq!(input.run(60).unrelieved.len(), unrelieved);
     }
 }

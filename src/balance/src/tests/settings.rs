@@ -10,7 +10,7 @@ fn set(text: &str) -> Result<BalanceSettings, String> {
 #[test]
 fn limits_read_back_what_they_print() {
     let defaults = Limit::ALL.map(|limit| limit.by_default().to_string()).join(" ");
-    assert_eq!(set(&defaults), set("rest=default"));
+    assert_eq!(set(&defaults), Ok(BalanceSettings::default().upgraded()));
     let settings = set("overloaded=70 rest=90s merge-after=120m").unwrap();
     let printed =
         [Limit::Overloaded, Limit::Rest, Limit::MergeAfter].map(|it| settings.get(it).to_string());

@@ -1,4 +1,6 @@
-//! The arguments of `balance`, `ministry pin` and `ministry unpin`.
+//! The arguments of `balance`, `ministry spread`, `pin` and `unpin`.
+
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand, value_parser};
 use ministry_balance::Workload;
@@ -53,7 +55,7 @@ Limits:
   shrink-below     a clerk is removed if the others stay below this
   shrink-after     how long that must hold
   merge-below      load of two ministries below which they are merged
-  merge-after      how long that must hold; no order is reversed sooner
+  merge-after      how long that must hold; if it is set, no order is reversed sooner
 
 Examples:
   ministryctl balance set overloaded-for=10s rest=20s merge-after=1m
@@ -87,7 +89,8 @@ pub struct SimulateArgs {
     /// Number of nodes, 3 to 10000.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = value_parser!(u32).range(3..=10_000))]
     pub nodes: u32,
-    /// The pattern of load: zipf, alternating, daily or one-directory.
+    /// The pattern of load: zipf, alternating, daily, one-directory, slow-disks, growing, bursts, renames,
+    /// late-renames, homes, jobs or content-store.
     #[arg(long, value_name = "PATTERN", default_value = "zipf")]
     pub load: Workload,
     /// Modelled time: 1 to 720 hours, or a time such as 7d.
@@ -99,6 +102,27 @@ pub struct SimulateArgs {
     /// Use this limit in place of its default, as in 'balance set'.
     #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
     pub set: Vec<Assignment>,
+}
+
+/// `ministryctl ministry spread`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ministryctl ministry spread /mnt/ministry/home
+  ministryctl ministry spread /mnt/ministry/scratch --ministries 6
+  ministryctl ministry spread /mnt/ministry/scratch --off")]
+pub struct SpreadArgs {
+    /// The directory: on a mount, or from the root of the file system.
+    pub path: PathBuf,
+    /// Number of ministries, with the owner of the directory, 2 to 64 [default: as before, or a third of the nodes, from 3 to 16].
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(2..=64))]
+    pub ministries: Option<u32>,
+    /// Stop spreading. The subdirectories stay where they are.
+    #[arg(long, conflicts_with = "ministries")]
+    pub off: bool,
+    /// Take the path from the root of the file system, even if it leads into a mount.
+    #[arg(long)]
+    pub fs_path: bool,
 }
 
 /// `ministryctl ministry pin` and `unpin`.

@@ -31,7 +31,7 @@ pub struct MigrationFlags {
     /// Count what would move, and change nothing.
     #[arg(long, conflicts_with = "wait")]
     pub dry_run: bool,
-    /// Also move directories of more than 100,000 entries. Their programs pause for longer.
+    /// Below feature level 3: also move directories of more than 100,000 entries, with a long pause. They always move from then on.
     #[arg(long)]
     pub large_directories: bool,
     /// Inodes that pause and move together, at most 4096.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 
-use super::balance::PinArgs;
+use super::balance::{PinArgs, SpreadArgs};
 use super::inspect::WatchArgs;
 use super::migration::{CancelArgs, ClerksArgs, MergeArgs, MoveArgs, SplitArgs};
 
@@ -26,6 +26,8 @@ pub enum MinistryCommand {
     Create(MinistryCreateArgs),
     /// Set how many clerks are added to a ministry to answer reads.
     Clerks(ClerksArgs),
+    /// Deal the subdirectories of a directory out to several ministries, also future ones.
+    Spread(SpreadArgs),
     /// Exempt a ministry from automatic balancing.
     Pin(PinArgs),
     /// Let the president balance a pinned ministry again.

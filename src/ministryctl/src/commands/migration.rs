@@ -16,7 +16,7 @@ use ministry_wire::migration::SURVEY_TIME_MAX;
 use tokio::time::{Instant, sleep};
 
 use super::target::{self, Directory};
-use super::{node, paths, print};
+use super::{node, overview, paths, print};
 use crate::access::{Access, Repeat};
 use crate::cli::migration::{CancelArgs, MergeArgs, MigrationFlags, MoveArgs, SplitArgs};
 use crate::cli::{Global, MinistryName};
@@ -25,6 +25,8 @@ use crate::render;
 
 /// Pause between two polls while waiting.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// Pause between two questions about what a migration waits for.
+const OBSTACLE_PAUSE: Duration = Duration::from_secs(2);
 
 /// `ministry split`.
 pub async fn split(global: &Global, args: &SplitArgs) -> Result<(), Failure> {
@@ -149,6 +151,7 @@ pub async fn wait(
 ) -> Result<MigrationOut, Failure> {
     access.wait_long(global);
     let (id, progress) = (migration.id, Progress::begin("waiting for the president"));
+    let (mut looked, mut obstacle) = (Instant::now(), String::new());
     let ended = loop {
         let asked = access.change(Repeat::Harmless, |client, context| async move {
             client.migration(context, id).await
@@ -158,10 +161,14 @@ pub async fn wait(
             MigrationProgress::Running(now) => report::running(&now),
         };
         let total = now.moved_inodes.saturating_add(now.left_inodes);
-        progress.set(now.moved_inodes, total, now.progress());
+        if looked.elapsed() >= OBSTACLE_PAUSE {
+            (obstacle, looked) =
+                (waits_for(access, migration).await.unwrap_or_default(), Instant::now());
+        }
+        progress.set(now.moved_inodes, total, now.progress() + &obstacle);
         if Instant::now() >= access.deadline() {
             let text = format!(
-                "the {} goes on ({}): 'ministryctl ministries --watch' follows it",
+                "the {} goes on ({}{obstacle}): 'ministryctl ministries --watch' follows it",
                 now.title(),
                 now.progress()
             );
@@ -175,6 +182,12 @@ pub async fn wait(
     };
     access.renew(global);
     Ok(report::ended(&ended, paths::of_files(access, stayed).await))
+}
+
+async fn waits_for(access: &mut Access, migration: &Migration) -> Option<String> {
+    let status = access.status().await.ok()?;
+    let waits = overview::health(access, &status).await.0.balance.waits;
+    Some(format!("; it waits for {}", waits.get(&migration.source)?))
 }
 
 /// Fails if a migration has missed its purpose. A split or move has not if only some files stay.

@@ -26,6 +26,7 @@ mod overview;
 mod paths;
 mod place;
 mod pool;
+mod president;
 mod profile;
 mod quota;
 mod remove;
@@ -34,6 +35,7 @@ mod rescue;
 mod revive;
 mod revoke;
 mod scrub;
+mod spread;
 mod sync;
 mod target;
 mod top;
@@ -91,6 +93,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
             MinistryCommand::Cancel(args) => migration::cancel(&global, &args).await,
             MinistryCommand::Create(args) => ministry::create(&global, &args).await,
             MinistryCommand::Clerks(args) => clerks::run(&global, &args).await,
+            MinistryCommand::Spread(args) => spread::run(&global, &args).await,
             MinistryCommand::Pin(args) => balance::pin(&global, &args, true).await,
             MinistryCommand::Unpin(args) => balance::pin(&global, &args, false).await,
         },

@@ -82,7 +82,7 @@ async fn whole_status(access: &Access, status: &Status) -> StatusOut {
 
 /// Asks the president about stores and clocks. One of an older release knows nothing of them. Any other failure is
 /// returned as a finding.
-async fn health(access: &Access, status: &Status) -> (ClusterHealth, Vec<Finding>) {
+pub(super) async fn health(access: &Access, status: &Status) -> (ClusterHealth, Vec<Finding>) {
     let president = status.president.filter(|president| *president == status.node);
     let Some(address) = president.and_then(|node| status.map.address(node)) else {
         return Default::default();

@@ -54,6 +54,9 @@ pub fn page(
         }
         (tree::section(&state.ministries, &state.migrations, &NodeNames::from_nodes(&state.nodes)))
         h2 { "Load in the last 15 minutes" }
+        @for (node, resources) in &health.balance.nodes { @for resource in &resources.short {
+            p { "The bottleneck of node " (node.short()) " is " (resource.text()) "." }
+        } }
         small { "Balancing: " (state.balancing) ". " code { "ministryctl balance" } " has the details." }
         @if loads::is_sampled_at(cluster) { (loads.graphs()) }
         @else { p { "In a cluster of this size, only the president and the other electors show the load." } }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ministry_types::inode_set::InodeSet;
-use ministry_types::migration::BatchNumber;
+use ministry_types::migration::{BatchNumber, EntriesPart};
 use ministry_types::transactions::DetachedEntry;
 use ministry_types::{InodeId, SessionId};
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,10 @@ pub enum MigrationStep {
     Keep(BatchNumber),
     /// Deletes a part of the frozen batch, because the other ministry owns it.
     Discard(BatchNumber),
+    /// At the target: stores entries of a directory that it does not have yet. From feature level 3 on.
+    CopyEntries(EntriesPart),
+    /// Deletes these entries, because their batch has ended without them. From feature level 3 on.
+    DropCopy(BatchNumber),
 }
 
 /// A step of the removal of a tree. Returns [`super::CommandReply::Done`], or

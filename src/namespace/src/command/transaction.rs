@@ -18,6 +18,8 @@ pub enum TransactionStep {
     Abort(TransactionId),
     /// Removes commit records.
     Forget(Vec<RequestKey>),
+    /// As [`TransactionStep::Prepare`], for an unused number in this bucket of a spread directory. From feature level 3 on.
+    PrepareNumber(TransactionId, u8),
 }
 
 /// Session, slot and sequence of a client's request.

@@ -181,6 +181,8 @@ kinds! {
         leased: false, in_copy: true, migrates: false, dies: true,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
+    /// The remote directory whose entries are being copied here.
+    EntryCopy = 0x1f, entry_copy(), Ministry;
     AclAccess = 0x20, access_acl(inode: InodeId), Inode {
         leased: true, in_copy: true, migrates: true, dies: true,
         travels: Travels::Whole, handover: Handover::Goes, watched: Watched::Attribute,

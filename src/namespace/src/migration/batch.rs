@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use ministry_types::format::FeatureLevel;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::{COMMAND_BYTES_MAX, STAGED_FILE_BYTES_MAX};
@@ -37,14 +38,29 @@ impl Namespace {
         numbers: &InodeSet,
         from: &[u8],
     ) -> Result<ExportedPart, KvError> {
-        self.records(state).part(numbers, from)
+        self.records(state).part(numbers, from, None)
+    }
+
+    /// As [`Namespace::export_part`], for a batch whose entries were copied ahead.
+    pub fn export_without_entries(
+        &self,
+        state: &dyn KvRead,
+        numbers: &InodeSet,
+        from: &[u8],
+    ) -> Result<ExportedPart, KvError> {
+        self.records(state).part(numbers, from, Some(Kind::Dentry))
     }
 }
 
 impl Records<'_> {
-    fn part(&self, numbers: &InodeSet, from: &[u8]) -> Result<ExportedPart, KvError> {
+    fn part(
+        &self,
+        numbers: &InodeSet,
+        from: &[u8],
+        except: Option<Kind>,
+    ) -> Result<ExportedPart, KvError> {
         let (mut part, mut bytes) = (ExportedPart::default(), 0);
-        for (first, end) in self.keys.migrating(numbers) {
+        for (first, end) in self.keys.migrating(numbers).filter(|(of, _)| Kind::of(of) != except) {
             self.each(&(first.max(from.to_vec()), end), |key, value| {
                 bytes += key.len() + value.len();
                 if bytes > PART_BYTES && !part.records.is_empty() {
@@ -84,7 +100,11 @@ impl Records<'_> {
         Ok(!is_any_late && !table.locks_any(numbers) && self.reservations(numbers)?.is_empty())
     }
 
-    fn may_arrive(&self, numbers: &InodeSet) -> Result<bool, KvError> {
+    pub(super) fn may_begin(&self, number: BatchNumber) -> Result<bool, KvError> {
+        Ok(self.migration()?.is_none_or(|before| before.frozen.is_none() && before.last < number))
+    }
+
+    pub(super) fn may_arrive(&self, numbers: &InodeSet) -> Result<bool, KvError> {
         for of in numbers.intervals() {
             if self.owned_from(of.start)?.is_some_and(|owned| owned.start < of.end) {
                 return Ok(false);
@@ -100,12 +120,14 @@ impl Work<'_> {
     }
 
     fn begin_batch(&mut self, number: BatchNumber, numbers: &InodeSet) -> Ruled<bool> {
-        match self.records().migration()? {
-            _ if numbers.is_empty() => return Ok(false),
-            Some(before) if before.frozen.is_some() || before.last >= number => return Ok(false),
-            Some(_) => {}
-            None => self.begin_owned_records()?,
+        if numbers.is_empty() || !self.records().may_begin(number)? {
+            return Ok(false);
         }
+        if !self.records().has_owned_records()? {
+            self.begin_owned_records()?;
+        }
+        // The batch can have the same directory.
+        self.drop_entry_copy(..)?;
         self.write_batch(number, Some(FrozenBatch::new(number, numbers.clone())));
         Ok(true)
     }
@@ -186,17 +208,30 @@ impl Work<'_> {
         if !batch.is_being_deleted() {
             batch.numbers.intervals().iter().try_for_each(|of| self.forget_orphans(of))?;
         }
-        let part = self.records().part(&batch.numbers, &batch.deleted_until)?;
+        let part = self.records().part(&batch.numbers, &batch.deleted_until, None)?;
         for (key, value) in &part.records {
             self.delete_migrated(self.keys.local(key), value);
         }
         self.count_objects(-(part.inodes as i64))?;
-        if let Some(deleted_until) = part.next {
+        if let Some(next) = part.next {
+            let deleted_until = self.discard_entries(next)?;
             self.write_batch(number, Some(FrozenBatch { deleted_until, ..batch }));
             return Ok(false);
         }
         self.set_owned(&batch.numbers, false)?;
         self.write_batch(number, None);
         Ok(true)
+    }
+
+    /// If a key is an entry, deletes the rest of its directory, because lookups of that directory's name wait meanwhile.
+    /// Returns the key with which the deletion goes on.
+    fn discard_entries(&mut self, next: Vec<u8>) -> Result<Vec<u8>, KvError> {
+        let Some((Kind::Dentry, directory)) = self.keys.subject(&next) else { return Ok(next) };
+        if self.records().level()? < FeatureLevel::COPIED_ENTRIES {
+            return Ok(next);
+        }
+        let (_, end) = self.keys.dentries(directory);
+        self.state.delete_range(&next, &end);
+        Ok(end)
     }
 }

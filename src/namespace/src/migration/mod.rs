@@ -7,6 +7,7 @@
 //! Sessions, reservations and locks never move. So no frozen number has any of them.
 
 mod batch;
+mod entry_copy;
 mod reservations;
 mod selection;
 
@@ -30,6 +31,11 @@ impl Work<'_> {
             }
             MigrationStep::Keep(batch) => self.keep_batch(*batch)?,
             MigrationStep::Discard(batch) => self.discard_batch(*batch)?,
+            MigrationStep::CopyEntries(part) => self.copy_entries(part)?,
+            MigrationStep::DropCopy(batch) => {
+                self.drop_entry_copy(*batch..=*batch)?;
+                true
+            }
         };
         Ok(if is_done { CommandReply::Done } else { CommandReply::Retry })
     }

@@ -91,19 +91,69 @@ impl Namespace {
         from: InodeId,
         max: usize,
     ) -> Result<InodePage, KvError> {
+        self.page(state, from, max, InodeRecord::entries)
+    }
+
+    /// As [`Namespace::inode_page`], with the estimated bytes of each inode's records.
+    pub fn size_page(
+        &self,
+        state: &dyn KvRead,
+        from: InodeId,
+        max: usize,
+    ) -> Result<InodePage, KvError> {
+        self.page(state, from, max, estimated_bytes)
+    }
+
+    fn page(
+        &self,
+        state: &dyn KvRead,
+        from: InodeId,
+        max: usize,
+        figure: fn(&InodeRecord) -> u64,
+    ) -> Result<InodePage, KvError> {
         let mut page = Vec::new();
         self.records(state).each(&self.keys.inodes(&(from..InodeId(u64::MAX))), |key, value| {
             let record: InodeRecord = read_value(key, value)?;
-            page.push((record.attributes.inode, record.entries()));
+            page.push((record.attributes.inode, figure(&record)));
             Ok(if page.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         })?;
         Ok(page)
+    }
+
+    /// Returns those of these intervals that the ministry owns, and in which it has no inode and no range for new ones.
+    pub fn vacant(
+        &self,
+        state: &dyn KvRead,
+        intervals: &[Range<InodeId>],
+    ) -> Result<Vec<Range<InodeId>>, KvError> {
+        let (records, mut found) = (self.records(state), Vec::new());
+        let fixed = records.fixed_numbers()?;
+        for of in intervals.iter().filter(|of| !fixed.overlaps(of)) {
+            if records.numbers(&self.keys.inodes(of), 1)?.is_empty()
+                && records
+                    .owned_from(of.start)?
+                    .is_some_and(|all| all.start <= of.start && of.end <= all.end)
+            {
+                found.push(of.clone());
+            }
+        }
+        Ok(found)
     }
 
     /// Returns the number of entries of an inode, if it is here.
     pub fn entry_count(&self, state: &dyn KvRead, inode: InodeId) -> Result<Option<u64>, KvError> {
         Ok(self.records(state).inode_here(inode)?.map(|record| record.entries()))
     }
+}
+
+/// Returns about how many bytes the records of an inode have.
+fn estimated_bytes(record: &InodeRecord) -> u64 {
+    let of = &record.attributes;
+    let chunks = (of.size / CHUNK_BYTES).min(of.allocated_bytes / BLOCK_BYTES as u64);
+    let content = if of.layout.is_chunked() { chunks * SMALL_RECORD_BYTES } else { of.size };
+    let backlinks = if record.directory.is_some() { 0 } else { of.links.saturating_sub(1) };
+    let names = u64::from(backlinks) * SMALL_RECORD_BYTES + record.entries() * DENTRY_BYTES;
+    INODE_BYTES + content + u64::from(record.xattr_bytes) + names
 }
 
 struct Selector<'a> {
@@ -131,7 +181,7 @@ impl Selector<'_> {
     }
 
     fn take(&mut self, record: &InodeRecord) -> Result<bool, KvError> {
-        let (of, inode) = (&record.attributes, record.attributes.inode);
+        let inode = record.attributes.inode;
         let is_wanted = record.is_orphan() || self.wanted.binary_search(&inode).is_ok();
         if !is_wanted || record.entries() > self.limits.entries || (self.limits.is_in_use)(inode) {
             return Ok(false);
@@ -140,12 +190,7 @@ impl Selector<'_> {
             self.found.locked.push(inode);
             return Ok(false);
         }
-        let chunks = (of.size / CHUNK_BYTES).min(of.allocated_bytes / BLOCK_BYTES as u64);
-        let content = if of.layout.is_chunked() { chunks * SMALL_RECORD_BYTES } else { of.size };
-        let backlinks = if record.directory.is_some() { 0 } else { of.links.saturating_sub(1) };
-        self.bytes += u64::from(backlinks) * SMALL_RECORD_BYTES;
-        self.bytes +=
-            INODE_BYTES + content + u64::from(record.xattr_bytes) + record.entries() * DENTRY_BYTES;
+        self.bytes += estimated_bytes(record);
         if record.is_directory() {
             let most = BATCH_BYTES_MAX / DENTRY_BYTES as usize;
             self.bytes += self.records.trash_count(inode, most)? as u64 * DENTRY_BYTES;

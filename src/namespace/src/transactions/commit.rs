@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use ministry_types::kv::{KvError, KvRead, Step};
-use ministry_types::operations::ChangeResult;
+use ministry_types::operations::{ChangeResult, Operation};
 use ministry_types::transactions::{Completion, PortableRecords, Prepared};
-use ministry_types::{ChangeStamp, Epoch, FsError, InodeId};
+use ministry_types::{ChangeStamp, Epoch, FsError, InodeId, mutant};
 
 use crate::apply::Refused;
 use crate::command::{Commit, CommitRecord, RequestKey, encode};
@@ -14,6 +14,14 @@ use crate::keys::{Keys, Travels};
 use crate::records::{Remote, read_value};
 use crate::sessions::Turn;
 use crate::{CommandReply, Namespace, Overlay};
+
+impl Commit {
+    /// Returns the number of the directory that it makes.
+    fn new_number(&self) -> Option<InodeId> {
+        let locked = self.others.first()?.set.inodes.first().copied();
+        locked.filter(|_| matches!(self.operation, Operation::Create { .. }))
+    }
+}
 
 impl Namespace {
     pub(super) fn commit(
@@ -39,12 +47,22 @@ impl Namespace {
         let Some((result, writes)) = self.run_rule(state, epoch, commit)? else {
             return Ok(CommandReply::Retry);
         };
-        let completions = self.distribute(state, &commit.others, writes);
+        let mut completions = self.distribute(state, &commit.others, writes);
+        // Nobody may find the name of a new directory before its owner has stored it.
+        let stays_locked =
+            commit.new_number().is_some() && !mutant!("new-name-is-unlocked-at-the-commit");
+        if stays_locked {
+            completions.push(Completion {
+                ministry: self.ministry,
+                lock: commit.lock,
+                writes: Vec::new(),
+            });
+        }
         let record = CommitRecord { id, request, completions, rename_mutex };
         state.put(self.keys.commit(request), encode(&record));
         let released = self.edit_transactions(state, |table| {
             table.commits += 1;
-            table.unlock(|lock| lock.number == commit.lock)
+            table.unlock(|lock| lock.number == commit.lock && !stays_locked)
         })?;
         self.after_unlock(state, &released, &PortableRecords::new())?;
         if has_slot {
@@ -65,6 +83,7 @@ impl Namespace {
         let table = self.transactions(state)?;
         let Some(own) = table.find(commit.lock) else { return Ok(None) };
         let mut joined = Overlay::new(state);
+        self.hide_entry_copy(&mut joined)?;
         for (key, value) in others.iter().flat_map(|other| &other.records) {
             if let Some(value) = value {
                 joined.put(self.keys.local(key), value.to_vec());
@@ -88,10 +107,16 @@ impl Namespace {
             (Overlay::new(&joined), ChangeStamp { time: commit.time, epoch });
         let ruled = self.attempt(&mut changed, &commit.caller, stamp, |work| {
             work.remote = Remote { inodes, ancestors: commit.ancestors.clone(), is_copy: false };
-            match commit.has_room {
+            work.number = commit.new_number();
+            let outcome = match commit.has_room {
                 true => work.carry_out(*session, operation),
                 false => work.carry_out_without_room(*session, operation),
+            }?;
+            if commit.new_number().is_some() {
+                // Its owner counts it instead.
+                work.count_objects(-1)?;
             }
+            Ok(outcome)
         })?;
         let has_second =
             operation.second_inode().map_or(Ok(false), |of| self.exists(&joined, of))?;

@@ -33,6 +33,9 @@ impl Namespace {
     ) -> Result<CommandReply, KvError> {
         match step {
             TransactionStep::Prepare(id, set) => return self.prepare(state, *id, set),
+            TransactionStep::PrepareNumber(id, bucket) => {
+                return self.prepare_number(state, *id, *bucket);
+            }
             TransactionStep::Commit(commit) => return self.commit(state, epoch, commit),
             TransactionStep::Finish(completion) => self.finish(state, completion)?,
             TransactionStep::Abort(id) => {

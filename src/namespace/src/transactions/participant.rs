@@ -2,7 +2,9 @@
 
 use std::ops::ControlFlow;
 
+use ministry_types::balance::bucket_of;
 use ministry_types::kv::{KvError, KvRead};
+use ministry_types::limits::INODE_BLOCK;
 use ministry_types::transactions::{Completion, LockSet, PortableRecords, Prepared, TransactionId};
 use ministry_types::{Caller, ChangeStamp, Epoch, FileKind, InodeId, Timestamp, mutant};
 
@@ -46,6 +48,25 @@ impl Namespace {
         };
         let (ministry, records) = (self.ministry, self.export(state, set)?);
         Ok(CommandReply::Prepared(Prepared { ministry, lock, set: set.clone(), records }))
+    }
+
+    /// Locks a number for a new directory. Each whole block has one in each bucket.
+    pub(super) fn prepare_number(
+        &self,
+        state: &mut Overlay<'_>,
+        id: TransactionId,
+        bucket: u8,
+    ) -> Result<CommandReply, KvError> {
+        let stamp = ChangeStamp { time: Timestamp::default(), epoch: Epoch(0) };
+        let block =
+            self.attempt(state, &Caller::root(), stamp, |work| work.take_block(INODE_BLOCK))?;
+        let mut numbers = block.map_or(0..0, |(first, end)| first.0..end.0).map(InodeId);
+        match numbers.find(|number| bucket_of(*number) == usize::from(bucket)) {
+            Some(number) => {
+                self.prepare(state, id, &LockSet { inodes: [number].into(), ..LockSet::default() })
+            }
+            None => Ok(CommandReply::Retry),
+        }
     }
 
     /// Returns all records that a rule can read about a set.
@@ -134,8 +155,14 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Takes over what a change of names changes in an inode.
+    /// Takes over what a change of names changes in an inode, or stores a new directory.
     fn merge(&mut self, changed: InodeRecord) -> Ruled<()> {
+        if changed.is_directory() && self.records().inode_here(changed.attributes.inode)?.is_none()
+        {
+            // The coordinator's epoch means nothing here.
+            self.write_inode(&InodeRecord { changed_in: self.epoch, ..changed });
+            return self.count_objects(1);
+        }
         let mut was_orphan = false;
         let record = self.edit_inode(changed.attributes.inode, |record| {
             was_orphan = record.is_orphan();

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use ministry_types::MinistryId;
-use ministry_types::balance::percent;
+use ministry_types::balance::{BalanceDetails, percent};
 use ministry_types::limits::{OPERATION_TIMEOUT, OWNERSHIP_INTERVALS_MAX};
 use ministry_types::migration::MigrationKind;
 use ministry_wire::admin::Status;
@@ -50,6 +50,17 @@ pub(super) fn of_migrations(status: &Status, found: &mut Findings) {
             format!("the ownership map is nearly full: {intervals} of {OWNERSHIP_INTERVALS_MAX} intervals"),
             "Splits and moves may stay incomplete. Merge ministries that have little to do.",
             Some("ministryctl ministries".to_owned()),
+        );
+    }
+}
+
+pub(super) fn of_waits(details: &BalanceDetails, found: &mut Findings) {
+    for (source, what) in &details.waits {
+        found.add(
+            Urgency::Notice,
+            format!("the migration from ministry {source} waits for {what}"),
+            "Programs go on. Repair what it waits for, or cancel it.",
+            Some(format!("ministryctl ministry cancel {source}")),
         );
     }
 }

@@ -30,6 +30,7 @@ pub fn of_health(health: &ClusterHealth, paths: &BTreeMap<InodeId, String>) -> V
     of_stores(health, &mut found);
     of_logs(health, &mut found);
     of_jobs(health, &mut found);
+    super::balancing::of_waits(&health.balance, &mut found);
     found.0
 }
 

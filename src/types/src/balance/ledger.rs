@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::settings::{Assignment, BalanceSettings, Limit, Mode, Rule, percent};
+use super::settings::{Assignment, BalanceSettings, Mode, Rule, percent};
+use super::waits::Waits;
+use crate::format::FeatureLevel;
 use crate::load::Permille;
 use crate::{LogIndex, MinistryId, NodeId, Timestamp};
 
@@ -31,7 +33,7 @@ pub struct Step {
     /// The node that gets one.
     pub to: Option<NodeId>,
     /// The nodes whose highest utilization is predicted. Empty: the prediction is the busy time of
-    /// the ministries' `apply`.
+    /// the ministries' `apply`, or their size.
     pub watched: Vec<NodeId>,
     /// That value before the order.
     pub before: Permille,
@@ -125,6 +127,11 @@ impl BalanceState {
         self.sigmas.get(&ministry).copied().unwrap_or(SIGMA_INITIAL)
     }
 
+    /// Returns the waiting times.
+    pub fn waits(&self, level: FeatureLevel) -> Waits<'_> {
+        Waits { settings: &self.settings, level }
+    }
+
     /// Returns whether a ministry is exempt from a rule.
     pub fn is_pinned(&self, ministry: MinistryId, rule: Rule) -> bool {
         self.pins.get(&ministry).is_some_and(|rules| rules.contains(&rule))
@@ -199,9 +206,10 @@ impl BalanceState {
     }
 
     /// Checks that no order has overtaken the decision for a step.
-    pub fn admits(&self, step: &Step, now: Timestamp) -> Result<(), String> {
-        let rest = self.settings.time(Limit::Rest);
-        let recent = self.ledger.values().filter(|entry| entry.age(now) < rest);
+    pub fn admits(&self, step: &Step, now: Timestamp, level: FeatureLevel) -> Result<(), String> {
+        let waits = self.waits(level);
+        let recent =
+            self.ledger.values().filter(|entry| entry.age(now) < waits.rest(entry.step.rule));
         let mut resting = recent.flat_map(|entry| entry.step.ministries());
         let why = if self.settings.mode != Mode::On {
             "balancing is not on"
@@ -228,10 +236,11 @@ impl BalanceState {
     pub fn update(
         &mut self,
         now: Timestamp,
+        level: FeatureLevel,
         exists: impl Fn(MinistryId) -> bool,
         is_changing: impl Fn(MinistryId) -> bool,
     ) {
-        let kept = self.settings.time(Limit::MergeAfter);
+        let kept = self.waits(level).memory();
         self.ledger.retain(|_, entry| {
             if entry.ended.is_none() && !is_changing(entry.step.ministry) {
                 entry.ended = Some(now);

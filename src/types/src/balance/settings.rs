@@ -126,7 +126,7 @@ pub enum Limit {
     ShrinkAfter,
     /// Load of two ministries below which they are merged.
     MergeBelow,
-    /// How long that must hold. No order is reversed sooner.
+    /// How long that must hold. If it is set, no order is reversed sooner.
     MergeAfter,
 }
 
@@ -152,8 +152,8 @@ impl Limit {
         Limit::MergeAfter,
     ];
 
-    /// Returns name, unit and default. Orders are checked against the defaults when they are
-    /// applied, so another default needs a feature level.
+    /// Returns name, unit and the value if none is stored. Orders are checked against these values when they are
+    /// applied, so they never change.
     fn definition(self) -> (&'static str, Unit, u32) {
         match self {
             Limit::Overloaded => ("overloaded", Unit::Percent, 85),
@@ -182,6 +182,14 @@ impl Limit {
 
     /// Returns the limit with its default value.
     pub fn by_default(self) -> Assignment {
+        match self {
+            // A load that returns each week keeps its ministries.
+            Limit::MergeAfter => Assignment { limit: self, value: 8 * DAY },
+            _ => self.unless_stored(),
+        }
+    }
+
+    fn unless_stored(self) -> Assignment {
         Assignment { limit: self, value: self.definition().2 }
     }
 
@@ -259,14 +267,21 @@ const ASCENDING: [(Limit, Limit, &str); 4] = [
 pub struct BalanceSettings {
     /// What becomes of decisions.
     pub mode: Mode,
-    /// The limits that differ from their defaults. A map, so that a new limit keeps the encoding.
+    /// The limits that differ from the defaults of level 2. A map, so that a new limit keeps the encoding.
     limits: BTreeMap<Limit, u32>,
 }
 
 impl BalanceSettings {
+    /// Returns the settings with the defaults of this release in place of those of feature level 2.
+    #[must_use]
+    pub fn upgraded(mut self) -> BalanceSettings {
+        self.limits.entry(Limit::MergeAfter).or_insert(Limit::MergeAfter.by_default().value);
+        self
+    }
+
     /// Returns a limit with its value.
     pub fn get(&self, limit: Limit) -> Assignment {
-        self.limits.get(&limit).map_or(limit.by_default(), |&value| Assignment { limit, value })
+        self.limits.get(&limit).map_or(limit.unless_stored(), |&value| Assignment { limit, value })
     }
 
     /// Returns a limit that is set in percent.
@@ -293,7 +308,7 @@ impl BalanceSettings {
             }
         }
         new.limits.extend(seen);
-        new.limits.retain(|limit, value| *value != limit.by_default().value);
+        new.limits.retain(|limit, value| *value != limit.unless_stored().value);
         for (low, high, otherwise) in ASCENDING {
             let (low, high) = (new.get(low), new.get(high));
             if low.value >= high.value {

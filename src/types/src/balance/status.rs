@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::resource::Resource;
 use super::settings::{BalanceSettings, Rule};
+use super::spread::Spreads;
 use crate::load::Permille;
 use crate::{MinistryId, NodeId};
 
@@ -25,6 +27,28 @@ pub struct BalanceStatus {
     pub unrelieved: Vec<Unrelieved>,
     /// The orders that would be given now, if the mode were not `advise`.
     pub advice: Vec<Advice>,
+}
+
+/// Completes [`BalanceStatus`], which is released.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BalanceDetails {
+    /// The nodes that have reported their load lately.
+    pub nodes: BTreeMap<NodeId, NodeResources>,
+    /// The size of each ministry's state, as far as it is known.
+    pub bytes: BTreeMap<MinistryId, u64>,
+    /// The spread directories.
+    pub spreads: Spreads,
+    /// What migrations have been waiting for, by their sources.
+    pub waits: BTreeMap<MinistryId, String>,
+}
+
+/// How much a node uses of each resource.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeResources {
+    /// The used parts.
+    pub used: BTreeMap<Resource, Permille>,
+    /// The resources that hold its ministries back.
+    pub short: BTreeSet<Resource>,
 }
 
 /// The load of a node.

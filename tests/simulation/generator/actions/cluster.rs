@@ -42,6 +42,16 @@ pub fn split_at(stage: &mut Stage<'_>, root: InodeId) -> Option<()> {
     migrate(stage, MigrationGoal::Split { roots: vec![root], nodes: Vec::new() })
 }
 
+/// Spreads a directory, or now and then ends the spread that there is.
+pub fn spread(stage: &mut Stage<'_>) -> Option<()> {
+    let (directory, ministries) = match stage.run.routing().spreads.all().keys().next().copied() {
+        Some(directory) => stage.one_in(3).then_some((directory, None))?,
+        None if stage.run.map().ministries.len() > MINISTRIES_MAX => return None,
+        None => (stage.object(Actor::OPERATOR, Object::is_directory)?, Some(2)),
+    };
+    stage.operate(|operator| async move { operator.spread(directory, ministries).await })?
+}
+
 pub fn move_directory(stage: &mut Stage<'_>) -> Option<()> {
     let root = stage.object(Actor::OPERATOR, Object::is_directory)?;
     let target = other_ministry(stage, stage.run.map().ownership.owner(root)?)?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ministry_client::{FileHandle, OpenFlags, SetAttributes, SpaceChange, Usage};
+use ministry_client::{FileHandle, OpenFlags, RegionMode, SetAttributes, SpaceChange, Usage};
 use ministry_types::limits::INLINE_BYTES_MAX;
 use ministry_types::{FileKind, FsError, InodeId};
 
@@ -115,6 +115,27 @@ pub fn write_to(stage: &mut Stage<'_>, file: OpenFile) -> Option<()> {
     let data = bytes.clone().into();
     stage.change(who, (inode, offset, length, flags.append), verdict, |client, _| async move {
         client.write(&handle, asked as u64, data).await
+    })?;
+    stage.model[inode].write(offset, &bytes);
+    Some(())
+}
+
+/// Overwrites a range in four parts, under a lock on it.
+pub fn write_locked(stage: &mut Stage<'_>) -> Option<()> {
+    let OpenFile { who, inode, handle, .. } =
+        draw_file(stage, stage.current, OpenFlags::READ_WRITE)?;
+    let offset = draw_offset(stage, inode);
+    let length =
+        stage.model[inode].content.len().checked_sub(offset + 1)?.min(draw_size(stage)) + 1;
+    let (verdict, bytes) = (growing(stage, who, inode, offset + length)?, stage.bytes(length));
+    let (data, range, part) =
+        (bytes.clone(), offset as u64..(offset + length) as u64, length.div_ceil(4));
+    stage.change(who, (inode, offset, length), verdict, |client, _| async move {
+        let lock = client.lock_region(&handle, range.clone(), RegionMode::Write).await?;
+        for (at, data) in range.step_by(part).zip(data.chunks(part)) {
+            lock.write(at, data.to_vec().into()).await?;
+        }
+        lock.unlock().await
     })?;
     stage.model[inode].write(offset, &bytes);
     Some(())

@@ -73,7 +73,7 @@ impl EphemeralExpiry<'_> {
         };
         self.minister.check_ownership(&[parent])?;
         let reply = match self.minister.needs_transaction(&request).await? {
-            true => self.minister.coordinate(request).await?,
+            true => self.minister.coordinate(request, None).await?,
             false => self.minister.change_locally(request, None).await?,
         };
         let Ok(Outcome::Unlinked { .. }) = reply.result else { return Err(busy()) };

@@ -1,14 +1,18 @@
 //! The background jobs of a reign. Each owns its state, and borrows the minister. None waits for another.
 
+mod census;
 mod claims;
 mod cleanup;
 mod ephemerals;
 mod learners;
 mod load;
+mod locator;
 mod orphans;
 mod reclaim;
 mod removal;
 mod settling;
+mod spreading;
+mod tidying;
 mod trash;
 mod upkeep;
 mod usage;
@@ -80,6 +84,7 @@ impl<'a> Jobs<'a> {
             )),
             runner.run(reign, "migration", || migration::Migrator::new(minister)),
             runner.run(reign, "batches", || migration::Finisher::new(minister, &self.batch_age)),
+            runner.run(reign, "copied-entries", || migration::CopyCleaner { minister }),
             runner.run(reign, "removal", || removal::TreeRemoval::new(minister)),
             runner.run(reign, "feed", || feed::Publisher::new(minister)),
             runner.run(reign, "trash", || trash::TrashExpiry::new(minister, self)),
@@ -92,6 +97,9 @@ impl<'a> Jobs<'a> {
             runner.run(reign, "quotas", || usage::QuotaWatch::new(minister)),
             runner.run(reign, "totals", || usage::TotalsWatch { minister }),
             runner.run(reign, "load", || load::LoadTracker::new(minister)),
+            runner.run(reign, "census", || census::Census::new(minister)),
+            runner.run(reign, "spreading", || spreading::Spreader::new(minister)),
+            runner.run(reign, "tidying", || tidying::Tidier::new(minister)),
             runner.run(reign, "clerks", || learners::Learners::new(&minister.member)),
         );
     }

@@ -13,7 +13,7 @@ use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::gate::Withheld;
-use super::walk::entries_max;
+use super::waiting::Waiting;
 use crate::minister::Minister;
 use crate::minister::drain::Drain;
 use crate::minister::state::leases::busy;
@@ -32,6 +32,7 @@ pub(super) struct Freezer<'a> {
     pub migration: &'a Migration,
     pub batch: BatchNumber,
     pub inodes_max: usize,
+    pub waiting: &'a Waiting<'a>,
 }
 
 /// A batch that is frozen.
@@ -42,12 +43,8 @@ pub(super) struct Frozen {
 }
 
 impl Freezer<'_> {
-    /// Freezes the first of the wanted inodes. `None`: none of them can move now.
-    ///
-    /// # Cancel safety
-    ///
-    /// Not cancel safe: requests must stay blocked until the outcome is known.
-    pub async fn freeze(&self, wanted: &Arc<[InodeId]>) -> Result<Option<Frozen>, Refusal> {
+    /// Selects the first of the wanted inodes that can move now.
+    pub async fn choose(&self, wanted: &Arc<[InodeId]>) -> Result<Selection, Refusal> {
         let minister = self.minister;
         // Before leases are withheld, because a dead mount takes seconds.
         self.await_sessions().await?;
@@ -55,10 +52,23 @@ impl Freezer<'_> {
         // A lease on locks can outlast them. The next pass finds these files free.
         let locked = first.locked.iter().take(LOCK_RECALLS_MAX);
         join_all(locked.map(|inode| minister.recall_locks(SessionId::default(), *inode))).await;
-        if first.inodes.is_empty() {
+        Ok(first)
+    }
+
+    /// Freezes what was chosen. `None`: none of it can move.
+    ///
+    /// # Cancel safety
+    ///
+    /// Not cancel safe: requests must stay blocked until the outcome is known.
+    pub async fn freeze(
+        &self,
+        wanted: &Arc<[InodeId]>,
+        chosen: Selection,
+    ) -> Result<Option<Frozen>, Refusal> {
+        if chosen.inodes.is_empty() {
             return Ok(None);
         }
-        let mut numbers = first.numbers;
+        let (minister, mut numbers) = (self.minister, chosen.numbers);
         let withheld = Withheld::new(minister, numbers.clone());
         self.release_reservations(&numbers).await?;
         for limit in BLOCK_TIMES.map(Duration::from_millis) {
@@ -82,6 +92,7 @@ impl Freezer<'_> {
                 }
             }
             withheld.set(Gate { numbers: numbers.clone(), is_blocked: false });
+            self.waiting.note(|| "requests on its next inodes to end".to_owned());
             sleep(since.elapsed()).await;
         }
         Err(busy())
@@ -95,6 +106,24 @@ impl Freezer<'_> {
         is_frozen.then_some(Frozen { selection, since }).ok_or_else(busy)
     }
 
+    /// Freezes those of these intervals that still have no inodes. Not cancel safe.
+    ///
+    /// A directory elsewhere can give a number to a new inode until the freeze, as in the gaps of any batch.
+    pub async fn freeze_vacant(&self, numbers: InodeSet) -> Result<Option<Frozen>, Refusal> {
+        self.await_sessions().await?;
+        self.release_reservations(&numbers).await?;
+        let withheld = Withheld::new(self.minister, numbers.clone());
+        withheld.set(Gate { numbers: numbers.clone(), is_blocked: true });
+        let vacant = self
+            .minister
+            .scan(move |namespace, state| namespace.vacant(state, numbers.intervals()));
+        match InodeSet::from(vacant.await?) {
+            numbers if numbers.is_empty() => Ok(None),
+            _ if !self.has_all_sessions() => Err(busy()),
+            numbers => self.freeze_unused(numbers).await.map(Some),
+        }
+    }
+
     async fn select(
         &self,
         wanted: &Arc<[InodeId]>,
@@ -102,7 +131,7 @@ impl Freezer<'_> {
         stays: fn(&Minister, InodeId) -> bool,
     ) -> Result<Selection, Refusal> {
         let (minister, wanted) = (Arc::clone(self.minister), Arc::clone(wanted));
-        let (inodes, entries) = (self.inodes_max, entries_max(self.migration.options));
+        let (inodes, entries) = (self.inodes_max, minister.entries_max(self.migration.options));
         let within = within.cloned();
         let selected = self.minister.scan(move |namespace, state| {
             let is_outside = |inode| within.as_ref().is_some_and(|of| !of.contains(inode));
@@ -125,7 +154,14 @@ impl Freezer<'_> {
             state.migration.notices.has_confirmed(session, self.migration, InodeId(0))
                 || mutant!("freeze-without-sessions-at-the-target")
         };
-        sessions.living().into_iter().all(has_joined) && sessions.ending().is_empty()
+        let absent: Vec<_> = sessions.living().into_iter().filter(|it| !has_joined(*it)).collect();
+        if !sessions.ending().is_empty() {
+            self.waiting.note(|| {
+                "the storage nodes to fence the files of a client that has gone".to_owned()
+            });
+            return false;
+        }
+        self.waiting.for_clients(&absent, "reach the minister of the target")
     }
 
     async fn await_sessions(&self) -> Result<(), Refusal> {
@@ -154,7 +190,12 @@ impl Freezer<'_> {
         let is_released = |(session, end): (&SessionId, &InodeId)| {
             notices.has_confirmed(*session, self.migration, *end) || has_ended(*session)
         };
-        self.until(2 * SESSION_TIMEOUT, || reserved.iter().all(is_released)).await?;
+        let holders =
+            || Vec::from_iter(reserved.iter().filter(|it| !is_released(*it)).map(|(of, _)| *of));
+        self.until(2 * SESSION_TIMEOUT, || {
+            self.waiting.for_clients(&holders(), "send its changes")
+        })
+        .await?;
         let step = MigrationStep::ReleaseNumbers(reserved.into_iter().collect());
         minister.log_migration(step).await.map(drop)
     }

@@ -4,9 +4,12 @@
 //! |---|---|
 //! | `gate` | holds the requests for a batch back |
 //! | `walk` | finds the inodes of the subtrees |
-//! | `plan` | decides which of them are next |
+//! | `vacancies` | finds the intervals without inodes |
+//! | `plan` | decides which inodes are next |
+//! | `entry_copy` | copies the entries of a large directory ahead |
 //! | `freeze` | takes a batch away from the clients |
 //! | `transfer` | copies it, and carries the decision out |
+//! | `waiting` | tells what the migration waits for |
 //! | `source` | runs these for the president |
 //!
 //! # Invariants
@@ -18,11 +21,14 @@
 //! Only frozen batches are in the log, so a new minister walks again. Without a majority of the
 //! electors, a frozen batch stays frozen.
 
+mod entry_copy;
 mod freeze;
 mod gate;
 mod plan;
 mod source;
 mod transfer;
+pub(super) mod vacancies;
+mod waiting;
 mod walk;
 
 use ministry_namespace::{Command, CommandReply, MigrationStep};
@@ -31,6 +37,7 @@ use ministry_wire::minister::Refusal;
 
 use super::Minister;
 use super::state::leases::busy;
+pub(super) use entry_copy::CopyCleaner;
 pub(super) use source::Migrator;
 pub(super) use transfer::Finisher;
 

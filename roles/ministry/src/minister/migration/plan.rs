@@ -18,6 +18,8 @@ use tokio::time::{Instant, sleep};
 use super::walk::Walk;
 use crate::minister::Minister;
 
+/// Size of the first batch. Below it, a pause consists of commits and does not shrink.
+pub(super) const BATCH_INODES_MIN: usize = 512;
 /// Passes that a migration makes before it leaves inodes behind.
 const PASSES_MIN: u32 = 3;
 /// Further passes follow for so long. A client needs two seconds to return the right to write to an idle file.
@@ -108,6 +110,7 @@ impl Plan {
                 }
             }
             if !self.urgent.is_empty() {
+                self.fill_up(minister).await?;
                 self.last = Origin::Urgent;
                 return Ok(first(&self.urgent));
             }
@@ -119,6 +122,21 @@ impl Plan {
                 return Ok(Next::End(remainder));
             }
         }
+    }
+
+    /// Adds inodes of the pass to a few urgent ones. Each batch costs several commits, and under load there are always
+    /// active directories, so the pass would otherwise never advance.
+    async fn fill_up(&mut self, minister: &Minister) -> Result<(), Refusal> {
+        if self.passes == 0 && self.queue.is_empty() {
+            self.walk_on(minister).await?;
+        }
+        let count = BATCH_INODES_MIN.saturating_sub(self.urgent.len()).min(self.queue.len());
+        if count > 0 {
+            let all: BTreeSet<InodeId> =
+                self.urgent.drain(..).chain(self.queue.drain(..count)).collect();
+            self.urgent.extend(all);
+        }
+        Ok(())
     }
 
     /// Returns the changed directories of the subtrees, with their ancestors in them.
@@ -135,6 +153,10 @@ impl Plan {
         for path in paths.into_iter().flatten() {
             let top = path.iter().rposition(|of| is_merge || self.inside.contains(of));
             found.extend(&path[..top.map_or(0, |top| top + 1)]);
+        }
+        // The siblings of a busy root are about as busy.
+        if !found.is_empty() {
+            found.extend(&self.migration.roots);
         }
         let map = Arc::clone(&minister.member.context.map.borrow());
         found.retain(|of| map.ownership.owner(*of) == Some(self.migration.source));
@@ -155,7 +177,7 @@ impl Plan {
         if self.active.is_empty() {
             return Ok(());
         }
-        let mut walk = Walk::new(&self.active, target, self.migration.options);
+        let mut walk = Walk::new(&self.active, minister.entries_max(self.migration.options));
         walk.descends = false;
         walk.found.extend(&self.urgent);
         while !walk.has_ended() {
@@ -171,9 +193,10 @@ impl Plan {
             self.deadline.get_or_insert_with(|| Instant::now() + PATIENCE);
             sleep(PASS_PAUSE).await;
         }
-        let Migration { roots, target, options, kind, .. } = &self.migration;
+        let Migration { roots, options, kind, .. } = &self.migration;
         let is_merge = *kind == MigrationKind::Merge;
-        let walk = self.walk.get_or_insert_with(|| Walk::new(roots, Some(*target), *options));
+        let walk =
+            self.walk.get_or_insert_with(|| Walk::new(roots, minister.entries_max(*options)));
         let entered = walk.step(minister).await?;
         self.note_inside(entered);
         let Some(mut walk) = self.walk.take_if(|walk| walk.has_ended()) else { return Ok(None) };

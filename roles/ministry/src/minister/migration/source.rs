@@ -14,9 +14,12 @@ use ministry_wire::migration::{
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::entry_copy::EntryCopy;
 use super::freeze::{Freezer, Frozen};
-use super::plan::{Next, Plan};
+use super::plan::{BATCH_INODES_MIN, Next, Plan};
 use super::transfer::export;
+use super::vacancies;
+use super::waiting::Waiting;
 use super::walk::Walk;
 use crate::minister::Minister;
 use crate::minister::accession::take_ranges;
@@ -25,8 +28,6 @@ use crate::runner::{Backoff, Failure, Job, Step, until};
 
 /// After a longer pause of its inodes, the next batch has half the size.
 const PAUSE_GOAL: Duration = Duration::from_millis(200);
-/// Size of the first batch. Below it, a pause consists of commits and does not shrink.
-const BATCH_INODES_MIN: usize = 512;
 /// Pause after a step that could not be made.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Longest rest between two batches of an overloaded node.
@@ -48,7 +49,7 @@ impl Minister {
 
     /// Counts what a migration would move. Cancel safe.
     pub(crate) async fn survey(&self, request: SurveyRequest) -> Result<Survey, Refusal> {
-        let mut walk = Walk::new(&request.roots, request.target, request.options);
+        let mut walk = Walk::new(&request.roots, self.entries_max(request.options));
         let began = Instant::now();
         while !walk.has_ended() && began.elapsed() < SURVEY_TIME_MAX / 2 {
             walk.step(self).await?;
@@ -130,6 +131,11 @@ struct Source<'a> {
     inodes_max: usize,
     /// Size of the ownership map at which a split or move stops.
     intervals_max: usize,
+    /// Where a move of vacant intervals goes on.
+    vacant_from: Option<InodeId>,
+    /// The large directory that is the next batch.
+    copy: Option<EntryCopy>,
+    waiting: Arc<Waiting<'a>>,
 }
 
 impl Drop for Source<'_> {
@@ -144,7 +150,17 @@ impl<'a> Source<'a> {
         let used = minister.member.context.map.borrow().ownership.intervals().len();
         let (plan, intervals_max) = (Plan::new(&migration), used.midpoint(OWNERSHIP_INTERVALS_MAX));
         minister.state.migration.active.take();
-        Some(Source { minister, migration, plan, inodes_max: BATCH_INODES_MIN, intervals_max })
+        let (vacant_from, waiting) = (Some(InodeId(0)), Arc::new(Waiting::new(minister)));
+        Some(Source {
+            minister,
+            migration,
+            plan,
+            inodes_max: BATCH_INODES_MIN,
+            intervals_max,
+            vacant_from,
+            copy: None,
+            waiting,
+        })
     }
 
     /// Returns the request for the open batch, unless it is answered. Else waits for news.
@@ -181,31 +197,112 @@ impl<'a> Source<'a> {
             self.answer(request, BatchStatus::Failed);
             return Ok(());
         }
-        minister.opened().await?;
-        minister.await_thaw().await?;
+        let waiting = &Arc::clone(&self.waiting);
+        let awaits = |what: &'static str| move |_: &Refusal| waiting.note(|| what.to_owned());
+        minister
+            .opened()
+            .await
+            .inspect_err(awaits("the clients of the source to reach its new minister"))?;
+        minister.await_thaw().await.inspect_err(awaits("the decision about the last batch"))?;
         // So that little is left for the pause of the batch.
-        minister.drain_outbox().await?;
+        minister
+            .drain_outbox()
+            .await
+            .inspect_err(awaits("other ministries to take the events of watches"))?;
         let limit = migration.options.batch_inodes.map_or(usize::MAX, |limit| limit as usize);
         let freezer =
-            Freezer { minister, migration, batch, inodes_max: self.inodes_max.min(limit) };
+            Freezer { minister, migration, batch, inodes_max: self.inodes_max.min(limit), waiting };
         let is_merge = migration.kind == MigrationKind::Merge;
-        match self.plan.next(minister).await? {
+        if !is_merge && migration.roots.is_empty() {
+            return self.tidy(request, &freezer).await;
+        }
+        self.copy.take_if(|copy| copy.batch != batch);
+        if let Some(directory) = self.copy.as_ref().map(EntryCopy::directory) {
+            return self.copy_ahead(request, &freezer, directory).await;
+        }
+        match self
+            .plan
+            .next(minister)
+            .await
+            .inspect_err(awaits("another ministry to list its directories"))?
+        {
             Next::Batch(_) if !is_merge && self.is_map_full() => {
                 let remainder = Remainder { is_map_full: true, ..Remainder::default() };
                 self.answer(request, BatchStatus::Ended(remainder));
             }
-            Next::Batch(wanted) => {
-                let last = wanted.last().copied().unwrap_or_default();
-                match freezer.freeze(&wanted.into()).await? {
-                    Some(frozen) => self.transfer(request, frozen).await?,
-                    None => self.plan.advance(last),
-                }
-            }
+            Next::Batch(wanted) => self.hand_over(request, &freezer, wanted.into()).await?,
             Next::End(remainder) if is_merge && remainder == Remainder::default() => {
                 self.dissolve(request, &freezer).await?;
             }
             Next::End(remainder) => self.answer(request, BatchStatus::Ended(remainder)),
         }
+        Ok(())
+    }
+
+    /// Hands the first of the wanted inodes over, or begins to copy the entries of the first.
+    async fn hand_over(
+        &mut self,
+        request: BatchRequest,
+        freezer: &Freezer<'_>,
+        wanted: Arc<[InodeId]>,
+    ) -> Result<(), Refusal> {
+        let chosen = freezer.choose(&wanted).await?;
+        // A directory that is too large for a batch with others is always the first.
+        if let Some(first) = chosen.inodes.first().filter(|_| self.copy.is_none()) {
+            self.copy =
+                EntryCopy::begin(self.minister, &self.migration, request.batch, *first).await?;
+            if self.copy.is_some() {
+                return Ok(());
+            }
+        }
+        match freezer.freeze(&wanted, chosen).await? {
+            Some(frozen) => self.transfer(request, frozen).await?,
+            None => self.plan.advance(wanted.last().copied().unwrap_or_default()),
+        }
+        self.copy = None;
+        Ok(())
+    }
+
+    /// Copies the next entries of a large directory, and in the end hands it over.
+    async fn copy_ahead(
+        &mut self,
+        request: BatchRequest,
+        freezer: &Freezer<'_>,
+        directory: InodeId,
+    ) -> Result<(), Refusal> {
+        let Some(copy) = self.copy.as_mut().filter(|copy| !copy.has_caught_up()) else {
+            return self.hand_over(request, freezer, [directory].into()).await;
+        };
+        let began = Instant::now();
+        copy.advance(self.minister).await.inspect_err(|_| self.fail(request))?;
+        self.waiting.end();
+        if request.is_paced {
+            sleep(began.elapsed().min(REST_MAX)).await;
+        }
+        Ok(())
+    }
+
+    /// Has a batch aborted that the target has not stored.
+    fn fail(&self, request: BatchRequest) {
+        self.waiting.note(|| "the minister of the target to store a batch".to_owned());
+        self.answer(request, BatchStatus::Failed);
+    }
+
+    /// Hands the next vacant intervals that border on the target over to it.
+    async fn tidy(&mut self, request: BatchRequest, freezer: &Freezer<'_>) -> Result<(), Refusal> {
+        let Some(from) = self.vacant_from else {
+            self.answer(request, BatchStatus::Ended(Remainder::default()));
+            return Ok(());
+        };
+        let map = Arc::clone(&self.minister.member.context.map.borrow());
+        let (mut vacant, next) = vacancies::page(self.minister, &map, from).await?;
+        vacant.retain(|of| vacancies::neighbours(&map, of).contains(&self.migration.target));
+        if !vacant.is_empty()
+            && let Some(frozen) = freezer.freeze_vacant(vacant.into()).await?
+        {
+            self.transfer(request, frozen).await?;
+        }
+        self.vacant_from = next;
         Ok(())
     }
 
@@ -219,9 +316,10 @@ impl<'a> Source<'a> {
     async fn transfer(&mut self, request: BatchRequest, frozen: Frozen) -> Result<(), Refusal> {
         let (minister, Frozen { selection, since }) = (self.minister, frozen);
         minister.reached("frozen", request.batch);
-        let inodes =
-            export(minister, self.migration.target, request.batch, &selection.numbers).await;
-        let inodes = inodes.inspect_err(|_| self.answer(request, BatchStatus::Failed))?;
+        let (target, copy) = (self.migration.target, self.copy.take());
+        let inodes = export(minister, target, request.batch, &selection.numbers, copy).await;
+        let inodes = inodes.inspect_err(|_| self.fail(request))?;
+        self.waiting.end();
         minister.reached("imported", request.batch);
         let left = self.plan.left().saturating_sub(inodes);
         self.answer(request, BatchStatus::Imported { numbers: selection.numbers, inodes, left });
@@ -259,7 +357,14 @@ impl<'a> Source<'a> {
         take_ranges(&minister.member, minister.epoch).await?;
         let owned = minister.scan(|namespace, state| namespace.owned(state)).await?;
         if !owned.is_empty() {
-            if !minister.log_migration(MigrationStep::RetireRanges).await? {
+            // A transaction can make a directory with a number that it has taken before.
+            let is_empty = || {
+                minister.read(|state| {
+                    Ok(namespace.transactions(state)?.locks().is_empty()
+                        && namespace.objects(state)? == 0)
+                })
+            };
+            if !minister.log_migration(MigrationStep::RetireRanges).await? || !is_empty()? {
                 return Err(busy());
             }
             let numbers = owned.intervals().iter().take(BATCH_INTERVALS_MAX).cloned().collect();
@@ -273,6 +378,9 @@ impl<'a> Source<'a> {
                     && namespace.transactions(state)?.is_empty())
             })?;
         if !is_idle {
+            if self.waiting.for_clients(&minister.sessions.living(), "leave the source") {
+                self.waiting.note(|| "the last purges and transactions of the source".to_owned());
+            }
             return Err(busy());
         }
         minister.linearize().await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use metrics::Gauge;
 use ministry_namespace::{FrozenBatch, MigrationStep};
+use ministry_types::format::FeatureLevel;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::migration::BatchNumber;
 use ministry_types::routing::Routing;
@@ -13,6 +14,7 @@ use ministry_wire::migration::ImportRequest;
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, timeout};
 
+use super::entry_copy::EntryCopy;
 use crate::minister::Minister;
 use crate::minister::accession::take_ranges;
 use crate::minister::state::leases::busy;
@@ -27,14 +29,22 @@ pub(super) async fn export(
     target: MinistryId,
     batch: BatchNumber,
     numbers: &InodeSet,
+    copy: Option<EntryCopy>,
 ) -> Result<u64, Refusal> {
     minister.drain_before_export().await?;
+    let has_entries = copy.is_some();
+    if let Some(copy) = copy {
+        copy.complete(minister, numbers).await?;
+    }
     let (namespace, mut view) =
         (*minister.member.machine.namespace(), minister.member.machine.view());
-    let (mut next, mut part, mut inodes) = (Some(Vec::new()), 0, 0);
+    let (mut next, mut part, mut inodes) = (Some(Vec::new()), u32::from(has_entries), 0);
     while let Some(from) = next {
         let all = numbers.clone();
-        let read = move || (namespace.export_part(&*view, &all, &from), view);
+        let read = move || match has_entries {
+            true => (namespace.export_without_entries(&*view, &all, &from), view),
+            false => (namespace.export_part(&*view, &all, &from), view),
+        };
         let exported;
         (exported, view) = minister.member.context.threads.call(read).await.ok_or_else(busy)?;
         let exported = exported.map_err(|error| minister.member.unreadable(&error))?;
@@ -66,11 +76,7 @@ impl Minister {
     /// Logs a part of a batch for this ministry. Cancel safe: the source then has the batch aborted.
     pub(crate) async fn import(&self, request: ImportRequest) -> Result<(), Refusal> {
         let ImportRequest { batch, numbers, part, records, is_last, level, volumes, .. } = request;
-        // The clients of the batch would wait for the reclaim.
-        if !self.is_open() || self.member.context.disk.is_short() {
-            return Err(busy());
-        }
-        self.reach_level(level).await?;
+        self.admit_records(level).await?;
         self.await_volumes(volumes).await?;
         if part == 0 {
             self.await_thaw().await?;
@@ -78,6 +84,15 @@ impl Minister {
         let step = MigrationStep::Import { batch, numbers, part, records, is_last };
         let is_stored = self.log_migration(step).await?;
         (is_stored && self.has_numbers().await?).then_some(()).ok_or_else(busy)
+    }
+
+    /// Fails unless this ministry can take the records of a source with this level.
+    pub(super) async fn admit_records(&self, level: FeatureLevel) -> Result<(), Refusal> {
+        // The clients of the batch would wait for the reclaim.
+        if !self.is_open() || self.member.context.disk.is_short() {
+            return Err(busy());
+        }
+        self.reach_level(level).await
     }
 
     /// Returns whether files can be created here. A merge that is cancelled in its last step leaves a ministry

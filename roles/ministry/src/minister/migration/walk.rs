@@ -1,12 +1,11 @@
 //! Finds the inodes that a migration must still move. A walk takes no lease back, so it can be outdated.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ministry_namespace::Namespace;
 use ministry_types::kv::{KvError, KvRead};
-use ministry_types::limits::MIGRATED_ENTRIES_MAX;
-use ministry_types::migration::MigrationOptions;
-use ministry_types::{FileKind, InodeId, MinistryId};
+use ministry_types::{FileKind, InodeId, MinistryId, mutant};
 use ministry_wire::migration::Children;
 use ministry_wire::minister::Refusal;
 
@@ -18,14 +17,8 @@ const STEP_ENTRIES: usize = 1 << 14;
 /// Inodes after which a walk stops, at eight bytes each. The next one finds the rest.
 const FOUND_MAX: usize = 1 << 22;
 
-/// Returns the largest number of entries with which a directory moves.
-pub(super) fn entries_max(options: MigrationOptions) -> u64 {
-    if options.large_directories { u64::MAX } else { MIGRATED_ENTRIES_MAX }
-}
-
 /// A walk through subtrees, or through all inodes of the source.
 pub(super) struct Walk {
-    target: Option<MinistryId>,
     entries_max: u64,
     /// Directories to list, each after a cookie.
     pending: Vec<(InodeId, u64)>,
@@ -41,10 +34,9 @@ pub(super) struct Walk {
 
 impl Walk {
     /// Without roots, it finds all inodes.
-    pub fn new(roots: &[InodeId], target: Option<MinistryId>, options: MigrationOptions) -> Walk {
+    pub fn new(roots: &[InodeId], entries_max: u64) -> Walk {
         Walk {
-            target,
-            entries_max: entries_max(options),
+            entries_max,
             pending: roots.iter().map(|root| (*root, 0)).collect(),
             cursor: roots.is_empty().then_some(InodeId(0)),
             descends: true,
@@ -77,28 +69,27 @@ impl Walk {
         let map = Arc::clone(&minister.member.context.map.borrow());
         let (source, rest) =
             (minister.member.ministry, self.pending.len().saturating_sub(STEP_DIRECTORIES));
-        let of = |owner| -> Vec<(InodeId, u64)> {
-            let next = self.pending[rest..].iter().copied();
-            next.filter(|(directory, _)| map.ownership.owner(*directory) == Some(owner)).collect()
-        };
-        let mut remote = Children::default();
-        if let Some((target, moved)) = self.target.map(|target| (target, of(target)))
-            && !moved.is_empty()
-        {
-            remote = minister
-                .call_minister(target, |node, context| async move {
-                    node.children(context, target, moved).await
-                })
-                .await?;
+        let mut by_owner = BTreeMap::<MinistryId, Vec<(InodeId, u64)>>::new();
+        for next in &self.pending[rest..] {
+            by_owner.entry(map.ownership.owner(next.0).unwrap_or(source)).or_default().push(*next);
         }
-        let (here, entries_max) = (of(source), self.entries_max);
+        let (here, entries_max) = (by_owner.remove(&source).unwrap_or_default(), self.entries_max);
+        // The source can have inodes below the directories of any ministry of its pool.
+        let pool = |id: &MinistryId| map.ministries.get(id).map(|entry| entry.pool);
+        by_owner
+            .retain(|owner, _| pool(owner) == pool(&source) && !mutant!("walk-ends-at-a-border"));
+        let mut remote = Vec::new();
+        for (owner, directories) in by_owner {
+            remote.push(minister.children_at(owner, directories).await?);
+        }
         let listed =
             minister.scan(move |namespace, state| list(namespace, state, &here, entries_max));
         let Listed { children, small, large } = listed.await?;
         let entered = self.pending.drain(rest..).map(|(directory, _)| directory).collect();
         self.found.extend(small);
         self.large.extend(large);
-        for Children { directories, mut files, unfinished } in [children, remote] {
+        for Children { directories, mut files, unfinished } in [children].into_iter().chain(remote)
+        {
             files.retain(|file| map.ownership.owner(*file) == Some(source));
             self.found.append(&mut files);
             self.pending.extend(unfinished);
@@ -162,7 +153,22 @@ fn list(
 }
 
 impl Minister {
-    /// Lists directories that have moved here, for the walk of their source.
+    /// Lists directories of any ministry, each after a cookie.
+    pub(in crate::minister) async fn children_at(
+        &self,
+        owner: MinistryId,
+        directories: Vec<(InodeId, u64)>,
+    ) -> Result<Children, Refusal> {
+        if owner == self.member.ministry {
+            return self.children(directories).await;
+        }
+        self.call_minister(owner, |node, context| async move {
+            node.children(context, owner, directories).await
+        })
+        .await
+    }
+
+    /// Lists directories of this ministry.
     pub(crate) async fn children(
         &self,
         directories: Vec<(InodeId, u64)>,

@@ -21,6 +21,8 @@ pub struct MigrationState {
     pub status: watch::Sender<Option<(BatchNumber, BatchStatus)>>,
     pub notices: Notices,
     pub active: ActiveDirectories,
+    /// Busy subdirectories of spread directories.
+    pub busy_children: ActiveDirectories,
 }
 
 /// Numbers on which no lease is granted.
@@ -95,12 +97,12 @@ impl Notices {
     }
 }
 
-/// Directories whose names have changed lately.
+/// Directories that were used lately.
 #[derive(Debug, Default)]
 pub struct ActiveDirectories(Mutex<Option<BTreeSet<InodeId>>>);
 
 impl ActiveDirectories {
-    /// Records a change, if a migration wants to know.
+    /// Records one, if anybody wants to know.
     pub fn note(&self, directory: InodeId) {
         if let Some(all) = self.0.lock().as_mut().filter(|all| all.len() < BATCH_INTERVALS_MAX) {
             all.insert(directory);

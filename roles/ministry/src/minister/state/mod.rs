@@ -6,6 +6,7 @@ pub mod claims;
 pub mod cleanup_pacing;
 pub mod closing_locks;
 pub mod cursor;
+pub mod dealer;
 pub mod feed;
 pub mod leases;
 pub mod migration;
@@ -65,6 +66,8 @@ pub(super) struct ReignState {
     pub reclaim: Reclaim,
     /// The clerks to which clients are sent.
     pub referrals: Referrals,
+    /// The buckets for new subdirectories of spread directories.
+    pub dealer: dealer::Dealer,
     /// Which removed files the sessions have checked.
     pub orphans: OrphanChecks,
     /// The files whose locks may end soon.
@@ -104,6 +107,7 @@ impl ReignState {
             confirmed_volumes: AtomicU64::new(0),
             migration: MigrationState::default(),
             feed: FeedState::default(),
+            dealer: dealer::Dealer::default(),
             referrals: Referrals::default(),
             claims: ClaimTable::default(),
             usage: UsageTable::default().into(),

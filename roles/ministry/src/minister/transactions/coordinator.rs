@@ -14,6 +14,7 @@ use ministry_wire::minister::{ChangeReply, ChangeRequest, Refusal, RequestId};
 use ministry_wire::transactions::{TransactionReply, TransactionRequest};
 use tokio::time::timeout;
 
+use super::placement::Place;
 use crate::minister::Minister;
 use crate::minister::state::leases::busy;
 
@@ -22,10 +23,17 @@ struct Plan {
     sets: BTreeMap<MinistryId, LockSet>,
     /// Both parents, if a directory moves.
     parents: Option<[InodeId; 2]>,
+    place: Option<Place>,
+}
+
+impl Plan {
+    fn ministries(&self) -> impl Iterator<Item = MinistryId> {
+        self.sets.keys().copied().chain(self.place.map(|place| place.ministry))
+    }
 }
 
 impl Minister {
-    /// Makes a change that needs other ministries.
+    /// Makes a change that needs other ministries. `place`: where a new directory goes.
     ///
     /// # Cancel safety
     ///
@@ -33,6 +41,7 @@ impl Minister {
     pub(in crate::minister) async fn coordinate(
         self: &Arc<Self>,
         request: ChangeRequest,
+        place: Option<Place>,
     ) -> Result<ChangeReply, Refusal> {
         if self.crosses_pools(&request.operation)? {
             return Ok(self.logged_reply(self.linearize().await?, Err(FsError::CrossMinistry)));
@@ -42,7 +51,7 @@ impl Minister {
         let minister = Arc::clone(self);
         let task = trace::scope(trace::current(), async move {
             let _turn = turn;
-            minister.run_transaction(request).await
+            minister.run_transaction(request, place).await
         });
         let ended = self.member.coordinator.start(task).ok_or_else(busy)?;
         let (index, result) = ended.await.map_err(|_| Refusal::Unknown)??;
@@ -64,12 +73,15 @@ impl Minister {
     async fn run_transaction(
         &self,
         request: ChangeRequest,
+        place: Option<Place>,
     ) -> Result<(LogIndex, ChangeResult), Refusal> {
         // An earlier attempt may have ended during the wait for the turn.
-        if !self.needs_transaction(&request).await? {
+        if !self.needs_transaction(&request).await?
+            && (place.is_none() || !self.would_create(&request)?)
+        {
             return Err(busy());
         }
-        let plan = self.plan(&request.operation).await?;
+        let plan = self.plan(&request.operation, place).await?;
         let own = plan.sets.get(&self.member.ministry).ok_or_else(busy)?;
         let running = self.member.coordinator.begin();
         let id = TransactionId {
@@ -85,7 +97,7 @@ impl Minister {
         {
             metrics::counter!("ministry_minister_transactions_total", "result" => "committed")
                 .increment(1);
-            self.member.meter.count_transaction(plan.sets.keys().copied());
+            self.member.meter.count_transaction(plan.ministries());
             self.finish_all(record).await.map_err(|_| Refusal::Unknown)?;
             return Ok((index, result));
         }
@@ -93,7 +105,7 @@ impl Minister {
             .increment(1);
         let mut ministries: BTreeSet<MinistryId> = plan.sets.keys().copied().collect();
         ministries.extend(plan.parents.map(|_| MinistryId::ROOT));
-        // Those that miss this inquire.
+        // Those that miss this inquire. So does the holder of a new number, which may be down.
         join_all(ministries.into_iter().map(|to| self.ask(to, TransactionRequest::Abort(id))))
             .await;
         Err(busy())
@@ -101,7 +113,7 @@ impl Minister {
 
     /// Finds the inodes of an operation, and recalls the leases on them. So a ministry that is down
     /// or a client that is silent delays the transaction before it locks anything.
-    async fn plan(&self, operation: &Operation) -> Result<Plan, Refusal> {
+    async fn plan(&self, operation: &Operation, place: Option<Place>) -> Result<Plan, Refusal> {
         let mut sets = BTreeMap::<MinistryId, LockSet>::new();
         for (directory, name) in Affected::names(operation) {
             let set = sets.entry(self.owner(directory)?).or_default();
@@ -110,6 +122,7 @@ impl Minister {
         }
         let found = self.resolve_all(&sets).await?;
         let objects = match operation {
+            Operation::Create { .. } => Vec::new(),
             Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => vec![*inode],
             Operation::Trash(change) => vec![change.id().inode, change.id().directory],
             _ => found.iter().map(|(inode, _)| *inode).collect(),
@@ -125,7 +138,7 @@ impl Minister {
             .for_each(|set| set.trashed = operation.trashed());
         self.resolve_all(&added).await?;
         let has_directory = found.iter().any(|(_, kind)| *kind == FileKind::Directory);
-        Ok(Plan { sets, parents: operation.moves_between().filter(|_| has_directory) })
+        Ok(Plan { sets, parents: operation.moves_between().filter(|_| has_directory), place })
     }
 
     async fn resolve_all(
@@ -155,6 +168,10 @@ impl Minister {
             rename_mutex = Some(self.prepare_at(MinistryId::ROOT, id, set).await?.0.lock);
         }
         let (mut lock, mut others, mut has_room) = (None, Vec::new(), true);
+        // First, so that a ministry that is down delays nobody else. No other transaction wants this lock.
+        if let Some(place) = plan.place {
+            others.push(self.number_at(id, place).await?);
+        }
         for (ministry, set) in &plan.sets {
             let (prepared, room) = self.prepare_at(*ministry, id, set.clone()).await?;
             has_room &= room;
@@ -226,8 +243,15 @@ impl Minister {
         if let Some(mutex) = mutex.take_if(|_| mutant!("mutex-is-released-first")) {
             finish(mutex).await?;
         }
-        for reply in join_all(record.completions.into_iter().map(finish)).await {
+        let (own, others): (Vec<_>, Vec<_>) =
+            record.completions.into_iter().partition(|of| of.ministry == self.member.ministry);
+        for reply in join_all(others.into_iter().map(finish)).await {
             reply?;
+        }
+        // The last of these unlocks the name of a new directory. Its event must precede those from inside it.
+        for completion in own {
+            self.drain_outbox().await?;
+            finish(completion).await?;
         }
         if let Some(mutex) = mutex {
             finish(mutex).await?;

@@ -13,6 +13,7 @@
 
 mod coordinator;
 mod participant;
+mod placement;
 mod recovery;
 
 use ministry_namespace::{Command, CommandReply, Scope, TransactionStep, TransactionTable};

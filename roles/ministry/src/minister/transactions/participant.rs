@@ -34,6 +34,7 @@ impl Minister {
                 self.read(|state| namespace.resolve(state, &set)).map(TransactionReply::Found)
             }
             TransactionRequest::Prepare(id, set) => self.prepare(id, set).await,
+            TransactionRequest::PrepareNumber(id, bucket) => self.prepare_number(id, bucket).await,
             TransactionRequest::Ancestors(directory) => self.local_ancestors(directory),
             TransactionRequest::Finish(completion) => self.finish(completion).await,
             TransactionRequest::Abort(id) => {
@@ -62,6 +63,23 @@ impl Minister {
                 self.drain_outbox().await?;
                 let has_room = !self.member.context.disk.is_short();
                 Ok(TransactionReply::Prepared { prepared, has_room })
+            }
+            _ => Err(busy()),
+        }
+    }
+
+    /// The coordinator makes the directory itself if this fails.
+    async fn prepare_number(
+        &self,
+        id: TransactionId,
+        bucket: u8,
+    ) -> Result<TransactionReply, Refusal> {
+        let is_ready =
+            self.is_open() && self.has_first_volumes() && !self.member.context.disk.is_short();
+        is_ready.then_some(()).ok_or_else(busy)?;
+        match self.log_step(TransactionStep::PrepareNumber(id, bucket)).await? {
+            (_, CommandReply::Prepared(prepared)) => {
+                Ok(TransactionReply::Prepared { prepared, has_room: true })
             }
             _ => Err(busy()),
         }

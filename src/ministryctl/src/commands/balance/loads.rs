@@ -6,14 +6,17 @@ use std::time::Duration;
 use ministry_report::node_names::NodeNames;
 use ministry_report::text::{percent, short};
 use ministry_types::MinistryId;
-use ministry_types::balance::{BalanceSettings, BalanceStatus, Limit, Mode, Rule, time_text};
+use ministry_types::balance::{
+    BalanceDetails, BalanceSettings, BalanceStatus, Holder, Limit, Mode, Resource, Rule,
+    SpreadKind, time_text,
+};
 use ministry_types::load::Permille;
 use ministry_wire::admin::{AdminError, Status};
 use serde::Serialize;
 
 use crate::access::Access;
 use crate::cli::Global;
-use crate::commands::print;
+use crate::commands::{overview, print};
 use crate::failure::{Failure, Kind};
 use crate::render::wrapped;
 use crate::table::{self, list, or_dash};
@@ -41,6 +44,16 @@ struct BalanceOut {
     ministries: Vec<MinistryOut>,
     unrelieved: Vec<UnrelievedOut>,
     advice: Vec<DecisionOut>,
+    spread: Vec<SpreadOut>,
+}
+
+#[derive(Serialize)]
+struct SpreadOut {
+    path: String,
+    automatic: bool,
+    ministries: Vec<u64>,
+    /// Further ones, which are made when a directory needs them.
+    planned_ministries: usize,
 }
 
 #[derive(Serialize)]
@@ -53,6 +66,9 @@ struct NodeOut {
     above_limit_seconds: u64,
     minister_of: Vec<u64>,
     clerk_of: Vec<u64>,
+    /// The used part of each resource, and the names of those that hold ministries back.
+    resources: BTreeMap<&'static str, f64>,
+    short_of: Vec<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -70,6 +86,7 @@ struct MinistryOut {
     automatic: Option<bool>,
     pinned: Vec<&'static str>,
     note: Option<String>,
+    bytes: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -95,11 +112,12 @@ impl DecisionOut {
 }
 
 pub async fn run(global: &Global) -> Result<(), Failure> {
-    let status = Access::open(global)?.status().await?;
+    let mut access = Access::open(global)?;
+    let status = access.status().await?;
     if status.president != Some(status.node) {
         return Err(Failure::new(Kind::Unreachable, AdminError::NoPresident));
     }
-    let balance = &status.balance;
+    let (balance, details) = (&status.balance, overview::health(&access, &status).await.0.balance);
     let unrelieved = balance.unrelieved.iter().map(|it| UnrelievedOut {
         node: it.node.to_string(),
         utilization: ratio(it.utilization),
@@ -113,8 +131,9 @@ pub async fn run(global: &Global) -> Result<(), Failure> {
     });
     let out = BalanceOut {
         settings: SettingsOut::new(&balance.settings),
-        nodes: nodes(&status),
-        ministries: ministries(&status),
+        nodes: nodes(&status, &details),
+        ministries: ministries(&status, &details),
+        spread: spread(&status, &details),
         unrelieved: unrelieved.collect(),
         advice: advice.collect(),
     };
@@ -134,9 +153,26 @@ pub fn pinned(status: &BalanceStatus, ministry: MinistryId) -> Vec<&'static str>
     status.pins.get(&ministry).into_iter().flatten().map(|rule| rule.name()).collect()
 }
 
-fn nodes(status: &Status) -> Vec<NodeOut> {
+fn spread(status: &Status, details: &BalanceDetails) -> Vec<SpreadOut> {
+    let all = details.spreads.all().iter().filter_map(|(directory, spread)| {
+        let holders = spread.holders(status.map.ownership.owner(*directory)?);
+        let existing = holders
+            .iter()
+            .filter_map(|it| if let Holder::Ministry(id) = it { Some(id.0) } else { None });
+        Some(SpreadOut {
+            path: spread.path.clone(),
+            automatic: spread.kind != SpreadKind::Manual,
+            planned_ministries: holders.len() - existing.clone().count(),
+            ministries: existing.collect(),
+        })
+    });
+    all.collect()
+}
+
+fn nodes(status: &Status, details: &BalanceDetails) -> Vec<NodeOut> {
     let nodes = status.map.nodes.keys().map(|node| {
         let load = status.balance.nodes.get(node);
+        let resources = details.nodes.get(node).cloned().unwrap_or_default();
         let out = NodeOut {
             node: node.to_string(),
             utilization: load.map(|it| ratio(it.utilization)),
@@ -145,6 +181,8 @@ fn nodes(status: &Status) -> Vec<NodeOut> {
             above_limit_seconds: load.map_or(0, |it| it.high_for.as_secs()),
             minister_of: Vec::new(),
             clerk_of: Vec::new(),
+            resources: resources.used.iter().map(|(it, used)| (it.name(), ratio(*used))).collect(),
+            short_of: resources.short.iter().map(|it| it.name()).collect(),
         };
         (node, out)
     });
@@ -161,11 +199,12 @@ fn nodes(status: &Status) -> Vec<NodeOut> {
     nodes.into_values().collect()
 }
 
-fn ministries(status: &Status) -> Vec<MinistryOut> {
+fn ministries(status: &Status, details: &BalanceDetails) -> Vec<MinistryOut> {
     let ministries = status.map.ministries.iter().map(|(id, entry)| {
         let load = status.balance.ministries.get(id);
         let (candidate, share) = load.and_then(|it| it.candidate.clone()).unzip();
         let added = status.learners.get(id).map_or(0, |learners| learners.len());
+        let waits = details.waits.get(id).map(|what| format!("its migration waits for {what}"));
         MinistryOut {
             ministry: id.0,
             path: entry.path.clone(),
@@ -179,7 +218,8 @@ fn ministries(status: &Status) -> Vec<MinistryOut> {
             candidate_share: share.map(ratio),
             automatic: load.map(|it| it.is_automatic),
             pinned: pinned(&status.balance, *id),
-            note: load.and_then(|it| it.note.clone()),
+            note: waits.or(load.and_then(|it| it.note.clone())),
+            bytes: details.bytes.get(id).copied(),
         }
     });
     ministries.collect()
@@ -203,11 +243,15 @@ fn node_table(nodes: &[NodeOut], names: &NodeNames) -> String {
         "ABOVE LIMIT",
         "MINISTER OF",
         "CLERK OF",
+        "LOG DISK",
+        "SPACE",
+        "SHORT OF",
     ]);
     let numbers = |all: &[u64]| list(&all.iter().map(u64::to_string).collect::<Vec<_>>());
     for node in nodes {
         let machine = node.machine_utilization.map(|it| format!(" (machine {})", percent(it)));
         let above = Some(Duration::from_secs(node.above_limit_seconds)).filter(|it| !it.is_zero());
+        let used = |of: Resource| or_dash(node.resources.get(of.name()).copied().map(percent));
         table.add_row([
             names.of(&node.node),
             or_dash(node.utilization.map(percent)) + &machine.unwrap_or_default(),
@@ -215,6 +259,9 @@ fn node_table(nodes: &[NodeOut], names: &NodeNames) -> String {
             or_dash(above.map(time_text)),
             numbers(&node.minister_of),
             numbers(&node.clerk_of),
+            used(Resource::LogDisk),
+            used(Resource::Space),
+            list(&Vec::from_iter(node.short_of.iter().map(ToString::to_string))),
         ]);
     }
     table::text(&table)
@@ -263,8 +310,23 @@ fn verdict(out: &BalanceOut) -> String {
             Some(highest) if highest > limit => {
                 "the high load has not lasted long enough yet, or an order is under way"
             }
+            Some(_) if out.nodes.iter().any(|it| !it.short_of.is_empty()) => {
+                "a resource is short: the notes say why no order is given, once that has lasted"
+            }
             Some(_) => "no node is overloaded",
         });
+    }
+    for it in &out.spread {
+        let who = if it.automatic { "the balancer" } else { "an operator" };
+        let mut over: Vec<String> = it.ministries.iter().map(u64::to_string).collect();
+        over.extend(
+            (it.planned_ministries > 0).then(|| format!("and {} to come", it.planned_ministries)),
+        );
+        text += &wrapped(&format!(
+            "{who} has spread {} over these ministries: {}",
+            it.path,
+            over.join(", ")
+        ));
     }
     if out.nodes.iter().any(|node| node.machine_utilization.is_some()) {
         text += &wrapped(

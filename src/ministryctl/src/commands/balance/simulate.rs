@@ -45,7 +45,7 @@ struct PeriodOut {
 
 pub fn run(global: &Global, args: &SimulateArgs) -> Result<(), Failure> {
     let SimulateArgs { nodes, load, hours, seed, .. } = *args;
-    let settings = BalanceSettings::default().with(&args.set);
+    let settings = BalanceSettings::default().upgraded().with(&args.set);
     let settings = settings.map_err(|why| Failure::text(Kind::Usage, why))?;
     let mut model = Model::new(nodes, load, settings, seed);
     let progress = Progress::begin("simulating");

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod coordination;
+mod entry_copy;
 mod equivalence;
 mod feed;
 mod migration;

@@ -1,0 +1,62 @@
+//! Tells operators what a migration waits for.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ministry_types::{ClientId, SessionId};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::minister::Minister;
+
+/// A shorter wait is a part of each migration.
+const REPORTED_AFTER: Duration = Duration::from_secs(3);
+const NAMED_MAX: usize = 3;
+
+/// The wait of one migration.
+pub(super) struct Waiting<'a> {
+    minister: &'a Minister,
+    advanced: Mutex<Instant>,
+}
+
+impl<'a> Waiting<'a> {
+    pub fn new(minister: &'a Minister) -> Self {
+        Waiting { minister, advanced: Mutex::new(Instant::now()) }
+    }
+
+    /// Notes that the migration has advanced.
+    pub fn end(&self) {
+        *self.advanced.lock() = Instant::now();
+        self.minister.meter().details.lock().waits_for = None;
+    }
+
+    /// Notes what it waits for. The text follows the words "waits for".
+    pub fn note(&self, text: impl FnOnce() -> String) {
+        if self.advanced.lock().elapsed() >= REPORTED_AFTER {
+            let text = text();
+            self.minister.meter().details.lock().waits_for = Some(text);
+        }
+    }
+
+    /// Notes that it waits for the clients of these sessions to do something. Returns whether there are none.
+    pub fn for_clients(&self, sessions: &[SessionId], to: &str) -> bool {
+        if !sessions.is_empty() {
+            self.note(|| format!("{} to {to}", names(&self.minister.sessions.clients(sessions))));
+        }
+        sessions.is_empty()
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+fn names(clients: &BTreeSet<ClientId>) -> String {
+    let named: Vec<_> = clients.iter().take(NAMED_MAX).map(|it| format!("client {it}")).collect();
+    match clients.len().saturating_sub(NAMED_MAX) {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
