@@ -32,10 +32,10 @@ Options:
   --idle          instead: CPU time of an idle cluster
   --healing       instead: speed of healing, and what a client sees of it
   --scale         instead: the gain of ministries and clerks under CPU quotas, and the cost of
-                  migrations; its measures are writes, reads, validation, automatic, split,
-                  remove, rename, orphans, spread, failover, files, memory, crowd
-  --files N       with --scale: files of split, remove, files and memory [default: 1000000]
-  --plot FILE     with --scale: draw the course of automatic as SVG
+                  migrations; an unknown --only lists its measures
+  --files N       with --scale: files of split, large-directory, remove, files and memory
+                  [default: 1000000]
+  --plot FILE     with --scale: draw the courses of the balancer as SVG
   -h, --help      this text
 
 Folders are made where TMPDIR says [default: /tmp].";

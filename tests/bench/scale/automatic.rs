@@ -1,54 +1,60 @@
-//! Creates under CPU quotas, from one ministry on, with the balancer off and on.
+//! A load on one ministry, first with the balancer off, and then with its default limits.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
-use ministry_types::InodeId;
+use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::Scale;
 use super::callers::Callers;
-use super::plot::{self, Course};
-use super::rig::{CLIENTS, Rig, with_gains};
+use super::loads::Load;
+use super::rig::{Rig, with_gains};
 
 /// The quota of each node. Linux hands it to cores in slices of 5 ms. With less than two slices in a period, a flush of
 /// RocksDB starves the thread that answers pings, and this run is long enough for flushes.
-const CORES: f64 = 0.24;
+const CORES: f64 = 0.2;
 const STEP: Duration = Duration::from_secs(3);
 /// The result is the rate in so many last steps.
 const LAST_STEPS: usize = 10;
 
-pub fn run(scale: &Scale) -> Result<Vec<Value>> {
-    let (off, without) = follow(scale, "off", scale.seconds(120, 6))?;
-    let (on, with) = follow(scale, "on", scale.seconds(120, 90))?;
-    if let Some(path) = &scale.plot {
-        let written = std::fs::write(path, plot::svg(&with, &without)?);
-        written.with_context(|| format!("cannot write {}", path.display()))?;
-    }
+pub fn compare(scale: &Scale, load: Load) -> Result<Vec<Value>> {
+    let mut rig =
+        if load == Load::SlowDisks { Rig::for_disks()? } else { Rig::for_throughput(CORES)? };
+    let callers = load.start(&rig)?;
+    rig.limit()?;
+    let began = Instant::now();
+    let off = follow(&rig, &callers, "off", began, scale.seconds(45, 6))?;
+    // A node gets load only after a minute, an overload with pauses counts slowly, and homes take long to copy.
+    let end = match load {
+        Load::Homes | Load::Bursts | Load::SlowDisks => 300,
+        _ => 165,
+    };
+    let on = follow(&rig, &callers, "on", began, scale.seconds(end, 90))?;
+    eprint!("{}", rig.cluster.ctl(&["balance"]).ok());
+    callers.stop()?;
     Ok(with_gains(vec![off, on]))
 }
 
-fn follow(scale: &Scale, mode: &str, time: Duration) -> Result<(Value, Course)> {
-    let mut rig = Rig::for_throughput(CORES)?;
-    let trees = rig.fill(&[InodeId::ROOT], CLIENTS, if scale.quick { 10 } else { 1000 })?;
-    let clients = rig.clients()?;
+fn follow(
+    rig: &Rig,
+    callers: &Callers,
+    mode: &str,
+    began: Instant,
+    until: Duration,
+) -> Result<Value> {
+    let (mut next_order, mut rates, mut orders, mut failovers) =
+        (0, Vec::new(), Vec::new(), Vec::new());
+    let earlier = rig.orders(&mut next_order);
+    let mut led: BTreeSet<_> = earlier.iter().map(|order| order["subject"].to_string()).collect();
     rig.cluster.ctl(&["balance", mode]).ok();
-    let (mut next_order, mut course, mut failovers) = (0, Course::default(), Vec::new());
-    let founded = rig.orders(&mut next_order);
-    let mut led: BTreeSet<_> = founded.iter().map(|order| order["subject"].to_string()).collect();
-    if mode == "on" {
-        // A node gets load only after a minute. All should be that old when the overload counts.
-        sleep(Duration::from_secs(30));
-    }
-    rig.limit()?;
-    let callers = Callers::create(rig.runtime.handle(), &clients, &trees);
-    let (began, mut readings) = (Instant::now(), vec![rig.read(&callers)?]);
-    while began.elapsed() < time {
-        sleep(STEP);
-        let (now, second) = (rig.read(&callers)?, began.elapsed().as_secs());
-        course.rates.push((second, now.rate_since(&readings[readings.len() - 1]) as u64));
+    let (start, mut readings) = (Instant::now(), vec![rig.read(callers)?]);
+    while began.elapsed() < until {
+        // The last steps must be one whole period of the bursts.
+        sleep((STEP * readings.len() as u32).saturating_sub(start.elapsed()));
+        let (now, second) = (rig.read(callers)?, began.elapsed().as_secs());
+        rates.push((second, now.rate_since(&readings[readings.len() - 1]) as u64));
         readings.push(now);
         for order in rig.orders(&mut next_order) {
             let [word, text, reason] =
@@ -57,16 +63,20 @@ fn follow(scale: &Scale, mode: &str, time: Duration) -> Result<(Value, Course)> 
             match word {
                 // The first minister of a new ministry.
                 "appoint" if led.insert(order["subject"].to_string()) => {}
-                "appoint" if !reason.contains("predicted") => failovers.push(order),
-                "ministry-condition" | "grant-range" | "result" => {}
-                _ => course.orders.push((second, word.to_owned())),
+                _ if reason.contains("; predicted") => orders.push((second, word.to_owned())),
+                "appoint" => failovers.push(order),
+                _ => {}
             }
         }
     }
-    callers.stop()?;
     let (last, case) = (readings.len() - 1, format!("balancing {mode}"));
-    let mut row =
-        readings[last].row_since(&readings[last.saturating_sub(LAST_STEPS)], &case, 1, &failovers);
-    (row["rates_by_second"], row["orders_by_second"]) = (json!(course.rates), json!(course.orders));
-    Ok((row, course))
+    let busy = usize::from(mode == "off" && rig.cluster.disks().is_empty());
+    let mut row = readings[last].row_since(
+        &readings[last.saturating_sub(LAST_STEPS)],
+        &case,
+        busy,
+        &failovers,
+    );
+    (row["rates_by_second"], row["orders_by_second"]) = (json!(rates), json!(orders));
+    Ok(row)
 }

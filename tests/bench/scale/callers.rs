@@ -5,12 +5,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use anyhow::{Result, ensure};
 use ministry_client::{Client, NewObject};
-use ministry_types::{Caller, InodeId};
+use ministry_tests::tree;
+use ministry_types::{Caller, FsError, InodeId};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 /// Files in each directory of a populated tree.
 pub const FILES_PER_DIRECTORY: usize = 1000;
+/// A file of this size is a part of the metadata.
+pub const SMALL_FILE_BYTES: usize = 4000;
 /// Parallel calls of each client.
 const CALLERS: usize = 24;
 
@@ -23,16 +26,17 @@ pub struct Callers {
 }
 
 impl Callers {
-    /// Each client makes calls with the numbers from 0 on.
-    fn start<F: Future<Output = Result<()>> + Send>(
+    /// Each client makes calls with the numbers from 0 on, `callers` at a time.
+    pub fn start<F: Future<Output = Result<()>> + Send>(
         runtime: &Handle,
         clients: &[Client],
+        callers: usize,
         call: impl Fn(Client, usize, usize) -> F + Clone + Send + 'static,
     ) -> Callers {
         let (calls, is_stopped) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
         let mut tasks = JoinSet::new();
         for (place, client) in clients.iter().enumerate() {
-            for first in 0..CALLERS {
+            for first in 0..callers {
                 let (client, call) = (client.clone(), call.clone());
                 let (calls, is_stopped) = (Arc::clone(&calls), Arc::clone(&is_stopped));
                 let caller = async move {
@@ -40,7 +44,7 @@ impl Callers {
                     while !is_stopped.load(Relaxed) {
                         call(client.clone(), place, number).await?;
                         calls.fetch_add(1, Relaxed);
-                        number += CALLERS;
+                        number += callers;
                     }
                     Ok(())
                 };
@@ -54,7 +58,7 @@ impl Callers {
     pub fn create(runtime: &Handle, clients: &[Client], trees: &[InodeId]) -> Callers {
         let places = trees.iter().map(|tree| (*tree, [const { AtomicU64::new(0) }; CALLERS]));
         let places: Arc<[_]> = places.collect();
-        Callers::start(runtime, clients, move |client, place, number| {
+        Callers::start(runtime, clients, CALLERS, move |client, place, number| {
             let places = Arc::clone(&places);
             async move {
                 let (tree, directory) = (places[place].0, &places[place].1[number % CALLERS]);
@@ -71,7 +75,7 @@ impl Callers {
     /// Each client looks each file of these populated directories up once, so its cache answers nothing.
     pub fn look_up(runtime: &Handle, clients: &[Client], directories: &[InodeId]) -> Callers {
         let directories: Arc<[InodeId]> = directories.into();
-        Callers::start(runtime, clients, move |client, place, number| {
+        Callers::start(runtime, clients, CALLERS, move |client, place, number| {
             let directory = directories[(number + place) % directories.len()];
             let file = number / directories.len();
             async move {
@@ -107,4 +111,10 @@ pub async fn mkdir(client: &Client, parent: InodeId, name: &str) -> Result<Inode
 pub async fn touch(client: &Client, parent: InodeId, name: &str) -> Result<()> {
     client.create(&Caller::root(), parent, name.as_bytes(), NewObject::file(0o644)).await?;
     Ok(())
+}
+
+/// Creates a small file that cannot be compressed.
+pub async fn put(client: &Client, parent: InodeId, number: u64) -> Result<(), FsError> {
+    let (name, content) = (number.to_string(), tree::bytes(number, SMALL_FILE_BYTES));
+    client.put(&Caller::root(), parent, name.as_bytes(), 0o644, content.into()).await.map(drop)
 }

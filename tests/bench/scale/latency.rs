@@ -32,10 +32,10 @@ struct Seen {
     is_at_target: Vec<bool>,
 }
 
-/// Splits a tree off to three other nodes while a program works in it.
-pub fn split(scale: &Scale) -> Result<Vec<Value>> {
-    let mut rig = Rig::for_latency()?;
-    let directories = rig.populate(&rig.fill(&[InodeId::ROOT], 1, 0)?, scale.files)?.len();
+/// Splits a tree off to three other nodes while a program works in it. Each directory has so many `files`.
+pub fn split(scale: &Scale, files: usize) -> Result<Vec<Value>> {
+    let (mut rig, directories) = (Rig::for_latency()?, scale.files.div_ceil(files));
+    rig.fill(&rig.fill(&[InodeId::ROOT], 1, 0)?, directories, files)?;
     let mount = rig.cluster.add_mount();
     let (tree, nodes) = (rig.cluster.mount(mount).join("0"), rig.spare_nodes());
     let client = rig.client(Caching::Read)?;
@@ -45,7 +45,7 @@ pub fn split(scale: &Scale) -> Result<Vec<Value>> {
     let (before, began) = (peak_mib(&rig)?, Instant::now());
     let (seen, ended) = std::thread::scope(|scope| {
         let split = scope.spawn(|| rig.split("/0", &nodes));
-        (work(&tree, directories, has_left, || split.is_finished()), split.join())
+        (work(&tree, [directories, files], has_left, || split.is_finished()), split.join())
     });
     let (seen, ended) = (seen?, ended.map_err(|_| anyhow!("the split has failed"))??);
     let side =
@@ -54,7 +54,7 @@ pub fn split(scale: &Scale) -> Result<Vec<Value>> {
     let growth = |nodes: &[usize]| Vec::from_iter(nodes.iter().map(|at| after[*at] - before[*at]));
     let at_target = seen.is_at_target.iter().filter(|is| **is).count();
     Ok(vec![json!({
-        "case": format!("{} files", directories * FILES_PER_DIRECTORY),
+        "case": format!("{} files", directories * files),
         "state": ended["state"],
         "seconds": side.seconds,
         "inodes_per_second": side.rate,
@@ -72,14 +72,14 @@ pub fn split(scale: &Scale) -> Result<Vec<Value>> {
 /// Creates files in the last four directories, and reads the attributes of random old ones.
 fn work(
     tree: &Path,
-    directories: usize,
+    [directories, files]: [usize; 2],
     has_left: impl Fn(InodeId) -> bool,
     is_over: impl Fn() -> bool,
 ) -> Result<Seen> {
     let (began, mut seen, mut random) = (Instant::now(), Seen::default(), rand::rng());
     for round in (0..).take_while(|_| !is_over()) {
         let new = tree.join(format!("{}/new-{round}", directories.saturating_sub(1 + round % 4)));
-        let old = [directories, FILES_PER_DIRECTORY].map(|count| random.random_range(0..count));
+        let old = [directories, files].map(|count| random.random_range(0..count));
         let first = Instant::now();
         let inode = InodeId(File::create_new(new)?.metadata()?.ino());
         let second = Instant::now();

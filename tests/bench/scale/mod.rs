@@ -4,17 +4,23 @@
 //! below the machine. Latencies are measured without quotas.
 
 mod automatic;
+mod borders;
 mod callers;
 mod crowd;
+mod distance;
 mod failover;
 mod files;
 mod latency;
+mod loads;
 mod memory;
 mod mirror;
 mod orphans;
 mod plot;
+mod queue;
 mod quotas;
 mod rig;
+mod rows;
+mod small_disks;
 mod spread;
 mod throughput;
 mod totals;
@@ -24,9 +30,10 @@ mod watchers;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::{Map, Value, json};
 
+use self::loads::Load;
 use crate::context;
 
 /// The options of `--scale`.
@@ -50,8 +57,20 @@ const PARTS: &[(&str, Part)] = &[
     ("writes", throughput::writes),
     ("reads", throughput::reads),
     ("validation", validation::run),
-    ("automatic", automatic::run),
-    ("split", latency::split),
+    ("automatic", |scale| automatic::compare(scale, Load::Trees)),
+    ("load-homes", |scale| automatic::compare(scale, Load::Homes)),
+    ("load-jobs", |scale| automatic::compare(scale, Load::Jobs)),
+    ("load-store", |scale| automatic::compare(scale, Load::Store)),
+    ("load-bursts", |scale| automatic::compare(scale, Load::Bursts)),
+    ("load-storm", |scale| automatic::compare(scale, Load::Storm)),
+    ("slow-disks", |scale| automatic::compare(scale, Load::SlowDisks)),
+    ("small-disks", small_disks::run),
+    ("listings", throughput::listings),
+    ("rows", rows::run),
+    ("split", |scale| latency::split(scale, callers::FILES_PER_DIRECTORY)),
+    ("large-directory", |scale| latency::split(scale, scale.files)),
+    ("borders", borders::run),
+    ("queue", queue::run),
     ("remove", latency::remove),
     ("rename", latency::rename),
     ("orphans", orphans::run),
@@ -79,6 +98,10 @@ pub fn run(scale: &Scale, only: &[String], as_json: bool) -> Result<()> {
     }
     let names: Vec<&str> = PARTS.iter().map(|(name, _)| *name).collect();
     ensure!(!parts.is_empty(), "--only '{}': give {}", only.join(" "), names.join(", "));
+    if let Some(path) = &scale.plot {
+        let written = std::fs::write(path, plot::svg(&parts)?);
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+    }
     let context = context::collect(&std::env::temp_dir(), before);
     match as_json {
         true => println!("{:#}", json!({"quick": scale.quick, "context": context, "scale": parts})),

@@ -29,7 +29,7 @@ pub struct Rig {
     pub cluster: Cluster,
     quotas: Option<Quotas>,
     pub processes: Vec<u32>,
-    identity: PathBuf,
+    pub identity: PathBuf,
 }
 
 /// The counters at one moment.
@@ -56,7 +56,14 @@ impl Rig {
         Rig::start(Plan { nodes: 6, mounts: 0, ..Plan::default() }, None)
     }
 
-    fn start(plan: Plan, quotas: Option<Quotas>) -> Result<Rig> {
+    /// Starts six nodes with the threads of large machines, whose disks can be throttled.
+    pub fn for_disks() -> Result<Rig> {
+        let plan =
+            Plan { nodes: 6, mounts: 0, loop_disks: true, threads: Some(16), ..Plan::default() };
+        Rig::start(plan, Some(Quotas::for_disks()?))
+    }
+
+    pub fn start(plan: Plan, quotas: Option<Quotas>) -> Result<Rig> {
         let mut cluster = Cluster::with(plan);
         cluster.wait_until_healthy();
         cluster.ctl(&["balance", "off"]).ok();
@@ -69,7 +76,12 @@ impl Rig {
     /// Puts each node under its quota.
     pub fn limit(&mut self) -> Result<()> {
         let quotas = self.quotas.as_mut().context("a rig without quotas")?;
-        self.processes.iter().try_for_each(|process| quotas.limit(*process))
+        self.processes.iter().enumerate().try_for_each(|(node, process)| {
+            match self.cluster.disks() {
+                [] => quotas.limit(*process),
+                _ => quotas.limit_writes(*process, &self.cluster.data(node)),
+            }
+        })
     }
 
     /// Changes a setting of all nodes.
@@ -98,7 +110,11 @@ impl Rig {
 
     /// Connects clients that wait for the commit of each change.
     pub fn clients(&self) -> Result<Vec<Client>> {
-        (0..CLIENTS).map(|_| self.client(Caching::Read)).collect()
+        self.clients_with(Caching::Read)
+    }
+
+    pub fn clients_with(&self, cache: Caching) -> Result<Vec<Client>> {
+        (0..CLIENTS).map(|_| self.client(cache)).collect()
     }
 
     /// Creates the directories `0`, `1` and so on in each parent, each with `files` empty files. Returns them.
