@@ -11,9 +11,10 @@ use ministry_types::{FsError, InodeId, MinistryId};
 use ministry_wire::admin::MigrationGoal;
 use parking_lot::Mutex;
 
+use super::governed;
 use super::programs::{
-    RECOVERS, begin_migration, call, kill, kill_nodes, minister, mkdir, operate, president,
-    recover, start_with, until_migrated, until_working,
+    RECOVERS, Signal, begin_migration, call, kill, kill_nodes, minister, mkdir, operate, president,
+    recover, start, start_with, until_migrated, until_working,
 };
 use super::transactions::{delay, until_phase};
 use crate::clients::me;
@@ -24,7 +25,41 @@ use crate::trace;
 const HOMES: usize = 100;
 
 pub fn play(run: &mut Run) -> bool {
-    run.come_up() && life(run).is_some() && recover(run)
+    run.come_up() && cancelled(run).is_some() && life(run).is_some() && recover(run)
+}
+
+/// The split that makes a holder waits for a client, and is cancelled. The directories of that time must stay.
+fn cancelled(run: &mut Run) -> Option<()> {
+    let top = call(run, |client| async move { mkdir(&client, InodeId::ROOT, "jobs").await })?;
+    make(run, top, 0..4)?;
+    let is_over = Signal::default();
+    let ends = is_over.clone();
+    let bystander = start(run, "bystander", |client| async move {
+        client.getattr(&me(), InodeId::ROOT).await?;
+        ends.wait().await;
+        Ok(client)
+    });
+    run.steps(200);
+    run.world.pause(bystander, 3_500);
+    operate(run, move |operator| async move {
+        operator.spread(top, Some(2)).await.expect("it is accepted")
+    });
+    run.until("the holder serves", RECOVERS, |run| governed(run) == 2).then_some(())?;
+    run.steps(300);
+    let made = make(run, top, 4..10)?;
+    assert_eq!(run.routing().migrations[&MinistryId::ROOT].moved, 0, "the split still waits");
+    operate(run, move |operator| async move {
+        operator.spread(top, None).await.expect("it is accepted");
+        operator.cancel_migration(MinistryId::ROOT).await;
+    });
+    until_migrated(run).then_some(())?;
+    is_over.set();
+    until_working(run, 0).then_some(())?;
+    call(run, |client| async move {
+        let caller = me();
+        try_join_all(made.iter().map(|directory| client.getattr(&caller, *directory))).await
+    })?;
+    recover(run).then_some(())
 }
 
 fn life(run: &mut Run) -> Option<()> {

@@ -175,9 +175,10 @@ impl Government {
         Ok(())
     }
 
-    /// Fails if a ministry takes part in a migration.
+    /// Fails if a ministry takes part in a migration. A chore does not count, because it gives way.
     pub(super) fn check_not_migrating(&self, id: MinistryId) -> Result<(), String> {
-        let Some(Migration { source, target, .. }) = self.migration_of(id) else { return Ok(()) };
+        let running = self.migration_of(id).filter(|one| !self.is_chore(one));
+        let Some(Migration { source, target, .. }) = running else { return Ok(()) };
         Err(format!(
             "ministry {id} is migrating already (from {source} to {target}): wait for that, or \
              end it with 'ministryctl ministry cancel {id}'"
@@ -187,9 +188,7 @@ impl Government {
     /// Returns a ministry that takes part in no handover, and in no migration except a chore.
     fn idle_ministry(&self, id: MinistryId) -> Result<&Ministry, String> {
         let ministry = self.ministry(id)?;
-        if !self.migration_of(id).is_some_and(|one| self.is_chore(one)) {
-            self.check_not_migrating(id)?;
-        }
+        self.check_not_migrating(id)?;
         let mut handovers = self.ministries.values().filter_map(|one| one.handover.as_ref());
         if ministry.handover.is_some() || handovers.any(|handover| handover.from == id) {
             return Err(format!("ministry {id} is migrating a directory to a new pool; try again"));

@@ -250,6 +250,7 @@ impl Government {
         if let Some(Err(why)) = handover.as_ref().map(|one| self.check_not_migrating(one.from)) {
             return OrderReply::Refused(why);
         }
+        self.end_chores(handover.as_ref().map(|one| one.from).as_slice());
         let entry = Ministry::new(members.to_vec(), root, path.to_owned());
         self.add_ministry(Ministry { handover, ..entry }, pool);
         OrderReply::Done

@@ -252,3 +252,35 @@ fn a_pool_that_follows_a_split_has_groups_of_its_own() {
     assert_eq!([64, 65, 128].map(|pg| map.pools.of_group(PgId(pg)).max), [3, 5, 5]);
     assert_eq!(Vec::from_iter(map.pools.ids(&map.pgs)), [PoolId::ROOT, id]);
 }
+
+#[test]
+fn a_chore_gives_way_to_a_new_ministry() {
+    let mut state = with_root_ministry();
+    let (members, path) = (state.ministries[&MinistryId::ROOT].members.clone(), "/a".to_owned());
+    let [one, two, three] = [1, 2, 3].map(MinistryId);
+    let create = |ministry: MinistryId| Order::CreateMinistry {
+        ministry,
+        members: members.clone(),
+        root: InodeId(10 * ministry.0),
+        path: path.clone(),
+    };
+    let chore = NewMigration {
+        kind: MigrationKind::Move,
+        source: one,
+        target: two,
+        members: Vec::new(),
+        roots: vec![InodeId(50)],
+        path: path.clone(),
+        options: Default::default(),
+    };
+    for order in [
+        Order::SetLevel { level: FeatureLevel::ADAPTIVE_BALANCING },
+        create(two),
+        Order::CompleteHandover { ministry: two },
+        Order::BeginChore(chore),
+        create(three),
+    ] {
+        assert_eq!(give(&mut state, order), OrderReply::Done);
+    }
+    assert!(state.migrations().is_empty());
+}

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ministry_types::balance::Holder;
 use ministry_types::format::FeatureLevel;
+use ministry_types::migration::MigrationKind;
 use ministry_types::operations::Operation;
 use ministry_types::transactions::{Prepared, TransactionId};
 use ministry_types::{FileKind, MinistryId, mutant};
@@ -66,7 +67,12 @@ impl Minister {
                 Holder::Owner | Holder::Planned(_) => me,
             };
         let pool = |id| map.ministries.get(&id).map(|entry| entry.pool);
-        (pool(ministry) == pool(me) && !dealer.avoids(ministry, now))
+        // If such a split ends, its target is deleted as empty.
+        let is_tentative = map.migrations.values().any(|of| {
+            (of.kind, of.target, of.moved) == (MigrationKind::Split, ministry, 0)
+                && !mutant!("directory-is-made-in-a-tentative-ministry")
+        });
+        (pool(ministry) == pool(me) && !is_tentative && !dealer.avoids(ministry, now))
             .then_some(Place { ministry, bucket: bucket as u8 })
     }
 
