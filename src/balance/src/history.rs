@@ -17,7 +17,9 @@ const RECORDED_FROM: Permille = 500;
 
 /// Returns whether a round has too little load to be recorded without a decision.
 pub fn is_idle(input: &Input, outcome: &Outcome) -> bool {
-    let is_low = |it: &Condition| matches!(it, Condition::ClerksLow(_) | Condition::Quiet(_));
+    let is_low = |it: &Condition| {
+        matches!(it, Condition::ClerksLow(_) | Condition::Quiet(_) | Condition::LogBusy(_))
+    };
     outcome.timers.keys().all(is_low)
         && input.nodes.iter().filter_map(recent_usage).all(|it| it.utilization < RECORDED_FROM)
 }

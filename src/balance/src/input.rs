@@ -66,6 +66,8 @@ pub enum Condition {
     Large(MinistryId),
     /// Its transactions with another ministry are much of the work of both.
     Entangled(MinistryId),
+    /// The disk of a node's log is above `overloaded`. No rule acts on that alone.
+    LogBusy(NodeId),
 }
 
 /// A node.

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use ministry_types::balance::{BUCKETS, Candidate, Resource, Rule};
 use ministry_types::load::Permille;
+use ministry_types::mutant;
 
 use crate::cluster::{Cluster, WHOLE, scale};
-use crate::input::{Member, Ministry, NodeIndex};
+use crate::input::{Condition, Member, Ministry, NodeIndex};
 
 /// A rise of utilization that does not count. An idle ministry costs about as much.
 const RISE_IGNORED: i64 = 10;
@@ -237,7 +238,13 @@ impl<'a> Proposal<'a> {
             source.voters().filter(is_here).count(),
         ]
         .map(|copies| moved.saturating_mul(copies as u32));
-        cluster.level(resource, node).saturating_add(comes).saturating_sub(goes)
+        // Disks take turns at being saturated when the same callers wait for them. So one that was lately has no room.
+        let was_busy = resource == Resource::LogDisk
+            && source.member(node).is_none()
+            && cluster.timers.contains_key(&Condition::LogBusy(cluster.nodes[node].id))
+            && !mutant!("a-pause-of-a-disk-is-room");
+        let level = if was_busy { WHOLE } else { cluster.level(resource, node) };
+        level.saturating_add(comes).saturating_sub(goes)
     }
 
     pub fn predict(&self, cluster: &Cluster<'_>) -> Prediction {

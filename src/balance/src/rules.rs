@@ -82,7 +82,7 @@ impl<'a> Rules<'a> {
     pub fn answer(&self, condition: Condition) -> Option<(Rule, Verdict<'a>)> {
         let due = |id| self.is_due(condition).then(|| self.cluster.ministry(id))?;
         Some(match condition {
-            Condition::NodeHigh(_) => return None,
+            Condition::NodeHigh(_) | Condition::LogBusy(_) => return None,
             Condition::ApplyHigh(id) => (Rule::Split, self.split(due(id)?, Goal::RelieveApply)),
             Condition::ClerksHigh(id) => (Rule::Grow, self.grow(due(id)?)),
             Condition::ClerksLow(id) => (Rule::Shrink, self.shrink(due(id)?)),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ministry_types::balance::Limit;
+use ministry_types::balance::{Limit, Resource};
 use ministry_types::format::FeatureLevel;
 use ministry_types::load::LOAD_INTERVAL;
 use ministry_types::mutant;
@@ -56,6 +56,8 @@ pub fn advance(cluster: &Cluster<'_>) -> Timers {
             None => Tick::Down,
         };
         note(Condition::NodeHigh(node.id), tick);
+        let is_busy = cluster.level(Resource::LogDisk, index) > overloaded;
+        note(Condition::LogBusy(node.id), high(true, is_busy));
     }
     for ministry in &cluster.ministries {
         let (id, is_known) = (ministry.id, cluster.has_loads(ministry));

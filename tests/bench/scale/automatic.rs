@@ -18,20 +18,24 @@ const CORES: f64 = 0.2;
 const STEP: Duration = Duration::from_secs(3);
 /// The result is the rate in so many last steps.
 const LAST_STEPS: usize = 10;
+/// The same on throttled disks, which flushes and compactions take for seconds at a time.
+const LAST_STEPS_OF_DISKS: usize = 30;
 
 pub fn compare(scale: &Scale, load: Load) -> Result<Vec<Value>> {
     let mut rig =
-        if load == Load::SlowDisks { Rig::for_disks()? } else { Rig::for_throughput(CORES)? };
+        if load.throttles_disks() { Rig::for_disks()? } else { Rig::for_throughput(CORES)? };
     let callers = load.start(&rig)?;
     rig.limit()?;
     let began = Instant::now();
-    let off = follow(&rig, &callers, "off", began, scale.seconds(45, 6))?;
+    let steps = if load.throttles_disks() { LAST_STEPS_OF_DISKS } else { LAST_STEPS };
+    let until = scale.seconds(15 + STEP.as_secs() * steps as u64, 6);
+    let off = follow(&rig, &callers, "off", (began, until), steps)?;
     // A node gets load only after a minute, an overload with pauses counts slowly, and homes take long to copy.
     let end = match load {
-        Load::Homes | Load::Bursts | Load::SlowDisks => 300,
+        Load::Homes | Load::Bursts | Load::SlowDisks | Load::MixedDisks => 300,
         _ => 165,
     };
-    let on = follow(&rig, &callers, "on", began, scale.seconds(end, 90))?;
+    let on = follow(&rig, &callers, "on", (began, scale.seconds(end, 90)), steps)?;
     eprint!("{}", rig.cluster.ctl(&["balance"]).ok());
     callers.stop()?;
     Ok(with_gains(vec![off, on]))
@@ -41,8 +45,8 @@ fn follow(
     rig: &Rig,
     callers: &Callers,
     mode: &str,
-    began: Instant,
-    until: Duration,
+    (began, until): (Instant, Duration),
+    last_steps: usize,
 ) -> Result<Value> {
     let (mut next_order, mut rates, mut orders, mut failovers) =
         (0, Vec::new(), Vec::new(), Vec::new());
@@ -72,7 +76,7 @@ fn follow(
     let (last, case) = (readings.len() - 1, format!("balancing {mode}"));
     let busy = usize::from(mode == "off" && rig.cluster.disks().is_empty());
     let mut row = readings[last].row_since(
-        &readings[last.saturating_sub(LAST_STEPS)],
+        &readings[last.saturating_sub(last_steps)],
         &case,
         busy,
         &failovers,

@@ -29,18 +29,26 @@ pub enum Load {
     Bursts,
     /// Lookups of 12,000 files by clients without a cache.
     Storm,
-    /// 480 files of 4,000 bytes in 48 directories are replaced. New files would make compactions dearer during the run.
+    /// Each client replaces ten files of 4,000 bytes in a directory of its own. New files would make compactions dearer
+    /// during the run.
     SlowDisks,
+    /// The same with four directories for each client. So a caller that waits for one disk leaves the others idle.
+    MixedDisks,
 }
 
 impl Load {
+    pub fn throttles_disks(self) -> bool {
+        matches!(self, Load::SlowDisks | Load::MixedDisks)
+    }
+
     pub fn start(self, rig: &Rig) -> Result<Callers> {
         let (count, files) = match self {
             Load::Trees | Load::Storm => (CLIENTS, 1000),
             Load::Homes => (3000, 0),
             Load::Jobs => (1, 0),
             Load::Store => (65, 0),
-            Load::Bursts | Load::SlowDisks => (48, 0),
+            Load::Bursts | Load::MixedDisks => (48, 0),
+            Load::SlowDisks => (CLIENTS, 0),
         };
         let directories = rig.fill(&rig.fill(&[InodeId::ROOT], 1, 0)?, count, files)?;
         let clients =
@@ -49,7 +57,7 @@ impl Load {
             return Ok(Callers::create(rig.runtime.handle(), &clients, &directories));
         }
         let site = Arc::new(Site { directories, began: Instant::now(), jobs: Default::default() });
-        let callers = if self == Load::SlowDisks { 4 } else { 8 };
+        let callers = if self.throttles_disks() { 4 } else { 8 };
         Ok(Callers::start(rig.runtime.handle(), &clients, callers, move |client, place, number| {
             let site = Arc::clone(&site);
             async move { site.call(self, &client, place, number).await }
@@ -74,7 +82,9 @@ impl Site {
         let own = || all[random % (all.len() / CLIENTS) * CLIENTS + place];
         match load {
             Load::Trees | Load::Homes => touch(client, own(), &name).await?,
-            Load::SlowDisks => put(client, own(), unique % (10 * CLIENTS as u64)).await?,
+            Load::SlowDisks | Load::MixedDisks => {
+                put(client, own(), unique % (10 * CLIENTS as u64)).await?
+            }
             Load::Jobs => touch(client, self.job(client, place).await?, &name).await?,
             Load::Bursts => {
                 while self.began.elapsed().as_secs() % 30 >= 20 {

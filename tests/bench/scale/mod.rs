@@ -64,6 +64,7 @@ const PARTS: &[(&str, Part)] = &[
     ("load-bursts", |scale| automatic::compare(scale, Load::Bursts)),
     ("load-storm", |scale| automatic::compare(scale, Load::Storm)),
     ("slow-disks", |scale| automatic::compare(scale, Load::SlowDisks)),
+    ("mixed-disks", |scale| automatic::compare(scale, Load::MixedDisks)),
     ("small-disks", small_disks::run),
     ("listings", throughput::listings),
     ("rows", rows::run),

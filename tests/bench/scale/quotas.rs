@@ -13,7 +13,7 @@ use ministry_tests::process::Spawner;
 /// A throttled node stops for less than a period, which is far from being suspected.
 const PERIOD_US: u32 = 50_000;
 
-const WRITTEN_BYTES_PER_SECOND: u32 = 1_000_000;
+const WRITTEN_BYTES_PER_SECOND: u32 = 4_000_000;
 
 /// The process id of the run follows.
 const PREFIX: &str = "ministry-bench-";

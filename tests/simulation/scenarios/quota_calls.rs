@@ -212,6 +212,21 @@ impl Team {
         leader.remove().await
     }
 
+    /// The next orphan of that size must be awaited again. Returns the file that could not grow.
+    async fn a_file_that_is_open_elsewhere_makes_no_room(&self) -> Result<FileHandle, FsError> {
+        self.file(self.top, "held", LARGE / 2).await?;
+        let filler = self.file(self.top, "filler", 0).await?;
+        let held = self.there.lookup(&me(), self.top, b"held").await?.inode;
+        let held = self.there.open(&me(), held, OpenFlags::READ).await?;
+        self.here.unlink(&me(), self.top, b"held").await?;
+        expect("held", resize(&self.here, &filler, LARGE / 2).await, REFUSED);
+        drop(held);
+        while self.used().await? != Some(LARGE / 2) {
+            sleep(Duration::from_millis(100)).await;
+        }
+        Ok(filler)
+    }
+
     async fn a_removed_tree_makes_room(&self, parent: InodeId) -> Result<(), FsError> {
         let mut leaf = parent;
         for _ in 0..DEPTH {
@@ -265,12 +280,13 @@ async fn work(team: Team, nested: Vec<InodeId>, steps: Steps) -> Result<(), FsEr
     for parent in [team.top, nested[0]] {
         team.a_removed_tree_makes_room(parent).await?;
     }
-    team.file(team.top, "last", LARGE).await?;
+    team.file(team.top, "last", LARGE / 2).await?;
+    let filler = team.a_file_that_is_open_elsewhere_makes_no_room().await?;
     team.there.lookup(&me(), team.top, b"last").await?;
     steps.wants_death.set();
     steps.has_died.wait().await;
     team.here.unlink(&me(), team.top, b"last").await?;
-    expect("dead client", team.fill().await, Ok(()));
+    expect("dead client", resize(&team.here, &filler, LIMIT).await, Ok(()));
     team.here.shutdown().await;
     team.there.shutdown().await;
     Ok(())

@@ -23,6 +23,7 @@ use crate::run::Run;
 use crate::trace;
 
 const HOMES: usize = 100;
+const RACED: usize = 6;
 
 pub fn play(run: &mut Run) -> bool {
     run.come_up() && cancelled(run).is_some() && life(run).is_some() && recover(run)
@@ -128,7 +129,7 @@ fn race(run: &mut Run, top: InodeId, fault: Option<(Phase, MinistryId)>) -> Opti
     for racer in ["first", "second"] {
         let made = Arc::clone(&made);
         start_with(run, racer, Caching::Full, move |client| async move {
-            for name in (0..6).map(|number| format!("{tick}-{number}")) {
+            for name in (0..RACED).map(|number| format!("{tick}-{number}")) {
                 match mkdir(&client, top, &name).await {
                     Err(FsError::Exists) => {}
                     result => made.lock().push(result?),
@@ -161,7 +162,7 @@ fn race(run: &mut Run, top: InodeId, fault: Option<(Phase, MinistryId)>) -> Opti
     };
     (is_struck && until_working(run, 0) && recover(run)).then_some(())?;
     let made = made.lock().clone();
-    assert_eq!(made.len(), 6, "each is made once");
+    assert_eq!(made.len(), RACED, "each is made once");
     Some(made)
 }
 
@@ -189,6 +190,9 @@ fn until_placed(run: &mut Run, top: InodeId, homes: &[InodeId], ministries: usiz
     };
     run.until("the homes are placed", 2 * RECOVERS, are_placed).then_some(())?;
     let owners = BTreeSet::from_iter(homes.iter().map(|home| run.map().ownership.owner(*home)));
-    assert_eq!([owners.len(), run.map().ministries.len()], [ministries; 2]);
+    // A racer that loses uses up a bucket too, so the few directories of one race can miss a holder.
+    let missed = usize::from(homes.len() <= RACED);
+    assert!(owners.len() + missed >= ministries, "{owners:?}");
+    assert_eq!(run.map().ministries.len(), ministries);
     Some(())
 }

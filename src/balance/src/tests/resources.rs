@@ -35,6 +35,15 @@ fn a_queue_for_the_log_splits_and_one_caller_does_not() {
     assert!(matches!(outcome.results[0].0, BalanceOrder::RecordResult { measured: Some(990), .. }));
 }
 
+#[test]
+fn a_disk_that_was_saturated_lately_gets_no_load() {
+    let mut input = slow_disks(6, 8);
+    (3..6).for_each(|node| input.usage(node).log_disk = 990);
+    assert_eq!(input.run(30).decisions, []);
+    (3..6).for_each(|node| input.usage(node).log_disk = 0);
+    assert_eq!(input.decision(65).step.rule, Rule::Split);
+}
+
 fn sized(inodes: u64, mebibytes: u64) -> Input {
     let mut input = idle(6).with(&[0, 1, 2], 10, 5, 0).upgraded();
     input.state.made = (5..20).map(MinistryId).collect();

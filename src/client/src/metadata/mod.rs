@@ -71,6 +71,7 @@ impl Metadata {
     /// Records that a change removed the last name of an inode from a directory.
     pub fn orphaned(&self, inode: InodeId, directory: InodeId) {
         self.note_home(inode, directory);
+        self.expect_room(directory);
         self.sessions.pending.young.removed(inode);
         self.sessions.files.open.orphaned(inode);
         self.sessions.files.open.confirm_soon();

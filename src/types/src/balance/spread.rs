@@ -2,6 +2,7 @@
 //!
 //! The table only says where subdirectories should go. The ownership map alone says where they are.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -89,6 +90,18 @@ impl Spread {
     }
 }
 
+/// Gives holders equal parts of the buckets. Each keeps as many of its old ones as it may, because their trees would move.
+fn deal(old: &[Holder], mut holders: Vec<Holder>) -> Vec<Holder> {
+    holders.sort_by_key(|holder| Reverse(old.iter().filter(|of| *of == holder).count()));
+    let parts = holders.len();
+    let share = |rank: usize| BUCKETS / parts + usize::from(rank < BUCKETS % parts);
+    let mut places: Vec<Holder> =
+        (0..parts).flat_map(|rank| vec![holders[rank]; share(rank)]).collect();
+    let mut keep = |holder| Some(places.remove(places.iter().position(|of| of == holder)?));
+    let kept: Vec<Option<Holder>> = old.iter().map(&mut keep).collect();
+    kept.into_iter().map(|holder| holder.unwrap_or_else(|| places.remove(0))).collect()
+}
+
 /// All spread directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spreads(BTreeMap<InodeId, Spread>);
@@ -132,15 +145,15 @@ impl Spreads {
         if !(2..=BUCKETS).contains(&parts) {
             return Err(format!("a directory is spread over 2 to {BUCKETS} ministries"));
         }
-        // In their present order, so that the same number of parts moves nothing.
-        let mut holders = vec![Holder::Owner];
-        let present = self.0.get(&directory).into_iter().flat_map(|spread| spread.holders.clone());
-        for holder in present.chain((0..BUCKETS as u8).map(Holder::Planned)) {
-            if !holders.contains(&holder) {
-                holders.push(holder);
+        let old =
+            self.0.get(&directory).map_or(vec![Holder::Owner; BUCKETS], |of| of.holders.clone());
+        let mut chosen = vec![Holder::Owner];
+        for holder in old.iter().copied().chain((0..BUCKETS as u8).map(Holder::Planned)) {
+            if !chosen.contains(&holder) && chosen.len() < parts {
+                chosen.push(holder);
             }
         }
-        let holders = (0..BUCKETS).map(|bucket| holders[bucket * parts / BUCKETS]).collect();
+        let holders = deal(&old, chosen);
         self.0.insert(directory, Spread { holders, ..Spread::new(path, SpreadKind::Manual) });
         Ok(())
     }
@@ -172,5 +185,32 @@ impl Spreads {
     /// Ends a spread. Returns whether there was one.
     pub fn remove(&mut self, directory: InodeId) -> bool {
         self.0.remove(&directory).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_number_of_parts_moves_only_the_buckets_that_must() {
+        for (before, after) in (2..=9).flat_map(|before| (2..=9).map(move |after| (before, after)))
+        {
+            let (mut spreads, directory) = (Spreads::default(), InodeId(2));
+            let [old, new] = [before, after].map(|parts| {
+                spreads.divide(directory, "/", parts).unwrap();
+                spreads.0[&directory].holders.clone()
+            });
+            let holders = BTreeSet::from_iter(&new);
+            assert_eq!(holders.len(), after);
+            for holder in holders {
+                let [had, has] =
+                    [&old, &new].map(|all| all.iter().filter(|of| *of == holder).count());
+                let kept = old.iter().zip(&new).filter(|pair| *pair == (holder, holder)).count();
+                assert!((BUCKETS / after..=BUCKETS.div_ceil(after)).contains(&has));
+                assert_eq!(kept, had.min(has), "from {before} to {after} parts");
+            }
+            assert!(before != after || old == new);
+        }
     }
 }

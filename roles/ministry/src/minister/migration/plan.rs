@@ -80,7 +80,8 @@ impl Plan {
 
     /// Returns about how many inodes have not moved yet.
     pub fn left(&self) -> u64 {
-        (self.queue.len() + self.walk.as_ref().map_or(0, |walk| walk.found.len())) as u64
+        let walked = self.walk.as_ref().map_or(0, |walk| walk.found.len());
+        (self.urgent.len() + self.queue.len() + walked) as u64
     }
 
     /// Drops the inodes of the last [`Next::Batch`] up to this one: they have moved, or cannot now.
@@ -183,7 +184,12 @@ impl Plan {
         while !walk.has_ended() {
             walk.step(minister).await?;
         }
-        self.urgent = walk.take_found().into();
+        let urgent = walk.take_found();
+        // Else the progress would count them until the pass reaches them. For a few, that is not worth a look at all.
+        if urgent.len() > self.urgent.len() + BATCH_INODES_MAX {
+            self.queue.retain(|inode| urgent.binary_search(inode).is_err());
+        }
+        self.urgent = urgent.into();
         Ok(())
     }
 

@@ -27,6 +27,15 @@ impl Metadata {
         self.sessions.files.open.set_home(inode, Some(home));
     }
 
+    /// Lets calls wait for a new orphan in a directory, although they have waited in vain for one of the same size.
+    pub fn expect_room(&self, directory: InodeId) {
+        if self.quotas_version() != 0 && !mutant!("new-orphan-is-taken-for-an-open-one") {
+            let accounts =
+                self.known_payer(directory).into_iter().flat_map(|of| Vec::from_iter(of.chain()));
+            accounts.for_each(|account| *account.awaited_in_vain.lock() = None);
+        }
+    }
+
     /// Returns the directory of an orphan that may be a stray.
     fn old_home(&self, inode: InodeId) -> Option<InodeId> {
         let home = self.sessions.files.open.home(inode)?;
