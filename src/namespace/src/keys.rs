@@ -12,7 +12,6 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use ministry_types::inode_set::InodeSet;
 use ministry_types::{Epoch, InodeId, SessionId};
 
 pub(crate) use schema::{Handover, Kind, Traits, Travels, Watched, covers};
@@ -162,14 +161,6 @@ impl Keys {
     /// The announced files of all sessions.
     pub(crate) fn all_staged(self) -> (Vec<u8>, Vec<u8>) {
         self.tag_range(Kind::Staged)
-    }
-
-    /// All records that migrate with these numbers, in order.
-    pub(crate) fn migrating(self, numbers: &InodeSet) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-        Kind::with(|of| of.migrates).flat_map(move |kind| {
-            let key = move |inode: InodeId| self.first_of(kind, inode);
-            numbers.intervals().iter().map(move |of| (key(of.start), key(of.end)))
-        })
     }
 
     /// The entry for a key of [`Keys::ephemeral`] in the index by owner.

@@ -18,8 +18,8 @@ const CORES: f64 = 0.2;
 const STEP: Duration = Duration::from_secs(3);
 /// The result is the rate in so many last steps.
 const LAST_STEPS: usize = 10;
-/// The same on throttled disks, which flushes and compactions take for seconds at a time.
-const LAST_STEPS_OF_DISKS: usize = 30;
+/// The same where flushes and compactions take a throttled disk for seconds, or where equal rates are expected.
+const LAST_STEPS_LONG: usize = 30;
 
 pub fn compare(scale: &Scale, load: Load) -> Result<Vec<Value>> {
     let mut rig =
@@ -27,12 +27,14 @@ pub fn compare(scale: &Scale, load: Load) -> Result<Vec<Value>> {
     let callers = load.start(&rig)?;
     rig.limit()?;
     let began = Instant::now();
-    let steps = if load.throttles_disks() { LAST_STEPS_OF_DISKS } else { LAST_STEPS };
+    let steps =
+        if load.throttles_disks() || load == Load::Store { LAST_STEPS_LONG } else { LAST_STEPS };
     let until = scale.seconds(15 + STEP.as_secs() * steps as u64, 6);
     let off = follow(&rig, &callers, "off", (began, until), steps)?;
     // A node gets load only after a minute, an overload with pauses counts slowly, and homes take long to copy.
     let end = match load {
         Load::Homes | Load::Bursts | Load::SlowDisks | Load::MixedDisks => 300,
+        Load::Store => 240,
         _ => 165,
     };
     let on = follow(&rig, &callers, "on", (began, scale.seconds(end, 90)), steps)?;

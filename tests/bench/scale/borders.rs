@@ -17,10 +17,11 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 
 pub fn run(scale: &Scale) -> Result<Vec<Value>> {
     let (mut rig, count) = (Rig::for_latency()?, if scale.quick { 50 } else { 2000 });
-    rig.fill(&[InodeId::ROOT], 3, 0)?;
-    rig.split("/2", &rig.spare_nodes())?;
+    rig.fill(&[InodeId::ROOT], 1, 0)?;
+    rig.split("/0", &rig.spare_nodes())?;
     let mount = rig.cluster.add_mount();
-    let [spool, near, far] = ["0", "1", "2"].map(|name| rig.cluster.mount(mount).join(name));
+    let [spool, near, far] =
+        ["own/spool", "own/near", "0"].map(|name| rig.cluster.mount(mount).join(name));
     let idle = measure(&rig, 0.0, || Ok(()))? / AFTERMATH.as_secs_f64();
     let deliver = |to: &Path, count: usize| {
         let cost = measure(&rig, idle, || {
@@ -39,11 +40,12 @@ pub fn run(scale: &Scale) -> Result<Vec<Value>> {
         });
         cost.map(|seconds| seconds / count as f64)
     };
+    [&spool, &near].into_iter().try_for_each(fs::create_dir_all)?;
     // Work that is written behind needs more files, to stand out from the idle nodes.
     let within = [deliver(&near, 10 * count)?, remove(&near, 10 * count)?];
     let across = [deliver(&far, count)?, remove(&far, count)?];
     deliver(&far, count)?;
-    let collect = ["ministry", "move", "--fs-path", "/2", "--from", "1", "--to", "2", "--wait"];
+    let collect = ["ministry", "move", "--fs-path", "/0", "--from", "1", "--to", "2", "--wait"];
     let moved = measure(&rig, idle, || {
         rig.cluster.ctl(&collect).ok();
         Ok(())

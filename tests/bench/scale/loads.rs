@@ -14,6 +14,8 @@ use super::callers::{Callers, mkdir, put, touch};
 use super::rig::{CLIENTS, Rig};
 
 const JOB_TIME: Duration = Duration::from_secs(10);
+/// A store that grew would be slower in the later part of the run.
+const STORED_FILES: usize = 2048;
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Load {
@@ -23,7 +25,7 @@ pub enum Load {
     Homes,
     /// Each client creates in a new directory every ten seconds.
     Jobs,
-    /// Files are made in one directory, and renamed into one of 64 others.
+    /// Files are made in one directory, and renamed into one of 64 others. There they replace older ones.
     Store,
     /// Creates in 48 directories, for 20 of every 30 seconds.
     Bursts,
@@ -94,8 +96,16 @@ impl Site {
             }
             Load::Store => {
                 touch(client, all[0], &name).await?;
-                let (name, shelf) = (name.as_bytes(), all[1 + random % (all.len() - 1)]);
-                client.rename(&root, (all[0], name), (shelf, name), RenameMode::Replace).await?;
+                let (key, shelves) = (random % STORED_FILES, &all[1..]);
+                let (from, to) = ((all[0], name.as_bytes()), key.to_string());
+                client
+                    .rename(
+                        &root,
+                        from,
+                        (shelves[key % shelves.len()], to.as_bytes()),
+                        RenameMode::Replace,
+                    )
+                    .await?;
             }
             Load::Storm => {
                 let name = format!("file-{}", random / all.len() % 1000);

@@ -60,22 +60,47 @@ impl Records<'_> {
         except: Option<Kind>,
     ) -> Result<ExportedPart, KvError> {
         let (mut part, mut bytes) = (ExportedPart::default(), 0);
-        for (first, end) in self.keys.migrating(numbers).filter(|(of, _)| Kind::of(of) != except) {
-            self.each(&(first.max(from.to_vec()), end), |key, value| {
+        for kind in Kind::with(|of| of.migrates).filter(|kind| Some(*kind) != except) {
+            self.each_within(kind, numbers, from, |key, value| {
                 bytes += key.len() + value.len();
                 if bytes > PART_BYTES && !part.records.is_empty() {
                     part.next = Some(key.to_vec());
-                    return Ok(ControlFlow::Break(()));
+                    return ControlFlow::Break(());
                 }
-                part.inodes += u64::from(Kind::of(key) == Some(Kind::Inode));
+                part.inodes += u64::from(kind == Kind::Inode);
                 part.records.push((Keys::portable(key), Bytes::copy_from_slice(value)));
-                Ok(ControlFlow::Continue(()))
+                ControlFlow::Continue(())
             })?;
             if part.next.is_some() {
                 break;
             }
         }
         Ok(part)
+    }
+
+    /// Visits the records of a kind that belong to these numbers, from a key on.
+    ///
+    /// Most kinds have few records or none. A seek for each of them and each interval would be most of a batch's cost.
+    fn each_within(
+        &self,
+        kind: Kind,
+        numbers: &InodeSet,
+        from: &[u8],
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), KvError> {
+        let (key_of, mut rest) = (|inode| self.keys.first_of(kind, inode), numbers.intervals());
+        while let Some((first, last)) = rest.first().zip(rest.last()) {
+            let (range, mut outside) =
+                ((key_of(first.start).max(from.to_vec()), key_of(last.end)), None);
+            self.each(&range, |key, value| {
+                outside =
+                    self.keys.subject(key).map(|(_, of)| of).filter(|of| !numbers.contains(*of));
+                Ok(if outside.is_some() { ControlFlow::Break(()) } else { visit(key, value) })
+            })?;
+            let Some(outside) = outside else { break };
+            rest = &rest[rest.partition_point(|of| of.start <= outside)..];
+        }
+        Ok(())
     }
 
     fn batch(&self, number: BatchNumber) -> Result<Option<FrozenBatch>, KvError> {
