@@ -19,6 +19,7 @@
 mod client_reports;
 mod clock_exchange;
 mod discovery;
+mod disk_room;
 mod folder_level;
 pub mod legacy;
 mod network;

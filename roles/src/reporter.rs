@@ -20,10 +20,10 @@ use parking_lot::Mutex;
 
 use crate::client_reports::ClientReports;
 use crate::cluster_log::ClusterLog;
+use crate::disk_room;
 use crate::disk_space::DiskSpace;
 use crate::folder_level::FolderLevel;
 use crate::load::NodeMeter;
-use crate::president::migration_room;
 use crate::replicas::Replicas;
 use crate::state_sizes::StateSizes;
 use crate::storekeeper::{Storekeeper, Threads};
@@ -130,7 +130,7 @@ impl Reporter {
             let epochs = self.replicas.all().iter().map(|of| (of.id(), of.reigned())).collect();
             let (meter, log_busy) = (Arc::clone(&self.meter), self.groups.log_busy_time());
             threads.call(move || meter.measure(epochs, log_busy)).await;
-            if let Some(disk) = migration_room::disk(&self.disk.report()) {
+            if let Some(disk) = disk_room::of(&self.disk.report()) {
                 metrics::gauge!("ministry_node_resource_ratio", "resource" => Resource::Space.name())
                     .set(1.0 - disk.room as f64 / disk.bytes as f64);
             }

@@ -189,7 +189,7 @@ fn a_drained_node_and_limits_that_contradict_each_other_are_refused() {
     for (line, cause) in [
         (format!("ministry split --fs-path /tree --nodes {nodes}").as_str(), "drain"),
         ("balance set rest=5m merge-below=90", "must be below overloaded"),
-        ("balance set rest=2h", "must not be shorter than rest"),
+        ("balance set rest=9d", "must not be shorter than rest"),
     ] {
         let refused = cluster.ctl(&[]).args(line.split(' ')).fails();
         assert!(refused.err.contains(cause), "{refused}");

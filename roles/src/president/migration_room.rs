@@ -1,31 +1,19 @@
 //! Whether the disks of a migration's target have room for it. A node that cannot write its state ends.
 
-use ministry_balance::input::{Disk, room_needed};
+use ministry_balance::input::room_needed;
 use ministry_types::migration::Migration;
 use ministry_types::{MinistryId, NodeId, mutant};
-use ministry_wire::node::DiskReport;
 
 use super::checkups::LastCheckup;
 use super::view::LastReports;
+use crate::disk_room;
 use crate::government::Government;
 
-/// A migration leaves a tenth of a disk to files, but no more than this. The reserve comes on top.
-const MARGIN_MAX: u64 = 1 << 30;
 const MIB: u64 = 1 << 20;
 
 /// Returns how many bytes migrations may still use at a node, if it has reported its disk.
 fn room(reports: &LastReports, node: NodeId) -> Option<u64> {
-    Some(disk(&reports.get(&node)?.report.as_ref()?.disk)?.room)
-}
-
-/// Returns the size of a disk and its room, if they are measured.
-pub(crate) fn disk(report: &DiskReport) -> Option<Disk> {
-    let (bytes, margin) = (report.total_bytes, MARGIN_MAX.min(report.total_bytes / 10));
-    (bytes > 0).then(|| Disk {
-        bytes,
-        room: report.available_bytes.saturating_sub(margin),
-        device: 0,
-    })
+    Some(disk_room::of(&reports.get(&node)?.report.as_ref()?.disk)?.room)
 }
 
 /// Returns the size of a ministry's state, if its minister has reported it.

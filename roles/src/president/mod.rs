@@ -32,7 +32,7 @@ pub mod group_members;
 pub mod group_splits;
 mod layout;
 pub mod learners;
-pub(crate) mod migration_room;
+mod migration_room;
 pub mod migrations;
 pub mod ministry_members;
 pub mod node_conditions;

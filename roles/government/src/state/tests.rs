@@ -273,6 +273,12 @@ fn a_chore_gives_way_to_a_new_ministry() {
         path: path.clone(),
         options: Default::default(),
     };
+    for &node in &members {
+        give(
+            &mut state,
+            Order::Register { node, profile: NodeProfile { feature_level: 3, ..profile() } },
+        );
+    }
     for order in [
         Order::SetLevel { level: FeatureLevel::ADAPTIVE_BALANCING },
         create(two),

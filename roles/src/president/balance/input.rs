@@ -11,6 +11,7 @@ use ministry_types::{Epoch, MapVersion, MinistryId, NodeId};
 use tokio::time::Instant;
 
 use super::reports::LoadReports;
+use crate::disk_room;
 use crate::government::{Government, Ministry};
 use crate::president::storage_nodes::has_room;
 use crate::president::view::{View, is_served};
@@ -164,7 +165,7 @@ fn nodes(view: &View<'_>, reports: &LoadReports, changes: &RoleChanges, now: Ins
             usage,
             disk: view.report(id).and_then(|report| {
                 let device = *devices.entry(&report.disk.device).or_insert(index);
-                Some(Disk { device, ..migration_room::disk(&report.disk)? })
+                Some(Disk { device, ..disk_room::of(&report.disk)? })
             }),
         }
     });
