@@ -197,10 +197,14 @@ impl Poll<'_> {
         // Under a new verifier, either copy is valid if both disks are good. But recovery turns lost data into holes, and
         // gives damaged data a checksum that fits.
         let Replication { view, local, .. } = &*self.copies.recovery.replication;
-        let is_doubtful =
-            digests[0] == HOLE_DIGEST || local.was_recomputed(self.copies.object, block);
+        let is_doubtful = match digests {
+            [HOLE_DIGEST, _] => true,
+            // A synced block can have a recomputed checksum too, so it still beats a hole.
+            [_, HOLE_DIGEST] => false,
+            [_, _] => local.was_recomputed(self.copies.object, block),
+            _ => return None,
+        };
         let is_free = view.map().verifier(self.copies.pg()) == self.copies.since
-            && digests.len() == 2
             && self.sequence(0) == self.sequence(1);
         (is_doubtful && is_free && !mutant!("recovered-block-wins-a-tie")).then_some(1)
     }
