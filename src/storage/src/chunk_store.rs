@@ -99,8 +99,8 @@ use intents::{IntentGuard, Intents};
 pub use levelling::{
     DAMAGED_DIGEST, Described, Digest, HOLE_DIGEST, Listed, digest_of, folder_number,
 };
-pub use object::{FOLDER_INODES, data_path, object_of_file};
-use object::{Object, ObjectState, Objects, Scope, folder_path, object_path};
+pub use object::{FOLDER_INODES, Scope, data_path, object_of_file};
+use object::{Object, ObjectState, Objects, folder_path, object_path};
 pub use salvage::{BlockTrust, Currency, Doubts, SalvagedChunk, SalvagedObject, SalvagedReplica};
 pub use space::Searched;
 use tombstones::Tombstones;
@@ -447,6 +447,11 @@ impl ChunkStore {
 
     /// Makes all earlier writes to the object durable.
     pub fn sync(&self, id: ObjectId) -> Result<(), ChunkError> {
+        self.sync_scope(id, Scope::Bytes)
+    }
+
+    /// As [`ChunkStore::sync`], for more or less than the data.
+    pub fn sync_scope(&self, id: ObjectId, scope: Scope) -> Result<(), ChunkError> {
         self.watched(|| {
             self.refuse_purged(id)?;
             // Objects leave the set only after they are synced, so an object outside the set needs
@@ -457,7 +462,7 @@ impl ChunkStore {
                 Ok(_) | Err(ChunkError::Damaged { .. } | ChunkError::Expected) => {}
                 Err(error) => return Err(error),
             }
-            self.timed_sync(&object, Scope::Bytes)
+            self.timed_sync(&object, scope)
         })
     }
 

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use ministry_roles_common::clock::Clock;
 use ministry_roles_common::threads::Threads;
-use ministry_storage::chunk_store::{ScrubState, digest_of};
+use ministry_storage::chunk_store::{Scope, ScrubState, digest_of};
 use ministry_storage::{ChunkError, ChunkStore, DAMAGED_DIGEST, Digest, Searched};
 use ministry_transport::trace::{self, Stage};
 use ministry_types::check::StoredObject;
@@ -164,8 +164,9 @@ impl Local {
     }
 
     /// Syncs an object.
-    pub async fn sync(&self, object: ObjectId) -> Result<(), DataError> {
-        self.run(&self.syncs, Some(object.inode), move |store| store.sync(object)).await
+    pub async fn sync(&self, object: ObjectId, scope: Scope) -> Result<(), DataError> {
+        self.run(&self.syncs, Some(object.inode), move |store| store.sync_scope(object, scope))
+            .await
     }
 
     /// Applies a change.

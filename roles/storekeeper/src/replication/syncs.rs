@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use ministry_storage::chunk_store::Scope;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::trace::{self, Stage};
 use ministry_types::{Epoch, InodeId, ObjectId, PgId, mutant};
@@ -161,7 +162,7 @@ pub async fn change_and_sync(
     let (write, result) = QueuedWrite::new(request.clone(), payload.clone());
     let (shared, queued) = (Arc::clone(replication), Arc::clone(&write));
     replication.tasks.spawn(async move {
-        let work = |_| shared.local.write_and_sync(Arc::clone(&queued));
+        let work = |_| shared.local.write_and_sync(Arc::clone(&queued), scope(&shared, object));
         shared.syncs.of_disk.run(object, work).await;
     });
     let _waiting = trace::waiting(Stage::Disk);
@@ -180,10 +181,23 @@ async fn sync_disk(replication: &Arc<Replication>, request: &DataRequest) -> Res
     if joined.must_run {
         let replication = Arc::clone(replication);
         Arc::clone(&replication).tasks.spawn(async move {
-            replication.syncs.of_disk.run(object, |_| replication.local.sync(object)).await;
+            let work = |_| replication.local.sync(object, scope(&replication, object));
+            replication.syncs.of_disk.run(object, work).await;
         });
     }
     joined.ended().await
+}
+
+/// Two members cannot outvote each other after a blackout. Only synced checksums then show whose block is old.
+fn scope(Replication { view, .. }: &Replication, object: ObjectId) -> Scope {
+    let map = view.map();
+    let group = map.pgs.get(map.pools.group_of(object));
+    let can_vote = group.is_none_or(|group| group.in_sync.len() > 2);
+    if can_vote || mutant!("two-members-sync-no-checksums") {
+        Scope::Bytes
+    } else {
+        Scope::Checksums
+    }
 }
 
 /// Returns why a sync makes no progress. `None`: it does, as far as known.

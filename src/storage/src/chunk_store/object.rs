@@ -129,12 +129,14 @@ pub(super) struct ObjectState {
 }
 
 /// What a sync covers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd)]
+pub enum Scope {
     /// The truncate sequence and the file names.
     Header,
     /// The same, and the data.
     Bytes,
+    /// The same, and the checksums. The recovery then recomputes none of an intact block.
+    Checksums,
 }
 
 /// The counts of changes at one moment.
@@ -194,8 +196,12 @@ impl Object {
     }
 
     fn is_due(&self, scope: Scope) -> bool {
-        let bytes = scope == Scope::Bytes && self.bytes.is_due();
-        bytes || self.header.is_due() || self.names.is_due()
+        let bytes = scope >= Scope::Bytes && self.bytes.is_due();
+        bytes || self.are_sums_due(scope) || self.names.is_due()
+    }
+
+    fn are_sums_due(&self, scope: Scope) -> bool {
+        self.header.is_due() || (scope == Scope::Checksums && self.all.is_due())
     }
 
     /// Returns the present counts. Take them before a sync, because it may not cover later changes.
@@ -272,11 +278,13 @@ impl Object {
         let folder = folder_path(self.id.inode);
         let (mut bytes_result, mut header_result, mut names_result) = (Ok(()), Ok(()), Ok(()));
         let mut jobs: Vec<Job<'_>> = Vec::new();
-        if scope == Scope::Bytes && self.bytes.is_due() {
+        if scope >= Scope::Bytes && self.bytes.is_due() {
             jobs.push(Box::new(|| bytes_result = files.sync_data()));
         }
         if self.header.is_due() {
             files.touch_header()?;
+        }
+        if self.are_sums_due(scope) {
             jobs.push(Box::new(|| header_result = files.sync_sums()));
         }
         if self.names.is_due() {
@@ -284,7 +292,7 @@ impl Object {
         }
         disk.do_at_once(jobs);
         bytes_result.and(header_result).and(names_result)?;
-        if scope == Scope::Bytes {
+        if scope >= Scope::Bytes {
             self.bytes.note_synced(now.bytes);
         }
         self.header.note_synced(header);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ministry_storage::chunk_store::Scope;
 use ministry_storage::{ChunkError, ChunkStore};
 use ministry_types::mutant;
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
@@ -34,7 +35,11 @@ impl QueuedWrite {
 
 impl Local {
     /// Makes the write unless it was taken, and syncs its object in any case.
-    pub async fn write_and_sync(&self, queued: Arc<QueuedWrite>) -> Result<(), DataError> {
+    pub async fn write_and_sync(
+        &self,
+        queued: Arc<QueuedWrite>,
+        scope: Scope,
+    ) -> Result<(), DataError> {
         let (object, health) = (queued.request.object(), Arc::clone(&self.health));
         let call = move |store: &ChunkStore| {
             // Without a receiver, nothing holds the lock on its bytes.
@@ -45,7 +50,7 @@ impl Local {
                     return Ok(());
                 }
             }
-            store.sync(object)
+            store.sync_scope(object, scope)
         };
         self.run(&self.syncs, Some(object.inode), call).await
     }

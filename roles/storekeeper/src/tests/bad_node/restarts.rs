@@ -115,9 +115,7 @@ async fn an_old_or_lost_data_file_does_not_win_among_two_members_after_a_blackou
     for (bad, is_lost) in [(0, false), (1, false), (0, true), (1, true)] {
         let mut bench = Bench::new().await;
         bench.stop(2).await;
-        // The checksum of this block is lost too, so nothing could tell an old version of it from the new one.
-        let last = if is_lost { bytes(3, 4) } else { bench.bytes[50_000..50_004].to_vec().into() };
-        bench.write(50_000, last).await;
+        bench.write(50_000, bytes(3, 4)).await;
         bench.cut_power(&[0, 1]);
         let earlier = if is_lost { &MemoryDisk::default() } else { &bench.earlier[bad] };
         bench.disk(bad).put_back(earlier, |path| path == data_path(bench.object));
