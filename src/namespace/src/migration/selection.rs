@@ -5,10 +5,10 @@
 
 use std::ops::{ControlFlow, Range};
 
-use ministry_types::InodeId;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::{BATCH_BYTES_MAX, BATCH_INTERVALS_MAX, BLOCK_BYTES, CHUNK_BYTES};
+use ministry_types::{InodeId, mutant};
 
 use crate::Namespace;
 use crate::records::{InodeRecord, Records, read_value};
@@ -62,26 +62,48 @@ impl Namespace {
             is_full: false,
         };
         let (fixed, mut runs, mut from) = (records.fixed_numbers()?, Vec::new(), InodeId(0));
+        // The movable numbers around the last run.
+        let mut region = from..from;
         while let Some(&first) = wanted.get(wanted.partition_point(|inode| *inode < from))
             && !selector.is_full
             && runs.len() < BATCH_INTERVALS_MAX
-            && let Some(owned) = records.owned_from(first)?
         {
-            let movable = InodeSet::from_iter([owned.clone()]).without(&fixed);
-            let Some(region) = movable.intervals().iter().find(|of| of.contains(&first)) else {
-                from = owned.start.max(InodeId(first.0 + 1));
-                continue;
-            };
+            // Otherwise an inode of this region has ended the last run, and stays.
+            let enters = !region.contains(&first) || mutant!("each-run-seeks-its-interval");
+            if enters {
+                let Some(owned) = records.owned_from(first)? else { break };
+                let movable = InodeSet::from_iter([owned.clone()]).without(&fixed);
+                let Some(found) = movable.intervals().iter().find(|of| of.contains(&first)) else {
+                    from = owned.start.max(InodeId(first.0 + 1));
+                    continue;
+                };
+                region = found.clone();
+            }
             let before = selector.found.inodes.len();
             let end = selector.take_run(first..region.end)?;
             if selector.found.inodes.len() > before {
                 let gap = self.keys.inodes(&(region.start..first));
-                let is_first = records.numbers(&gap, 1)?.is_empty();
+                let is_first = enters && records.numbers(&gap, 1)?.is_empty();
                 runs.push(if is_first { region.start } else { first }..end);
             }
             from = InodeId(end.0 + 1);
         }
         Ok(Selection { numbers: runs.into(), ..selector.found })
+    }
+
+    /// As [`Namespace::select`], among the numbers of an earlier selection. The other wanted inodes cost no read.
+    pub fn select_within(
+        &self,
+        state: &dyn KvRead,
+        wanted: &[InodeId],
+        numbers: &InodeSet,
+        limits: SelectionLimits<'_>,
+    ) -> Result<Selection, KvError> {
+        let mut wanted = wanted.to_vec();
+        wanted.retain(|inode| numbers.contains(*inode) || mutant!("later-batches-are-read-again"));
+        let is_in_use = &|inode| !numbers.contains(inode) || (limits.is_in_use)(inode);
+        let found = self.select(state, &wanted, SelectionLimits { is_in_use, ..limits })?;
+        Ok(Selection { numbers: found.numbers.intersection(numbers), ..found })
     }
 
     /// Returns at most `max` inodes of the ministry, from a number on.

@@ -134,14 +134,12 @@ impl Freezer<'_> {
         let (inodes, entries) = (self.inodes_max, minister.entries_max(self.migration.options));
         let within = within.cloned();
         let selected = self.minister.scan(move |namespace, state| {
-            let is_outside = |inode| within.as_ref().is_some_and(|of| !of.contains(inode));
-            let is_in_use = &|inode| is_outside(inode) || stays(&minister, inode);
-            let mut found =
-                namespace.select(state, &wanted, SelectionLimits { inodes, entries, is_in_use })?;
-            if let Some(within) = &within {
-                found.numbers = found.numbers.intersection(within);
+            let is_in_use = &|inode| stays(&minister, inode);
+            let limits = SelectionLimits { inodes, entries, is_in_use };
+            match &within {
+                Some(numbers) => namespace.select_within(state, &wanted, numbers, limits),
+                None => namespace.select(state, &wanted, limits),
             }
-            Ok(found)
         });
         selected.await
     }

@@ -6,6 +6,7 @@
 //! | `walk` | finds the inodes of the subtrees |
 //! | `vacancies` | finds the intervals without inodes |
 //! | `plan` | decides which inodes are next |
+//! | `batch_size` | decides how many |
 //! | `entry_copy` | copies the entries of a large directory ahead |
 //! | `freeze` | takes a batch away from the clients |
 //! | `transfer` | copies it, and carries the decision out |
@@ -21,6 +22,7 @@
 //! Only frozen batches are in the log, so a new minister walks again. Without a majority of the
 //! electors, a frozen batch stays frozen.
 
+mod batch_size;
 mod entry_copy;
 mod freeze;
 mod gate;

@@ -15,11 +15,10 @@ use ministry_types::migration::{Migration, MigrationKind, Remainder};
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, sleep};
 
+use super::batch_size::BATCH_INODES_MIN;
 use super::walk::Walk;
 use crate::minister::Minister;
 
-/// Size of the first batch. Below it, a pause consists of commits and does not shrink.
-pub(super) const BATCH_INODES_MIN: usize = 512;
 /// Passes that a migration makes before it leaves inodes behind.
 const PASSES_MIN: u32 = 3;
 /// Further passes follow for so long. A client needs two seconds to return the right to write to an idle file.
@@ -186,7 +185,7 @@ impl Plan {
         }
         let urgent = walk.take_found();
         // Else the progress would count them until the pass reaches them. For a few, that is not worth a look at all.
-        if urgent.len() > self.urgent.len() + BATCH_INODES_MAX {
+        if urgent.len() > self.urgent.len() + BATCH_INODES_MAX.min(self.queue.len() / 16) {
             self.queue.retain(|inode| urgent.binary_search(inode).is_err());
         }
         self.urgent = urgent.into();

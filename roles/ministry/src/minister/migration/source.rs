@@ -6,7 +6,7 @@ use std::time::Duration;
 use ministry_namespace::{MigrationStep, SelectionLimits};
 use ministry_types::InodeId;
 use ministry_types::inode_set::InodeSet;
-use ministry_types::limits::{BATCH_INODES_MAX, BATCH_INTERVALS_MAX, OWNERSHIP_INTERVALS_MAX};
+use ministry_types::limits::{BATCH_INTERVALS_MAX, OWNERSHIP_INTERVALS_MAX};
 use ministry_types::migration::{Migration, MigrationKind, Remainder, Survey};
 use ministry_wire::migration::{
     BATCH_WAIT, BatchRequest, BatchStatus, SURVEY_TIME_MAX, SurveyRequest,
@@ -14,9 +14,10 @@ use ministry_wire::migration::{
 use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::batch_size::BatchSize;
 use super::entry_copy::EntryCopy;
 use super::freeze::{Freezer, Frozen};
-use super::plan::{BATCH_INODES_MIN, Next, Plan};
+use super::plan::{Next, Plan};
 use super::transfer::export;
 use super::vacancies;
 use super::waiting::Waiting;
@@ -26,8 +27,6 @@ use crate::minister::accession::take_ranges;
 use crate::minister::state::leases::busy;
 use crate::runner::{Backoff, Failure, Job, Step, until};
 
-/// After a longer pause of its inodes, the next batch has half the size.
-const PAUSE_GOAL: Duration = Duration::from_millis(200);
 /// Pause after a step that could not be made.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Longest rest between two batches of an overloaded node.
@@ -127,8 +126,7 @@ struct Source<'a> {
     minister: &'a Arc<Minister>,
     migration: Arc<Migration>,
     plan: Plan,
-    /// Size of the next batch.
-    inodes_max: usize,
+    size: BatchSize,
     /// Size of the ownership map at which a split or move stops.
     intervals_max: usize,
     /// Where a move of vacant intervals goes on.
@@ -155,7 +153,7 @@ impl<'a> Source<'a> {
             minister,
             migration,
             plan,
-            inodes_max: BATCH_INODES_MIN,
+            size: BatchSize::new(),
             intervals_max,
             vacant_from,
             copy: None,
@@ -210,8 +208,13 @@ impl<'a> Source<'a> {
             .await
             .inspect_err(awaits("other ministries to take the events of watches"))?;
         let limit = migration.options.batch_inodes.map_or(usize::MAX, |limit| limit as usize);
-        let freezer =
-            Freezer { minister, migration, batch, inodes_max: self.inodes_max.min(limit), waiting };
+        let freezer = Freezer {
+            minister,
+            migration,
+            batch,
+            inodes_max: self.size.inodes.min(limit),
+            waiting,
+        };
         let is_merge = migration.kind == MigrationKind::Merge;
         if !is_merge && migration.roots.is_empty() {
             return self.tidy(request, &freezer).await;
@@ -329,11 +332,7 @@ impl<'a> Source<'a> {
         let pause = since.elapsed();
         metrics::histogram!("ministry_minister_migration_pause_seconds")
             .record(pause.as_secs_f64());
-        if pause > PAUSE_GOAL {
-            self.inodes_max = (self.inodes_max / 2).max(BATCH_INODES_MIN);
-        } else if pause < PAUSE_GOAL / 2 {
-            self.inodes_max = (self.inodes_max * 2).min(BATCH_INODES_MAX);
-        }
+        self.size.adapt(pause);
         let last: Option<InodeId> = selection.inodes.last().copied();
         if let Some(last) = last
             && !minister.is_served(last)?
@@ -342,7 +341,7 @@ impl<'a> Source<'a> {
             self.plan.advance(last);
         }
         if request.is_paced {
-            sleep((3 * pause).min(REST_MAX)).await;
+            sleep(pause.min(REST_MAX)).await;
         }
         Ok(())
     }

@@ -1,7 +1,10 @@
 //! The steps of a migration in the logs of two ministries.
 
+use std::cell::Cell;
+
 use ministry_types::FileKind::{Directory, Regular};
 use ministry_types::inode_set::InodeSet;
+use ministry_types::kv::{KvError, KvRead, Visit};
 use ministry_types::limits::INLINE_BYTES_MAX;
 use ministry_types::migration::BatchNumber;
 use ministry_types::operations::{Operation, Outcome, WriteAt};
@@ -9,7 +12,7 @@ use ministry_types::{ChangeStamp, Epoch, InodeId, MinistryId, Timestamp};
 
 use super::cluster::{Cluster, MINISTRIES};
 use crate::tests::world::{ROOT, SESSION, World, create};
-use crate::{Command, CommandReply, MigrationStep, Retold};
+use crate::{Command, CommandReply, MigrationStep, Retold, SelectionLimits};
 
 const SOURCE: MinistryId = MINISTRIES[0];
 const TARGET: MinistryId = MINISTRIES[1];
@@ -138,4 +141,33 @@ fn a_directory_that_has_migrated_back_is_handed_over_again() {
         cluster.migrate(directory, SOURCE);
     }
     assert!(cluster.hand_over(directory, TARGET).is_none(), "a late order");
+}
+
+/// Counts the scans of a state.
+struct Seeks<'a>(&'a dyn KvRead, Cell<usize>);
+
+impl KvRead for Seeks<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.0.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), KvError> {
+        self.1.update(|count| count + 1);
+        self.0.scan(from, to, visit)
+    }
+}
+
+#[test]
+fn a_selection_seeks_once_for_each_interval_of_its_batch() {
+    let mut cluster = Cluster::new();
+    let files = Vec::from_iter((0..400).map(|name| cluster.make(ROOT, &name.to_string(), Regular)));
+    let wanted = Vec::from_iter(files.into_iter().skip(1).step_by(2));
+    let World { rules, kv, .. } = cluster.of(ROOT);
+    let limits = SelectionLimits { inodes: 20, entries: 0, is_in_use: &|_| false };
+    let state = Seeks(kv, Cell::new(0));
+    let first = rules.select(&state, &wanted, limits).unwrap();
+    assert_eq!(first.numbers, InodeSet::of(wanted[..20].iter().copied()));
+    assert!(state.1.take() < 30);
+    assert_eq!(rules.select_within(&state, &wanted, &first.numbers, limits).unwrap(), first);
+    assert!(state.1.take() < 30);
 }
