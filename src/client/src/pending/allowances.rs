@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ministry_types::InodeId;
 use ministry_types::quota::Usage;
 use ministry_types::volumes::VolumeId;
+use ministry_types::{Epoch, InodeId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -78,6 +78,9 @@ pub(crate) enum Allowance {
     Until(Instant, Usage),
 }
 
+/// Changes whenever an inode gets another minister: the count of migrations, and the newest appointment.
+pub(crate) type Ministers = (u64, Option<Epoch>);
+
 /// This client's spending in one volume, with its nested ones.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
@@ -91,7 +94,7 @@ pub(crate) struct Account {
     /// Held while the minister is asked.
     pub renewal: tokio::sync::Mutex<()>,
     /// The room for which the last call has waited in vain, and when it gave up.
-    pub awaited_in_vain: Mutex<Option<(Usage, Instant)>>,
+    pub awaited_in_vain: Mutex<Option<((Usage, Ministers), Instant)>>,
 }
 
 impl Account {

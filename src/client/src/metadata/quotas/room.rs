@@ -15,7 +15,7 @@ use super::in_time;
 use super::waiting::Shortage;
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::metadata::{Metadata, unexpected};
-use crate::pending::allowances::{Account, Allowance, Charge};
+use crate::pending::allowances::{Account, Allowance, Charge, Ministers};
 
 /// How long a sum waits for this client's earlier changes.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,6 +66,7 @@ impl Metadata {
                         in_orphans,
                         open_here: self.open_orphans(account),
                         in_trees: reply.in_trees,
+                        ministers: self.ministers(),
                     }));
                 }
                 is_exact = true;
@@ -75,6 +76,14 @@ impl Metadata {
             account.set(left);
             Ok(None)
         })
+    }
+
+    fn ministers(&self) -> Ministers {
+        if mutant!("moved-orphan-is-taken-for-an-open-one") {
+            return Ministers::default();
+        }
+        let maps = &self.sessions.ministries.maps;
+        (maps.reassignments(), maps.newest().ministries.values().map(|of| of.epoch).max())
     }
 
     /// Returns the state of an inode's volume, with this client's changes. `None`: no quota applies.

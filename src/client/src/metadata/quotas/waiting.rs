@@ -8,7 +8,7 @@ use ministry_types::mutant;
 use ministry_types::quota::Usage;
 use tokio::time::{Instant, sleep};
 
-use crate::pending::allowances::Account;
+use crate::pending::allowances::{Account, Ministers};
 
 /// For a file that is open. It may just have been closed: the kernel reports that after `close` has returned.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -30,6 +30,8 @@ pub(super) struct Shortage {
     pub open_here: Usage,
     /// The most that removed trees can add to that.
     pub in_trees: Usage,
+    /// A new minister asks all clients about its orphans again, so it frees a closed one late.
+    pub ministers: Ministers,
 }
 
 /// The wait of one call.
@@ -47,12 +49,12 @@ impl Wait {
 
     /// Waits until the next attempt. `false`: there is none.
     pub async fn pause(&mut self, shortage: &Shortage) -> bool {
-        let &Shortage { ref account, room, in_orphans, open_here, in_trees } = shortage;
+        let &Shortage { ref account, room, in_orphans, open_here, in_trees, ministers } = shortage;
         let (now, coming) = (Instant::now(), in_orphans + in_trees - open_here);
         let is_stuck = account
             .awaited_in_vain
             .lock()
-            .is_some_and(|(awaited, at)| awaited == coming && now < at + WAIT_MAX);
+            .is_some_and(|(awaited, at)| awaited == (coming, ministers) && now < at + WAIT_MAX);
         let is_enough = self.amount.fits(room + coming);
         let patience = if is_enough && !is_stuck {
             if in_trees != Usage::default() {
@@ -71,9 +73,17 @@ impl Wait {
         } else {
             Duration::ZERO
         };
+        tracing::debug!(
+            ?room,
+            ?in_orphans,
+            ?open_here,
+            ?in_trees,
+            ?patience,
+            "a call does not fit its quota"
+        );
         if now >= (self.saw_tree.unwrap_or(self.began) + patience).min(self.began + WAIT_MAX) {
             if is_enough {
-                *account.awaited_in_vain.lock() = Some((coming, now));
+                *account.awaited_in_vain.lock() = Some(((coming, ministers), now));
             }
             return false;
         }
@@ -89,17 +99,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_call_waits_only_for_room_that_can_come() {
         let account = Arc::<Account>::default();
-        for (case, bytes, expected) in [
-            ("too little", [3, 0, 0], Duration::ZERO),
-            ("open here", [9, 9, 0], CLOSE_TIMEOUT),
-            ("closed here", [9, 0, 0], ORPHANS_TIMEOUT),
-            ("still open elsewhere", [9, 0, 0], CLOSE_TIMEOUT),
-            ("a tree", [0, 0, 8], WAIT_MAX),
-            ("a tree that stays", [0, 0, 8], Duration::ZERO),
+        for (case, bytes, migrations, expected) in [
+            ("too little", [3, 0, 0], 0, Duration::ZERO),
+            ("open here", [9, 9, 0], 0, CLOSE_TIMEOUT),
+            ("closed here", [9, 0, 0], 0, ORPHANS_TIMEOUT),
+            ("still open elsewhere", [9, 0, 0], 0, CLOSE_TIMEOUT),
+            ("at another minister", [9, 0, 0], 1, ORPHANS_TIMEOUT),
+            ("a tree", [0, 0, 8], 1, WAIT_MAX),
+            ("a tree that stays", [0, 0, 8], 1, Duration::ZERO),
         ] {
             let [in_orphans, open_here, in_trees] = bytes.map(|bytes| Usage::new(bytes, 0));
             let (account, room) = (Arc::clone(&account), Usage::new(1, 0));
-            let shortage = Shortage { account, room, in_orphans, open_here, in_trees };
+            let ministers = (migrations, None);
+            let shortage = Shortage { account, room, in_orphans, open_here, in_trees, ministers };
             let mut wait = Wait::new(Usage::new(5, 0));
             while wait.pause(&shortage).await {}
             assert!((expected..=expected + POLL_MAX).contains(&wait.began.elapsed()), "{case}");
