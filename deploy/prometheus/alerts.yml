@@ -208,7 +208,7 @@ groups:
           summary: 'A migration has frozen files of ministry {{ $labels.ministry }} for {{ $value | printf "%.0f" }} s.'
           runbook_url: docs/operations/runbooks/migration-stuck.md
       - alert: MinistryMapNearlyFull
-        expr: 'max(ministry_president_ownership_intervals) >= 98304'
+        expr: 'max(ministry_president_ownership_intervals) >= 65536'
         for: 10m
         labels:
           severity: warning

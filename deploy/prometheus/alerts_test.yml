@@ -535,7 +535,7 @@ tests:
     interval: 1m
     input_series:
       - series: 'ministry_president_ownership_intervals{node="a"}'
-        values: '65536x20 100000x20'
+        values: '65535x20 65536x20'
       - series: 'ministry_president_ownership_intervals{node="b"}'
         values: '0x41'
     alert_rule_test:
@@ -551,7 +551,7 @@ tests:
           - exp_labels:
               severity: 'warning'
             exp_annotations:
-              summary: 'The ownership map has 100000 of 131072 intervals.'
+              summary: 'The ownership map has 65536 of 131072 intervals.'
               runbook_url: docs/operations/runbooks/map-nearly-full.md
   - name: MinistryOverloaded
     interval: 1m

@@ -21,7 +21,7 @@ use ministry_balance::{Input, Outcome};
 use ministry_storage::Disk;
 use ministry_types::MinistryId;
 use ministry_types::balance::{
-    BalanceDetails, BalanceState, BalanceStatus, HistoryCursor, HistoryPage, Mode, Rule,
+    BalanceDetails, BalanceState, BalanceStatus, HistoryCursor, HistoryPage, Mode, Resource, Rule,
 };
 use ministry_wire::node::NodeReport;
 use parking_lot::Mutex;
@@ -50,7 +50,7 @@ impl Balancer {
     /// Creates the balancer of a node, which keeps its history on this disk.
     pub fn new(disk: Arc<dyn Disk>, threads: Threads) -> Balancer {
         Rule::ALL.into_iter().for_each(|rule| count_orders(rule, 0));
-        set_unrelieved(0);
+        set_gauges(None);
         Balancer {
             reports: Mutex::default(),
             last_round: Mutex::default(),
@@ -115,8 +115,16 @@ fn count_orders(rule: Rule, count: u64) {
         .increment(count);
 }
 
-fn set_unrelieved(nodes: usize) {
-    metrics::gauge!("ministry_president_unrelieved_nodes").set(nodes as f64);
+/// Publishes what a round has found, or zeros if this node is not president.
+fn set_gauges(round: Option<(&Input, &Outcome)>) {
+    let unrelieved = round.map_or(0, |(_, outcome)| outcome.unrelieved.len());
+    metrics::gauge!("ministry_president_unrelieved_nodes").set(unrelieved as f64);
+    let nodes = round.map(|(input, _)| ministry_balance::details(input).nodes).unwrap_or_default();
+    for resource in [Resource::Cpu, Resource::Thread, Resource::LogDisk, Resource::Space] {
+        let short = nodes.values().filter(|node| node.short.contains(&resource)).count();
+        metrics::gauge!("ministry_president_short_nodes", "resource" => resource.name())
+            .set(short as f64);
+    }
 }
 
 /// The rounds of one presidency.
@@ -147,7 +155,7 @@ impl Rounds {
         };
         let outcome = ministry_balance::decide(&input);
         self.timers.clone_from(&outcome.timers);
-        set_unrelieved(outcome.unrelieved.len());
+        set_gauges(Some((&input, &outcome)));
         if self.is_notable(&input, &outcome) {
             self.recorder.append(encode(&input, &outcome.decisions));
         }
@@ -178,6 +186,6 @@ impl Rounds {
 impl Drop for Rounds {
     fn drop(&mut self) {
         *self.balancer.last_round.lock() = None;
-        set_unrelieved(0);
+        set_gauges(None);
     }
 }

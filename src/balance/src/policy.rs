@@ -131,6 +131,7 @@ impl<'a> Round<'a> {
                 (true, _) => "balancing only gives advice".to_owned(),
                 (false, _) => failure?,
             };
+            let reason = format!("the bottleneck is {}; {reason}", cluster.bottleneck(node).text());
             let (id, utilization) = (cluster.nodes[node].id, cluster.utilization(node));
             hosts.insert(cluster.host(node)).then_some(Unrelieved { node: id, utilization, reason })
         });

@@ -164,6 +164,8 @@ metrics_table! {
         "Orders that the balancing policy has decided.";
     "ministry_president_unrelieved_nodes" Gauge Count Stable []
         "Overloaded nodes for which balancing gives no order; 0 on other nodes.";
+    "ministry_president_short_nodes" Gauge Count Stable ["resource"]
+        "Nodes that are short of 'cpu', 'thread', 'log-disk' or 'space'; 0 on other nodes.";
     "ministry_member_load_ratio" Gauge Count Stable ["ministry", "kind"]
         "A ministry's part of the node's utilization, for 'read', 'write' and 'apply'.";
     "ministry_member_apply_busy_ratio" Gauge Count Stable ["ministry"]

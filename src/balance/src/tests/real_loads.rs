@@ -93,7 +93,7 @@ fn a_split_that_turns_out_harmful_is_undone_once() {
     let Period { orders, highest, end, .. } = trial.run(6);
     assert!(highest > 1.7 && end.highest < 1.0 / 0.9, "from {highest} to {end:?}");
     assert!(orders[0].step.rule == Rule::Merge && orders[0].reason.contains("transactions"));
-    assert_eq!(trial.run(180).orders, []);
+    assert_eq!(trial.run(24 * 60).orders, []);
 }
 
 #[test]
@@ -115,6 +115,7 @@ fn the_share_of_many_homes_is_true() {
 fn new_jobs_are_spread_and_finished_ones_stay() {
     let mut trial = Trial::new(9, Workload::Jobs, 1);
     let before = trial.run(15);
+    assert!(before.end.ministries >= 3, "{before:?}");
     for part in before.orders.iter().filter_map(|it| it.subtrees.as_ref()) {
         assert_eq!(part.buckets.as_ref().map(|it| it.kind), Some(SpreadKind::ShortLived));
     }

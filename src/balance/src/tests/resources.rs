@@ -115,3 +115,16 @@ fn only_default_waiting_times_adapt() {
         assert_eq!(input.decision(seconds).step.rule, Rule::Split);
     }
 }
+
+#[test]
+fn an_overload_names_the_cpu_or_one_thread() {
+    for (cpu, resource) in [(1000, Resource::Cpu), (60, Resource::Thread)] {
+        let (mut input, text) =
+            (saturated(6).upgraded(), format!("the bottleneck is {}", resource.text()));
+        (input.usage(0).cpu, input.usage(0).thread) = (cpu, 1000);
+        assert_eq!(details(&input).nodes[&id(0)].short, [resource].into());
+        assert!(input.clone().decision(30).reason.contains(&text));
+        input.ministries[0].details.by_load.clear();
+        input.refuses(&text);
+    }
+}

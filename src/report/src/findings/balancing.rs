@@ -17,8 +17,8 @@ use crate::text::counted;
 
 /// Age from which a frozen batch or a transaction lock is reported. A failover takes less.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
-/// Intervals from which the ownership map is nearly full, as for the alert.
-const NEARLY_FULL: usize = OWNERSHIP_INTERVALS_MAX / 4 * 3;
+/// Intervals from which the balancer splits no more, as for the alert.
+const NEARLY_FULL: usize = OWNERSHIP_INTERVALS_MAX / 2;
 
 /// Returns whether a ministry is the new target of a split. No program needs it yet.
 pub(super) fn is_empty_target(status: &Status, ministry: MinistryId) -> bool {
@@ -47,8 +47,8 @@ pub(super) fn of_migrations(status: &Status, found: &mut Findings) {
     if intervals >= NEARLY_FULL {
         found.add(
             Urgency::Notice,
-            format!("the ownership map is nearly full: {intervals} of {OWNERSHIP_INTERVALS_MAX} intervals"),
-            "Splits and moves may stay incomplete. Merge ministries that have little to do.",
+            format!("the ownership map is filling up: {intervals} of {OWNERSHIP_INTERVALS_MAX} intervals"),
+            "Balancing splits nothing, and splits by hand may stay incomplete. Merge ministries that have little to do.",
             Some("ministryctl ministries".to_owned()),
         );
     }
