@@ -179,3 +179,20 @@ fn programs_can_announce_their_regions() {
             == [vec![b'a'; 1 << 20], vec![b'b'; 1 << 20]].concat()
     );
 }
+
+#[test]
+fn a_range_lock_announces_its_region() {
+    let (cluster, tops) = cluster();
+    let mut file = SharedFile::create(&tops);
+    // No prediction from the writes would reach so far.
+    let ranges = [[0, HALF], [HALF, 3 * HALF]];
+    for (file, [start, end]) in file.files.iter().zip(ranges) {
+        let (l_type, l_start, l_len) = (libc::F_WRLCK as i16, start as i64, (end - start) as i64);
+        let lock = libc::flock { l_type, l_whence: 0, l_start, l_len, l_pid: 0 };
+        // SAFETY: the kernel reads one `flock` from the pointer.
+        assert_eq!(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETLK, &raw const lock) }, 0);
+    }
+    let regions = file.settle(&cluster);
+    assert!(ranges.iter().all(|range| regions.contains(&json!([range]))), "{regions:?}");
+    file.check(0);
+}
