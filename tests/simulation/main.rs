@@ -770,6 +770,11 @@ fn a_move_crosses_borders_and_names_what_it_waits_for() {
 }
 
 #[test]
+fn renamed_files_follow_their_names() {
+    play(Scenario::Following);
+}
+
+#[test]
 fn a_large_directory_moves_while_its_names_change() {
     play(Scenario::LargeMoves);
 }
@@ -829,6 +834,11 @@ fn generated_actions_agree_with_the_model() {
 #[test]
 fn a_quota_counts_what_is_restored_in_a_ministry_that_had_only_trash() {
     play_these(Scenario::Generated, &[40]);
+}
+
+#[test]
+fn a_full_quota_waits_for_an_orphan_that_has_changed_its_minister() {
+    play_these(Scenario::Generated, &[91013]);
 }
 
 #[test]

@@ -168,14 +168,16 @@ impl Operator {
         .await
     }
 
-    /// Ends the migration of a ministry.
-    pub async fn cancel_migration(&self, ministry: MinistryId) {
+    /// Ends the migration of a ministry. Returns whether that is certain.
+    pub async fn cancel_migration(&self, ministry: MinistryId) -> bool {
         let request = |admin: AdminClient, context| async move {
             admin.cancel_migration(context, ministry).await
         };
-        if self.order_at_once(request).await.is_some() {
+        let is_done = self.order_at_once(request).await.is_some();
+        if is_done {
             trace::note(format_args!("a migration is cancelled in ministry {ministry}"));
         }
+        is_done
     }
 
     /// Sets the added clerks of a ministry. Returns whether that is certain.

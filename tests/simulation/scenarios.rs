@@ -9,6 +9,7 @@ mod clerks;
 mod clocks;
 mod clones;
 mod coordination;
+mod following;
 mod grants;
 mod group_splits;
 mod healing;
@@ -206,6 +207,8 @@ pub enum Scenario {
     Spreading,
     /// A move collects files below a third ministry, and waits for a client. That client then idles.
     Borders,
+    /// Files are renamed into another ministry. Long runs of them move there, also across a failure.
+    Following,
     /// A large directory migrates while its names change, through a failure and a cancellation.
     LargeMoves,
     /// Clerks are asked for what only the minister or another client knows.
@@ -225,7 +228,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 75] = [
+    const ALL: [Scenario; 76] = [
         Scenario::Generated,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
@@ -293,6 +296,7 @@ impl Scenario {
         Scenario::RegionLocks,
         Scenario::Spreading,
         Scenario::Borders,
+        Scenario::Following,
         Scenario::LargeMoves,
         Scenario::Clerks,
         Scenario::ChangingClerks,
@@ -373,6 +377,7 @@ impl Scenario {
             Scenario::RegionLocks => "region-locks",
             Scenario::Spreading => "spreading",
             Scenario::Borders => "borders",
+            Scenario::Following => "following",
             Scenario::LargeMoves => "large-moves",
             Scenario::Clerks => "clerks",
             Scenario::ChangingClerks => "changing-clerks",
@@ -471,6 +476,7 @@ impl Scenario {
             Scenario::RegionLocks => region_locks::play(run),
             Scenario::Spreading => spreading::play(run),
             Scenario::Borders => borders::play(run),
+            Scenario::Following => following::play(run),
             Scenario::LargeMoves => large_moves::play(run),
             Scenario::Clerks => clerks::play(run),
             Scenario::ChangingClerks => clerks::changes(run),

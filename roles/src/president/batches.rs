@@ -13,14 +13,16 @@ use std::time::Duration;
 use metrics::counter;
 use ministry_types::limits::HEARTBEAT_INTERVAL;
 use ministry_types::migration::Migration;
-use ministry_types::{MapVersion, NodeId};
+use ministry_types::{MapVersion, NodeId, mutant};
 use ministry_wire::migration::{BatchRequest, BatchStatus};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::chores::is_upkeep;
 use super::context::PresidentContext;
 use super::migration_room;
 use super::migrations::{decide_batch, is_paced, ready_minister};
 use super::view::Decision;
+use crate::clock::Clock;
 use crate::government::{Order, OrderReply};
 
 /// Least time between two requests for the same batch.
@@ -28,6 +30,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(5);
 /// Pause after a failed batch. It doubles with each further one.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Upkeep that waits, for example for a client, must not keep the other chores of its ministries out.
+const UPKEEP_SECONDS_MAX: i64 = 30;
 
 /// Runs until the migration has ended.
 ///
@@ -39,7 +43,7 @@ pub(super) async fn drive(node: Arc<PresidentContext>, id: MapVersion) {
     while let Some(migration) = node.log.government().migration(id).cloned() {
         let decision = if must_abort {
             Decision { order: Order::AbortBatch { batch: migration.batch }, reason: String::new() }
-        } else if let Some(reason) = shortage_now(&node, &migration) {
+        } else if let Some(reason) = reason_to_end(&node, &migration) {
             Decision { order: Order::EndMigration { migration: id, remainder: None }, reason }
         } else if let Some(minister) = minister_now(&node, &migration) {
             let status = tokio::select! {
@@ -77,7 +81,14 @@ fn minister_now(node: &PresidentContext, migration: &Migration) -> Option<NodeId
     ready_minister(&node.log.government(), &last_reports, migration)
 }
 
-fn shortage_now(node: &PresidentContext, migration: &Migration) -> Option<String> {
+fn reason_to_end(node: &PresidentContext, migration: &Migration) -> Option<String> {
+    let age = node.log.clock.now().seconds() - migration.began.seconds();
+    if age > UPKEEP_SECONDS_MAX
+        && is_upkeep(&node.log.government(), migration)
+        && !mutant!("stuck-chore-stays")
+    {
+        return Some("the chore takes too long".to_owned());
+    }
     let last_reports = node.failure_detector.snapshot(Instant::now());
     migration_room::shortage(&node.log.government(), &last_reports, migration)
 }
@@ -86,7 +97,7 @@ fn shortage_now(node: &PresidentContext, migration: &Migration) -> Option<String
 async fn interrupted(node: &PresidentContext, migration: &Migration, minister: NodeId) {
     while node.log.government().migration(migration.id).is_some()
         && minister_now(node, migration) == Some(minister)
-        && shortage_now(node, migration).is_none()
+        && reason_to_end(node, migration).is_none()
     {
         sleep(HEARTBEAT_INTERVAL).await;
     }

@@ -1,29 +1,31 @@
-//! Orders the routine work that ministers ask for: it places the subdirectories of spread directories, and tidies the
-//! ownership map.
+//! Orders the routine work that ministers ask for: it places the subdirectories of spread directories, lets renamed files
+//! follow their names, and tidies the ownership map.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::balance::{Chore, Holder, Mode, Rule, SpreadKind, bucket_of};
-use ministry_types::migration::{MigrationKind, MigrationOptions};
-use ministry_types::{InodeId, MinistryId};
+use ministry_types::migration::{Migration, MigrationKind, MigrationOptions};
+use ministry_types::{InodeId, MinistryId, mutant};
 use tokio::time::Instant;
 
 use super::view::{Decision, View, is_served};
 use super::{migration_room, placement};
-use crate::government::{NewMigration, Order};
+use crate::government::{Government, NewMigration, Order};
 
 /// Shortest time between two chores of one ministry. Each makes its clients send their journals.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Time after which work is ordered again. A minister asks for it a while after it is done, and for ever if it cannot be.
 const RETRY_AFTER: Duration = Duration::from_secs(20);
+/// The label of the chore by which files follow their names.
+const RENAMED_FILES: &str = "renamed files";
 
 /// What an order was about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     /// Any chore of this source.
     Source(MinistryId),
-    /// A subdirectory in a source.
+    /// A subdirectory or file in a source.
     Root(MinistryId, InodeId),
     /// The border between a source and a target.
     Border(MinistryId, MinistryId),
@@ -89,6 +91,12 @@ impl Chores {
             Chore::Tidy(target) => {
                 begin(view, a_move(source, target, Vec::new(), "unused inode numbers".to_owned()))
             }
+            Chore::Follow { target, ref files } => {
+                let files = self.due(view, source, files);
+                let is_allowed = [source, target].iter().all(|id| is_balanced(view, *id));
+                (is_allowed && !files.is_empty()).then_some(())?;
+                begin(view, a_move(source, target, files, RENAMED_FILES.to_owned()))
+            }
             Chore::Forget(directory) => {
                 let path = government.spreads().all().get(&directory)?.path.clone();
                 let (order, reason) = (
@@ -101,6 +109,15 @@ impl Chores {
         }
     }
 
+    /// Returns those of these inodes that are still at the source, and were not just ordered to move.
+    fn due(&self, view: &View<'_>, source: MinistryId, roots: &[InodeId]) -> Vec<InodeId> {
+        let is_due = |root: &InodeId| {
+            view.government.ownership().owner(*root) == Some(source)
+                && !self.resting_until.contains_key(&Subject::Root(source, *root))
+        };
+        roots.iter().copied().filter(is_due).collect()
+    }
+
     fn place(
         &self,
         view: &View<'_>,
@@ -109,19 +126,12 @@ impl Chores {
         holder: Holder,
         roots: &[InodeId],
     ) -> Option<Decision> {
-        let (government, state) = (view.government, view.government.balance());
+        let government = view.government;
         let (spread, owner) =
             (government.spreads().all().get(&directory)?, government.ownership().owner(directory)?);
-        let is_allowed = |id| {
-            spread.kind == SpreadKind::Manual
-                || (state.settings.mode == Mode::On && !state.is_pinned(id, Rule::Split))
-        };
-        let is_due = |root: &InodeId| {
-            government.ownership().owner(*root) == Some(source)
-                && spread.holder(bucket_of(*root), owner) == holder
-                && !self.resting_until.contains_key(&Subject::Root(source, *root))
-        };
-        let roots: Vec<InodeId> = roots.iter().copied().filter(is_due).collect();
+        let is_allowed = |id| spread.kind == SpreadKind::Manual || is_balanced(view, id);
+        let mut roots = self.due(view, source, roots);
+        roots.retain(|root| spread.holder(bucket_of(*root), owner) == holder);
         if roots.is_empty() || !is_allowed(source) {
             return None;
         }
@@ -145,9 +155,22 @@ impl Chores {
     }
 }
 
+/// Returns whether a migration is a chore that moves no directories, and so no load.
+pub(super) fn is_upkeep(government: &Government, migration: &Migration) -> bool {
+    government.is_chore(migration)
+        && (migration.roots.is_empty() || migration.path == RENAMED_FILES)
+}
+
 /// Names some subdirectories of a directory.
 pub(super) fn children_label(path: &str) -> String {
     format!("{}/*", path.trim_end_matches('/'))
+}
+
+/// Returns whether the operator lets inodes leave and enter a ministry without a command.
+fn is_balanced(view: &View<'_>, id: MinistryId) -> bool {
+    let state = view.government.balance();
+    (state.settings.mode == Mode::On && !state.is_pinned(id, Rule::Split))
+        || mutant!("chores-ignore-the-operator")
 }
 
 /// Returns whether a ministry could work on a batch at once, or is yet to be made.

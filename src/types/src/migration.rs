@@ -64,7 +64,7 @@ pub struct Migration {
     pub source: MinistryId,
     /// The ministry that gets them.
     pub target: MinistryId,
-    /// The top directories of the subtrees. Empty for a merge, and for a move of the intervals without inodes.
+    /// The tops of the subtrees, which can be single files. Empty for a merge, and for a move of the intervals without inodes.
     pub roots: Vec<InodeId>,
     /// Their path when it began, as a label.
     pub path: String,

@@ -29,12 +29,14 @@ pub fn compare(scale: &Scale, load: Load) -> Result<Vec<Value>> {
     let began = Instant::now();
     let steps =
         if load.throttles_disks() || load == Load::Store { LAST_STEPS_LONG } else { LAST_STEPS };
-    let until = scale.seconds(15 + STEP.as_secs() * steps as u64, 6);
+    // The store slows down until compactions keep up with its deleted records.
+    let warm_up = if load == Load::Store { 60 } else { 15 };
+    let until = scale.seconds(warm_up + STEP.as_secs() * steps as u64, 6);
     let off = follow(&rig, &callers, "off", (began, until), steps)?;
     // A node gets load only after a minute, an overload with pauses counts slowly, and homes take long to copy.
     let end = match load {
         Load::Homes | Load::Bursts | Load::SlowDisks | Load::MixedDisks => 300,
-        Load::Store => 240,
+        Load::Store => 270,
         _ => 165,
     };
     let on = follow(&rig, &callers, "on", (began, scale.seconds(end, 90)), steps)?;

@@ -41,8 +41,9 @@ const LANES: &[Lane] = &[
     Lane {
         pause: Duration::from_millis(400),
         actions: &[
-            ("sequence across ministries", 1, |scene, random| scene.plain.grow(scene, random)),
-            ("sequence in a volume", 1, |scene, random| scene.team.grow(scene, random)),
+            ("sequence across ministries", 10, |scene, random| scene.plain.grow(scene, random)),
+            ("sequence in a volume", 10, |scene, random| scene.team.grow(scene, random)),
+            ("delivery", 1, services::deliver),
         ],
     },
     Lane {

@@ -1,4 +1,4 @@
-//! Actions on large files, watches, the trash, mirrors and quotas.
+//! Actions on large files, deliveries, watches, the trash, mirrors and quotas.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -30,6 +30,20 @@ pub fn change_large_file(scene: &Scene, random: &mut SmallRng) -> bool {
         }
     }
     assert_same(&scene.any_mount(random).join(&path), &scene.local.join(&path));
+    true
+}
+
+/// Replaces so many files by renames that they follow their names, if these are in another ministry.
+pub fn deliver(scene: &Scene, random: &mut SmallRng) -> bool {
+    let (seed, mount) = (random.random::<u32>(), scene.any_mount(random));
+    let shelf = format!("data/shelf-{}", seed % 3);
+    let tops = [scene.local.as_path(), mount];
+    tops.iter().for_each(|top| fs::create_dir_all(top.join(&shelf)).unwrap());
+    assert_same(&scene.any_mount(random).join(&shelf), &scene.local.join(&shelf));
+    for (top, number) in tops.iter().flat_map(|top| (0..100).map(move |number| (top, number))) {
+        fs::write(top.join("delivered"), tree::bytes(u64::from(seed) + number, 100)).unwrap();
+        fs::rename(top.join("delivered"), top.join(&shelf).join(number.to_string())).unwrap();
+    }
     true
 }
 

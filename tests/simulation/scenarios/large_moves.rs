@@ -52,7 +52,9 @@ fn moves(run: &mut Run) -> Option<()> {
     begin_copy(run, large, source)?;
     let node = minister(run, target);
     run.world.pause(node, 200);
-    operate(run, move |operator| async move { operator.cancel_migration(target).await });
+    operate(run, move |operator| async move {
+        operator.cancel_migration(target).await;
+    });
     is_over.set();
     (until_migrated(run) && until_working(run, 0)).then_some(())
 }

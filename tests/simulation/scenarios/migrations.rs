@@ -270,7 +270,9 @@ pub fn cancelled_merge(run: &mut Run) -> bool {
         run.until(phase, RECOVERS, |_| trace::has_since(began, phase));
     }
     run.world.pause(minister(run, source), MOMENT / 2);
-    operate(run, move |operator| async move { operator.cancel_migration(source).await });
+    operate(run, move |operator| async move {
+        operator.cancel_migration(source).await;
+    });
     until_migrated(run) && stage.migrate(run) && stage.end(run)
 }
 

@@ -167,7 +167,7 @@ fn race(run: &mut Run, top: InodeId, fault: Option<(Phase, MinistryId)>) -> Opti
 }
 
 /// Kills the president or one of the two ministers during the next chore.
-fn interrupt(run: &mut Run) -> Option<()> {
+pub fn interrupt(run: &mut Run) -> Option<()> {
     run.until("a chore begins", 2 * RECOVERS, |run| !run.routing().migrations.is_empty());
     let chore = run.routing().migrations.values().next()?;
     let node = [president(run)?, minister(run, chore.source), minister(run, chore.target)]

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::reports::LoadReports;
 use crate::disk_room;
 use crate::government::{Government, Ministry};
+use crate::president::chores::is_upkeep;
 use crate::president::storage_nodes::has_room;
 use crate::president::view::{View, is_served};
 use crate::president::{migration_room, migrations};
@@ -114,6 +115,9 @@ pub fn gather(
 
 /// Returns whether a migration outdates the loads. Small chores never end, so they are a part of the load.
 fn shifts_load(view: &View<'_>, migration: &Migration) -> bool {
+    if is_upkeep(view.government, migration) {
+        return false;
+    }
     !view.government.is_chore(migration)
         || migration.roots.len() > ROOTS_MAX / 4
         || view.now.seconds() - migration.began.seconds() > LONG_CHORE

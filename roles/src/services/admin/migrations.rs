@@ -2,13 +2,14 @@
 
 use ministry_types::limits::SUSPECT_AFTER;
 use ministry_types::migration::Migration;
-use ministry_types::routing::EndedMigration;
+use ministry_types::routing::{EndedMigration, MigrationEnd};
 use ministry_types::{FileKind, MapVersion, MinistryId};
 use ministry_wire::admin::{AdminError, MigrationPreview, MigrationProgress, MigrationRequest};
 use ministry_wire::migration::SurveyRequest;
 use tokio::time::timeout;
 
 use super::{AdminService, refused};
+use crate::clock::Clock;
 use crate::government::{NewMigration, Order, OrderReply};
 use crate::president::migrations::resolve;
 
@@ -57,15 +58,18 @@ impl AdminService {
     pub(super) async fn cancel(&self, ministry: MinistryId) -> Result<EndedMigration, AdminError> {
         let running = self.decide(|view| {
             view.government.ministry(ministry)?;
-            let id = view.government.migration_of(ministry).map(|migration| migration.id);
-            id.ok_or_else(|| format!("ministry {ministry} is not migrating"))
+            let running = view.government.migration_of(ministry).cloned();
+            running.ok_or_else(|| format!("ministry {ministry} is not migrating"))
         });
-        let migration = running.await?;
+        let running = running.await?;
+        let migration = running.id;
         self.order(Order::EndMigration { migration, remainder: None }, "an operator cancelled it")
             .await?;
         let government = self.log.government();
         let ended = government.ended_migrations().find(|one| one.migration.id == migration);
-        ended.cloned().ok_or(AdminError::Unknown)
+        // The end of a chore is not recorded.
+        let (end, time) = (MigrationEnd::Cancelled, self.log.clock.now());
+        Ok(ended.cloned().unwrap_or(EndedMigration { migration: running, end, time }))
     }
 
     pub(super) async fn progress(&self, id: MapVersion) -> Result<MigrationProgress, AdminError> {

@@ -98,4 +98,11 @@ pub enum Chore {
     Tidy(MinistryId),
     /// A spread directory was removed.
     Forget(InodeId),
+    /// Files have got names in the directories of another ministry, and should move there.
+    Follow {
+        /// That ministry.
+        target: MinistryId,
+        /// The files.
+        files: Vec<InodeId>,
+    },
 }

@@ -4,6 +4,7 @@ mod census;
 mod claims;
 mod cleanup;
 mod ephemerals;
+mod following;
 mod learners;
 mod load;
 mod locator;
@@ -100,6 +101,7 @@ impl<'a> Jobs<'a> {
             runner.run(reign, "census", || census::Census::new(minister)),
             runner.run(reign, "spreading", || spreading::Spreader::new(minister)),
             runner.run(reign, "tidying", || tidying::Tidier::new(minister)),
+            runner.run(reign, "following", || following::Follower::new(minister)),
             runner.run(reign, "clerks", || learners::Learners::new(&minister.member)),
         );
     }

@@ -140,7 +140,7 @@ impl<'a> Spreader<'a> {
 
     fn ask_for(&self, mut chores: Vec<Chore>) {
         let all = &mut self.minister.meter().details.lock().chores;
-        all.retain(|chore| matches!(chore, Chore::Tidy(_)));
+        all.retain(|chore| !matches!(chore, Chore::Place { .. } | Chore::Forget(_)));
         all.append(&mut chores);
     }
 

@@ -10,6 +10,9 @@ use ministry_wire::migration::{BatchRequest, BatchStatus, MigrationNotice};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+/// Further renamed inodes are not recorded, and so stay where they are.
+const RENAMED_MAX: usize = 1 << 14;
+
 /// Soft state of the migrations of one reign.
 #[derive(Debug, Default)]
 pub struct MigrationState {
@@ -23,6 +26,7 @@ pub struct MigrationState {
     pub active: ActiveDirectories,
     /// Busy subdirectories of spread directories.
     pub busy_children: ActiveDirectories,
+    pub renamed: RenamedInodes,
 }
 
 /// Numbers on which no lease is granted.
@@ -116,5 +120,24 @@ impl ActiveDirectories {
 
     pub fn stop(&self) {
         *self.0.lock() = None;
+    }
+}
+
+/// Inodes whose names transactions have changed. They may now be named in another ministry.
+#[derive(Debug, Default)]
+pub struct RenamedInodes(watch::Sender<BTreeSet<InodeId>>);
+
+impl RenamedInodes {
+    pub fn note(&self, inode: InodeId) {
+        self.0.send_if_modified(|all| all.len() < RENAMED_MAX && all.insert(inode));
+    }
+
+    /// Waits until there are so many. Cancel safe.
+    pub async fn await_count(&self, least: usize) {
+        drop(self.0.subscribe().wait_for(|all| all.len() >= least).await);
+    }
+
+    pub fn take(&self) -> BTreeSet<InodeId> {
+        self.0.send_replace(BTreeSet::new())
     }
 }

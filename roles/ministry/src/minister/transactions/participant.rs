@@ -60,6 +60,11 @@ impl Minister {
         self.await_locks(|table| table.is_free(&set)).await?;
         match self.log_change(&set, TransactionStep::Prepare(id, set.clone())).await? {
             (_, CommandReply::Prepared(prepared)) => {
+                let is_object = |inode: &&InodeId| set.names.iter().all(|(at, _)| at != *inode);
+                inodes
+                    .iter()
+                    .filter(is_object)
+                    .for_each(|inode| self.state.migration.renamed.note(*inode));
                 self.drain_outbox().await?;
                 let has_room = !self.member.context.disk.is_short();
                 Ok(TransactionReply::Prepared { prepared, has_room })
