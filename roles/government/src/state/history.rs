@@ -1,7 +1,6 @@
 //! The sentences that describe orders in the history.
 
 use ministry_types::NodeId;
-use ministry_types::balance::Spreads;
 use ministry_types::government::MinistryCondition;
 use ministry_types::migration::{Migration, MigrationKind};
 use ministry_types::routing::{EndedMigration, MigrationEnd};
@@ -160,9 +159,10 @@ impl Government {
                 };
                 (format!("{count} placement groups"), text)
             }
-            Order::BeginMigration(new) | Order::CreateHolder { split: new, .. } => {
-                (format!("ministry {}", new.source), describe_begin(new))
-            }
+            Order::BeginMigration(new) | Order::CreateHolder { split: new, .. } => (
+                format!("ministry {}", new.source),
+                describe_begin(new, &subtrees(self, &new.path, new.roots.len())),
+            ),
             Order::Spread { directory, path, ministries } => {
                 let text = match ministries {
                     Some(count) => {
@@ -186,10 +186,7 @@ impl Government {
             }
             Order::EndMigration { .. } | Order::RemoveMinistry { .. } => {
                 let ended = self.ended_migrations().next_back()?;
-                (
-                    format!("ministry {}", ended.migration.source),
-                    describe_end(ended, self.spreads()),
-                )
+                (format!("ministry {}", ended.migration.source), describe_end(ended, self))
             }
             Order::SetLearners { ministry, learners } => {
                 let text = match learners.is_empty() {
@@ -202,7 +199,16 @@ impl Government {
     }
 }
 
-fn describe_begin(NewMigration { kind, target, members, path, .. }: &NewMigration) -> String {
+/// A migration has the path of only its first root, unless they are the children of a spread directory.
+fn subtrees(government: &Government, path: &str, roots: usize) -> String {
+    // Events are stored, so the last release must write the same ones.
+    match roots > 1 && !path.ends_with("/*") && government.can_spread() {
+        true => format!("{path} (and {} more)", roots - 1),
+        false => path.to_owned(),
+    }
+}
+
+fn describe_begin(NewMigration { kind, target, members, .. }: &NewMigration, path: &str) -> String {
     match kind {
         MigrationKind::Split => format!(
             "{path} begins to move to the new ministry {target} with members {}",
@@ -215,9 +221,10 @@ fn describe_begin(NewMigration { kind, target, members, path, .. }: &NewMigratio
 
 fn describe_end(
     EndedMigration { migration, end, time }: &EndedMigration,
-    spreads: &Spreads,
+    government: &Government,
 ) -> String {
-    let Migration { kind, target, path, moved, began, .. } = migration;
+    let Migration { kind, target, path, roots, moved, began, .. } = migration;
+    let (path, spreads) = (subtrees(government, path, roots.len()), government.spreads());
     let seconds = time.0.saturating_sub(began.0).max(0) as f64 / 1e9;
     let unit = if *moved == 1 { "inode" } else { "inodes" };
     let mut text = format!("{moved} {unit} of {path} moved to ministry {target} in {seconds:.1} s");

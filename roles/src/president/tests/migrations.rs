@@ -356,3 +356,14 @@ fn a_migration_begins_and_goes_on_only_while_it_fits_on_each_member_of_its_targe
     leave(&mut world, 250);
     world.begin(merge(2), "");
 }
+
+#[test]
+fn the_events_of_a_migration_count_its_subtrees() {
+    let (mut world, ..) = World::governed();
+    let goal = MigrationGoal::Split { roots: [10, 11, 12].map(InodeId).into(), nodes: Vec::new() };
+    let begun = world.order(world.request(goal, "/a").unwrap());
+    let ended = world.batch(ONE, BatchStatus::Ended(Remainder::default()));
+    for event in [begun, ended].map(|event| event.unwrap().unwrap()) {
+        assert!(event.text.contains("/a (and 2 more) "), "{event:?}");
+    }
+}
