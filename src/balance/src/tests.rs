@@ -1,5 +1,6 @@
 //! Tests of the policy.
 
+mod candidates;
 mod fixture;
 mod limits;
 mod modelled;
