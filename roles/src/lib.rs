@@ -31,6 +31,7 @@ mod replicas;
 mod reporter;
 mod revival;
 mod services;
+mod state_compaction;
 mod state_sizes;
 mod status;
 pub mod stored_state;

@@ -57,7 +57,7 @@ use crate::state_sizes::StateSizes;
 pub use crate::status::NodeView;
 use crate::status::StatusSource;
 use crate::storekeeper::{Storekeeper, Threads};
-use crate::twins;
+use crate::{state_compaction, twins};
 
 /// Everything that a node needs to start.
 pub struct Parts {
@@ -272,6 +272,7 @@ impl Node {
         let bound_logs = move |free| logs.set_free_space(free);
         tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads, bound_logs));
         tasks.spawn(Arc::clone(&calls.reporter).measure_load(threads));
+        tasks.spawn(state_compaction::run(Arc::clone(&calls.reporter), Arc::clone(&kv), threads));
         let folder_level = Arc::clone(&calls.reporter.folder_level);
         let (raise, store) = (parts.marker, Arc::clone(&chunks));
         let raise = Arc::new(move |level| raise(level).map(|()| store.set_level(level)));

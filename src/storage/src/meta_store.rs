@@ -284,6 +284,11 @@ impl Kv for RocksKv {
         Ok(self.store.db.get_approximate_sizes(&[rocksdb::Range::new(from, to)]).iter().sum())
     }
 
+    /// A failure makes the next write fail.
+    fn compact(&self, from: &[u8], to: &[u8]) {
+        self.store.db.compact_range(Some(from), Some(to));
+    }
+
     fn view(&self) -> Box<dyn KvRead + Send> {
         Box::new(View::new(Arc::clone(&self.store), true))
     }
@@ -444,6 +449,27 @@ mod tests {
         }
         assert_eq!(counted.metric(PerfMetric::GetFromMemtableCount), 1);
         set_perf_stats(PerfStatsLevel::Disable);
+    }
+
+    #[test]
+    fn a_compaction_frees_the_space_of_scattered_deletions() {
+        let folder = tempfile::tempdir().unwrap();
+        let kv = RocksKv::open(folder.path()).unwrap();
+        let value = |n: u64| {
+            Vec::from_iter(
+                (0..64).flat_map(|at| ministry_types::placement::mix(n << 8 | at).to_be_bytes()),
+            )
+        };
+        (0..4000).for_each(|n: u64| put(&kv, &n.to_be_bytes(), &value(n)));
+        kv.flush().unwrap();
+        let bytes = || kv.stored_bytes(&[0], &[1]).unwrap();
+        let (before, mut batch) = (bytes(), Batch::default());
+        (0..4000).step_by(2).for_each(|n: u64| batch.delete(n.to_be_bytes().to_vec()));
+        kv.write(batch).unwrap();
+        assert_eq!(bytes(), before);
+        kv.compact(&[0], &[1]);
+        assert!(bytes() < before * 6 / 10, "{} of {before} bytes", bytes());
+        assert_eq!(all(&kv).len(), 2000);
     }
 
     fn step() -> impl Strategy<Value = Step> {

@@ -64,6 +64,9 @@ pub trait Kv: KvRead + Send + Sync + 'static {
         Ok(bytes)
     }
 
+    /// Frees the space of the deleted records from `from` to `to`. Blocks while the others there are written again.
+    fn compact(&self, _from: &[u8], _to: &[u8]) {}
+
     /// Returns a consistent view of the current records.
     fn view(&self) -> Box<dyn KvRead + Send>;
 
