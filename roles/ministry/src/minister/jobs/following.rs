@@ -43,6 +43,9 @@ impl Job for Follower<'_> {
         let (member, mut renamed) =
             (&self.minister.member, self.minister.state.migration.renamed.take());
         renamed.append(&mut self.waiting);
+        // These still have their old names. Left behind, each would cut its run in two.
+        let locked = renamed.extract_if(.., |inode| self.minister.is_locked(*inode));
+        locked.for_each(|inode| self.minister.state.migration.renamed.note(inode));
         let (me, map) = (member.ministry, Arc::clone(&member.context.map.borrow()));
         if map.level < FeatureLevel::ADAPTIVE_BALANCING || mutant!("renamed-files-stay") {
             return Ok(Step::Done);
