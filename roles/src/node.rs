@@ -196,7 +196,7 @@ impl Node {
             clock,
             map: log.routing(),
             load: Arc::clone(&load),
-            data,
+            data: Arc::clone(&data),
             peers: peers.clone(),
             threads,
             compare_every: parts.recovery.compare_states_every.get(),
@@ -237,6 +237,11 @@ impl Node {
             usage,
             calls: Arc::clone(&calls),
             balancer: Arc::new(president::Balancer::new(parts.history, threads)),
+            snapshots: Arc::new(president::SnapshotManager::new(
+                log.clone(),
+                Arc::clone(&calls),
+                data,
+            )),
             volumes: Arc::new(president::VolumeManager::new(log.clone(), Arc::clone(&calls))),
         });
         let president = PresidentContext {
@@ -245,6 +250,7 @@ impl Node {
             failure_detector: Arc::clone(&status.failure_detector),
             balancer: Arc::clone(&status.balancer),
             volumes: Arc::clone(&status.volumes),
+            snapshots: Arc::clone(&status.snapshots),
             founding: parts.founding,
             recovery: parts.recovery,
         };

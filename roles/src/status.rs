@@ -17,7 +17,9 @@ use crate::cluster_log::ClusterLog;
 use crate::discovery::Discovery;
 use crate::node_calls::NodeCalls;
 use crate::president::failure_detector::FailureDetector;
-use crate::president::{Balancer, View, VolumeManager, group_members, replicas, storage_nodes};
+use crate::president::{
+    Balancer, SnapshotManager, View, VolumeManager, group_members, replicas, storage_nodes,
+};
 use crate::reporter::KnownUsage;
 
 /// The sources of the cluster's status.
@@ -26,6 +28,7 @@ pub struct StatusSource {
     pub failure_detector: Arc<FailureDetector>,
     pub balancer: Arc<Balancer>,
     pub volumes: Arc<VolumeManager>,
+    pub snapshots: Arc<SnapshotManager>,
     pub calls: Arc<NodeCalls>,
     pub usage: KnownUsage,
     pub discovery: Arc<Discovery>,

@@ -198,7 +198,7 @@ fn create_files(cluster: &Cluster) -> [File; 4] {
         let inode = InodeId(fs::metadata(cluster.mount(0).join(name)).unwrap().ino());
         match auditor.capability(cluster, inode).unwrap().access {
             DataAccess::Read { truncates } => File { inode, marks: truncates },
-            DataAccess::Write => panic!("a read-only client may write {name}"),
+            _ => panic!("a read-only client may write {name}"),
         }
     })
 }

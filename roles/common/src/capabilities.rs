@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use ministry_types::capabilities::{Capability, DataAccess};
 use ministry_types::limits::CAPABILITY_LIFETIME;
+use ministry_types::shadows::Shadow;
+use ministry_types::snapshots::SnapshotId;
 use ministry_types::{ClientId, InodeId, MapVersion, Timestamp, mutant};
-use ministry_wire::data::{DataError, DataRequest};
+use ministry_wire::data::{DataAction, DataError, DataRequest};
 use ministry_wire::data_needs::DataNeed;
 use ring::hmac;
 
@@ -22,6 +24,8 @@ pub struct CapabilityKey {
     client: ClientId,
     grant_version: MapVersion,
     clock: Arc<dyn Clock>,
+    /// Returns the newest snapshot that has files of the grant.
+    newest_snapshot: Box<dyn Fn() -> Option<SnapshotId> + Send + Sync>,
 }
 
 fn denied(reason: &str) -> DataError {
@@ -39,7 +43,16 @@ impl CapabilityKey {
         let purpose = hmac::Key::new(hmac::HMAC_SHA256, b"ministry capabilities");
         let key =
             hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&purpose, authority.as_bytes()).as_ref());
-        CapabilityKey { key, client, grant_version, clock }
+        CapabilityKey { key, client, grant_version, clock, newest_snapshot: Box::new(|| None) }
+    }
+
+    /// Makes it refuse the capabilities to write that are older than the snapshot which `newest` returns.
+    #[must_use]
+    pub fn guarding(
+        self,
+        newest: impl Fn() -> Option<SnapshotId> + Send + Sync + 'static,
+    ) -> CapabilityKey {
+        CapabilityKey { newest_snapshot: Box::new(newest), ..self }
     }
 
     /// Returns a new capability.
@@ -62,6 +75,12 @@ impl CapabilityKey {
     /// Takes the capabilities out of a request, and fails unless they allow it.
     pub fn check(&self, request: &mut DataRequest) -> Result<(), DataError> {
         let capabilities = std::mem::take(&mut request.capabilities);
+        // With its own marks, a client could read what the file had when its permissions were others.
+        if matches!(request.action, DataAction::Snapshot(_))
+            && capabilities.iter().any(|of| !of.access.is_read_only())
+        {
+            return Err(denied("the capability is not for a snapshot"));
+        }
         let needs = request.needs().ok_or_else(|| denied("only nodes can send this request"))?;
         if needs.len() != capabilities.len() {
             return Err(denied("a limited client needs a capability for each file"));
@@ -71,6 +90,15 @@ impl CapabilityKey {
             self.verify(capability)?;
             check_access(capability, need)
         })
+    }
+
+    fn predates_a_snapshot(&self, access: &DataAccess) -> bool {
+        let known = match access {
+            DataAccess::Read { .. } => return false,
+            DataAccess::Write => None,
+            DataAccess::WriteAfter { snapshot, .. } => Some(*snapshot),
+        };
+        known < (self.newest_snapshot)() && !mutant!("capability-outlasts-a-snapshot")
     }
 
     fn verify(&self, capability: &Capability) -> Result<(), DataError> {
@@ -86,6 +114,8 @@ impl CapabilityKey {
             >= CLOCK_TOLERANCE.as_nanos() as i64
         {
             Err(denied("the capability has expired: check the clocks of the nodes"))
+        } else if self.predates_a_snapshot(&capability.access) {
+            Err(denied("the capability is older than a snapshot"))
         } else {
             Ok(())
         }
@@ -93,24 +123,23 @@ impl CapabilityKey {
 }
 
 fn check_access(capability: &Capability, need: &DataNeed<'_>) -> Result<(), DataError> {
-    match &capability.access {
+    match capability.access.marks() {
         _ if capability.inode != need.inode => Err(denied("the capability is for another file")),
-        DataAccess::Read { .. } if need.is_write => {
+        _ if need.is_write && capability.access.is_read_only() => {
             Err(denied("the capability is only for reading"))
         }
-        DataAccess::Read { truncates }
-            if truncates != need.truncates && !mutant!("reader-chooses-its-marks") =>
-        {
+        Some(truncates) if truncates != need.truncates && !mutant!("reader-chooses-its-marks") => {
             Err(denied("the capability has other truncate marks"))
         }
-        DataAccess::Read { .. } | DataAccess::Write => Ok(()),
+        None if Shadow::current(need.truncates).is_some() => Err(denied("the file has no shadow")),
+        _ => Ok(()),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use ministry_types::{Epoch, ObjectId, PgId, TruncateMark};
-    use ministry_wire::data::{CopySource, DataAction};
+    use ministry_wire::data::CopySource;
 
     use super::*;
 
@@ -151,6 +180,43 @@ mod tests {
         assert_eq!(read(&key("ours", 2, 5, 0), &signed), "denied");
         assert_eq!(read(&key("ours", 1, 6, 0), &signed), "denied");
         assert_eq!(read(&key("ours", 1, 4, 0), &signed), "waiting");
+    }
+
+    #[test]
+    fn no_capability_lets_a_writer_change_a_snapshot() {
+        let key = key("ours", 1, 5, 0).guarding(|| Some(SnapshotId(20)));
+        let shadow = |end| vec![Shadow { sequence: 1, slot: 0, end }.mark()];
+        let after = |id, truncates| DataAccess::WriteAfter { snapshot: SnapshotId(id), truncates };
+        let may_punch = |access, truncates| {
+            let action = DataAction::Space {
+                offset: 0,
+                length: 1,
+                change: ministry_types::SpaceChange::Punch,
+                chunk: 0,
+                chunk_bytes: 4096,
+            };
+            let request = DataRequest::new(
+                PgId(0),
+                ObjectId { inode: InodeId(7), ..ObjectId::default() },
+                Epoch(1),
+                action,
+            );
+            key.check(&mut DataRequest {
+                capabilities: vec![key.sign(InodeId(7), access)],
+                truncates,
+                ..request
+            })
+            .is_ok()
+        };
+        assert!(
+            may_punch(after(20, Some(shadow(9))), shadow(9))
+                && may_punch(after(20, None), Vec::new())
+        );
+        assert!(!may_punch(DataAccess::Write, Vec::new()));
+        assert!(!may_punch(after(19, Some(shadow(9))), shadow(9)));
+        assert!(!may_punch(after(20, Some(shadow(9))), shadow(0)));
+        assert!(!may_punch(after(20, Some(shadow(9))), Vec::new()));
+        assert!(!may_punch(after(20, None), shadow(9)));
     }
 
     #[test]

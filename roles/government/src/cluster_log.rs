@@ -60,12 +60,23 @@ impl ClusterLog {
 
     /// Returns the key for the capabilities of a limited client.
     pub fn capability_key(&self, client: ClientId, grant: IssuedGrant) -> CapabilityKey {
+        let (routing, known) = (self.routing(), parking_lot::Mutex::new((MapVersion(0), None)));
+        let newest_snapshot = move || {
+            let (map, mut known) = (routing.borrow(), known.lock());
+            if known.0 != map.snapshots.version {
+                let newest =
+                    map.snapshots.overlapping(&map.volumes, grant.grant.volume).next_back();
+                *known = (map.snapshots.version, newest.map(|row| row.id));
+            }
+            known.1
+        };
         CapabilityKey::new(
             self.government().authority(),
             client,
             grant.version,
             Arc::clone(&self.clock) as Arc<dyn Clock>,
         )
+        .guarding(newest_snapshot)
     }
 
     /// Subscribes to the cluster map.

@@ -21,7 +21,7 @@ mod state_machine;
 
 pub use order::{
     Enrolment, GrantOrder, NewMigration, NewPool, Order, OrderReply, Proposal, Replacement,
-    RevivalOrder, VolumeOrder,
+    RevivalOrder, SnapshotOrder, VolumeOrder,
 };
 pub use state::{Government, Grants, Handover, JoinToken, Ministry, TokenState};
 pub use state_machine::GovernmentMachine;

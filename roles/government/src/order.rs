@@ -19,8 +19,10 @@ use ministry_types::{
 use ministry_wire::hello::{Role, Subject};
 use serde::{Deserialize, Serialize};
 
+pub use snapshot::SnapshotOrder;
 pub use volume::VolumeOrder;
 
+mod snapshot;
 mod volume;
 
 /// A change of the government.
@@ -306,6 +308,8 @@ pub enum Order {
     /// Begins a move that leaves no history, and gives way to any other migration. Without roots, it takes the intervals that
     /// have no inodes.
     BeginChore(NewMigration),
+    /// Changes the table of snapshots.
+    Snapshot(SnapshotOrder),
 }
 
 /// An order about the grant of a client.
@@ -419,6 +423,7 @@ impl Order {
             Order::SetReplication { .. } => "pool",
             Order::Revive(_) => "revive",
             Order::Volume(_) => "volume",
+            Order::Snapshot(_) => "snapshot",
             Order::Retire { .. } => "retire",
             Order::SetLevel { .. } => "level",
             Order::PrepareLevel { .. } => "finalize",

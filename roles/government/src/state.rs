@@ -14,6 +14,7 @@ mod nodes;
 mod pools;
 pub(super) mod records;
 mod revival;
+mod snapshots;
 mod spreads;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ use ministry_types::ownership::OwnershipMap;
 use ministry_types::placement::PgMap;
 use ministry_types::pools::Pools;
 use ministry_types::revival::Revival;
+use ministry_types::snapshots::Snapshots;
 use ministry_types::upgrade::Upgrade;
 use ministry_types::volumes::Volumes;
 use ministry_types::{
@@ -100,6 +102,8 @@ pub struct Government {
     revivals: BTreeMap<MinistryId, Revival>,
     #[serde(skip)]
     volumes: Arc<Volumes>,
+    #[serde(skip)]
+    snapshots: Arc<Snapshots>,
     #[serde(skip)]
     pub(super) grants: Arc<Grants>,
 }
@@ -244,6 +248,7 @@ impl Government {
             Order::CreateHolder { directory, holder, split } => {
                 reply(self.create_holder(*directory, *holder, split, time))
             }
+            Order::Snapshot(order) => reply(self.change_snapshots(order, time)),
             Order::BeginChore(new) => reply(self.begin_chore(new, time)),
         }
     }

@@ -7,6 +7,7 @@ use ministry_types::settings::RecoverySettings;
 
 use super::balance::Balancer;
 use super::failure_detector::FailureDetector;
+use super::snapshots::SnapshotManager;
 use super::volumes::VolumeManager;
 use crate::cluster_log::ClusterLog;
 use crate::node_calls::NodeCalls;
@@ -29,6 +30,7 @@ pub(crate) struct PresidentContext {
     pub failure_detector: Arc<FailureDetector>,
     pub balancer: Arc<Balancer>,
     pub volumes: Arc<VolumeManager>,
+    pub snapshots: Arc<SnapshotManager>,
     /// Set if this node was started to found a cluster.
     pub founding: Option<Founding>,
     pub recovery: RecoverySettings,

@@ -161,6 +161,7 @@ impl President {
         if self.pace.admits(now, version, government.pgs().groups.len()) {
             let view = View { government: &government, ..view };
             self.gauges.update_catch_up(&view);
+            self.gauges.update_snapshots(view.government.snapshots(), self.node.log.clock.now());
             self.give(plan_data(&view)).await;
         }
     }
@@ -211,6 +212,7 @@ impl President {
         self.reconciler.handovers(&government, &last_reports);
         self.reconciler.migrations(&government);
         self.reconciler.volumes(&government);
+        self.reconciler.snapshots(&government);
         self.reconciler.replacements(&government, &last_reports);
     }
 }

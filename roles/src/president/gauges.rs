@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metrics::{Gauge, gauge};
-use ministry_types::{Incarnation, NodeId};
+use ministry_types::snapshots::Snapshots;
+use ministry_types::{Incarnation, NodeId, Timestamp};
 use ministry_wire::node::CatchUpReport;
 
 use super::group_members;
@@ -20,6 +21,8 @@ pub(super) struct Gauges {
     migrations: Gauge,
     intervals: Gauge,
     added_clerks: Gauge,
+    snapshots: Gauge,
+    overdue_schedules: Gauge,
 }
 
 impl Gauges {
@@ -44,6 +47,8 @@ impl Gauges {
             ministries: gauge!("ministry_president_ministries"),
             migrations: gauge!("ministry_president_migrations"),
             intervals: gauge!("ministry_president_ownership_intervals"),
+            snapshots: gauge!("ministry_president_snapshots"),
+            overdue_schedules: gauge!("ministry_president_overdue_schedules"),
             added_clerks: gauge!("ministry_president_added_clerks"),
         }
     }
@@ -77,6 +82,12 @@ impl Gauges {
             .for_each(|(gauge, count)| gauge.set(count));
     }
 
+    pub fn update_snapshots(&self, table: &Snapshots, now: Timestamp) {
+        let overdue = table.schedules.keys().filter(|volume| table.is_overdue(**volume, now));
+        self.overdue_schedules.set(overdue.count() as f64);
+        self.snapshots.set(table.rows.len() as f64);
+    }
+
     /// Costs as much as a plan of all moves.
     pub fn update_catch_up(&self, view: &View<'_>) {
         let reports = view.last_reports.keys().filter_map(|node| view.report(*node));
@@ -99,6 +110,7 @@ impl Drop for Gauges {
             .iter()
             .chain([&self.catch_up_left, &self.catch_up_left_bytes])
             .chain([&self.ministries, &self.migrations, &self.intervals, &self.added_clerks])
+            .chain([&self.snapshots, &self.overdue_schedules])
             .for_each(|gauge| gauge.set(0));
     }
 }

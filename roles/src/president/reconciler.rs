@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ministry_roles_common::clock::Clock;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::snapshots::SnapshotId;
 use ministry_types::{Epoch, MapVersion, MinistryId, NodeId};
 use ministry_wire::node::{Appointment, Handover, MemberChange, NodeRefusal};
 use tokio::task::JoinSet;
@@ -33,6 +35,8 @@ enum Subject {
     Migration(MapVersion),
     Relabelling(MapVersion),
     Replacement(MinistryId),
+    Snapshot(SnapshotId),
+    Schedules,
 }
 
 /// Carries out orders, with one task per subject.
@@ -188,6 +192,22 @@ impl Reconciler {
         if let Some(running) = government.volumes().relabelling {
             let driver = Arc::clone(&self.node.volumes).relabel(running);
             self.begin(Subject::Relabelling(running.since), driver);
+        }
+    }
+
+    /// Takes the snapshot that has begun, or begins one that a schedule wants.
+    pub fn snapshots(&mut self, government: &Government) {
+        if let Some(row) = &government.snapshots().taking {
+            self.begin(Subject::Snapshot(row.id), Arc::clone(&self.node.snapshots).take(row.id));
+        }
+        let now = self.node.log.clock.now();
+        let due = government.snapshots().due(now);
+        if !due.is_empty() {
+            let (snapshots, volumes) =
+                (Arc::clone(&self.node.snapshots), Arc::clone(&self.node.volumes));
+            self.begin(Subject::Schedules, async move {
+                snapshots.begin_scheduled(&volumes, due, now).await
+            });
         }
     }
 

@@ -31,6 +31,7 @@ use ministry_wire::admin::{
 use ministry_wire::checkup::ClusterHealth;
 use ministry_wire::levels::LevelReport;
 use ministry_wire::revival::RevivalPlan;
+use ministry_wire::snapshots::{SnapshotRequest, SnapshotStatus};
 use ministry_wire::volumes::{VolumeRequest, VolumeStatus};
 use tarpc::context::Context;
 
@@ -472,6 +473,15 @@ impl Admin for AdminService {
     async fn volume(self, _: Context, request: VolumeRequest) -> Result<VolumeStatus, AdminError> {
         self.check_president().await?;
         Box::pin(self.status.volumes.answer(request)).await
+    }
+
+    async fn snapshot(
+        self,
+        _: Context,
+        request: SnapshotRequest,
+    ) -> Result<SnapshotStatus, AdminError> {
+        self.check_president().await?;
+        Box::pin(self.status.snapshots.answer(request)).await
     }
 
     async fn volume_of(self, _: Context, inode: InodeId) -> Result<Option<VolumeId>, AdminError> {

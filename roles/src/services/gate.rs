@@ -136,7 +136,7 @@ impl Gate<'_> {
                 )
             }
             // Its handler decides by the grant.
-            Request::Capability { .. } => None,
+            Request::Capability { .. } | Request::Snapshot { .. } => None,
             Request::Quota { request: of } => refuse(
                 self.check_session(of.session).and(self.check_volume(of.volume)),
                 Response::Quota,

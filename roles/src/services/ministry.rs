@@ -10,9 +10,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use ministry_transport::{PeerIdentity, TimeSlices};
 use ministry_types::capabilities::{Capability, IssuedGrant};
+use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, BATCH_CHANGES_MAX, OPERATION_TIMEOUT};
 use ministry_types::locks::LockProgress;
 use ministry_types::operations::Operation;
+use ministry_types::operations::Query;
 use ministry_types::totals::Counted;
 use ministry_types::trash::TrashChange;
 use ministry_types::{
@@ -27,6 +29,7 @@ use ministry_wire::minister::{
     RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, TenureRequest,
     WriteRightsReply, WriteRightsRequest,
 };
+use ministry_wire::snapshots::{SnapshotAnswer, SnapshotQuery};
 use ministry_wire::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
 use tarpc::context::Context;
 use tokio::task::unconstrained;
@@ -57,6 +60,7 @@ pub(super) struct Ministries {
 pub(super) struct MinistryService {
     pub shared: Arc<Ministries>,
     pub peer: PeerIdentity,
+    pub wire_version: u32,
     pub activity: Arc<Activity>,
     /// `None`: the peer has all rights. The connection ends when this changes.
     pub grant: Option<IssuedGrant>,
@@ -445,6 +449,30 @@ impl Ministry for MinistryService {
         self.minister(request.ministry).await?.await_lock(request, self.client()).await
     }
 
+    async fn snapshot(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        query: SnapshotQuery,
+    ) -> Result<Result<SnapshotAnswer, FsError>, Refusal> {
+        let served = Box::pin(async {
+            let minister = self.minister(ministry).await?;
+            let cost = match &query {
+                SnapshotQuery::At(_, _, Query::List { .. }) | SnapshotQuery::Changes(..) => {
+                    Cost::TOTALS
+                }
+                _ => Cost::QUOTA,
+            };
+            let _room = self.shared.admission.admit_in_time(cost, self.shared.slices.delay())?;
+            let sign = |inode, access| {
+                Some(self.shared.log.capability_key(self.client(), self.grant?).sign(inode, access))
+            };
+            let grant = self.grant.map(|issued| issued.grant).unwrap_or_default();
+            minister.read_snapshot(&query, &grant, &sign).await
+        });
+        counted("snapshot", Result::is_err, served).await
+    }
+
     async fn capability(
         self,
         _: Context,
@@ -456,8 +484,10 @@ impl Ministry for MinistryService {
         // Without admission: requests that were admitted can wait for the caller's data.
         let served = Box::pin(async {
             let minister = self.minister(ministry).await?;
-            let access =
-                minister.data_access((self.client(), session), &issued.grant, inode).await?;
+            let knows_snapshots = self.wire_version >= WIRE_VERSION_OF_LEVEL_3;
+            let access = minister
+                .data_access((self.client(), session), &issued.grant, inode, knows_snapshots)
+                .await?;
             let key = self.shared.log.capability_key(self.client(), issued);
             Ok(access.map(|access| key.sign(inode, access)))
         });

@@ -115,6 +115,7 @@ impl ServiceRouter {
                 let activity = self.activities.of(peer, incoming.address);
                 let service = ministry::MinistryService {
                     shared: Arc::clone(&self.ministries),
+                    wire_version: incoming.wire_version,
                     grant,
                     peer,
                     activity,

@@ -22,6 +22,7 @@ use ministry_wire::node::{
     Appointment, Handover, MemberChange, Node, NodeRefusal, NodeReport, Ping,
 };
 use ministry_wire::revival::{Holdings, NodeLogs};
+use ministry_wire::snapshots::SnapshotTask;
 use ministry_wire::transactions::{TransactionReply, TransactionRequest};
 use ministry_wire::usage::UsageReport;
 use ministry_wire::volumes::{TaskReply, VolumeTask};
@@ -284,6 +285,17 @@ impl Node for NodeService {
     ) -> Result<TaskReply, Refusal> {
         let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
         Box::pin(async { replica.await_minister().await?.volume_task(task).await }).await
+    }
+
+    async fn snapshot_task(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        task: SnapshotTask,
+    ) -> Result<(), String> {
+        let replica = self.replicas.get(ministry).ok_or("its minister has no replica")?;
+        let minister = replica.await_minister().await.map_err(|refusal| refusal.to_string())?;
+        Box::pin(minister.snapshot_task(task)).await
     }
 
     async fn checkup(

@@ -48,6 +48,7 @@
 //! | `io/` | `Reader`, `Writer` | file data: the `Route` of a write, and its `ChunkChange` |
 //! | `locks/` | `Locks` | advisory locks and their leases |
 //! | `watches/` | `FeedReader` | polls the change feed |
+//! | `snapshots/` | `SnapshotView`, `SnapshotFile` | reads snapshots |
 //! | `api/` | [`Client`] | assembles the owners, and has the public calls |
 //!
 //! # Invariants
@@ -69,6 +70,7 @@ pub mod locks;
 mod metadata;
 mod pending;
 mod sessions;
+mod snapshots;
 mod storage;
 mod watches;
 
@@ -100,6 +102,7 @@ pub use open::Hold;
 pub use open_files::{AccessRules, FileHandle, OpenFlags};
 pub use regions::Region;
 pub use session_lease::{BootClock, LeaseClock};
+pub use snapshots::{SnapshotChange, SnapshotDiff, SnapshotFile, SnapshotView};
 pub use watches::{Cursor, WatchError};
 
 // The types of other crates that a program needs to connect and to call the client.
@@ -119,7 +122,9 @@ pub use ministry_types::placement::{Absence, PgMap, PlacementGroup};
 pub use ministry_types::pools::{PoolId, Pools};
 pub use ministry_types::quota::{Quota, QuotaStatus, Usage};
 pub use ministry_types::regions::Regions;
+pub use ministry_types::snapshots::{Snapshot, SnapshotId};
 pub use ministry_types::totals::Totals;
+pub use ministry_types::volumes::VolumeId;
 pub use ministry_types::{
     Attributes, Caller, Capabilities, ClientId, ClusterId, Epoch, Era, Errno, FileKind, FsError,
     Incarnation, InodeId, Layout, LogIndex, MapVersion, MinistryId, NodeId, PgId, SessionId,

@@ -31,6 +31,7 @@ use crate::moved_directories::KnownDirectories;
 use crate::pages::Pages;
 use crate::path_walks::PathWalks;
 use crate::requester::Requester;
+use crate::snapshot_nodes::SnapshotNodes;
 use crate::special_files::SpecialFiles;
 use crate::view::View;
 
@@ -89,6 +90,7 @@ pub(crate) struct Adapter {
     /// FIFOs and device nodes that the kernel may have open.
     pub(crate) special_files: SpecialFiles,
     pub(crate) lock_history: LockHistory,
+    pub(crate) snapshots: SnapshotNodes,
 }
 
 impl Adapter {
@@ -97,6 +99,7 @@ impl Adapter {
         view: View,
         pages: Arc<Pages>,
         timeouts: Arc<KernelTimeouts>,
+        snapshots: SnapshotNodes,
     ) -> Adapter {
         Adapter {
             client,
@@ -112,6 +115,7 @@ impl Adapter {
             path_walks: PathWalks::default(),
             special_files: SpecialFiles::default(),
             lock_history: LockHistory::default(),
+            snapshots,
         }
     }
 
@@ -194,6 +198,9 @@ impl Adapter {
         inode: InodeId,
         opening: Opening,
     ) -> Result<Opened, Failure> {
+        if let Some(node) = self.snapshots.find(inode) {
+            return Box::pin(self.open_node(who, node, open_flags(opening))).await;
+        }
         let file = self.calls_of(who).open(inode, open_flags(opening)).await?;
         let opened = self.register(file, opening.synchronous)?;
         let mut unanswered = UnansweredOpen { adapter: self, number: Some(opened.number) };
@@ -244,6 +251,9 @@ impl Adapter {
         size: u32,
         fills_pages: bool,
     ) -> Result<Vec<Bytes>, Failure> {
+        if self.snapshots.find(inode).is_some() {
+            return Box::pin(self.read_node(number, offset, size)).await;
+        }
         let open = self.open_file(inode, number, false)?;
         Ok(match fills_pages {
             // Boxed, so that ordinary reads stay small.
@@ -320,8 +330,12 @@ impl Adapter {
     ) -> Result<Option<i64>, Failure> {
         let hole = convert::seeks_hole(whence)?;
         let Ok(offset) = u64::try_from(offset) else { return Ok(None) };
-        let open = self.open_file(inode, number, false)?;
-        let found = self.client.seek(&open.file, offset, hole).await?;
+        let found = match self.snapshots.find(inode) {
+            Some(_) => self.seek_node(number, offset, hole).await?,
+            None => {
+                self.client.seek(&self.open_file(inode, number, false)?.file, offset, hole).await?
+            }
+        };
         Ok(found.and_then(|offset| i64::try_from(offset).ok()))
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use fuser::{FileAttr, INodeNo, RenameFlags, ReplyEmpty, ReplyEntry, Request};
 use ministry_types::operations::RenameMode;
+use ministry_types::snapshots::SNAPSHOTS_DIRECTORY;
 use ministry_types::{Attributes, FsError};
 
 use crate::adapter::Adapter;
@@ -15,6 +16,14 @@ use crate::kernel_cache::Found;
 use crate::moved_directories::Place;
 use crate::requester::Requester;
 use crate::service::{GENERATION, MinistryFilesystem, Refuse};
+use crate::snapshot_nodes::Node;
+use crate::snapshots::Shown;
+
+/// The result of a lookup.
+enum Looked<F> {
+    Live(F),
+    Snapshot(Shown, Arc<Adapter>),
+}
 
 impl MinistryFilesystem {
     pub(crate) fn serve_stat<R: Refuse>(
@@ -27,6 +36,14 @@ impl MinistryFilesystem {
         let call = self.call("getattr", req, ino);
         let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode) = (Requester::of(req), self.inode(ino));
+        if let Some(node) = self.node(ino) {
+            let work = move |adapter: Arc<Adapter>| async move {
+                Ok(adapter.look_up_node(who, &node, b".").await?)
+            };
+            return self.serve(call, reply, work, move |reply, shown| {
+                answer(reply, shown.timeout, shown.attributes)
+            });
+        }
         let work = move |adapter: Arc<Adapter>| async move {
             let attributes = adapter.attributes(who, inode, walk).await?;
             adapter.pages.revalidate(inode).await;
@@ -43,14 +60,28 @@ impl MinistryFilesystem {
         let (parent, thread) = (call.inode, call.thread);
         let work = move |adapter: Arc<Adapter>| async move {
             let ticket = adapter.timeouts.names_ticket(parent);
-            let found = adapter.look_up(who, number, &name).await;
+            let found = match adapter.snapshots.find(parent) {
+                Some(node) => {
+                    return Ok(Looked::Snapshot(
+                        adapter.look_up_node(who, &node, name.as_bytes()).await?,
+                        adapter,
+                    ));
+                }
+                None => adapter.look_up(who, number, &name).await,
+            };
+            if found == Err(FsError::NotFound) && name == SNAPSHOTS_DIRECTORY {
+                return Ok(Looked::Snapshot(
+                    adapter.look_up_node(who, &Node::Directory(parent), b".").await?,
+                    adapter,
+                ));
+            }
             let found = found.inspect_err(|error| adapter.note_failure(thread, *error))?;
             let ticket = ticket.filter(|_| {
                 name != "." && name != ".." && !adapter.path_walks.may_be_retry(thread)
             });
             let (is_repeated, shown) =
                 (adapter.is_repeated(&found), adapter.show_entry(call.user, &found)?);
-            Ok(move |reply: ReplyEntry| {
+            Ok(Looked::Live(move |reply: ReplyEntry| {
                 let name = (parent, name.as_bytes());
                 let found = Found { thread, name, attributes: &found, is_repeated };
                 adapter.timeouts.reply_entry(ticket, found, |of_name, of_attributes| {
@@ -59,9 +90,12 @@ impl MinistryFilesystem {
                     }
                     reply.entry_with_ttls(&of_attributes, &of_name, &shown, GENERATION);
                 });
-            })
+            }))
         };
-        self.serve(call, reply, work, |reply, answer| answer(reply));
+        self.serve(call, reply, work, |reply, looked| match looked {
+            Looked::Live(answer) => answer(reply),
+            Looked::Snapshot(shown, adapter) => adapter.reply_node(reply, shown),
+        });
     }
 
     pub(crate) fn serve_removal(
@@ -92,6 +126,9 @@ impl MinistryFilesystem {
         flags: RenameFlags,
         reply: ReplyEmpty,
     ) {
+        if self.node(new.0).is_some() {
+            return reply.error(fuser::Errno::EROFS);
+        }
         let call = self.call("rename", req, old.0);
         let (who, walk) = (Requester::of(req), self.adapter.path_walks.end(req.pid()));
         let (parent, new_parent) = (call.inode, self.inode(new.0));

@@ -86,6 +86,7 @@ impl Filesystem for MinistryFilesystem {
 
     fn forget(&self, _req: &Request, ino: INodeNo, nlookup: u64) {
         self.adapter.known_directories.forget(self.inode(ino), nlookup);
+        self.adapter.snapshots.forget(self.inode(ino), nlookup);
         self.adapter.known_inodes.forget(self.inode(ino), nlookup);
         self.adapter.special_files.forget(self.inode(ino), nlookup);
     }
@@ -146,7 +147,10 @@ impl Filesystem for MinistryFilesystem {
         let call = self.call("readlink", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
-            Ok(adapter.client.readlink(&who.caller_without_groups(), inode).await?)
+            Ok(match adapter.snapshots.find(inode) {
+                Some(node) => node.readlink(who).await?,
+                None => adapter.client.readlink(&who.caller_without_groups(), inode).await?,
+            })
         };
         self.serve(call, reply, work, |reply, target: Vec<u8>| reply.data(&target));
     }
@@ -230,6 +234,11 @@ impl Filesystem for MinistryFilesystem {
         newname: &OsStr,
         reply: ReplyEntry,
     ) {
+        match (self.node(ino), self.node(newparent)) {
+            (_, Some(_)) => return reply.error(Errno::EROFS),
+            (Some(_), None) => return reply.error(Errno::EXDEV),
+            (None, None) => {}
+        }
         let call = self.call("link", req, ino);
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let (parent, name) = (self.inode(newparent), owned(newname));
@@ -359,6 +368,9 @@ impl Filesystem for MinistryFilesystem {
         lock_owner: LockOwner,
         reply: ReplyEmpty,
     ) {
+        if self.node(ino).is_some() {
+            return reply.ok();
+        }
         let call = self.call("flush", req, ino);
         self.serve_empty(call, reply, move |adapter| async move {
             adapter.flush(fh, lock_owner.0).await
@@ -377,6 +389,9 @@ impl Filesystem for MinistryFilesystem {
         pid: u32,
         reply: ReplyLock,
     ) {
+        if self.node(ino).is_some() {
+            return reply.locked(0, 0, libc::F_UNLCK, 0);
+        }
         let call = self.call("getlk", req, ino);
         let asked =
             asked_lock(req, (self.inode(ino), fh, lock_owner), (start, end), (typ, pid, false));
@@ -435,6 +450,10 @@ impl Filesystem for MinistryFilesystem {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
+        if self.node(ino).is_some() {
+            self.adapter.close_node(fh);
+            return reply.ok();
+        }
         let call = self.call("release", req, ino);
         self.serve_empty(call, reply, move |adapter| async move { adapter.release(fh).await });
     }
@@ -447,6 +466,9 @@ impl Filesystem for MinistryFilesystem {
         datasync: bool,
         reply: ReplyEmpty,
     ) {
+        if self.node(ino).is_some() {
+            return reply.ok();
+        }
         let call = self.call("fsync", req, ino);
         self.serve_empty(
             call,
@@ -460,6 +482,10 @@ impl Filesystem for MinistryFilesystem {
         let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
+            if let Some(node) = adapter.snapshots.find(inode) {
+                // Its listing needs no state.
+                return Ok(node.access(who, libc::R_OK as u32).await.map(|()| FileHandle(0))?);
+            }
             let caller = who.caller();
             if !caller.can(Capabilities::DAC_OVERRIDE) || adapter.client.maps_ids() {
                 adapter.access(who, (inode, walk), libc::R_OK as u32).await?;
@@ -480,6 +506,18 @@ impl Filesystem for MinistryFilesystem {
         offset: u64,
         reply: ReplyDirectory,
     ) {
+        if let Some(node) = self.node(ino) {
+            return self.list_node(
+                (req, ino, node),
+                offset,
+                false,
+                reply,
+                (
+                    |reply, cookie, name, of, _| reply.add(of.ino, cookie, of.kind, name),
+                    ReplyDirectory::ok,
+                ),
+            );
+        }
         let call = self.call("readdir", req, ino);
         self.serve_listing(call, fh, offset, reply);
     }
@@ -492,6 +530,20 @@ impl Filesystem for MinistryFilesystem {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
+        if let Some(node) = self.node(ino) {
+            return self.list_node(
+                (req, ino, node),
+                offset,
+                true,
+                reply,
+                (
+                    |reply, cookie, name, of, generation| {
+                        reply.add(of.ino, cookie, name, &TIME_TO_LIVE, of, generation)
+                    },
+                    ReplyDirectoryPlus::ok,
+                ),
+            );
+        }
         let call = self.call("readdirplus", req, ino);
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.list_with_attributes(fh, offset).await
@@ -525,11 +577,14 @@ impl Filesystem for MinistryFilesystem {
     fn releasedir(
         &self,
         _req: &Request,
-        _ino: INodeNo,
+        ino: INodeNo,
         fh: FileHandle,
         _flags: OpenFlags,
         reply: ReplyEmpty,
     ) {
+        if self.node(ino).is_some() {
+            return reply.ok();
+        }
         match self.adapter.directories.remove(fh) {
             Ok(_) => reply.ok(),
             Err(failure) => reply.error(Failure::from(failure).errno()),
@@ -546,6 +601,9 @@ impl Filesystem for MinistryFilesystem {
     ) {
         if ino == INodeNo::ROOT {
             return self.syncfs(req, ino, reply);
+        }
+        if self.node(ino).is_some() {
+            return reply.ok();
         }
         let call = self.call("fsyncdir", req, ino);
         let inode = self.inode(ino);
@@ -621,6 +679,9 @@ impl Filesystem for MinistryFilesystem {
         let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode, name) = (Requester::of(req), self.inode(ino), owned(name));
         let work = move |adapter: Arc<Adapter>| async move {
+            if let Some(node) = adapter.snapshots.find(inode) {
+                return Ok(convert::xattr_reply(node.getxattr(who, &name).await?, size)?);
+            }
             let value = match adapter.calls_of(who).getxattr(inode, &name).await {
                 Err(FsError::Stale) if adapter.has_lost_xattrs(inode, &walk) => {
                     Err(FsError::NoAttribute)
@@ -637,6 +698,9 @@ impl Filesystem for MinistryFilesystem {
         let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
+            if let Some(node) = adapter.snapshots.find(inode) {
+                return Ok(convert::xattr_reply(node.listxattr(who).await?, size)?);
+            }
             let names = match adapter.client.listxattr(&who.caller(), inode).await {
                 Err(FsError::Stale) if adapter.has_lost_xattrs(inode, &walk) => Vec::new(),
                 other => other?,
@@ -660,7 +724,10 @@ impl Filesystem for MinistryFilesystem {
         let (who, inode) = (Requester::of(req), self.inode(ino));
         let mask = mask.bits() as u32;
         self.serve_empty(call, reply, move |adapter| async move {
-            adapter.access(who, (inode, walk), mask).await
+            match adapter.snapshots.find(inode) {
+                Some(node) => node.access(who, mask).await,
+                None => adapter.access(who, (inode, walk), mask).await,
+            }
         });
     }
 
@@ -680,7 +747,7 @@ impl Filesystem for MinistryFilesystem {
             return self
                 .serve(self.call(SYNCFS, req, ino), reply, work, |reply, ()| reply.ioctl(0, &[]));
         }
-        if flags.contains(IoctlFlags::FUSE_IOCTL_DIR) {
+        if flags.contains(IoctlFlags::FUSE_IOCTL_DIR) || self.node(ino).is_some() {
             return reply.error(Errno::ENOTTY);
         }
         match self.adapter.ioctl(fh, cmd, in_data) {
@@ -754,6 +821,10 @@ impl Filesystem for MinistryFilesystem {
         _flags: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
+        // The kernel then copies by itself.
+        if self.node(ino_in).is_some() {
+            return reply.error(Errno::EXDEV);
+        }
         let call = self.call("copy_file_range", req, ino_in);
         let who = Requester::of(req);
         let from = (self.inode(ino_in), fh_in, offset_in);

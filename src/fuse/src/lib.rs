@@ -61,6 +61,8 @@ mod rename_races;
 mod replace;
 mod requester;
 mod service;
+mod snapshot_nodes;
+mod snapshots;
 mod special_files;
 mod syncs;
 mod view;

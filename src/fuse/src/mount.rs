@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fuser::{Config, Session, SessionACL};
-use ministry_client::Client;
+use ministry_client::{Client, SnapshotView};
 use ministry_types::text::PathText;
 use rustix::mount::UnmountFlags;
 use tokio::runtime::Handle;
@@ -42,6 +42,7 @@ use crate::options::MountOptions;
 use crate::pages::{Kernel, Pages};
 use crate::profile::Profiler;
 use crate::service::MinistryFilesystem;
+use crate::snapshot_nodes::SnapshotNodes;
 
 const FUSE_DEVICE: &str = "/dev/fuse";
 
@@ -143,6 +144,16 @@ impl Mount {
         options: &MountOptions,
         runtime: &Handle,
     ) -> Result<Mount, MountError> {
+        Mount::start_showing(client, None, options, runtime)
+    }
+
+    /// As [`Mount::start`]. With a snapshot, the mount shows that, and should be read-only.
+    pub fn start_showing(
+        client: Client,
+        snapshot: Option<SnapshotView>,
+        options: &MountOptions,
+        runtime: &Handle,
+    ) -> Result<Mount, MountError> {
         let path = check_mount_point(&options.mount_point)?;
         let tuning = Tuning {
             max_background: options.max_background,
@@ -151,7 +162,13 @@ impl Mount {
         };
         let pages = Pages::new(&client, runtime, options.kernel_cache);
         let timeouts = KernelTimeouts::new(&client, &pages, options, runtime);
-        let adapter = Arc::new(Adapter::new(client, options.view(), pages, timeouts));
+        let adapter = Arc::new(Adapter::new(
+            client,
+            options.view(),
+            pages,
+            timeouts,
+            SnapshotNodes::new(snapshot),
+        ));
         let profiler = Arc::new(Profiler::default());
         let observer = Observer::new(options, Arc::clone(&profiler));
         let filesystem =

@@ -58,6 +58,24 @@ fn timeout_of(operation: &str) -> Duration {
     }
 }
 
+/// Writes are not among these, because they need a file that is open for writing.
+fn changes_its_inode(operation: &str) -> bool {
+    matches!(
+        operation,
+        "setattr"
+            | "setxattr"
+            | "removexattr"
+            | "create"
+            | "tmpfile"
+            | "mknod"
+            | "mkdir"
+            | "symlink"
+            | "unlink"
+            | "rmdir"
+            | "rename"
+    )
+}
+
 /// Completes with the failure of a request that has waited too long, or whose process has died.
 async fn given_up(call: Call, request: Option<Interruptible>) -> Failure {
     let killed = async {
@@ -181,6 +199,9 @@ impl MinistryFilesystem {
         T: Send + 'static,
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
+        if self.adapter.snapshots.find(call.inode).is_some() && changes_its_inode(call.operation) {
+            return reply.refuse(Errno::EROFS);
+        }
         // A path walk consists of these two.
         if !matches!(call.operation, "lookup" | "readlink") {
             self.adapter.path_walks.end(call.thread);
@@ -268,6 +289,10 @@ impl MinistryFilesystem {
     /// Executes a lock request. It has no deadline here, because a wait for a lock may take hours,
     /// and the client has a deadline for everything else.
     pub(crate) fn serve_lock(&self, req: &Request, asked: Asked, reply: ReplyEmpty) {
+        // Nobody writes there, so no lock needs to exclude anyone.
+        if self.adapter.snapshots.find(asked.inode).is_some() {
+            return reply.ok();
+        }
         let operation = if asked.sleeps { "setlkw" } else { "setlk" };
         let adapter = Arc::clone(&self.adapter);
         let request = req.request_id().0;

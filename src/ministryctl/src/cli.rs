@@ -14,6 +14,7 @@ pub mod mirror;
 mod network;
 mod node;
 pub mod revive;
+pub mod snapshot;
 pub mod trash;
 pub mod usage;
 pub mod volume;
@@ -132,6 +133,9 @@ pub enum Command {
     /// Keep removed files for a time, and restore them.
     #[command(subcommand)]
     Trash(trash::TrashCommand),
+    /// Take, list and delete snapshots: read-only copies of one moment of a volume.
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotCommand),
     /// Manage volumes: the trees that have quotas, a trash or limited clients.
     #[command(subcommand)]
     Volume(volume::VolumeCommand),

@@ -47,6 +47,7 @@ Options for -o (see docs/operations/mount.md):
   allow_suid, allow_dev   suid and dev for mount(8) and /etc/fstab, which drop those two words
   uid=N, gid=N            show every file as owned by this user, of this group
   subdir=/PATH            directory to mount; the same as CLUSTER:/PATH
+  snapshot=NAME           show the directory as it is in this snapshot, read-only
   noatime, relatime, strictatime, nodiratime, sync, dirsync
   credentials=DIR         folder with the client's credentials
   timeout=30s             how long to wait for the cluster

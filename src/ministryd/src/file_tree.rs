@@ -144,7 +144,8 @@ impl FileTree {
         for high in parsed_names(&top, number)?.range(first >> 8..) {
             let upper = top.join(format!("{high:02x}"));
             for low in parsed_names(&upper, number)?.range(first.saturating_sub(high << 8)..) {
-                objects.extend(parsed_names(&upper.join(format!("{low:02x}")), object_of_file)?);
+                let found = parsed_names(&upper.join(format!("{low:02x}")), object_of_file)?;
+                objects.extend(found.into_iter().filter(|object| !object.inode.is_shadow()));
                 next = (high << 8) + low + 1;
                 if objects.len() >= BATCH / 2 {
                     return Ok(Some((objects, next)));

@@ -116,7 +116,7 @@ pub fn rescue(args: &RescueArgs) -> Result<(), Failure> {
             warn(&format!("other users may read {} meanwhile: {error}", folder.text()));
         }
     }
-    let found = metadata::Metadata::read(&sources, &work);
+    let found = metadata::Metadata::read(&sources, &work, args.snapshot.as_deref());
     let rescued = found.and_then(|metadata| files::write_tree(&sources, &metadata, target));
     if let Err(error) = fs::remove_dir_all(&work) {
         warn(&format!("cannot remove {}: {error}", work.text()));

@@ -14,6 +14,7 @@ mod error;
 pub mod manifest;
 mod mirror;
 mod path_list;
+mod restore;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -24,5 +25,6 @@ pub use entry::{Entry, Id, STATE_FOLDER, Stat};
 pub use error::{Error, Result};
 pub use mirror::{Mirror, Options, Source, create_target, preview};
 pub use path_list::PathList;
+pub use restore::Restore;
 pub use tally::{Summary, Tally};
-pub use trees::{ClusterTree, LocalTree, Tree};
+pub use trees::{ClusterTree, LocalTree, SnapshotTree, Tree};

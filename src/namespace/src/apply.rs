@@ -72,7 +72,11 @@ impl Namespace {
         state: &mut Overlay<'_>,
         command: &Command,
     ) -> Result<CommandReply, KvError> {
-        self.counting_usage(state, |state| self.dispatch(state, command))
+        self.counting_usage(state, |state| match command.untraced() {
+            // Its records bring their versions along.
+            Command::Migration { .. } => self.dispatch(state, command),
+            _ => self.versioning(state, |state| self.dispatch(state, command)),
+        })
     }
 
     fn dispatch(
@@ -306,6 +310,7 @@ impl Work<'_> {
             Command::Feed { step, .. } => self.feed(step)?,
             Command::Revival { step, .. } => self.revive(step)?,
             Command::Volume { step, .. } => return self.change_volumes(step),
+            Command::Snapshot { step, .. } => return self.change_snapshots(step),
             Command::SetLevel { level, .. } => self.set_level(*level)?,
             Command::Found { time, .. } => self.found(*time)?,
             Command::AddRanges { ranges, .. } => self.add_ranges(ranges)?,

@@ -186,6 +186,7 @@ impl Scan<'_> {
             return self.entries(inode);
         }
         self.page.inodes += 1;
+        self.inspector.records.verify_versions(inode)?;
         let backlinks = self.inspector.backlinks(record, usize::MAX)?;
         self.backlinks += backlinks.len();
         backlinks.iter().for_each(|link| self.link(*link));

@@ -25,12 +25,14 @@ use crate::unlogged::Unlogged;
 pub use feed::FeedStep;
 pub use migration::{MigrationStep, RemovalStep};
 pub use revival::{RevivalStep, Revived};
+pub use snapshot::SnapshotStep;
 pub use transaction::{Commit, CommitRecord, RequestKey, TransactionStep};
 pub use volume::VolumeStep;
 
 mod feed;
 mod migration;
 mod revival;
+mod snapshot;
 mod transaction;
 mod volume;
 
@@ -344,6 +346,13 @@ pub enum Command {
         /// The minister's time. The trash counts from it, because a client can choose the times of its steps.
         time: Timestamp,
     },
+    /// A step for snapshots, from [`FeatureLevel::SNAPSHOTS`] on.
+    Snapshot {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The step.
+        step: SnapshotStep,
+    },
 }
 
 impl Command {
@@ -384,9 +393,10 @@ impl Command {
         const RELEASE_ORPHANS: u8 = 26;
         const COUNT_USAGE: u8 = 31;
         const VOLUME: u8 = 29;
+        const SNAPSHOT: u8 = 34;
         matches!(
             bytes.get(1),
-            Some(&(MIGRATION | REMOVAL | RELEASE_ORPHANS | COUNT_USAGE | VOLUME))
+            Some(&(MIGRATION | REMOVAL | RELEASE_ORPHANS | COUNT_USAGE | VOLUME | SNAPSHOT))
         )
     }
 
@@ -421,6 +431,7 @@ impl Command {
             | Command::Revival { epoch, .. }
             | Command::Feed { epoch, .. }
             | Command::Volume { epoch, .. }
+            | Command::Snapshot { epoch, .. }
             | Command::CompareStates { epoch }
             | Command::CountUsage { epoch, .. }
             | Command::JournalAt { epoch, .. }

@@ -20,8 +20,9 @@ use ministry_types::limits::{
     YOUNG_FILE_BYTES_MAX,
 };
 use ministry_types::operations::{Outcome, WriteAt, move_out_mark};
+use ministry_types::shadows::Shadow;
 use ministry_types::{
-    Attributes, ChunkNumber, FsError, InodeId, Layout, SpaceChange, Timestamp, TruncateMark,
+    Attributes, ChunkNumber, FsError, InodeId, Layout, SpaceChange, Timestamp, TruncateMark, mutant,
 };
 
 use crate::attributes::check_has_bytes;
@@ -66,6 +67,9 @@ impl Work<'_> {
         }
         let old = record.attributes.size;
         if size != old {
+            if !mutant!("truncation-begins-no-shadow") {
+                self.begin_shadow(record)?;
+            }
             self.add_mark(record, size.min(old))?;
         }
         if size < old {
@@ -124,13 +128,13 @@ impl Work<'_> {
     }
 
     /// Adds a truncate mark.
-    fn add_mark(&mut self, record: &mut InodeRecord, size: u64) -> Ruled<()> {
+    pub(crate) fn add_mark(&mut self, record: &mut InodeRecord, size: u64) -> Ruled<()> {
         let confirmed = record.cuts_confirmed;
         let newest = record.attributes.layout.truncate_sequence();
         let Layout::Chunked { truncates, .. } = &mut record.attributes.layout else {
             return Err(FsError::Invalid.into());
         };
-        truncates.retain(|mark| mark.sequence > confirmed);
+        drop_confirmed(truncates, confirmed);
         if truncates.len() >= TRUNCATE_MARKS_MAX {
             return Err(FsError::Overloaded.into());
         }
@@ -150,7 +154,11 @@ impl Work<'_> {
         };
         record.cuts_confirmed = record.cuts_confirmed.max(sequence.min(newest));
         let confirmed = record.cuts_confirmed;
-        truncates.retain(|mark| mark.sequence > confirmed || mark.sequence == newest);
+        let last = truncates.last().copied();
+        drop_confirmed(truncates, confirmed);
+        if truncates.last().copied() != last {
+            truncates.extend(last);
+        }
         if confirmed == newest {
             self.state.delete(self.keys.truncated(inode));
         }
@@ -443,6 +451,13 @@ impl Work<'_> {
 /// Returns whether a file is inline although it exceeds the limit for that.
 pub(crate) fn is_large_inline(of: &Attributes) -> bool {
     of.layout == Layout::Inline && of.size > INLINE_BYTES_MAX as u64
+}
+
+/// Removes confirmed marks, except for that of the shadow into which the next ones save.
+fn drop_confirmed(marks: &mut Vec<TruncateMark>, confirmed: u64) {
+    let done = marks.partition_point(|mark| mark.sequence <= confirmed);
+    let shadow = Shadow::current(&marks[..done]);
+    marks.splice(..done, shadow.map(Shadow::mark));
 }
 
 /// Returns the sequence of the next truncate mark.

@@ -84,6 +84,7 @@ impl Work<'_> {
         if Kind::of(&key) == Some(Kind::Ephemeral) {
             self.index_ephemeral(&key, value)?;
         }
+        self.index_version(&key)?;
         self.state.put(key, value.to_vec());
         Ok(())
     }
@@ -92,6 +93,9 @@ impl Work<'_> {
     pub(crate) fn delete_migrated(&mut self, key: Vec<u8>, value: &[u8]) {
         if Kind::of(&key) == Some(Kind::Ephemeral) {
             self.state.delete(self.keys.indexed_ephemeral(&key, value));
+        }
+        if let Some((record, id)) = self.keys.decode_version(&key) {
+            self.state.delete(record.indexed(id));
         }
         self.state.delete(key);
     }

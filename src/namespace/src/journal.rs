@@ -163,9 +163,12 @@ impl Namespace {
                 break;
             }
             let stamp = ChangeStamp { time: step.time, epoch };
-            let repeated = self.attempt(state, &step.caller, stamp, |work| {
-                work.received = received;
-                work.repeat(session, step)
+            // Step by step, so that a later one sees that no snapshot has a new file.
+            let repeated = self.versioning(state, |state| {
+                self.attempt(state, &step.caller, stamp, |work| {
+                    work.received = received;
+                    work.repeat(session, step)
+                })
             })?;
             match repeated {
                 Ok(()) => done += 1,

@@ -12,12 +12,15 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use ministry_types::snapshots::SnapshotId;
 use ministry_types::{Epoch, InodeId, SessionId};
 
 pub(crate) use schema::{Handover, Kind, Traits, Travels, Watched, covers};
+pub(crate) use versions::Versioned;
 
 mod schema;
 mod trash;
+mod versions;
 
 /// Bytes of the keyspace at the start of a key. The tag follows.
 const KEYSPACE_BYTES: usize = 8;
@@ -66,6 +69,7 @@ key_parts! {
     number: u32 => number.to_be_bytes(),
     number: u64 => number.to_be_bytes(),
     epoch: Epoch => epoch.0.to_be_bytes(),
+    id: SnapshotId => id.0.to_be_bytes(),
     session: SessionId => session.0,
     bytes: &[u8] => bytes,
     of: (SessionId, u32, u64) => [&of.0.0[..], &of.1.to_be_bytes(), &of.2.to_be_bytes()].concat(),
@@ -132,7 +136,7 @@ impl Keys {
         (self.first_of(kind, inode), self.first_of(kind, InodeId(inode.0.saturating_add(1))))
     }
 
-    fn tag_range(self, kind: Kind) -> (Vec<u8>, Vec<u8>) {
+    pub(crate) fn tag_range(self, kind: Kind) -> (Vec<u8>, Vec<u8>) {
         (self.key(kind, &[]), self.local(&[kind as u8 + 1]))
     }
 

@@ -63,6 +63,7 @@ mod remove_tree;
 mod rename;
 mod revival;
 mod sessions;
+mod snapshots;
 mod staging;
 mod times;
 mod totals;
@@ -81,7 +82,7 @@ pub use change_set::ChangeSet;
 pub use claims::Claim;
 pub use command::{
     Command, CommandReply, Commit, CommitRecord, DecodeError, FeedStep, MigrationStep, RemovalStep,
-    RequestKey, RevivalStep, Revived, TransactionStep, VolumeStep,
+    RequestKey, RevivalStep, Revived, SnapshotStep, TransactionStep, VolumeStep,
 };
 pub use create::check_name;
 pub use ephemeral::ExpiredPage;
@@ -96,6 +97,7 @@ pub use name_pages::{NamePages, hash_of_cookie, hash_of_name};
 pub use overlay::Overlay;
 pub use pending_work::{PendingPurge, PendingTruncate, Ranges};
 pub use query::QueryRefusal;
+pub use snapshots::{Pruning, SnapshotHeader, SnapshotState};
 pub use staging::StagedContent;
 pub use totals::{TotalsCache, TreeChange};
 pub use transactions::{Scope, TransactionLock, TransactionTable};

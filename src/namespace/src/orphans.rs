@@ -37,11 +37,20 @@ impl Work<'_> {
             return self.queue_orphan(inode);
         }
         let sessions = self.open_sessions()?;
+        if sessions.is_empty() && self.may_be_in_a_snapshot()? {
+            return self.queue_orphan(inode);
+        }
         if sessions.is_empty() {
             return self.remove_object(inode);
         }
         self.await_sessions(inode, &sessions);
         Ok(())
+    }
+
+    /// Returns whether a new orphan must outlast this command. Only then do its versions show whether a snapshot has it.
+    pub(crate) fn may_be_in_a_snapshot(&self) -> Result<bool, KvError> {
+        Ok(self.records().snapshot_header()?.is_some()
+            && !mutant!("orphan-goes-before-its-version"))
     }
 
     /// Keeps an orphan until the sessions that have it open have closed it.
@@ -161,7 +170,7 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Removes an inode and all its records, unless the trash keeps it.
+    /// Removes an inode and all its records, unless the trash or a snapshot keeps it.
     fn remove_object(&mut self, inode: InodeId) -> Ruled<()> {
         let record = self.records().inode(inode)?;
         assert!(record.is_orphan(), "an inode with names is not removed");

@@ -96,6 +96,11 @@ impl Namespace {
         Ok(sessions)
     }
 
+    /// Returns whether a reign has begun without the reports of a session that is still open.
+    pub fn has_late_sessions(&self, state: &dyn KvRead) -> Result<bool, KvError> {
+        Ok(!self.records(state).numbers(&self.keys.late_sessions(), 1)?.is_empty())
+    }
+
     /// Returns whether a session is open.
     pub fn is_session_open(&self, state: &dyn KvRead, session: SessionId) -> Result<bool, KvError> {
         self.records(state).has_session(session)

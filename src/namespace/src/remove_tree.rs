@@ -109,7 +109,9 @@ impl Work<'_> {
     fn drop_link_in_tree(&mut self, inode: InodeId) -> Ruled<()> {
         match self.uncount_link(inode)?.is_orphan() {
             false => Ok(()),
-            true if self.records().session_count()? == 0 => self.free_orphan(inode),
+            true if self.records().session_count()? == 0 && !self.may_be_in_a_snapshot()? => {
+                self.free_orphan(inode)
+            }
             true => self.queue_orphan(inode),
         }
     }

@@ -68,6 +68,9 @@ impl Work<'_> {
             return Err(FsError::Busy.into());
         }
         check_empty(&record)?;
+        if !self.records().snapshot_attributes(&record)?.is_empty() {
+            return Err(FsError::Busy.into());
+        }
         for kind in Kind::with(|of| of.handover == Handover::Prevents) {
             if !self.records().present(kind, inode, 1)?.is_empty() {
                 return Err(FsError::NotEmpty.into());

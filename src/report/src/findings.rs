@@ -3,6 +3,7 @@
 mod balancing;
 mod certificates;
 mod health;
+mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,8 @@ const LAG_SHOWN: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Number of nodes that must be able to store data, so that lost replicas are made anew.
 const STORING_NODES_MIN: usize = 3;
+pub use snapshots::{of_snapshots, short_disk};
+
 /// A disk with less than one part in this many available is almost full, and gets no further placement groups.
 const ALMOST_FULL_PART: u64 = 10;
 

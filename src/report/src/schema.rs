@@ -11,6 +11,7 @@ mod hold;
 mod migration;
 mod mirror;
 mod revival;
+mod snapshots;
 mod trash;
 mod upgrade;
 mod usage;
@@ -26,6 +27,10 @@ pub use hold::HeldOut;
 pub use migration::{ClerksOut, MigrationOut, MigrationState, PreviewOut, RemovedOut, StayedOut};
 pub use mirror::{DifferenceOut, MirrorOut};
 pub use revival::{LostNodeOut, RevivalOut, RevivalPlanOut, RevivedLogOut};
+pub use snapshots::{
+    HistoryOut, KeptOut, RestoredOut, ScheduleOut, SnapshotChangeOut, SnapshotOut,
+    SnapshotSpaceOut, SnapshotsOut, VersionOut,
+};
 pub use trash::{TrashEntryOut, TrashFailureOut, TrashOut, TrashPolicyOut};
 pub use upgrade::{MinistryLevelOut, MountLevelOut, NodeLevelOut, UpgradeOut, UpgradeState};
 pub use usage::{QuotaOut, QuotasOut, TotalsOut};

@@ -64,12 +64,15 @@ mod replaced;
 mod replica;
 mod salvage;
 mod scrub_state;
+mod shadows;
 mod space;
 mod spoiled;
 #[cfg(test)]
 mod tests;
 mod tombstones;
 
+pub use block_files::Placeholder;
+pub use checksums::is_zero;
 pub use damage::find_damage;
 pub use generations::read_history;
 pub use region_lists::RegionList;
@@ -226,6 +229,8 @@ pub struct ReadOut {
 enum Sender<'a> {
     /// A client that knows these truncations. Due ones are applied first.
     Knows(&'a [TruncateMark]),
+    /// The reader of a snapshot with these marks. It accepts any truncate sequence.
+    Remembers(&'a [TruncateMark]),
     /// A master that levels this node. It accepts any truncate sequence.
     Levels,
     /// The same, when it replaces blocks. It also accepts an unusable object.
@@ -236,7 +241,7 @@ impl Sender<'_> {
     /// Returns after how many bytes its sequential writes start their writeback.
     fn writeback_bytes(self) -> u64 {
         match self {
-            Sender::Knows(_) => 8 << 20,
+            Sender::Knows(_) | Sender::Remembers(_) => 8 << 20,
             // The syncs of clients wait behind each batch.
             Sender::Levels | Sender::Refills => REGION_BYTES,
         }
@@ -416,9 +421,18 @@ impl ChunkStore {
             check_range(offset, length)?;
             self.refuse_purged(id)?;
             let object = self.objects.get(id);
-            let state = self.settled(&object, sender)?;
+            let (state, hidden) = self.visible(&object, sender)?;
             let out = match &state.files {
                 _ if length == 0 => ReadOut { data: Bytes::new(), checksums: Vec::new() },
+                _ if hidden <= offset => zeros(offset, length),
+                Some(files) if hidden < offset + length as u64 => {
+                    let verified = files.read(offset / BLOCK, hidden.div_ceil(BLOCK))?;
+                    padded(
+                        offset,
+                        verified.part(offset, (hidden - offset) as usize).0.into(),
+                        length,
+                    )
+                }
                 Some(files) => {
                     let end = (offset + length as u64).div_ceil(BLOCK);
                     let verified = files.read(offset / BLOCK, end)?;
@@ -746,8 +760,13 @@ impl ChunkStore {
             let cut = self.due_cut(&state, sender)?;
             Ok((state, cut))
         };
-        if let (state, None) = lock()? {
-            return Ok(state);
+        match lock()? {
+            (state, None) => return Ok(state),
+            // It cuts nothing. A snapshot must not wait for a sync.
+            (mut state, Some(cut)) if cut.shadow().is_some() => {
+                return self.cut(object, &mut state, cut).map(|()| state);
+            }
+            _ => {}
         }
         // Take the turn before the lock, so that calls without a due truncation do not wait for a
         // sync.
@@ -760,7 +779,7 @@ impl ChunkStore {
         })
     }
 
-    /// Truncates an object. The caller has its turn.
+    /// Truncates an object. The caller has its turn, unless the mark cuts nothing.
     fn cut(
         &self,
         object: &Object,
@@ -791,7 +810,7 @@ impl ChunkStore {
         let sequence = state.files.as_ref().map_or(0, |files| files.truncate_sequence());
         let is_settled = match sender {
             Sender::Knows(truncates) => newest(truncates) == sequence,
-            Sender::Levels | Sender::Refills => true,
+            Sender::Remembers(_) | Sender::Levels | Sender::Refills => true,
         };
         if !state.loaded || !is_settled {
             drop(state);
@@ -831,7 +850,11 @@ fn check_range(offset: u64, length: usize) -> Result<(), ChunkError> {
 }
 
 fn zeros(offset: u64, length: usize) -> ReadOut {
-    let data = vec![0; length];
+    padded(offset, Vec::new(), length)
+}
+
+fn padded(offset: u64, mut data: Vec<u8>, length: usize) -> ReadOut {
+    data.resize(length, 0);
     let checksums = checksums::parts(offset, &data).map(crc32c::crc32c).collect();
     ReadOut { data: Bytes::from(data), checksums }
 }

@@ -166,6 +166,14 @@ metrics_table! {
         "Overloaded nodes for which balancing gives no order; 0 on other nodes.";
     "ministry_president_short_nodes" Gauge Count Stable ["resource"]
         "Nodes that are short of 'cpu', 'thread', 'log-disk' or 'space'; 0 on other nodes.";
+    "ministry_president_snapshots" Gauge Count Stable []
+        "Snapshots of all volumes; 0 on other nodes.";
+    "ministry_president_overdue_schedules" Gauge Count Stable []
+        "Schedules whose next snapshot is more than five minutes late; 0 on other nodes.";
+    "ministry_president_snapshot_seconds" Histogram Seconds Stable ["result"]
+        "Time of an attempt to take a snapshot, which is 'taken' or has 'failed'.";
+    "ministry_president_snapshot_pause_seconds" Histogram Seconds Stable []
+        "Time for which a snapshot has held the changes of its volume back, at most.";
     "ministry_member_load_ratio" Gauge Count Stable ["ministry", "kind"]
         "A ministry's part of the node's utilization, for 'read', 'write' and 'apply'.";
     "ministry_member_apply_busy_ratio" Gauge Count Stable ["ministry"]
@@ -264,6 +272,8 @@ metrics_table! {
         "Entries that were removed in the background after 'ministryctl rm'.";
     "ministry_minister_relabelled_inodes_total" Counter Count Stable []
         "Inodes that have changed their volume, because one was created or removed.";
+    "ministry_minister_shadows_pruned_total" Counter Count Stable []
+        "Shadows of files that were removed, because their snapshots are deleted.";
     "ministry_minister_trash_names" Gauge Count Stable ["ministry"]
         "Names in the trash at the minister's last scan; 0 at clerks.";
     "ministry_minister_trash_bytes" Gauge Bytes Stable ["ministry"]
@@ -316,6 +326,8 @@ metrics_table! {
         "Time since the start of the last complete scrub, or since the first start of the node.";
     "ministry_storekeeper_repaired_blocks_total" Counter Count Stable []
         "Damaged blocks of this node that were replaced by the copy of another member.";
+    "ministry_storekeeper_saved_bytes_total" Counter Bytes Stable []
+        "Old data that this master has saved for snapshots, without replicas.";
     "ministry_storekeeper_outvoted_blocks_total" Counter Count Stable []
         "Intact blocks that were replaced, because a majority of the replicas had other bytes.";
     "ministry_storekeeper_damaged_objects" Gauge Count Stable []

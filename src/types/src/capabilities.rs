@@ -7,6 +7,7 @@ use crate::grants::Grant;
 use crate::ids::InodeId;
 use crate::inode::Timestamp;
 use crate::layout::TruncateMark;
+use crate::snapshots::SnapshotId;
 
 /// The grant of a client, as the cluster log has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,8 +26,31 @@ pub enum DataAccess {
         /// Its requests must have exactly these marks, because storage carries them out.
         truncates: Vec<TruncateMark>,
     },
-    /// Also change it, with any marks.
+    /// Also change it, with any marks but those of shadows. It is void while a snapshot has files of the grant.
     Write,
+    /// Also change it, until a later snapshot has files of the grant.
+    WriteAfter {
+        /// The newest snapshot that the minister has taken into account.
+        snapshot: SnapshotId,
+        /// If the file has a shadow, its requests must have exactly these marks.
+        truncates: Option<Vec<TruncateMark>>,
+    },
+}
+
+impl DataAccess {
+    /// Returns the marks that requests must have, if they cannot choose.
+    pub fn marks(&self) -> Option<&Vec<TruncateMark>> {
+        match self {
+            DataAccess::Read { truncates } => Some(truncates),
+            DataAccess::Write => None,
+            DataAccess::WriteAfter { truncates, .. } => truncates.as_ref(),
+        }
+    }
+
+    /// Returns whether it allows no change.
+    pub fn is_read_only(&self) -> bool {
+        matches!(self, DataAccess::Read { .. })
+    }
 }
 
 /// A minister's statement that a client may use the data of a file.

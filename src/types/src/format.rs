@@ -84,6 +84,9 @@ impl FeatureLevel {
     /// The balancer relieves disks, spreads directories, undoes splits and adapts its waiting times.
     pub const ADAPTIVE_BALANCING: FeatureLevel = FeatureLevel(3);
 
+    /// Volumes can have snapshots.
+    pub const SNAPSHOTS: FeatureLevel = FeatureLevel(3);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

@@ -27,7 +27,7 @@ pub type ChunkNumber = u64;
 pub struct TruncateMark {
     /// Number of the truncation; grows with each truncation of the inode.
     pub sequence: u64,
-    /// Size in bytes after the truncation.
+    /// Size in bytes after the truncation. From 2^63 on, it cuts nothing: see [`TruncateMark::shadow`].
     pub size: u64,
 }
 
@@ -90,7 +90,7 @@ pub enum Layout {
         /// Size of a chunk; a power of two.
         chunk_bytes: u64,
         /// The truncations that storage has not confirmed, in order, and always the newest one.
-        /// Empty if the file was never truncated. At most [`crate::limits::TRUNCATE_MARKS_MAX`].
+        /// The mark of the current shadow stays too. Empty if the file was never truncated. At most [`crate::limits::TRUNCATE_MARKS_MAX`].
         truncates: Vec<TruncateMark>,
     },
 }
@@ -99,6 +99,11 @@ impl Layout {
     /// Returns whether the data is on storage nodes.
     pub fn is_chunked(&self) -> bool {
         matches!(self, Layout::Chunked { .. })
+    }
+
+    /// Returns its marks.
+    pub fn marks(&self) -> &[TruncateMark] {
+        if let Layout::Chunked { truncates, .. } = self { truncates } else { &[] }
     }
 
     /// Returns the sequence of the newest truncation, or 0 if there was none.

@@ -460,6 +460,14 @@ pub const TRANSACTIONS_MAX: usize = 64;
 ///
 /// When met: `ministryctl` refuses to create another one.
 pub const VOLUMES_MAX: usize = 2048;
+/// Snapshots that cover one file: those of its volume, and of the volumes around it.
+///
+/// When met: no further one is taken.
+pub const SNAPSHOTS_PER_FILE_MAX: usize = 128;
+/// Snapshots of a cluster.
+///
+/// When met: no further one is taken.
+pub const SNAPSHOTS_MAX: usize = 8192;
 
 /// Bytes of the change feed of the cluster.
 ///

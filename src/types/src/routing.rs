@@ -12,6 +12,7 @@ use crate::format::FeatureLevel;
 use crate::government::ClusterMap;
 use crate::migration::{BatchNumber, Migration, Remainder};
 use crate::revival::Revival;
+use crate::snapshots::Snapshots;
 use crate::volumes::Volumes;
 use crate::{InodeId, MinistryId, NodeId, Timestamp};
 
@@ -38,6 +39,8 @@ pub struct Routing {
     pub volumes: Arc<Volumes>,
     /// The spread directories.
     pub spreads: Arc<Spreads>,
+    /// The table of snapshots.
+    pub snapshots: Arc<Snapshots>,
 }
 
 /// Why a migration has ended.

@@ -128,7 +128,7 @@ impl ObjectId {
     /// Returns the hash that selects its group within its shard. The placement of existing data depends on it.
     pub fn split_hash(self) -> u32 {
         // No chunk has the inverted number, so this is independent of the hash that selects the shard.
-        (mix(mix(self.inode.0) ^ !u64::from(self.shard.0)) >> 32) as u32
+        (mix(mix(self.inode.file().0) ^ !u64::from(self.shard.0)) >> 32) as u32
     }
 }
 

@@ -30,6 +30,7 @@ use crate::levels::LevelReport;
 use crate::minister::FsUsage;
 use crate::node::NodeReport;
 use crate::revival::RevivalPlan;
+use crate::snapshots::{SnapshotRequest, SnapshotStatus};
 use crate::volumes::{VolumeRequest, VolumeStatus};
 
 /// The error of an administrator's request.
@@ -381,4 +382,6 @@ pub trait Admin {
         path: String,
         ministries: Option<u32>,
     ) -> Result<(), AdminError>;
+    /// Reads or changes the table of snapshots. Since wire version 32.
+    async fn snapshot(request: SnapshotRequest) -> Result<SnapshotStatus, AdminError>;
 }

@@ -21,6 +21,7 @@ use bytes::{Bytes, BytesMut};
 use ministry_types::capabilities::Capability;
 use ministry_types::format::{WIRE_VERSION_MIN, WIRE_VERSION_OF_LEVEL_3};
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX, DATA_STREAMS_PER_PEER};
+use ministry_types::shadows::Shadow;
 use ministry_types::stores::Replica;
 use ministry_types::{
     ChunkNumber, Epoch, Incarnation, InodeId, MapVersion, NodeId, ObjectId, PgId, ShardId,
@@ -347,6 +348,85 @@ pub enum DataAction {
     Dirty(Range<u64>),
     /// From a master: asks for the last process of the member that has stopped in order.
     ClosedBy,
+    /// An action for snapshots.
+    Snapshot(SnapshotAction),
+}
+
+/// The data requests for snapshots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SnapshotAction {
+    /// From a minister: as [`DataAction::Truncate`], without a sync.
+    Fence {
+        /// A chunk of this placement group.
+        chunk: ChunkNumber,
+        /// Size of a chunk.
+        chunk_bytes: u64,
+    },
+    /// As [`DataAction::Read`], for the file as it was under the marks of the request.
+    Read {
+        /// Offset in the file.
+        offset: u64,
+        /// Number of bytes; at most one frame.
+        length: u32,
+        /// All shadows of the file have lower slots. The reply counts only if that is still so afterwards.
+        slots: u16,
+    },
+    /// The same for [`DataAction::Seek`]. It can take a hole for data.
+    Seek {
+        /// The range to search.
+        bytes: Range<u64>,
+        /// Size of a chunk.
+        chunk_bytes: u64,
+        /// Finds a hole, else data.
+        hole: bool,
+        /// As for a read.
+        slots: u16,
+    },
+    /// From a minister: makes a step in the removal of a shadow of the object. The reply is [`DataOutcome::Done`], or
+    /// [`DataOutcome::Searched`] with the offset for the next step.
+    Prune {
+        /// The shadow.
+        shadow: Shadow,
+        /// The one before it, which first gets the blocks that it lacks.
+        heir: Option<Shadow>,
+        /// The heir has all blocks before this offset.
+        offset: u64,
+    },
+    /// From a master, for a shadow: durably adds those of the blocks in the payload that it lacks.
+    Save(Vec<Extent>),
+    /// From a master, for a shadow: removes it, unless its slot has a later one than this.
+    Discard(Shadow),
+    /// Returns [`DataOutcome::Measured`] for the shadows that have begun after the marks of the request.
+    Measure {
+        /// The last sequence that counts. `None`: all do, and the live object too.
+        until: Option<u64>,
+        /// As for a read.
+        slots: u16,
+    },
+}
+
+impl SnapshotAction {
+    fn word(&self) -> &'static str {
+        match self {
+            SnapshotAction::Fence { .. } => "fence",
+            SnapshotAction::Read { .. } => "read_snapshot",
+            SnapshotAction::Seek { .. } => "seek_snapshot",
+            SnapshotAction::Prune { .. } => "prune",
+            SnapshotAction::Save(_) => "save",
+            SnapshotAction::Measure { .. } => "measure",
+            SnapshotAction::Discard(_) => "discard",
+        }
+    }
+
+    /// Returns whether it only reads.
+    pub fn is_read(&self) -> bool {
+        matches!(
+            self,
+            SnapshotAction::Read { .. }
+                | SnapshotAction::Seek { .. }
+                | SnapshotAction::Measure { .. }
+        )
+    }
 }
 
 /// A step of [`DataAction::Mend`]. The new blocks come with [`DataAction::Restore`].
@@ -443,7 +523,8 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// The empty range that marks a file of a [`DataAction::PurgeList`]. Its minister repeats it, so a new master need not.
+    /// The empty range that marks a file of a [`DataAction::PurgeList`], or a discarded shadow.
+    /// Its minister repeats it, so a new master need not.
     pub const LISTED_PURGE: Range<u64> = Range { start: 1, end: 1 };
 }
 
@@ -523,6 +604,7 @@ impl DataAction {
             DataAction::Mend(_) => "mend",
             DataAction::Complete => "complete",
             DataAction::Witness { .. } => "witness",
+            DataAction::Snapshot(action) => action.word(),
         }
     }
 
@@ -534,6 +616,7 @@ impl DataAction {
             | DataAction::ClosedBy
             | DataAction::Mend(_)
             | DataAction::Complete
+            | DataAction::Snapshot(_)
             | DataAction::Witness { .. } => WIRE_VERSION_OF_LEVEL_3,
             _ => WIRE_VERSION_MIN,
         }
@@ -570,6 +653,7 @@ impl DataAction {
             | DataAction::Complete
             | DataAction::Witness { .. }
             | DataAction::Flush { .. } => false,
+            DataAction::Snapshot(action) => !action.is_read(),
         }
     }
 
@@ -652,6 +736,8 @@ pub enum DataOutcome {
     Examined(Replica),
     /// The last process that has stopped in order. None of its changes is lost.
     ClosedBy(Option<Incarnation>),
+    /// A number of bytes on the disk.
+    Measured(u64),
 }
 
 /// The error of a data request.

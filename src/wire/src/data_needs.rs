@@ -37,6 +37,7 @@ impl DataRequest {
                 DataNeed { is_write: true, ..read },
                 DataNeed { inode: source.inode, is_write: false, truncates: &mut source.truncates },
             ]),
+            DataAction::Snapshot(action) => action.is_read().then(|| vec![read]),
             DataAction::Truncate { .. }
             | DataAction::Purge
             | DataAction::PurgeList { .. }

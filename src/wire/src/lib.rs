@@ -26,6 +26,7 @@ pub mod minister;
 pub mod node;
 pub mod raft;
 pub mod revival;
+pub mod snapshots;
 pub mod trace;
 pub mod transactions;
 pub mod usage;

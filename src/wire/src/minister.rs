@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use crate::feed::{WatchReply, WatchRequest};
 pub use crate::map_update::MapUpdate;
 use crate::migration::MigrationNotice;
+use crate::snapshots::{SnapshotAnswer, SnapshotQuery};
 use crate::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
 
 /// Identifies a change. A retry with the same id gets the first reply.
@@ -796,4 +797,9 @@ pub trait Ministry {
     async fn watch(request: WatchRequest) -> Result<WatchReply, Refusal>;
     /// As `quota`. `with_trees`: also looks for trees that are being removed. Since wire version 32.
     async fn room(request: QuotaRequest, with_trees: bool) -> Result<Option<RoomReply>, Refusal>;
+    /// Reads a snapshot. One that was deleted gives [`FsError::Stale`]. Since wire version 32.
+    async fn snapshot(
+        ministry: MinistryId,
+        query: SnapshotQuery,
+    ) -> Result<Result<SnapshotAnswer, FsError>, Refusal>;
 }

@@ -28,6 +28,7 @@ use crate::join::NodeAddress;
 use crate::migration::{BatchRequest, BatchStatus, Children, ImportRequest, SurveyRequest};
 use crate::minister::{FsUsage, Refusal};
 use crate::revival::{Holdings, NodeLogs};
+use crate::snapshots::SnapshotTask;
 use crate::transactions::{TransactionReply, TransactionRequest};
 use crate::usage::UsageReport;
 use crate::volumes::{TaskReply, VolumeTask};
@@ -452,4 +453,6 @@ pub trait Node {
     async fn shrinking_volumes(ministry: MinistryId) -> Result<BTreeSet<VolumeId>, Refusal>;
     /// From the source of a migration to its target: stores entries ahead of their batch. Since wire version 32.
     async fn copy_entries(target: MinistryId, part: EntriesPart) -> Result<(), Refusal>;
+    /// From the president to a minister. The error says what the ministry waits for. Since wire version 32.
+    async fn snapshot_task(ministry: MinistryId, task: SnapshotTask) -> Result<(), String>;
 }

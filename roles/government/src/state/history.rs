@@ -174,6 +174,7 @@ impl Government {
             }
             Order::Balanced { order, .. } | Order::Relieve { order, .. } => self.describe(order)?,
             Order::Balance(order) => self.balance.describe(order),
+            Order::Snapshot(order) => self.describe_snapshots(order)?,
             Order::Volume(order) => self.describe_volumes(order),
             Order::CommitBatch { .. } | Order::AbortBatch { .. } | Order::BeginChore(_) => {
                 return None;

@@ -67,6 +67,7 @@ impl Government {
             revivals: self.revivals.clone(),
             volumes: self.volumes.clone(),
             spreads: self.spreads().clone(),
+            snapshots: self.snapshots.clone(),
             level: self.level,
             folder_level: self.folder_level(),
         }

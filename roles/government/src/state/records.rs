@@ -31,6 +31,7 @@ const VOLUMES: u8 = b't';
 const GRANTS: u8 = b'g';
 const STEP_RESOURCES: u8 = b'k';
 const SPREADING: u8 = b'd';
+const SNAPSHOTS: u8 = b'f';
 /// With the number of the group. All other records have the number 0.
 const GROUP: u8 = b'p';
 
@@ -54,6 +55,7 @@ impl Government {
             revivals: or_default(get(REVIVALS)?)?,
             upgrade: or_default(get(UPGRADE)?)?,
             volumes: or_default(get(VOLUMES)?)?,
+            snapshots: or_default(get(SNAPSHOTS)?)?,
             grants: or_default(get(GRANTS)?)?,
             step_resources: or_default(get(STEP_RESOURCES)?)?,
             spreading: or_default(get(SPREADING)?)?,
@@ -121,6 +123,7 @@ impl Government {
             if_changed(GRANTS, &self.grants, Some(&stored.grants)),
             // Its version only grows, so the record exists from its first change on.
             if_changed(VOLUMES, &self.volumes, Some(&stored.volumes)),
+            if_changed(SNAPSHOTS, &self.snapshots, Some(&stored.snapshots)),
             if_changed(UPGRADE, &self.upgrade, old.map(|old| &old.upgrade)),
             if_changed(HOST_NAMES, &self.host_names, old.map(|old| &old.host_names)),
             if_changed(BALANCE, &self.balance, old.map(|old| &old.balance)),

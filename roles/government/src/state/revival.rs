@@ -53,6 +53,7 @@ impl Government {
             self.ownership.transfer(numbers, *owner, self.map_version.0);
         }
         self.revive_groups(order);
+        self.doubt_snapshots();
         for id in concerned {
             self.revive_ministry(id, order.survivors.get(&id).copied());
         }

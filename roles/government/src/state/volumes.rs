@@ -38,6 +38,10 @@ impl Government {
                 "clients are limited to the volume: see 'ministryctl client list'".to_owned()
             );
         }
+        if self.snapshots.has_any(id) || self.snapshots.schedules.contains_key(&id) {
+            return Err("the volume has snapshots or a schedule: see 'ministryctl snapshot list'"
+                .to_owned());
+        }
         let mut settings = self.volumes.get(id).into_iter().flat_map(|of| of.settings.iter());
         match settings
             .find(|setting| *setting != VolumeSetting::Feed(true))
@@ -80,6 +84,7 @@ impl Government {
                     table.relabelling.is_none_or(|of| of.volume == volume && !of.dissolves);
                 let parent = table.get(volume).and_then(|row| row.parent).filter(|_| is_free);
                 let parent = parent.ok_or_else(outdated)?;
+                self.forget_snapshots(volume);
                 table.relabelling =
                     Some(Relabelling { volume, parent, dissolves: true, since: now });
             }

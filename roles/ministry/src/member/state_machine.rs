@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_namespace::{
-    Command, FeedHead, FrozenBatch, Namespace, Overlay, TotalsCache, TransactionTable, VolumeStep,
+    Command, FeedHead, FrozenBatch, Namespace, Overlay, SnapshotHeader, TotalsCache,
+    TransactionTable, VolumeStep,
 };
 use ministry_raft::{Applied, Blocks, Body, Committed, Snapshot, StateError, StateMachine};
 use ministry_roles_common::snapshot::{self, kv_failed};
@@ -52,6 +53,8 @@ pub struct NamespaceMachine {
     pub(crate) entry_copy: watch::Sender<Option<BatchNumber>>,
     /// The same for the table of volumes.
     pub(crate) volumes: watch::Sender<Arc<Volumes>>,
+    /// The same for the table of snapshots.
+    pub(crate) snapshots: watch::Sender<SnapshotHeader>,
     /// The same for the offsets of the outbox.
     pub(crate) outbox: watch::Sender<Range<u64>>,
     /// The same for the change feed.
@@ -115,6 +118,7 @@ impl NamespaceMachine {
             frozen: watch::Sender::default(),
             entry_copy: watch::Sender::default(),
             volumes: watch::Sender::default(),
+            snapshots: watch::Sender::default(),
             outbox: watch::Sender::default(),
             feed: watch::Sender::default(),
             detached: Notify::new(),
@@ -154,6 +158,7 @@ impl NamespaceMachine {
         self.load_feed()?;
         self.load_frozen()?;
         self.load_volumes()?;
+        self.load_snapshots()?;
         self.load_transactions()
     }
 
@@ -184,6 +189,12 @@ impl NamespaceMachine {
     fn load_volumes(&self) -> Result<(), StateError> {
         let table = self.namespace.volumes(self.reader()).map_err(kv_failed)?;
         self.volumes.send_replace(Arc::new(table));
+        Ok(())
+    }
+
+    fn load_snapshots(&self) -> Result<(), StateError> {
+        self.snapshots
+            .send_replace(self.namespace.snapshot_header(self.reader()).map_err(kv_failed)?);
         Ok(())
     }
 
@@ -345,7 +356,7 @@ impl NamespaceMachine {
         let mut replies = Vec::with_capacity(count);
         let (mut reigned, mut transacted, mut migrated) = (false, false, false);
         let mut traced = Vec::new();
-        let mut has_volumes = false;
+        let (mut has_volumes, mut has_snapshots) = (false, false);
         for committed in batch {
             match &committed.body {
                 Body::Blank => {}
@@ -362,6 +373,7 @@ impl NamespaceMachine {
                         reigned |= matches!(command, Command::Reign { .. });
                         transacted |= matches!(command.untraced(), Command::Transaction { .. });
                         migrated |= matches!(command.untraced(), Command::Migration { .. });
+                        has_snapshots |= matches!(command.untraced(), Command::Snapshot { .. });
                         has_volumes |= matches!(
                             command.untraced(),
                             Command::Volume { step: VolumeStep::Table(_), .. }
@@ -429,6 +441,9 @@ impl NamespaceMachine {
         }
         if may_expire {
             self.ephemerals.changed.notify_one();
+        }
+        if has_snapshots {
+            self.load_snapshots()?;
         }
         if has_volumes {
             self.load_volumes()?;

@@ -13,6 +13,7 @@ use ministry_wire::minister::Refusal;
 use tokio::time::{Instant, timeout};
 
 use super::Minister;
+use super::state::hold::Phase;
 use super::state::leases::{Author, Change, busy};
 
 /// What a client is about to get.
@@ -74,7 +75,10 @@ impl Minister {
                     || (self.awaits_report(inode) && !mutant!("clerk-answers-during-the-reclaim"))
             }
         };
-        !is_withheld
+        // A snapshot is about to change its layout.
+        let is_drained =
+            || self.state.hold.in_phase(Phase::Draining).is_some() && self.state.writers.has(inode);
+        !is_withheld && !is_drained()
     }
 
     /// Reads a few logged records, if this ministry owns an inode.

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::Minister;
 use super::state::append_turns::{AppendTurns, Growth, Obstacle};
+use super::state::hold::Phase;
 use super::state::leases::Author;
 
 impl Minister {
@@ -57,6 +58,7 @@ impl Minister {
         let Some(attributes) = self.attributes(inode)? else {
             return Ok(Err(FsError::Stale));
         };
+        self.await_release(inode, Phase::Taking).await?;
         if !attributes.layout.is_chunked() {
             return Ok(Ok(AppendTurn { turn: 0, reign: self.state.reign, attributes }));
         }

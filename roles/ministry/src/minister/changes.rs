@@ -51,6 +51,9 @@ impl Minister {
             // Not begun, because its batch would abandon it with locks.
             return std::future::pending().await;
         }
+        if is_remote || may_place {
+            drop(self.pass(inode).await?);
+        }
         let place = may_place.then(|| self.next_place(&request)).flatten();
         let mut reply = match is_remote || place.is_some() {
             true => Box::pin(self.coordinate(request, place)).await?,
@@ -92,6 +95,11 @@ impl Minister {
         request: ChangeRequest,
         is_logging: Option<&AtomicBool>,
     ) -> Result<ChangeReply, Refusal> {
+        // No snapshot has locks, and a change that is under way can wait for one to be returned.
+        let _pass = match request.operation.is_about_locks() {
+            true => None,
+            false => Some(self.pass(request.operation.routing_inode()).await?),
+        };
         let (session, cache) =
             (request.id.session, request.cache.as_ref().map(|cache| cache.number));
         let is_directory =

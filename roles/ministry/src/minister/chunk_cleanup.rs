@@ -14,7 +14,9 @@ use ministry_types::limits::{ATTEMPT_TIMEOUT, UNWRITTEN_BYTES_PER_FILE_MAX};
 use ministry_types::pools::PoolId;
 use ministry_types::routing::Routing;
 use ministry_types::{ChunkNumber, Epoch, InodeId, ObjectId, PgId};
-use ministry_wire::data::{DataAction, DataError, DataRequest, PURGE_LIST_MAX};
+use ministry_wire::data::{
+    DataAction, DataError, DataOutcome, DataRequest, PURGE_LIST_MAX, SnapshotAction,
+};
 
 use super::state::cleanup_pacing::CleanupFailure;
 
@@ -105,18 +107,27 @@ impl ChunkCleanup {
 
     /// Makes one attempt.
     pub async fn send(&self, request: &DataRequest) -> Result<(), CleanupFailure> {
+        self.ask(request).await.map(drop)
+    }
+
+    /// As [`ChunkCleanup::send`], and returns the reply.
+    pub async fn ask(&self, request: &DataRequest) -> Result<DataOutcome, CleanupFailure> {
         let master = self.map.pgs.get(request.pg).ok_or(CleanupFailure::Unavailable)?.master;
         let address = self.map.address(master).ok_or(CleanupFailure::Unavailable)?;
         let (inode, word) = (request.inode, request.action.word());
         let sent =
             self.data.request(master, address, request.clone(), Bytes::new(), ATTEMPT_TIMEOUT);
         let result = match sent.await.map(|(reply, _)| reply.result) {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(outcome)) => Ok(outcome),
             // A later truncation or the purge includes this one.
             Ok(Err(DataError::Purged | DataError::StaleTruncate { .. }))
-                if matches!(request.action, DataAction::Truncate { .. }) =>
+                if matches!(
+                    request.action,
+                    DataAction::Truncate { .. }
+                        | DataAction::Snapshot(SnapshotAction::Fence { .. })
+                ) =>
             {
-                Ok(())
+                Ok(DataOutcome::Done)
             }
             Ok(Err(error)) => {
                 tracing::debug!(%inode, word, %error, "rejected by storage; retrying");

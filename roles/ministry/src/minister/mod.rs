@@ -35,6 +35,7 @@ mod reclaim;
 mod removal;
 mod revival;
 mod session_requests;
+mod snapshots;
 mod state;
 mod totals;
 mod transactions;

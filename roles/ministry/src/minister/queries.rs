@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::Minister;
 use super::admission::Lease;
+use super::state::hold::Phase;
 use super::state::leases::{Asker, Change};
 
 /// The answer to a query, with what it depends on.
@@ -116,6 +117,7 @@ impl Minister {
                 self.share(others, &[request.session]).await?;
             }
         };
+        self.await_release(request.query.routing_inode(), Phase::Taking).await?;
         let has_waited = sharing.take().is_some()
             || self.state.leases.was_taken_lately(request.session, request.query.routing_inode());
         let RecordedAnswer { answer, mut read, .. } =

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::Minister;
 use super::admission::Lease;
+use super::state::hold::Phase;
 use super::state::leases::{Asker, busy};
 use super::state::referrals::Situation;
 use super::state::unlogged::UnloggedFiles;
@@ -95,6 +96,9 @@ impl Minister {
         if inodes().any(|inode| !self.admits_lease(inode, Lease::Records))
             && !mutant!("clerk-shows-a-locked-inode")
         {
+            return Some("locked");
+        }
+        if self.held(read.subject, Phase::Taking).is_some() {
             return Some("locked");
         }
         if let Some(unlogged) = inodes().find_map(|inode| baseline.unlogged.get(&inode))

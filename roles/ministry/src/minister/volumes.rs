@@ -32,6 +32,7 @@ impl Minister {
         let map = self.member.context.map.borrow();
         map.ministries.contains_key(&self.member.ministry)
             && self.member.machine.volumes.borrow().version >= map.volumes.version
+            && self.member.machine.snapshots.borrow().version >= map.snapshots.version
     }
 
     /// Succeeds when all ministries have logged a setting. Cancel safe.

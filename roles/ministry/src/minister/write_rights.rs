@@ -31,6 +31,16 @@ impl Minister {
         }
         let _claims =
             self.claim(session, inodes.iter().copied().map(Claim::file).collect()).await?;
+        let mut passes = Vec::new();
+        for inode in &inodes {
+            // A wait with a pass would keep the hold from ending.
+            passes.push(if passes.is_empty() {
+                self.pass(*inode).await?
+            } else {
+                self.try_pass(*inode).ok_or_else(busy)?
+            });
+        }
+        self.begin_shadows(&inodes).await?;
         let record = || {
             let wanted = regions.filter(|_| inodes.len() == 1);
             let given =
@@ -42,6 +52,8 @@ impl Minister {
         };
         // Ownership is given before the change ends: no lease is granted in between.
         let (_change, regions) = self.admit_writer(session, &inodes, record).await?;
+        // For a file that has just migrated here. The client does not know of its right yet.
+        self.begin_shadows(&inodes).await?;
         let truncate_sequences = self.truncate_sequences(&inodes)?;
         let namespace = *self.member.machine.namespace();
         let is_late = || self.member.machine.read(|state| namespace.is_late(state, session));

@@ -11,6 +11,7 @@
 
 pub mod handover;
 mod replica;
+mod shadows;
 pub mod synced_write;
 
 use std::ops::Range;
@@ -239,6 +240,9 @@ impl Local {
                 })
                 .await?;
                 Ok(DataOutcome::Done)
+            }
+            DataAction::Snapshot(action) => {
+                self.change_for_snapshot(request, action.clone(), payload.clone()).await
             }
             DataAction::Mend(step) => {
                 self.mend(object, step.clone()).await.map(|()| DataOutcome::Done)

@@ -80,7 +80,8 @@ impl Disputes {
             let group = map.pgs.get(map.pools.group_of(**object));
             group.is_some_and(|group| view.is_master(group)) && !local.is_purged(**object)
         };
-        let files = BTreeSet::from_iter(self.0.lock().keys().filter(is_mine).map(|of| of.inode));
+        let files =
+            BTreeSet::from_iter(self.0.lock().keys().filter(is_mine).map(|of| of.inode.file()));
         files.into_iter().take(NAMED_FILES_MAX).collect()
     }
 

@@ -132,7 +132,7 @@ pub async fn before_change(
 }
 
 /// Returns the bytes that a write or a change of space replaces. Other requests have none.
-fn written_ranges(action: &DataAction, payload: usize) -> Vec<Range<u64>> {
+pub fn written_ranges(action: &DataAction, payload: usize) -> Vec<Range<u64>> {
     let only = match action {
         DataAction::Write { offset, .. } => Some(*offset..offset + payload as u64),
         DataAction::Space { offset, length, .. } => Some(*offset..offset + length),

@@ -337,13 +337,13 @@ async fn verify(
     if !found.disputants.is_empty() {
         report.failed += 1;
         if findings.disputed.len() < NAMED_FILES_MAX {
-            findings.disputed.insert(object.inode, found.disputants.into_iter().collect());
+            findings.disputed.insert(object.inode.file(), found.disputants.into_iter().collect());
         }
     } else if let Some(reason) = reason {
         report.failed += 1;
         tracing::error!(inode = %object.inode, %pg, reason, "a file cannot be verified");
         if findings.failed.len() < NAMED_FILES_MAX {
-            findings.failed.insert(object.inode, reason);
+            findings.failed.insert(object.inode.file(), reason);
         }
     } else {
         report.files += 1;

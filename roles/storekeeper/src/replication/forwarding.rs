@@ -20,7 +20,7 @@ use ministry_transport::data_stream::DataStreamError;
 use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::{Epoch, NodeId, mutant};
 use ministry_wire::data::{
-    DataAction, DataError, DataOutcome, DataRequest, Extent, Forwarded, checksums,
+    DataAction, DataError, DataOutcome, DataRequest, Extent, Forwarded, SnapshotAction, checksums,
 };
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -280,7 +280,10 @@ pub async fn deliver(
             Ok((Err(DataError::Damaged { .. }), _))
                 if is_joining
                     && (request.action.needs_id()
-                        || matches!(request.action, DataAction::Truncate { .. })) =>
+                        || matches!(
+                            request.action,
+                            DataAction::Truncate { .. } | DataAction::Snapshot(_)
+                        )) =>
             {
                 return Ok(None);
             }
@@ -369,7 +372,10 @@ fn is_intact(request: &DataRequest, payload: &Bytes) -> bool {
         | DataAction::Restore { offset, checksums: sums, .. } => {
             *sums == checksums(*offset, payload)
         }
-        DataAction::WriteList { extents, .. } => Extent::are_intact(extents, payload),
+        DataAction::WriteList { extents, .. }
+        | DataAction::Snapshot(SnapshotAction::Save(extents)) => {
+            Extent::are_intact(extents, payload)
+        }
         _ => true,
     }
 }

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use ministry_types::placement::mix;
 use ministry_types::{GroupRange, ObjectId};
-use ministry_wire::data::{DataAction, DataError, DataRequest};
+use ministry_wire::data::{DataAction, DataError, DataRequest, SnapshotAction};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -43,14 +43,15 @@ pub struct Claim {
     pub(super) shared: bool,
     /// The newest truncation that the request knows. Requests with different values never run at
     /// the same time: the first one with a new truncation makes it, after all earlier ones.
-    pub(super) cut: u64,
+    /// `None`: it reads a snapshot, for which truncations do not matter.
+    pub(super) cut: Option<u64>,
 }
 
 impl Claim {
     /// Returns a claim that conflicts with every other one for the object.
     pub fn of_everything() -> Claim {
         // No request has this truncation.
-        Claim { bytes: 0..u64::MAX, shared: false, cut: u64::MAX }
+        Claim { bytes: 0..u64::MAX, shared: false, cut: Some(u64::MAX) }
     }
 
     /// As [`Claim::of_everything`], but other regions of the object can be levelled at the same time.
@@ -60,7 +61,8 @@ impl Claim {
 
     fn conflicts(&self, other: &Claim) -> bool {
         let overlap = self.bytes.start < other.bytes.end && other.bytes.start < self.bytes.end;
-        self.cut != other.cut || (overlap && !(self.shared && other.shared))
+        self.cut.zip(other.cut).is_some_and(|(one, other)| one != other)
+            || (overlap && !(self.shared && other.shared))
     }
 }
 
@@ -205,7 +207,8 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
     let (bytes, shared) = match &request.action {
         DataAction::Write { offset, .. } => (*offset..offset + payload as u64, false),
         // With the gaps, so that it has one place in the queue.
-        DataAction::WriteList { extents, .. } => {
+        DataAction::WriteList { extents, .. }
+        | DataAction::Snapshot(SnapshotAction::Save(extents)) => {
             (extents.first()?.offset..extents.last()?.bytes().end, false)
         }
         DataAction::Read { offset, length } | DataAction::Vouch { offset, length, .. } => {
@@ -216,6 +219,18 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         DataAction::PurgeList { .. } => (0..u64::MAX, false),
         DataAction::Space { offset, length, .. } => (*offset..offset + length, false),
         DataAction::Seek { offset, end, .. } => (*offset..*end, true),
+        DataAction::Snapshot(SnapshotAction::Read { offset, length, .. }) => {
+            return Some(Claim {
+                bytes: *offset..offset + u64::from(*length),
+                shared: true,
+                cut: None,
+            });
+        }
+        DataAction::Snapshot(SnapshotAction::Seek { bytes, .. }) => {
+            return Some(Claim { bytes: bytes.clone(), shared: true, cut: None });
+        }
+        DataAction::Snapshot(SnapshotAction::Measure { .. }) => return None,
+        DataAction::Snapshot(_) => (0..u64::MAX, false),
         // Waits for what an earlier master has sent, and for copies of repeated requests.
         DataAction::Compare { .. }
         | DataAction::Restore { .. }
@@ -242,7 +257,7 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         | DataAction::Fetch { .. }
         | DataAction::Flush { .. } => return None,
     };
-    Some(Claim { bytes, shared, cut })
+    Some(Claim { bytes, shared, cut: Some(cut) })
 }
 
 #[cfg(test)]
@@ -255,7 +270,7 @@ mod tests {
     const KEY: ObjectId = ObjectId { inode: InodeId(2), shard: ShardId(1) };
 
     fn claim(bytes: Range<u64>, shared: bool, cut: u64) -> Claim {
-        Claim { bytes, shared, cut }
+        Claim { bytes, shared, cut: Some(cut) }
     }
 
     fn is_granted(place: &mut Place) -> bool {

@@ -25,7 +25,9 @@ use ministry_storage::chunk_store::Scope;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::trace::{self, Stage};
 use ministry_types::{Epoch, InodeId, ObjectId, PgId, mutant};
-use ministry_wire::data::{ALL_FILES, DataAction, DataError, DataOutcome, DataRequest, SyncTicket};
+use ministry_wire::data::{
+    ALL_FILES, DataAction, DataError, DataOutcome, DataRequest, SnapshotAction, SyncTicket,
+};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Replication;
@@ -141,6 +143,17 @@ pub fn asks_for_sync(request: &DataRequest) -> bool {
     matches!(request.action, DataAction::Write { sync: true, .. })
 }
 
+/// Returns whether live blocks may change as soon as a request has ended. A new master completes an interrupted saving with
+/// copies that have a number.
+fn saves_blocks(request: &DataRequest) -> bool {
+    let is_numbered = request.forwarded.is_some_and(|of| of.number > 0);
+    match request.action {
+        DataAction::Snapshot(SnapshotAction::Save(_)) => !mutant!("saved-block-is-not-synced"),
+        DataAction::Restore { .. } => request.inode.is_shadow() && is_numbered,
+        _ => false,
+    }
+}
+
 /// Applies a change on the disk of this node, and syncs it if it asks for that. Also returns whether it is synced. A
 /// sync that is slow or fails is left to the sender's next request.
 pub async fn change_and_sync(
@@ -149,6 +162,12 @@ pub async fn change_and_sync(
     payload: &Bytes,
 ) -> Result<(DataOutcome, bool), DataError> {
     let (local, runs, object) = (&replication.local, &replication.syncs.of_disk, request.object());
+    if saves_blocks(request) {
+        let changed = local.change(request, payload).await;
+        // Also after a failure, because a part may be saved.
+        sync_disk(replication, request).await?;
+        return Ok((changed?, false));
+    }
     if !asks_for_sync(request) || mutant!("write-is-not-synced") {
         return Ok((local.change(request, payload).await?, asks_for_sync(request)));
     }
@@ -190,6 +209,10 @@ async fn sync_disk(replication: &Arc<Replication>, request: &DataRequest) -> Res
 
 /// Two members cannot outvote each other after a blackout. Only synced checksums then show whose block is old.
 fn scope(Replication { view, .. }: &Replication, object: ObjectId) -> Scope {
+    // The recovery removes a saved block without its checksum.
+    if object.inode.is_shadow() {
+        return Scope::Checksums;
+    }
     let map = view.map();
     let group = map.pgs.get(map.pools.group_of(object));
     let can_vote = group.is_none_or(|group| group.in_sync.len() > 2);

@@ -28,7 +28,7 @@ use ministry_types::government::ClusterMap;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::pools::Pools;
 use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, mutant};
-use ministry_wire::data::{DataAction, DataRequest, Forwarded, Unfinished};
+use ministry_wire::data::{DataAction, DataRequest, Forwarded, SnapshotAction, Unfinished};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
@@ -205,7 +205,8 @@ pub fn record_of(request: &DataRequest, payload: usize) -> Record {
     };
     let bytes = match &request.action {
         // Without the gaps, which can be nearly a whole chunk.
-        DataAction::WriteList { extents, .. } => {
+        DataAction::WriteList { extents, .. }
+        | DataAction::Snapshot(SnapshotAction::Save(extents)) => {
             let extents = if mutant!("list-is-recorded-in-part") {
                 &extents[..2.min(extents.len())]
             } else {
@@ -213,12 +214,14 @@ pub fn record_of(request: &DataRequest, payload: usize) -> Record {
             };
             return extents.iter().map(|extent| entry(extent.bytes())).collect();
         }
-        DataAction::PurgeList { .. } => {
+        DataAction::PurgeList { .. } | DataAction::Snapshot(SnapshotAction::Discard(_)) => {
             let listed = |inode| Unfinished { inode, ..entry(Unfinished::LISTED_PURGE) };
             return request.inodes().map(listed).collect();
         }
         // The truncations are enough. The ministry repeats a removal until all members have it.
-        DataAction::Truncate { .. } | DataAction::Purge => 0..0,
+        DataAction::Truncate { .. }
+        | DataAction::Snapshot(SnapshotAction::Fence { .. })
+        | DataAction::Purge => 0..0,
         DataAction::Restore { offset, length, .. } => *offset..offset + u64::from(*length),
         DataAction::Compare { offset, blocks, .. } => {
             *offset..offset + u64::from(*blocks) * BLOCK_BYTES as u64

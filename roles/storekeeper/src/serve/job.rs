@@ -11,27 +11,29 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use metrics::Label;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::trace;
+use ministry_types::shadows::Shadow;
 use ministry_types::{Epoch, NodeId, mutant};
 use ministry_wire::data::{
-    Alignment, DataAction, DataError, DataOutcome, DataReply, DataRequest, Mend,
+    Alignment, DataAction, DataError, DataOutcome, DataReply, DataRequest, Mend, SnapshotAction,
 };
 use ministry_wire::hello::PeerIdentity;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::answer::{Answer, GaugeGuard};
+use super::changes::{change_all, change_here};
 use super::senders::Caller;
+use super::shadows::{Blocks, Saver};
 use super::validation::{Role, check_role};
 use super::{Serving, copy, reads, replica_reads};
-use crate::recovery::{Recovery, catch_up, copies, on_demand, presence, review, takeover};
-use crate::replication::forwarding::{Delivery, Missing, Share, forward};
+use crate::recovery::{catch_up, copies, on_demand, presence, review, takeover};
+use crate::replication::forwarding::{Missing, Share};
 use crate::replication::loans::confirm;
 use crate::replication::range_locks::{Place, claim};
-use crate::replication::syncs::{asks_for_sync, change_and_sync, flush, sync};
+use crate::replication::syncs::{flush, sync};
 use crate::replication::unfinished::record_of;
 use crate::replication::{Replication, effects};
 
@@ -86,7 +88,7 @@ impl Job {
         let done = {
             let peer = self.caller.peer();
             let work = Work { request: &self.request, payload: &self.payload, peer };
-            let work = carry_out(&serving.recovery, work, &turn, &missing, until);
+            let work = carry_out(&serving, work, &turn, &missing, until);
             let mut work = std::pin::pin!(work);
             match timeout_at(until, &mut work).await {
                 Ok(done) => done,
@@ -134,8 +136,9 @@ impl Job {
             let text = "an earlier request for the same bytes is not complete yet";
             return Err(DataError::Waiting(text.to_owned()));
         }
-        if let DataAction::Read { length, .. } | DataAction::ReadReplica { length, .. } =
-            self.request.action
+        if let DataAction::Read { length, .. }
+        | DataAction::ReadReplica { length, .. }
+        | DataAction::Snapshot(SnapshotAction::Read { length, .. }) = self.request.action
         {
             self.answer.reserve(&serving.memory, length, until).await?;
         }
@@ -217,15 +220,22 @@ struct Work<'a> {
 /// Carries the request out, here and at the other members. Does not end before `until` if the
 /// members need longer.
 async fn carry_out(
-    recovery: &Arc<Recovery>,
+    serving: &Serving,
     work: Work<'_>,
     turn: &Turn,
     missing: &Missing,
     until: Instant,
 ) -> Done {
-    let replication = &recovery.replication;
+    let Serving { replication, recovery, .. } = serving;
     let Work { request, payload, peer } = work;
     let no_payload = |outcome| (outcome, Bytes::new());
+    let saver = |since| Saver {
+        blocks: Blocks { recovery, since, request },
+        saved: &serving.saved,
+        shares: &turn.shares,
+        missing,
+        until,
+    };
     let done = match (&request.action, turn.role) {
         (DataAction::Sync { ticket }, role) => {
             let since = match role {
@@ -297,6 +307,15 @@ async fn carry_out(
                 current: replication.view.standing(request.pg).epoch,
             });
         }
+        (DataAction::Snapshot(action), Role::Master(since)) if action.is_read() => {
+            Box::pin(Blocks { recovery, since, request }.answer(action)).await?
+        }
+        (
+            DataAction::Snapshot(SnapshotAction::Prune { shadow, heir, offset }),
+            Role::Master(since),
+        ) => {
+            return Box::pin(saver(since).prune(*shadow, *heir, *offset)).await.map(no_payload);
+        }
         (_, Role::Master(since)) => {
             if let Some(outcome) = repeated(replication, request, since).await? {
                 return Ok(no_payload(outcome));
@@ -307,6 +326,9 @@ async fn carry_out(
             }
             if turn.shares.len() > replication.view.in_sync_slaves(request.pg, since).len() {
                 on_demand::before_change(recovery, since, request, payload.len()).await?;
+            }
+            if Shadow::current(&request.truncates).is_some() {
+                Box::pin(saver(since).before_change(payload.len())).await?;
             }
             return change_all(recovery, request, payload, since, &turn.shares, missing)
                 .await
@@ -390,107 +412,4 @@ async fn repeated(
         return Err(DataError::Waiting(text.to_owned()));
     }
     replication.local.allocated(request).await.map(Some)
-}
-
-/// Applies a change here, and remembers it. Also returns whether it is synced.
-async fn change_here(
-    replication: &Arc<Replication>,
-    request: &DataRequest,
-    payload: &Bytes,
-) -> Result<(DataOutcome, bool), DataError> {
-    let done = change_and_sync(replication, request, payload).await?;
-    if let Some(change) = request.change {
-        replication.effects.note(request.object(), change);
-    }
-    Ok(done)
-}
-
-/// Applies a change here and at the other members at the same time.
-async fn change_all(
-    recovery: &Arc<Recovery>,
-    request: &DataRequest,
-    payload: &Bytes,
-    since: Epoch,
-    shares: &[Share],
-    missing: &Missing,
-) -> Result<DataOutcome, DataError> {
-    let replication = &recovery.replication;
-    let Replication { view, groups, changes, .. } = &**replication;
-    let record = record_of(request, payload.len());
-    let change = changes.order(request.pg, record, view.standing(request.pg));
-    missing.expect(shares.iter().map(Share::node));
-    // Taken before the write, as for a separate sync. Other members may lack earlier writes.
-    let must_sync =
-        asks_for_sync(request).then(|| groups.members_for_sync(request.pg).ok()).flatten();
-    let here = change_here(replication, request, payload);
-    let there = shares.iter().map(async |share| {
-        let delivery = Delivery { replication, node: share.node(), since, number: change.number() };
-        forward(&delivery, share, request, payload, missing).await
-    });
-    let (here, there) = tokio::join!(here, join_all(there));
-    if here.is_ok() {
-        let lacking = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(None)));
-        for (share, _) in lacking {
-            if let Err(error) = groups.refused(request.object(), share.node(), since).await {
-                drop(change);
-                groups.wake();
-                return Err(error);
-            }
-        }
-    }
-    let is_refused = |error: &DataError| {
-        matches!(
-            error,
-            DataError::StaleTruncate { .. } | DataError::Purged | DataError::ChecksumMismatch
-        )
-    };
-    let lacks_it = |there: &Result<Option<DataOutcome>, DataError>| match there {
-        Ok(outcome) => outcome.is_none(),
-        Err(error) => is_refused(error),
-    };
-    let all_refused = here.as_ref().is_err_and(is_refused) && there.iter().all(lacks_it);
-    if (here.is_ok() && there.iter().all(Result::is_ok)) || all_refused {
-        let have = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(Some(_))));
-        let have: Vec<NodeId> = have.map(|(share, _)| share.node()).collect();
-        change.complete(groups.is_missed(request.pg, &have), view.standing(request.pg));
-    } else {
-        drop(change);
-        groups.wake();
-    }
-    if let Err(DataError::Damaged { block }) = here {
-        // The change covers a part of the block.
-        Box::pin(on_demand::repair_block(recovery, since, request, block)).await?;
-    }
-    if mutant!("replaced-master-confirms-truncations") {
-        here.clone()?;
-    }
-    // Before this node's own refusal: its sender would believe that all members have the newer truncations.
-    let mut errors = there.iter().filter_map(|there| there.as_ref().err());
-    if let Some(error) =
-        errors.find(|error| !is_refused(error)).filter(|_| here.as_ref().is_err_and(is_refused))
-    {
-        return Err(retried(error.clone()));
-    }
-    let (outcome, is_synced) = here.map_err(retried)?;
-    let copies: Vec<_> = there.into_iter().collect::<Result<_, _>>().map_err(retried)?;
-    view.enough_copies(request.pg, copies.iter().flatten().count())?;
-    let has_synced = |node: &NodeId| {
-        shares
-            .iter()
-            .zip(&copies)
-            .any(|(share, copy)| share.node() == *node && *copy == Some(DataOutcome::Synced))
-    };
-    let are_synced = is_synced && must_sync.is_some_and(|members| members.iter().all(has_synced));
-    let are_synced = are_synced || (is_synced && mutant!("slave-need-not-sync-a-write"));
-    Ok(if are_synced { DataOutcome::Synced } else { outcome })
-}
-
-/// A damaged block is repaired, so the sender must repeat a change of a part of it.
-fn retried(error: DataError) -> DataError {
-    match error {
-        DataError::Damaged { block } => {
-            DataError::Waiting(format!("block {block} was damaged and is being repaired"))
-        }
-        error => error,
-    }
 }

@@ -6,10 +6,12 @@
 //!                        ├─ syncs: joins the sync that covers it ── the same, once for all
 //!                        ├─ copy: fetches the bytes first, then continues as a write
 //!                        ├─ replica_reads: slaves answer reads of files that nobody writes
+//!                        ├─ shadows: saves blocks for snapshots first, and reads them
 //!                        └─ rejected at once: wrong epoch, no memory, invalid
 //! ```
 
 mod answer;
+mod changes;
 pub mod connection;
 mod copy;
 mod job;
@@ -18,6 +20,7 @@ pub mod probes;
 mod reads;
 mod replica_reads;
 pub mod senders;
+mod shadows;
 mod validation;
 
 use std::sync::Arc;
@@ -37,6 +40,7 @@ pub(super) struct Serving {
     recovery: Arc<Recovery>,
     pub senders: Arc<Senders>,
     memory: Memory,
+    saved: shadows::Saved,
     /// Reads bytes to copy from other masters.
     router: DataRouter,
 }
@@ -54,6 +58,7 @@ impl Serving {
             recovery,
             senders: Arc::default(),
             memory: Memory::new(memory),
+            saved: shadows::Saved::default(),
             router,
         })
     }

@@ -8,9 +8,11 @@ use ministry_types::limits::{
     BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX, FILE_BYTES_MAX, LIST_EXTENTS_MAX,
     TRUNCATE_MARKS_MAX,
 };
+use ministry_types::shadows::{SHADOW_SLOTS, Shadow};
 use ministry_types::{ChunkNumber, Epoch, FsError, Incarnation, NodeId, ObjectId, TruncateMark};
 use ministry_wire::data::{
     ALL_FILES, ChangeId, DataAction, DataError, DataRequest, Extent, Mend, PURGE_LIST_MAX,
+    SnapshotAction,
 };
 use ministry_wire::hello::PeerIdentity;
 
@@ -81,6 +83,9 @@ pub(super) fn validate_request(
     if request.inode != ALL_FILES && !map.pools.range(request.pg).contains(request.object()) {
         return Err(invalid("the object belongs to another placement group"));
     }
+    if request.inode.is_shadow() && request.forwarded.is_none() {
+        return Err(invalid("only its master can use a shadow"));
+    }
     let is_own = |change: &ChangeId| change.sender == request.source.incarnation;
     if request.forwarded.is_none() && !request.change.as_ref().is_none_or(is_own) {
         return Err(invalid("the id of a change must have the number of the sending process"));
@@ -90,6 +95,7 @@ pub(super) fn validate_request(
         DataAction::Write { .. }
             | DataAction::WriteList { .. }
             | DataAction::Restore { .. }
+            | DataAction::Snapshot(SnapshotAction::Save(_))
             | DataAction::Remember
     );
     if payload != 0 && !has_payload {
@@ -103,7 +109,7 @@ pub(super) fn validate_request(
         }
         DataAction::WriteList { extents, chunk, chunk_bytes } => {
             check_chunk(map, request, *chunk, *chunk_bytes)?;
-            check_list(extents, payload)?;
+            check_list(extents, payload, LIST_EXTENTS_MAX)?;
             extents.iter().try_for_each(|Extent { offset, length, checksums }| {
                 check_within(*offset, u64::from(*length), *chunk, *chunk_bytes)?;
                 check_checksums(*offset, u64::from(*length), checksums)
@@ -111,14 +117,11 @@ pub(super) fn validate_request(
         }
         DataAction::Read { offset, length }
         | DataAction::ReadReplica { offset, length }
-        | DataAction::Vouch { offset, length, .. } => {
-            let length = u64::from(*length);
-            let fits = (1..=DATA_FRAME_BYTES_MAX as u64).contains(&length);
-            if !fits || offset.checked_add(length).is_none() {
-                return Err(invalid("a read must have between one byte and one frame"));
-            }
-            Ok(())
+        | DataAction::Vouch { offset, length, .. } => check_read(*offset, *length),
+        DataAction::Snapshot(action) if !action.is_read() && peer.node().is_none() => {
+            Err(invalid("only nodes can fence files and change shadows"))
         }
+        DataAction::Snapshot(action) => check_for_snapshot(map, request, action, payload),
         DataAction::Sync { .. } => Ok(()),
         DataAction::Truncate { .. } | DataAction::Purge | DataAction::PurgeList { .. }
             if peer.node().is_none() =>
@@ -148,11 +151,7 @@ pub(super) fn validate_request(
             Ok(())
         }
         DataAction::Seek { offset, end, chunk_bytes, .. } => {
-            check_chunk_bytes(*chunk_bytes)?;
-            if offset >= end || *end > FILE_BYTES_MAX {
-                return Err(invalid("the range of a search is invalid"));
-            }
-            Ok(())
+            check_search(*offset, *end, *chunk_bytes)
         }
         DataAction::Copy { .. } if request.forwarded.is_some() => {
             Err(invalid("a copy must be forwarded as a write"))
@@ -215,6 +214,73 @@ pub(super) fn validate_request(
     }
 }
 
+fn check_for_snapshot(
+    map: &ClusterMap,
+    request: &DataRequest,
+    action: &SnapshotAction,
+    payload: usize,
+) -> Result<(), DataError> {
+    let is_for_shadow = matches!(action, SnapshotAction::Save(_) | SnapshotAction::Discard(_));
+    let is_for_members = is_for_shadow || matches!(action, SnapshotAction::Fence { .. });
+    if is_for_shadow != request.inode.is_shadow()
+        || (request.forwarded.is_some() && !is_for_members)
+    {
+        return Err(invalid("the request is not for this object or this node"));
+    }
+    match action {
+        SnapshotAction::Read { slots, .. }
+        | SnapshotAction::Seek { slots, .. }
+        | SnapshotAction::Measure { slots, .. }
+            if *slots > SHADOW_SLOTS =>
+        {
+            Err(invalid("no file has so many shadows"))
+        }
+        SnapshotAction::Read { offset, .. } | SnapshotAction::Prune { offset, .. }
+            if *offset > FILE_BYTES_MAX =>
+        {
+            Err(invalid("no file has this offset"))
+        }
+        SnapshotAction::Read { offset, length, .. } => check_read(*offset, *length),
+        SnapshotAction::Seek { bytes, chunk_bytes, .. } => {
+            check_search(bytes.start, bytes.end, *chunk_bytes)
+        }
+        SnapshotAction::Fence { chunk, chunk_bytes } => {
+            check_chunk(map, request, *chunk, *chunk_bytes)
+        }
+        SnapshotAction::Prune { shadow, heir, .. } => {
+            heir.iter().chain([shadow]).copied().try_for_each(check_shadow)
+        }
+        SnapshotAction::Discard(_) | SnapshotAction::Measure { .. } => Ok(()),
+        SnapshotAction::Save(extents) => {
+            check_list(extents, payload, DATA_FRAME_BYTES_MAX / BLOCK_BYTES)?;
+            extents.iter().try_for_each(|of| check_blocks(of.offset, of.length.into()))
+        }
+    }
+}
+
+fn check_shadow(shadow: Shadow) -> Result<(), DataError> {
+    if shadow.slot >= SHADOW_SLOTS || shadow.end > FILE_BYTES_MAX {
+        return Err(invalid("no file has such a shadow"));
+    }
+    Ok(())
+}
+
+fn check_read(offset: u64, length: u32) -> Result<(), DataError> {
+    let fits = (1..=DATA_FRAME_BYTES_MAX).contains(&(length as usize));
+    if !fits || offset.checked_add(length.into()).is_none() {
+        return Err(invalid("a read must have between one byte and one frame"));
+    }
+    Ok(())
+}
+
+fn check_search(offset: u64, end: u64, chunk_bytes: u64) -> Result<(), DataError> {
+    check_chunk_bytes(chunk_bytes)?;
+    if offset >= end || end > FILE_BYTES_MAX {
+        return Err(invalid("the range of a search is invalid"));
+    }
+    Ok(())
+}
+
 /// Checks that a range consists of whole blocks and fits a frame.
 fn check_blocks(offset: u64, length: u64) -> Result<(), DataError> {
     let block = BLOCK_BYTES as u64;
@@ -231,7 +297,7 @@ fn check_marks(marks: &[TruncateMark]) -> Result<(), DataError> {
     if marks.len() > TRUNCATE_MARKS_MAX || !rising {
         return Err(invalid("the truncate marks are too many or out of order"));
     }
-    Ok(())
+    marks.iter().filter_map(|mark| mark.shadow()).try_for_each(check_shadow)
 }
 
 /// Checks that a range is not empty and lies within the chunk.
@@ -278,9 +344,9 @@ fn check_checksums(offset: u64, length: u64, checksums: &[u32]) -> Result<(), Da
     Ok(())
 }
 
-fn check_list(extents: &[Extent], payload: usize) -> Result<(), DataError> {
-    if !(1..=LIST_EXTENTS_MAX).contains(&extents.len()) {
-        return Err(invalid(&format!("a list must have 1 to {LIST_EXTENTS_MAX} extents")));
+fn check_list(extents: &[Extent], payload: usize, most: usize) -> Result<(), DataError> {
+    if !(1..=most).contains(&extents.len()) {
+        return Err(invalid(&format!("a list must have 1 to {most} extents")));
     }
     if !extents.is_sorted_by(|one, next| one.bytes().end <= next.offset) {
         return Err(invalid("the extents of a list must ascend and must not overlap"));

@@ -4,6 +4,7 @@ mod disputes;
 mod lone_master;
 mod lost_objects;
 mod restarts;
+mod shadows;
 mod votes;
 
 use ministry_roles_government::Order;

@@ -41,6 +41,7 @@ use crate::metadata::names::Names;
 use crate::sessions::Sessions;
 use crate::sessions::capabilities::CapabilityFetcher;
 use crate::sessions::supervisor::Supervisor;
+use crate::snapshots::SnapshotSource;
 use crate::storage::data_path::DataPath;
 use crate::storage::file_data::FileData;
 
@@ -120,6 +121,7 @@ pub(super) struct ClientInner {
     pub reader: Arc<Reader>,
     pub locks: Locks,
     pub writer: Writer,
+    pub snapshots: SnapshotSource,
     /// A permit for each watch.
     pub watches: Arc<Semaphore>,
     usage: Arc<Usage>,
@@ -133,6 +135,7 @@ impl ClientInner {
         sessions: Arc<Sessions>,
         data: Arc<dyn FileData>,
         usage: Arc<Usage>,
+        snapshots: SnapshotSource,
         map_tasks: Vec<AbortOnDropHandle<()>>,
     ) -> ClientInner {
         let metadata = Arc::new(Metadata::new(Arc::clone(&sessions)));
@@ -145,6 +148,7 @@ impl ClientInner {
             sessions,
             metadata,
             usage,
+            snapshots,
             _supervisor: AbortOnDropHandle::new(tokio::spawn(supervisor.run())),
             watches: Arc::new(Semaphore::new(WATCHES_PER_CLIENT_MAX)),
             _map_tasks: map_tasks,
@@ -218,6 +222,7 @@ impl Client {
         let open_files = Arc::new(OpenTable::default());
         let suspects = Arc::new(Suspects::default());
         let capabilities = Arc::new(CapabilityFetcher::default());
+        let incarnation = rng.next_u64();
         let data = data(DataSetup {
             capabilities: Arc::clone(&capabilities),
             suspects: Arc::clone(&suspects),
@@ -225,8 +230,11 @@ impl Client {
             dialer: Arc::clone(peers.dialer()),
             map: maps.watch(),
             map_wanted: maps.doubts(),
-            incarnation: rng.next_u64(),
+            incarnation,
         });
+        let streams = Arc::new(DataStreams::new(Arc::clone(peers.dialer()) as _, !incarnation));
+        let storage = DataRouter::new(streams, maps.watch(), maps.doubts())
+            .reporting_to(Arc::clone(&suspects));
         let rng = Arc::new(Mutex::new(rng));
         let pollers = (0..POLLERS).map(|number| Poller {
             maps: Arc::clone(&maps),
@@ -240,9 +248,12 @@ impl Client {
         tasks.push(AbortOnDropHandle::new(tokio::spawn(probing)));
         let ministries = Arc::new(Ministries::new(maps, peers.clone(), suspects, rng));
         let usage = Arc::new(Usage::new(Arc::clone(&ministries), peers));
+        let snapshots = SnapshotSource { ministries: Arc::clone(&ministries), storage };
         let sessions = Sessions::new(ministries, Arc::clone(&data), open_files, clock, cache);
         capabilities.attach(&sessions);
-        Ok(Client { core: Arc::new(ClientInner::assemble(sessions, data, usage, tasks)) })
+        Ok(Client {
+            core: Arc::new(ClientInner::assemble(sessions, data, usage, snapshots, tasks)),
+        })
     }
 
     /// Returns the newest cluster map, and every later one.

@@ -14,6 +14,7 @@ pub(crate) mod outer_cache;
 pub mod read;
 pub(crate) mod region_lock;
 pub mod regions;
+mod snapshots;
 pub mod space;
 pub(crate) mod trash;
 mod usage;

@@ -29,7 +29,9 @@ use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX};
 use ministry_types::{
     ChunkNumber, Epoch, GroupRange, InodeId, ObjectId, ShardId, SpaceChange, TruncateMark,
 };
-use ministry_wire::data::{ALL_FILES, CopySource, DataAction, DataOutcome, Extent, checksums};
+use ministry_wire::data::{
+    ALL_FILES, CopySource, DataAction, DataOutcome, Extent, SnapshotAction, checksums,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -53,6 +55,8 @@ pub struct DataPath {
     router: DataRouter,
     open_files: Option<Arc<dyn OpenVerifiers>>,
     unsynced: Arc<Mutex<UnsyncedObjects>>,
+    /// Set if it reads a snapshot: see [`SnapshotAction::Read`].
+    shadow_slots: Option<u16>,
 }
 
 /// A part of a read or write, within a chunk and a frame.
@@ -112,7 +116,12 @@ fn check(offset: u64, length: u64, chunk_bytes: u64) -> Result<(), DataFailure> 
 impl DataPath {
     /// Creates a data path that finds storage nodes with this router.
     pub fn new(router: DataRouter) -> DataPath {
-        DataPath { router, open_files: None, unsynced: Arc::default() }
+        DataPath { router, open_files: None, unsynced: Arc::default(), shadow_slots: None }
+    }
+
+    /// As [`DataPath::new`]. It reads and searches a file as it was under the marks of each call.
+    pub(crate) fn for_snapshot(router: DataRouter, slots: u16) -> DataPath {
+        DataPath { shadow_slots: Some(slots), ..DataPath::new(router) }
     }
 
     /// As [`DataPath::new`]. These files are told if a sync comes too late for their changes.
@@ -120,7 +129,7 @@ impl DataPath {
         router: DataRouter,
         open_files: Arc<dyn OpenVerifiers>,
     ) -> DataPath {
-        DataPath { router, open_files: Some(open_files), unsynced: Arc::default() }
+        DataPath { open_files: Some(open_files), ..DataPath::new(router) }
     }
 
     /// Writes data. Returns the allocated bytes of each chunk that was written to.
@@ -304,7 +313,11 @@ impl DataPath {
     ) -> Result<Bytes, DataFailure> {
         check(offset, length, chunk_bytes)?;
         let read = async |piece: Piece| {
-            let action = DataAction::Read { offset: piece.offset, length: piece.length as u32 };
+            let (offset, length) = (piece.offset, piece.length as u32);
+            let action = match self.shadow_slots {
+                Some(slots) => DataAction::Snapshot(SnapshotAction::Read { offset, length, slots }),
+                None => DataAction::Read { offset, length },
+            };
             let nothing = Bytes::new();
             let answer = self.ask(inode, piece.chunk, truncates, action, &nothing, deadline);
             Ok::<Bytes, DataFailure>(answer.await?.1)
@@ -455,6 +468,28 @@ impl DataPath {
         Ok(())
     }
 
+    /// Sums [`SnapshotAction::Measure`] over the objects of a file with so many chunks.
+    pub(crate) async fn measure(
+        &self,
+        inode: InodeId,
+        chunks: u64,
+        truncates: &[TruncateMark],
+        until: Option<u64>,
+        deadline: Instant,
+    ) -> Result<u64, DataFailure> {
+        let (slots, mut sum) = (self.shadow_slots.unwrap_or(0), 0);
+        self.router.shard_of(inode, 0, deadline).await?;
+        for ObjectId { shard, .. } in self.router.objects_of(inode, 0..chunks.max(1)) {
+            let action = DataAction::Snapshot(SnapshotAction::Measure { until, slots });
+            let question = DataQuestion { shard, inode, truncates: truncates.to_vec(), action };
+            match self.send(&question, &Bytes::new(), deadline).await?.0 {
+                DataOutcome::Measured(bytes) => sum += bytes,
+                other => return Err(unexpected(&other)),
+            }
+        }
+        Ok(sum)
+    }
+
     /// Finds the first data, or the first hole, in a range. Returns `None` if there is none.
     pub async fn seek(
         &self,
@@ -468,7 +503,12 @@ impl DataPath {
         check(bytes.start, bytes.end.saturating_sub(bytes.start), chunk_bytes)?;
         let search = async |shard: ShardId, bytes: Range<u64>| {
             let (offset, end) = (bytes.start, bytes.end);
-            let action = DataAction::Seek { offset, end, chunk_bytes, hole };
+            let action = match self.shadow_slots {
+                Some(slots) => {
+                    DataAction::Snapshot(SnapshotAction::Seek { bytes, chunk_bytes, hole, slots })
+                }
+                None => DataAction::Seek { offset, end, chunk_bytes, hole },
+            };
             let question = DataQuestion { shard, inode, truncates: truncates.to_vec(), action };
             match self.send(&question, &Bytes::new(), deadline).await?.0 {
                 DataOutcome::Searched { at, found } => Ok((at.min(end), found)),

@@ -8,7 +8,10 @@ use super::Cli;
 const GROUPS: [(&str, &[&str]); 8] = [
     ("set up a cluster", &["network", "invite", "client", "operator", "monitoring"]),
     ("use the file system", &["mount", "umount", "sync", "du", "rm", "watch", "hold"]),
-    ("manage directories and backups", &["volume", "quota", "trash", "mirror", "manifest"]),
+    (
+        "manage directories and backups",
+        &["volume", "quota", "trash", "snapshot", "mirror", "manifest"],
+    ),
     ("see the cluster", &["status", "doctor", "events", "roles", "ministries", "pools", "pgs"]),
     ("find a cause", &["top", "profile", "where", "leases", "why"]),
     ("change the cluster", &["node", "upgrade", "pool", "ministry", "balance"]),

@@ -16,6 +16,7 @@ run can be repeated. Exits with 1 if a path was left out.
 Examples:
   ministryctl mirror /srv/old :/imported --dry-run
   ministryctl mirror home:/team /backup/team --follow --max-delete 10000
+  ministryctl mirror :/team far:/team --snapshots --follow
   ministryctl mirror home:/data far:/data --manifest data.jsonl --from /mnt/usb/data")]
 pub struct MirrorArgs {
     /// The tree to copy.
@@ -31,6 +32,15 @@ pub struct MirrorArgs {
     /// Keep running, and copy each change.
     #[arg(long, conflicts_with = "manifest")]
     pub follow: bool,
+    /// Copy the newest snapshot around SOURCE instead of its live files; with --follow, each time there is a newer one.
+    #[arg(long, conflicts_with = "manifest")]
+    pub snapshots: bool,
+    /// Operator's credentials for the cluster of TARGET, which then gets a snapshot of the same name. :/PATH needs none.
+    #[arg(long, value_name = "DIR", requires = "snapshots")]
+    pub target_admin: Option<PathBuf>,
+    /// TARGET keeps so many copies of scheduled snapshots [default: 64].
+    #[arg(long, value_name = "COUNT", requires = "snapshots", value_parser = clap::value_parser!(u8).range(1..128))]
+    pub keep_snapshots: Option<u8>,
     /// With --follow, also pass over the whole tree this often [default: 1d].
     #[arg(long, value_name = "TIME", requires = "follow", value_parser = units::timeout)]
     pub rescan: Option<Duration>,

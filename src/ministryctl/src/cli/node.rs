@@ -30,6 +30,9 @@ pub struct RescueArgs {
     /// Folder for the files; must be empty or not exist.
     #[arg(long, value_name = "DIR")]
     pub to: PathBuf,
+    /// Rescue the volume of the snapshot with this name or number, as it is there.
+    #[arg(long, value_name = "NAME")]
+    pub snapshot: Option<String>,
 }
 
 /// `ministryctl node`.

@@ -18,6 +18,7 @@ use std::time::Duration;
 use ministry_client::Client;
 use ministry_fuse::mount_table::{self, MountEntry};
 use ministry_types::coordination::ID_XATTR;
+use ministry_types::snapshots::SNAPSHOTS_DIRECTORY;
 use ministry_types::text::{PathText, from_bytes, printable};
 use ministry_types::{Caller, ClusterId, FileKind, FsError, InodeId, Timestamp};
 use rustix::io::Errno;
@@ -328,6 +329,9 @@ fn through_mounts(path: &Path, last: Last) -> io::Result<Option<(Start, PathBuf)
     let start = match rustix::fs::getxattr(&local, ID_XATTR, &mut value) {
         Ok(length) => {
             shown(&value[..length]).ok_or_else(|| io::Error::other("it has no valid id"))?
+        }
+        Err(Errno::NODATA) if names(&inside).any(|name| name == SNAPSHOTS_DIRECTORY) => {
+            return Err(io::Error::other("it is in a snapshot, and commands need the live path"));
         }
         Err(Errno::NODATA | Errno::NOTSUP) => Start::Unnamed { local, inside },
         Err(error) => return Err(error.into()),

@@ -1,11 +1,13 @@
 //! `mirror`: makes one tree equal to another.
 
+mod snapshots;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_fuse::mount_table;
 use ministry_mirror::manifest::{Difference, Manifest};
-use ministry_mirror::{Error, Mirror, Options, Source, Tally, preview};
+use ministry_mirror::{Error, Mirror, Options, Source, Summary, Tally, preview};
 use ministry_report::schema::{self, MirrorOut};
 use ministry_report::text::{bytes, counted};
 use ministry_telemetry::http::{Health, PageServer};
@@ -54,6 +56,9 @@ pub async fn run(global: &Global, args: &MirrorArgs) -> Result<(), Failure> {
 }
 
 async fn mirror(global: &Global, args: &MirrorArgs, trees: &mut Trees<'_>) -> Result<(), Failure> {
+    if args.snapshots {
+        return Box::pin(snapshots::mirror(global, args, trees)).await;
+    }
     let manifest = args.manifest.as_deref().map(Manifest::open).transpose()?;
     let omitted = manifest.as_ref().map_or(0, |manifest| manifest.omitted);
     let source = source(args, manifest, trees).await?;
@@ -65,17 +70,20 @@ async fn mirror(global: &Global, args: &MirrorArgs, trees: &mut Trees<'_>) -> Re
     let mut mirror = Mirror::new(source, target);
     mirror.options = options(args);
     if args.follow {
-        let mut report = |summary| {
-            let out = summarize(&summary);
-            let json = schema::json_line(&out).ok().filter(|_| global.json);
-            let _the_backup_matters_more = print_text(&json.map_or(page(&out), |json| json + "\n"));
-        };
+        let mut report = |summary| report_round(global, &summary);
         return attend(&mirror.tally, Box::pin(mirror.follow(&mut report))).await.map(drop);
     }
     let summary = attend(&mirror.tally, Box::pin(mirror.run())).await?.ok_or_else(interrupted)?;
     print(global, &summarize(&summary), page)?;
     require_all(summary.failed, ", and removals may have been put off: repeat the command")?;
     require_all(omitted, " of the manifest, so nothing was removed")
+}
+
+/// Prints the line for one round of `--follow`.
+fn report_round(global: &Global, summary: &Summary) {
+    let out = summarize(summary);
+    let json = schema::json_line(&out).ok().filter(|_| global.json);
+    let _the_backup_matters_more = print_text(&json.map_or(page(&out), |json| json + "\n"));
 }
 
 fn options(args: &MirrorArgs) -> Options {

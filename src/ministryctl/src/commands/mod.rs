@@ -35,6 +35,7 @@ mod rescue;
 mod revive;
 mod revoke;
 mod scrub;
+mod snapshot;
 mod spread;
 mod sync;
 mod target;
@@ -100,6 +101,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Balance(args) => balance::run(&global, &args).await,
         Command::Hold(args) => hold::run(&global, &args).await,
         Command::Rm(args) => remove::run(&global, &args).await,
+        Command::Snapshot(command) => snapshot::run(&global, &command).await,
         Command::Volume(command) => volume::run(&global, &command).await,
         Command::Trash(command) => trash::run(&global, &command).await,
         Command::Quota(command) => quota::run(&global, &command).await,

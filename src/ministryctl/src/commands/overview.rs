@@ -132,7 +132,8 @@ pub async fn doctor(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
         let (health, unknown) = health(&access, &status).await;
         let files = named_files(&health);
         let paths = files.iter().copied().zip(paths::of_files(&access, &files).await).collect();
-        let further = [local, of_health(&health, &paths), unknown].concat();
+        let snapshots = super::snapshot::space::findings(global, &status).await;
+        let further = [local, snapshots, of_health(&health, &paths), unknown].concat();
         Ok::<_, Failure>(report::doctor(&status, &stuck, further))
     };
     match args.watch {

@@ -13,8 +13,15 @@ pub fn run(args: &RescueArgs) -> Result<(), Failure> {
     let beside = std::env::current_exe().map(|program| program.with_file_name("ministryd"));
     let program = beside.ok().filter(|program| program.exists());
     let mut command = Command::new(program.unwrap_or_else(|| "ministryd".into()));
-    let error =
-        command.arg("rescue").arg("--from").args(&args.from).arg("--to").arg(&args.to).exec();
+    let snapshot = args.snapshot.as_ref().map(|name| format!("--snapshot={name}"));
+    let error = command
+        .arg("rescue")
+        .arg("--from")
+        .args(&args.from)
+        .arg("--to")
+        .arg(&args.to)
+        .args(snapshot)
+        .exec();
     Err(Failure::new(
         Kind::Failed,
         anyhow!("cannot run ministryd: {error}; install it beside ministryctl or into PATH"),

@@ -86,6 +86,24 @@ impl<'a> Trees<'a> {
         location.open(&location.path).await.map_err(cannot_open(argument))
     }
 
+    /// As [`Trees::source`], with its client. Fails for a local folder.
+    pub async fn cluster_source(
+        &mut self,
+        argument: &Path,
+        identity: Option<&Path>,
+    ) -> Result<(ClusterTree, Client, Caller), Failure> {
+        let Location { cluster, path } = self.locate(argument, identity, Caching::Read).await?;
+        let local = || {
+            Failure::text(
+                Kind::Usage,
+                format!("{}: write CLUSTER:/PATH or :/PATH for its snapshots", argument.text()),
+            )
+        };
+        let (client, caller, name) = cluster.ok_or_else(local)?;
+        let tree = ClusterTree::new(client.clone(), caller.clone(), &name, &path).await;
+        Ok((tree.map_err(cannot_open(argument))?, client, caller))
+    }
+
     /// Creates the last directory of the path if it is missing.
     pub async fn target(
         &mut self,

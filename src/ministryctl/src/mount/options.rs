@@ -27,7 +27,7 @@ use crate::mount::usage;
 const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev nodev relatime \
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
     timeout= log= log_format= trace slow= metrics= cache= cache_size= kernel_cache= io= \
-    max_background= read_ahead= readdirplus noreaddirplus nonempty remount allow_suid allow_dev";
+    max_background= read_ahead= readdirplus noreaddirplus nonempty remount allow_suid allow_dev snapshot=";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.
 const IGNORED: [&str; 22] = [
@@ -116,6 +116,8 @@ pub struct Options {
     pub gid: Option<u32>,
     /// `subdir=`.
     pub subdir: Option<String>,
+    /// `snapshot=`.
+    pub snapshot: Option<String>,
     /// `name=`.
     pub name: Option<String>,
     /// `credentials=`.
@@ -234,7 +236,7 @@ impl Options {
             "remount" => self.remount = true,
             "uid" | "gid" | "subdir" | "name" | "credentials" | "timeout" | "log" | "metrics"
             | "log_format" | "slow" | "cache" | "cache_size" | "max_background" | "read_ahead"
-            | "kernel_cache" | "io" => {
+            | "kernel_cache" | "io" | "snapshot" => {
                 return Err(usage(format!("the option '{name}' needs a value: {name}=…")));
             }
             _ => return Ok(false),
@@ -247,6 +249,7 @@ impl Options {
             "uid" => self.uid = Some(number(name, value, "give a numeric user id")?),
             "gid" => self.gid = Some(number(name, value, "give a numeric group id")?),
             "subdir" => self.subdir = Some(inner_path(value)?),
+            "snapshot" => self.snapshot = Some(filled(name, value)?),
             "name" => self.name = Some(filled(name, value)?),
             "credentials" => self.credentials = Some(filled(name, value)?.into()),
             "timeout" => self.timeout = Some(time(value).map_err(|why| wrong(name, value, &why))?),
@@ -308,7 +311,7 @@ impl Options {
         let plain = MountOptions::new(place);
         let repeats_flags = self.remount && self.shown_by_the_kernel.is_some();
         MountOptions {
-            read_only: self.read_only,
+            read_only: self.read_only || self.snapshot.is_some(),
             allow_other: self.allow_other.unwrap_or(plain.allow_other),
             allow_suid: self.suid.is_granted(repeats_flags),
             allow_devices: self.dev.is_granted(repeats_flags),

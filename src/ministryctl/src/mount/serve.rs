@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use ministry_client::{BootClock, Caching, Client, ClientConfig};
+use ministry_client::{BootClock, Client, ClientConfig, SnapshotView};
 use ministry_fuse::{Mount, MountError, MountOptions, Unmount, mount_users};
 use ministry_telemetry::http::{Health, PageServer};
 use ministry_telemetry::logging::{self, LogTarget, LoggingError};
@@ -69,10 +69,8 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
             serve_metrics(&mut tasks, address, &options).await?;
         }
         let seeds = credentials.addresses.clone();
-        let (path, cache) = (&plan.source.path, plan.options.caching());
         let security = security(&credentials)?;
-        let (client, root) =
-            connect(credentials, Arc::clone(&security), path, cache, plan.timeout).await?;
+        let (client, root, snapshot) = connect(credentials, Arc::clone(&security), plan).await?;
         if let Some(mib) = plan.options.cache_mib {
             client.set_cache_size(usize::from(mib) << 20);
         } else {
@@ -83,7 +81,7 @@ pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
         let read_only = options.read_only || client.is_read_only();
         let options = MountOptions { root, read_only, ..options };
         let mut presence = None;
-        let result = mount_and_wait(&client, options, reporting, &mut presence).await;
+        let result = mount_and_wait(&client, snapshot, options, reporting, &mut presence).await;
         // `umount` waits for the lock, so that no server waits for this client afterwards.
         close_sessions(&client).await;
         drop(presence);
@@ -106,11 +104,10 @@ fn security(credentials: &Credentials) -> Result<Arc<Security>, Failure> {
 async fn connect(
     credentials: Credentials,
     security: Arc<Security>,
-    path: &str,
-    cache: Caching,
-    patience: Duration,
-) -> Result<(Client, InodeId), Failure> {
-    let deadline = Instant::now() + patience;
+    plan: &Plan,
+) -> Result<(Client, InodeId, Option<SnapshotView>), Failure> {
+    let (path, cache, deadline) =
+        (&plan.source.path, plan.options.caching(), Instant::now() + plan.timeout);
     let mut last = "no node has answered yet".to_owned();
     let client = loop {
         let config = ClientConfig {
@@ -128,10 +125,8 @@ async fn connect(
         }
         sleep_until(deadline.min(Instant::now() + CONNECT_PAUSE)).await;
     };
-    let caller = mounting_user();
-    match timeout_at(deadline, client.resolve(&caller, path.as_bytes())).await {
-        Ok(Ok(found)) if found.kind == FileKind::Directory => Ok((client, found.inode)),
-        Ok(found) => Err(no_root(path, caller.uid, found.err().unwrap_or(FsError::NotDirectory))),
+    match timeout_at(deadline, find_root(&client, plan)).await {
+        Ok(found) => found.map(|(root, snapshot)| (client, root, snapshot)),
         Err(_) => Err(Failure::text(
             Kind::Unreachable,
             format!(
@@ -140,6 +135,36 @@ async fn connect(
             ),
         )),
     }
+}
+
+/// Returns the directory to mount, and the snapshot that it is in.
+async fn find_root(
+    client: &Client,
+    plan: &Plan,
+) -> Result<(InodeId, Option<SnapshotView>), Failure> {
+    let (caller, path) = (mounting_user(), &plan.source.path);
+    let (failed, mut snapshot) = (|error| no_root(path, caller.uid, error), None);
+    let found = match &plan.options.snapshot {
+        None => client.resolve(&caller, path.as_bytes()).await.map_err(failed)?,
+        Some(name) => {
+            let around = client.snapshots_around(&caller, path.as_bytes()).await.map_err(failed)?;
+            let absent = |why| {
+                Failure::text(Kind::Failed, format!("{path} in the snapshot '{name}': {why}"))
+            };
+            let named = around.into_iter().rfind(|(of, _)| of.name == *name);
+            let (row, below) = named.ok_or_else(|| {
+                absent("there is no such snapshot; see 'ministryctl snapshot list'".to_owned())
+            })?;
+            snapshot
+                .insert(client.view_of(row))
+                .resolve(&caller, &below)
+                .await
+                .map_err(|error| absent(error.to_string()))?
+        }
+    };
+    (found.kind == FileKind::Directory)
+        .then_some((found.inode, snapshot))
+        .ok_or_else(|| failed(FsError::NotDirectory))
 }
 
 /// Returns the identity of the user who mounts, for permission checks by the minister.
@@ -178,6 +203,7 @@ async fn close_sessions(client: &Client) {
 
 async fn mount_and_wait(
     client: &Client,
+    snapshot: Option<SnapshotView>,
     options: MountOptions,
     reporting: bool,
     presence: &mut Option<Presence>,
@@ -187,10 +213,12 @@ async fn mount_and_wait(
     let mut hang_up = signal(SignalKind::hangup())?;
     let runtime = Handle::current();
     let serving = client.clone();
-    let mount = tokio::task::spawn_blocking(move || Mount::start(serving, &options, &runtime))
-        .await
-        .context("cannot start the mount")?
-        .map_err(explain)?;
+    let mount = tokio::task::spawn_blocking(move || {
+        Mount::start_showing(serving, snapshot, &options, &runtime)
+    })
+    .await
+    .context("cannot start the mount")?
+    .map_err(explain)?;
     *presence = Presence::announce(mount.device());
     let profiles = ProfileSocket::serve(mount.device(), mount.profiler(), client.held_leases());
     tracing::info!(path = %mount.path().text(), device = mount.device(), "mounted");

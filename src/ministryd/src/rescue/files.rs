@@ -13,11 +13,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use ministry_roles::ministry::NamespaceMachine;
-use ministry_storage::chunk_store::{Doubts, SalvagedChunk, SalvagedReplica, legacy};
+use ministry_storage::chunk_store::{Doubts, Placeholder, SalvagedChunk, SalvagedReplica, legacy};
 use ministry_storage::{BlockTrust, SalvagedObject};
 use ministry_telemetry::progress::Progress;
 use ministry_types::limits::{BLOCK_BYTES, LISTING_ENTRIES_MAX};
 use ministry_types::operations::{AccessTimes, Answer, Entry, Query};
+use ministry_types::shadows::Shadow;
 use ministry_types::text::{PathText, printable};
 use ministry_types::{
     Attributes, Caller, ChunkNumber, FileKind, InodeId, Layout, Timestamp, TruncateMark,
@@ -121,7 +122,8 @@ pub fn write_tree(
         objects,
         progress: Progress::begin("rescuing"),
     };
-    let mut pending = vec![(InodeId::ROOT, PathBuf::new())];
+    let top = metadata.snapshot.as_ref().map_or(InodeId::ROOT, |of| of.volume.root());
+    let mut pending = vec![(top, PathBuf::new())];
     // A directory gets its mode and its times after everything in it.
     let mut written = Vec::new();
     while let Some((directory, path)) = pending.pop() {
@@ -160,7 +162,15 @@ impl Writer<'_> {
 
     fn ask(&self, inode: InodeId, query: &Query) -> anyhow::Result<Answer> {
         let machine = self.metadata.ministry(inode)?;
-        let answer = machine.namespace().query(machine.reader(), &Caller::root(), query)?;
+        let (rules, live) = (machine.namespace(), machine.reader());
+        let answer = match &self.metadata.snapshot {
+            Some(snapshot) => rules.query(
+                &rules.at(live, snapshot.id, inode)?.context("its ministry lacks the snapshot")?,
+                &Caller::root(),
+                query,
+            )?,
+            None => rules.query(live, &Caller::root(), query)?,
+        };
         answer.map_err(|refusal| anyhow!("{refusal}"))
     }
 
@@ -183,7 +193,7 @@ impl Writer<'_> {
             return Err(anyhow!("this directory was moved, and is rescued as /{}", first.text()));
         }
         let attributes = self.attributes(inode)?;
-        if inode != InodeId::ROOT {
+        if path != Path::new("") {
             fs::create_dir(self.target.join(path)).context("cannot create it")?;
         }
         self.names.insert(inode, path.to_owned());
@@ -224,8 +234,11 @@ impl Writer<'_> {
                 let file = File::create_new(&target).context("cannot create it")?;
                 file.set_len(attributes.size).context("cannot set its size")?;
                 match &attributes.layout {
-                    Layout::Chunked { chunk_bytes, truncates } => {
-                        let doubts = self.chunks(&file, &attributes, *chunk_bytes, truncates)?;
+                    Layout::Chunked { chunk_bytes, .. } => {
+                        let mut doubts = Doubts::default();
+                        for layer in self.layers(&attributes)? {
+                            self.chunks(&file, &attributes, *chunk_bytes, layer, &mut doubts)?;
+                        }
                         self.report.add(path, &doubts, attributes.allocated_bytes);
                     }
                     _ => match self.ask(inode, &Query::Read { inode, access })? {
@@ -256,30 +269,49 @@ impl Writer<'_> {
         self.set_attributes(path, &attributes)
     }
 
-    /// Writes the chunks of a file. Returns what was wrong with their replicas.
+    /// Returns the shadows to write over each other, after `None` for the live objects. The oldest has the last word.
+    fn layers(&self, of: &Attributes) -> anyhow::Result<Vec<Option<Shadow>>> {
+        let (machine, mut layers) = (self.metadata.ministry(of.inode)?, vec![None]);
+        if self.metadata.snapshot.is_some() {
+            let shadows =
+                machine.namespace().shadows(machine.reader(), of.inode)?.into_iter().rev();
+            layers.extend(
+                shadows.filter(|shadow| shadow.sequence > of.layout.truncate_sequence()).map(Some),
+            );
+        }
+        Ok(layers)
+    }
+
+    /// Writes the chunks of a file or of its shadow. Notes what was wrong with their replicas.
     fn chunks(
         &self,
         file: &File,
         of: &Attributes,
         chunk_bytes: u64,
-        truncates: &[TruncateMark],
-    ) -> anyhow::Result<Doubts> {
-        let mut doubts = Doubts::default();
+        shadow: Option<Shadow>,
+        doubts: &mut Doubts,
+    ) -> anyhow::Result<()> {
+        let truncates =
+            &shadow.map_or_else(|| of.layout.marks().to_vec(), |shadow| vec![shadow.own_mark()]);
         for chunk in 0..of.size.div_ceil(chunk_bytes) {
             let end = of.size.min((chunk + 1) * chunk_bytes).div_ceil(BLOCK);
             let mut at = chunk * chunk_bytes / BLOCK;
-            let replicas = self.replicas(of.inode, chunk, truncates)?;
-            let replicas = SalvagedChunk::new(replicas, at..end, &mut doubts);
+            let replicas = self.replicas(of.inode, chunk, shadow, truncates)?;
+            let replicas = SalvagedChunk::new(replicas, at..end, doubts);
             while let Some(first) = replicas.next_data(at..end) {
                 let count = BLOCKS_AT_ONCE.min(end - first);
-                let (data, trust) = replicas.read(first, count as usize, &mut doubts);
+                let (data, trust) = replicas.read(first, count as usize, doubts);
+                let blocks = (first..).zip(data.chunks(BLOCK_BYTES));
+                doubts.damaged_blocks += blocks
+                    .filter(|(number, block)| Placeholder::Damaged.is_in(of.inode, *number, block))
+                    .count() as u64;
                 let length = (count * BLOCK).min(of.size - first * BLOCK) as usize;
                 write_data(file, &data[..length], &trust, first).context("cannot write it")?;
                 at = first + count;
                 self.show(at * BLOCK);
             }
         }
-        Ok(doubts)
+        Ok(())
     }
 
     /// Opens the replicas of a chunk, in the order of the folders.
@@ -287,6 +319,7 @@ impl Writer<'_> {
         &self,
         inode: InodeId,
         chunk: ChunkNumber,
+        shadow: Option<Shadow>,
         truncates: &[TruncateMark],
     ) -> anyhow::Result<Vec<SalvagedReplica>> {
         let map = &self.metadata.map;
@@ -294,6 +327,7 @@ impl Writer<'_> {
             .object_of(inode, chunk)
             .and_then(|object| Some((object, map.pgs.get(map.pools.group_of(object))?)))
             .ok_or_else(|| anyhow!("the cluster has no placement groups"))?;
+        let object = shadow.map_or(object, |shadow| object.shadow(shadow.slot));
         let replica = |source: &Source| {
             let chunks = source.path.join("chunks");
             let object = match source.is_legacy {

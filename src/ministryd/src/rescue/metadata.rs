@@ -18,6 +18,8 @@ use ministry_types::government::ClusterMap;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::Kv;
 use ministry_types::migration::BatchNumber;
+use ministry_types::routing::Routing;
+use ministry_types::snapshots::{Snapshot, SnapshotId};
 use ministry_types::text::PathText;
 use ministry_types::{GroupId, InodeId, LogPosition, MinistryId};
 
@@ -33,6 +35,8 @@ const MINISTRIES_AHEAD: u64 = 64;
 pub struct Metadata {
     pub map: Arc<ClusterMap>,
     pub ministries: BTreeMap<MinistryId, NamespaceMachine>,
+    /// The snapshot to rescue instead of the live files.
+    pub snapshot: Option<Snapshot>,
     /// Groups of which so few members were found that newer changes may exist.
     pub outdated: Vec<String>,
     /// Two ministries can have the inodes of a batch that was migrating.
@@ -79,7 +83,11 @@ struct Stores {
 
 impl Metadata {
     /// Reads the metadata. `work` is a folder for copies.
-    pub fn read(sources: &[Source], work: &Path) -> anyhow::Result<Metadata> {
+    pub fn read(
+        sources: &[Source],
+        work: &Path,
+        snapshot: Option<&str>,
+    ) -> anyhow::Result<Metadata> {
         let mut stores = Vec::new();
         for (number, source) in sources.iter().enumerate() {
             match Stores::copy(source, &work.join(number.to_string())) {
@@ -97,6 +105,8 @@ impl Metadata {
             anyhow!("no data folder has the state of the cluster: name the folders of other nodes")
         })?;
         let map = government.map().borrow().clone();
+        let snapshot =
+            snapshot.map(|name| find_snapshot(&government.routing().borrow(), name)).transpose()?;
         let (mut ministries, mut outdated) = (BTreeMap::new(), Vec::new());
         let mut check = |what: String, machine: &dyn StateMachine, others: &Others<'_>| {
             for source in &others.forked {
@@ -140,7 +150,7 @@ impl Metadata {
             }
             id.0 += 1;
         }
-        Ok(Metadata::new(map, ministries, outdated))
+        Ok(Metadata { snapshot, ..Metadata::new(map, ministries, outdated) })
     }
 
     /// Finishes the committed transactions. Else a moved file could have two names, or none.
@@ -166,7 +176,7 @@ impl Metadata {
         }
         let batches =
             ministries.iter().map(|(id, machine)| (*id, LastBatch::of(machine))).collect();
-        Metadata { map, ministries, outdated, batches }
+        Metadata { map, ministries, snapshot: None, outdated, batches }
     }
 
     /// Returns the state with the best records of an inode. The map can be older or newer than the ministries.
@@ -201,6 +211,25 @@ impl Metadata {
         };
         Some((batch.number, copy))
     }
+}
+
+/// Finds a snapshot by its number or its name. No running cluster can list them, so an error does.
+fn find_snapshot(map: &Routing, name: &str) -> anyhow::Result<Snapshot> {
+    let rows = &map.snapshots.rows;
+    let numbered = name.parse().ok().and_then(|id| rows.get(&SnapshotId(id)));
+    let named = Vec::from_iter(rows.values().filter(|row| row.name == name));
+    if let Some(row) = named.first().copied().filter(|_| named.len() == 1).or(numbered) {
+        return Ok(row.clone());
+    }
+    for row in rows.values() {
+        warn(&format!(
+            "snapshot {}: {} of {}",
+            row.id,
+            row.name,
+            map.volumes.get(row.volume).map_or("?", |of| &of.path)
+        ));
+    }
+    Err(anyhow!("{} snapshots have the name '{name}': give the number of one", named.len()))
 }
 
 impl Stores {

@@ -22,6 +22,7 @@ mod run;
 mod source;
 mod target;
 
+pub(crate) use attributes::settings;
 pub use options::Options;
 pub use preview::preview;
 pub use run::Mirror;

@@ -1,6 +1,7 @@
 //! A mirror, and one run of it.
 
 use std::mem::take;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -73,6 +74,22 @@ impl Mirror {
         let _or_with_the_session = marker.unlock().await;
         let summary = self.tally.take();
         result.map(|_| summary)
+    }
+
+    /// As [`Mirror::run`], if only these paths of the source have changed since a run without failures. `true`: with
+    /// everything below.
+    pub async fn run_on(&self, paths: &[(PathBuf, bool)]) -> Result<Summary> {
+        let (marker, mut scope) = (self.lock().await?, Scope::default());
+        paths.iter().for_each(|(path, is_deep)| scope.add(path, *is_deep));
+        let pass = async {
+            let mut run = Run::open(self, &*marker).await?;
+            let left = run.copy(scope).await?;
+            if left.failed.is_empty() { run.remove_later(left.surplus).await } else { Ok(()) }
+        };
+        let result = pass.boxed().await;
+        let _or_with_the_session = marker.unlock().await;
+        let summary = self.tally.take();
+        result.map(|()| summary)
     }
 
     pub(super) async fn lock(&self) -> Result<Box<dyn File>> {

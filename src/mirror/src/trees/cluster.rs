@@ -54,7 +54,7 @@ struct ClusterFile {
     handle: FileHandle,
 }
 
-fn os_error(error: FsError) -> io::Error {
+pub(super) fn os_error(error: FsError) -> io::Error {
     io::Error::from_raw_os_error(error.errno().0)
 }
 
@@ -66,7 +66,7 @@ fn id_of(inode: InodeId) -> Id {
     Id { device: 0, inode: inode.0 }
 }
 
-fn stat_of(of: &Attributes) -> Stat {
+pub(super) fn stat_of(of: &Attributes) -> Stat {
     let &Attributes { kind, permissions: mode, uid, gid, links, mtime, ctime, .. } = of;
     let size = if kind == FileKind::Regular { of.size } else { 0 };
     Stat { id: id_of(of.inode), kind, mode, uid, gid, links, size, rdev: of.device, mtime, ctime }
@@ -140,6 +140,11 @@ impl ClusterTree {
             path: path.to_owned(),
             top,
         })
+    }
+
+    /// Returns its path without symbolic links.
+    pub fn real_path(&self) -> &Path {
+        &self.real
     }
 }
 

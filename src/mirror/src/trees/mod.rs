@@ -1,11 +1,13 @@
-//! The two kinds of trees, behind one trait.
+//! The kinds of trees, behind one trait.
 
 mod cluster;
 mod inotify;
 mod local;
 mod local_file;
+mod snapshot;
 mod tree;
 
 pub use cluster::ClusterTree;
 pub use local::LocalTree;
+pub use snapshot::SnapshotTree;
 pub use tree::{Call, Change, Changes, File, Identity, New, Open, Setting, Tree};

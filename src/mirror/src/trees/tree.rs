@@ -33,7 +33,7 @@ pub enum Change {
 }
 
 /// Which tree this is.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Identity {
     /// The name for messages.

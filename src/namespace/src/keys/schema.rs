@@ -4,6 +4,7 @@
 //!
 //! A released declaration never changes, because old log entries are replayed with it.
 
+use ministry_types::snapshots::SnapshotId;
 use ministry_types::{ChunkNumber, Epoch, InodeId, SessionId};
 
 use super::{KeyPart, Keys};
@@ -27,6 +28,8 @@ pub(crate) struct Traits {
     pub(crate) migrates: bool,
     /// The removal of the inode deletes them. Others are gone by then, or outlive it.
     pub(crate) dies: bool,
+    /// Snapshots keep their old values. They are never deleted by range then, except by a migration.
+    pub(crate) versioned: bool,
     pub(crate) travels: Travels,
     pub(crate) handover: Handover,
     pub(crate) watched: Watched,
@@ -131,37 +134,37 @@ kinds! {
     /// An interval of owned numbers, by its end.
     Owned = 0x0f, owned(end: InodeId), Ministry;
     Inode = 0x10, inode(inode: InodeId), Inode {
-        leased: true, in_copy: true, migrates: true, dies: true,
+        leased: true, in_copy: true, migrates: true, dies: true, versioned: true,
         travels: Travels::Whole, handover: Handover::Goes, watched: Watched::Inode,
     };
     /// Inline content of a file, or the target of a symbolic link.
     Content = 0x11, content(inode: InodeId), Inode {
-        leased: true, in_copy: true, migrates: true, dies: true,
+        leased: true, in_copy: true, migrates: true, dies: true, versioned: true,
         travels: Travels::Back, handover: Handover::Ignored, watched: Watched::No,
     };
     Dentry = 0x12, dentry(parent: InodeId, cookie: u64), Inode {
-        leased: true, in_copy: true, migrates: true, dies: false,
+        leased: true, in_copy: true, migrates: true, dies: false, versioned: true,
         travels: Travels::Selected, handover: Handover::Ignored, watched: Watched::Entry,
     };
     Backlink = 0x13, backlink(inode: InodeId, parent: InodeId, cookie: u64), Inode {
-        leased: true, in_copy: true, migrates: true, dies: false,
+        leased: true, in_copy: true, migrates: true, dies: false, versioned: true,
         travels: Travels::Back, handover: Handover::Ignored, watched: Watched::No,
     };
     Allocation = 0x15, allocation(inode: InodeId, chunk: ChunkNumber), Inode {
-        leased: false, in_copy: true, migrates: true, dies: true,
+        leased: false, in_copy: true, migrates: true, dies: true, versioned: false,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
     Orphan = 0x16, orphan(inode: InodeId), Inode {
-        leased: false, in_copy: true, migrates: false, dies: false,
+        leased: false, in_copy: true, migrates: false, dies: false, versioned: false,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
     Purge = 0x17, purge(inode: InodeId), Inode {
-        leased: false, in_copy: true, migrates: false, dies: false,
+        leased: false, in_copy: true, migrates: false, dies: false, versioned: false,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
     /// A file with truncations that storage has not confirmed.
     Truncated = 0x18, truncated(inode: InodeId), Inode {
-        leased: false, in_copy: true, migrates: true, dies: true,
+        leased: false, in_copy: true, migrates: true, dies: true, versioned: false,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
     /// A directory that was transferred to another ministry.
@@ -170,7 +173,7 @@ kinds! {
     Adopted = 0x1a, adopted(inode: InodeId), Ministry;
     /// A directory whose tree is being removed.
     Detached = 0x1b, detached(inode: InodeId), Inode {
-        leased: false, in_copy: false, migrates: true, dies: false,
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
     /// The places that are in the queue of orphans.
@@ -178,27 +181,27 @@ kinds! {
     /// The inode at a place of that queue.
     Queued = 0x1d, queued(place: u64), Ministry;
     OrphanWait = 0x1e, orphan_wait(inode: InodeId), Inode {
-        leased: false, in_copy: true, migrates: false, dies: true,
+        leased: false, in_copy: true, migrates: false, dies: true, versioned: false,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
     /// The remote directory whose entries are being copied here.
     EntryCopy = 0x1f, entry_copy(), Ministry;
     AclAccess = 0x20, access_acl(inode: InodeId), Inode {
-        leased: true, in_copy: true, migrates: true, dies: true,
+        leased: true, in_copy: true, migrates: true, dies: true, versioned: true,
         travels: Travels::Whole, handover: Handover::Goes, watched: Watched::Attribute,
     };
     AclDefault = 0x21, default_acl(inode: InodeId), Inode {
-        leased: true, in_copy: true, migrates: true, dies: true,
+        leased: true, in_copy: true, migrates: true, dies: true, versioned: true,
         travels: Travels::Back, handover: Handover::Goes, watched: Watched::Attribute,
     };
     /// An extended attribute of an inode.
     Xattr = 0x22, xattr(inode: InodeId, name: &[u8]), Inode {
-        leased: true, in_copy: true, migrates: true, dies: true,
+        leased: true, in_copy: true, migrates: true, dies: true, versioned: true,
         travels: Travels::Selected, handover: Handover::Goes, watched: Watched::Attribute,
     };
     /// The locks of a file, and the requests that wait for one.
     Locks = 0x30, locks(inode: InodeId), Inode {
-        leased: false, in_copy: false, migrates: false, dies: true,
+        leased: false, in_copy: false, migrates: false, dies: true, versioned: false,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
     /// An inode on which a session holds or waits for a lock.
@@ -217,7 +220,7 @@ kinds! {
     Revived = 0x50, revived(), Ministry;
     /// The owner of an ephemeral dentry.
     Ephemeral = 0x60, ephemeral(parent: InodeId, cookie: u64), Inode {
-        leased: false, in_copy: false, migrates: true, dies: false,
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
     /// Ephemeral dentries by owner. `entry` is the directory and the cookie.
@@ -226,7 +229,7 @@ kinds! {
     LastSequence = 0x62, last_sequence(), Ministry;
     /// The volume of an inode, unless that is the root volume.
     Label = 0x68, label(inode: InodeId), Inode {
-        leased: true, in_copy: true, migrates: true, dies: true,
+        leased: true, in_copy: true, migrates: true, dies: true, versioned: false,
         travels: Travels::Selected, handover: Handover::Goes, watched: Watched::No,
     };
     VolumeHeader = 0x69, volume_header(), Ministry;
@@ -239,7 +242,7 @@ kinds! {
     Published = 0x74, published(ministry: u64), Ministry;
     /// The events of an inode in the result of a transaction. No state has this record.
     ShippedEvents = 0x75, shipped_events(inode: InodeId), Inode {
-        leased: true, in_copy: false, migrates: false, dies: false,
+        leased: true, in_copy: false, migrates: false, dies: false, versioned: false,
         travels: Travels::Back, handover: Handover::Ignored, watched: Watched::Shipped,
     };
     /// What the ministry has of the volume with this root.
@@ -248,28 +251,53 @@ kinds! {
     UsageCursor = 0x79, usage_cursor(), Ministry;
     /// A removed name.
     Trash = 0x80, trash_at(directory: InodeId, cookie: u64, inode: InodeId), Inode {
-        leased: false, in_copy: false, migrates: true, dies: false,
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
         travels: Travels::Selected, handover: Handover::Prevents, watched: Watched::No,
     };
     /// The expiry of a removed name, at its object.
     TrashBacklink = 0x81, trash_backlink_at(inode: InodeId, directory: InodeId, cookie: u64), Inode {
-        leased: false, in_copy: false, migrates: true, dies: false,
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
         travels: Travels::Selected, handover: Handover::Ignored, watched: Watched::No,
     };
-    /// The allocated bytes of a closed orphan that the trash has kept.
+    /// The allocated bytes of a closed orphan that the trash has kept; 0 if only snapshots have.
     Retained = 0x82, retained(inode: InodeId), Inode {
-        leased: false, in_copy: false, migrates: true, dies: true,
+        leased: false, in_copy: false, migrates: true, dies: true, versioned: false,
         travels: Travels::Back, handover: Handover::Ignored, watched: Watched::No,
     };
     /// An inode that has backlinks in the trash. Spares the removal of all others a scan.
     InTrash = 0x83, in_trash(inode: InodeId), Inode {
-        leased: false, in_copy: false, migrates: true, dies: false,
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
         travels: Travels::Back, handover: Handover::Ignored, watched: Watched::No,
     };
     /// A name of a removed tree that was restored.
     Restored = 0x84, restored_at(inode: InodeId, directory: InodeId, cookie: u64), Inode {
-        leased: false, in_copy: false, migrates: true, dies: false,
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
         travels: Travels::Back, handover: Handover::Ignored, watched: Watched::No,
+    };
+    /// It exists from the first table of snapshots on.
+    SnapshotHeader = 0x90, snapshot_header(), Ministry;
+    /// The volume of a snapshot that was taken here, and is not deleted.
+    Snapshot = 0x91, snapshot(id: SnapshotId), Ministry;
+    /// Those of the volume with this root.
+    SnapshotsOf = 0x92, snapshots_of(root: InodeId), Ministry;
+    /// How far the versions of a deleted snapshot are gone.
+    Expiring = 0x93, expiring(id: SnapshotId), Ministry;
+    /// The versions by their snapshots.
+    VersionIndex = 0x94, version_index(id: SnapshotId, inode: InodeId, record: &[u8]), Ministry;
+    /// What a record was in a snapshot, and in the earlier ones since its previous version.
+    Version = 0x95, version(inode: InodeId, record: &[u8], id: SnapshotId), Inode {
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
+        travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
+    };
+    /// The shadows of a file.
+    Shadows = 0x96, shadows(inode: InodeId), Inode {
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
+        travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
+    };
+    /// A file with a shadow that can be pruned.
+    Prunable = 0x97, prunable(inode: InodeId), Inode {
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
+        travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
 }
 

@@ -212,7 +212,8 @@ impl Selector<'_> {
             self.found.locked.push(inode);
             return Ok(false);
         }
-        self.bytes += estimated_bytes(record);
+        self.bytes +=
+            estimated_bytes(record) + self.records.version_bytes(inode, BATCH_BYTES_MAX)?;
         if record.is_directory() {
             let most = BATCH_BYTES_MAX / DENTRY_BYTES as usize;
             self.bytes += self.records.trash_count(inode, most)? as u64 * DENTRY_BYTES;

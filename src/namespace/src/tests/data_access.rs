@@ -18,7 +18,7 @@ fn only_the_client_that_has_announced_a_staged_file_may_write_it() {
     let access = |client, read_only, inode| {
         let (caller, grant) =
             ((ClientId([client; 16]), Some(SESSION)), Grant { read_only, ..Grant::default() });
-        world.rules.data_access(&world.kv, caller, &grant, inode).unwrap()
+        world.rules.data_access(&world.kv, caller, &grant, inode, None).unwrap()
     };
     assert_eq!(access(5, false, first), Ok(DataAccess::Write));
     assert_eq!(access(6, false, first), Err(FsError::Stale), "the session of another client");

@@ -17,6 +17,7 @@ mod ownership;
 mod replay;
 mod schema;
 mod sessions;
+mod snapshots;
 mod times;
 mod transactions;
 mod transfer;

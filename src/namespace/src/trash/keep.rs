@@ -20,7 +20,7 @@ impl Namespace {
         self.records(state).is_in_trash(inode)
     }
 
-    /// Returns whether an inode is an orphan that only the trash has kept: all sessions have closed it.
+    /// Returns whether an inode is an orphan that only the trash or a snapshot has kept: all sessions have closed it.
     pub fn is_retained(&self, state: &dyn KvRead, inode: InodeId) -> Result<bool, KvError> {
         self.records(state).is_retained(inode)
     }
@@ -177,13 +177,15 @@ impl Work<'_> {
             || records.trash_count(id.inode, 1)? > 0)
     }
 
-    /// Keeps a closed orphan that has a name in the trash. Returns `false` if it is to be removed.
+    /// Keeps a closed orphan that has a name in the trash or in a snapshot. Returns `false` if it is to be removed.
     pub(crate) fn retain(&mut self, record: &InodeRecord) -> Ruled<bool> {
         let inode = record.attributes.inode;
-        if !self.records().is_in_trash(inode)? {
+        let is_in_trash = self.records().is_in_trash(inode)?;
+        if !is_in_trash && !self.records().is_kept_for_snapshots(inode)? {
             return Ok(false);
         }
-        self.write(self.keys.retained(inode), &record.attributes.allocated_bytes);
+        let bytes = if is_in_trash { record.attributes.allocated_bytes } else { 0 };
+        self.write(self.keys.retained(inode), &bytes);
         self.delete_if_present(self.keys.orphan_wait(inode))?;
         self.remove_locks(inode)?;
         Ok(true)

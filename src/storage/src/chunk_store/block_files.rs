@@ -9,6 +9,7 @@
 //! partial write, each block has old or new data, and the checksum of what it has.
 
 mod opening;
+mod shadow;
 mod space;
 
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_types::limits::BLOCK_BYTES;
-use ministry_types::mutant;
+use ministry_types::{InodeId, mutant};
 use parking_lot::Mutex;
 
 use super::ChunkError;
@@ -29,6 +30,7 @@ use super::checksums::{
 use super::intents::{REGION_BYTES, RegionSet, Regions};
 use crate::disk::{Disk, DiskFile, SpaceReservation};
 pub(super) use opening::Defect;
+pub use shadow::Placeholder;
 
 /// Maximum number of chunks per file whose allocation is cached.
 const COUNTED_CHUNKS_MAX: usize = 1024;
@@ -46,6 +48,10 @@ pub(super) struct BlockFiles {
     /// Size of the data file.
     data_bytes: u64,
     header: Header,
+    /// Held while the header is written, because a sync writes it again without the lock of the object.
+    header_lock: Arc<Mutex<()>>,
+    /// Its number, if the object is a shadow.
+    shadow: Option<InodeId>,
     defect: Option<Defect>,
     /// Headers are written with the stamp of their owner.
     stamps: bool,
@@ -75,6 +81,7 @@ pub(super) struct OpenFiles {
     path: String,
     data: Arc<dyn DiskFile>,
     sums: Arc<dyn DiskFile>,
+    header_lock: Arc<Mutex<()>>,
 }
 
 /// Cached numbers of blocks with data, by chunk, for one chunk size at a time.
@@ -119,7 +126,11 @@ impl BlockFiles {
             }
         }
         data.resize(sums.len() * BLOCK_BYTES, 0);
-        Ok(Verified { data, crcs })
+        let mut verified = Verified { data, crcs };
+        if let Some(inode) = self.shadow.filter(|_| !mutant!("saved-hole-reads-through")) {
+            verified.show_saved_zeros(inode, first, &sums);
+        }
+        Ok(verified)
     }
 
     /// Returns the stored checksum of a block.
@@ -174,9 +185,21 @@ impl BlockFiles {
 
     /// Writes `data` at `offset`, if the disk has space for the holes that it fills. Returns the
     /// number of blocks that were holes before.
-    ///
-    /// Writes the checksums first, so that a full disk is detected before any data changes.
     pub(super) fn write(
+        &mut self,
+        disk: &dyn Disk,
+        offset: u64,
+        data: &[u8],
+        given: Option<&[u32]>,
+    ) -> Result<u64, ChunkError> {
+        match self.shadow {
+            Some(inode) => self.write_shadow(disk, (inode, offset), data, given),
+            None => self.write_plain(disk, offset, data, given),
+        }
+    }
+
+    /// Writes the checksums first, so that a full disk is detected before any data changes.
+    fn write_plain(
         &mut self,
         disk: &dyn Disk,
         offset: u64,
@@ -324,7 +347,7 @@ impl BlockFiles {
         self.set_truncate_sequence(sequence)
     }
 
-    /// Sets the truncate sequence and truncates nothing. That makes the object usable. The caller has its turn.
+    /// Sets the truncate sequence and truncates nothing. That makes the object usable.
     pub(super) fn set_truncate_sequence(&mut self, sequence: u64) -> Result<(), ChunkError> {
         let header = Header { truncate_sequence: sequence };
         self.write_header(header)?;
@@ -422,7 +445,7 @@ impl BlockFiles {
             let old = self.read_sums(at, to)?;
             let mut data = Vec::new();
             self.read_data(&mut data, at * BLOCK, (to - at) * BLOCK)?;
-            let mut blocks = data.chunks(BLOCK_BYTES);
+            let (mut blocks, mut torn) = (data.chunks(BLOCK_BYTES), Vec::new());
             let new: Vec<u32> = (at..)
                 .zip(&old)
                 .map(|(number, old)| {
@@ -436,6 +459,11 @@ impl BlockFiles {
                             if *old == HOLE { wrong_sum(block) } else { *old }
                         }
                         None if is_zero(block) => HOLE,
+                        // Its saving has not ended, so the file still has the block.
+                        None if self.shadow.is_some() && !mutant!("torn-shadow-block-is-kept") => {
+                            torn.push(number);
+                            HOLE
+                        }
                         None => written_down(crc_padded(block)),
                     }
                 })
@@ -443,6 +471,7 @@ impl BlockFiles {
             if rewrite {
                 self.write_again(at, &data, &new)?;
             }
+            torn.into_iter().try_for_each(|block| self.drop_data(block * BLOCK, BLOCK))?;
             if rewrite || new != old {
                 self.write_sums(at, &new)?;
             }
@@ -525,6 +554,7 @@ impl BlockFiles {
             path: self.path.clone(),
             data: Arc::clone(&self.data),
             sums: Arc::clone(&self.sums),
+            header_lock: Arc::clone(&self.header_lock),
         }
     }
 
@@ -600,8 +630,9 @@ impl OpenFiles {
 
     /// Writes the header again. After a failed sync in an earlier process, the kernel may cache a
     /// header that is not on the disk and never will be, unless it is written again. The caller has
-    /// the turn of the object, as for every change of the header.
+    /// the turn of the object.
     pub(super) fn touch_header(&self) -> Result<(), ChunkError> {
+        let _only_writer = self.header_lock.lock();
         let path = || format!("{}.sum", self.path);
         let mut bytes = Vec::new();
         self.sums

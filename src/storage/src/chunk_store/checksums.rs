@@ -94,7 +94,7 @@ pub(super) fn crc_padded(block: &[u8]) -> u32 {
 }
 
 /// Returns whether all bytes are zero.
-pub(super) fn is_zero(bytes: &[u8]) -> bool {
+pub fn is_zero(bytes: &[u8]) -> bool {
     // The compiler compares chunks of 16 bytes in registers.
     let mut chunks = bytes.chunks_exact(16);
     let whole = chunks.by_ref().all(|chunk| chunk == [0; 16]);

@@ -23,7 +23,7 @@ impl ChunkStore {
                 return Ok(Replica::Purged);
             }
             let object = self.objects.get(id);
-            // Headers change only in the turn.
+            // Files are replaced only in the turn.
             object.in_turn(|| {
                 let mut state = object.state.write();
                 state.files.as_mut().map_or(Ok(()), BlockFiles::notice_changes)?;

@@ -61,6 +61,8 @@ pub struct SalvagedObject {
     behind_zeros: Option<(File, Option<u64>)>,
     /// First byte that a truncation has removed which this node has not made.
     cut: Option<u64>,
+    /// In a shadow, the checksum of zeros stands for a saved block.
+    is_shadow: bool,
 }
 
 impl SalvagedObject {
@@ -88,7 +90,14 @@ impl SalvagedObject {
         };
         let Some(data) = open(data)? else { return Ok(None) };
         let path = object_path(object);
-        let mut found = SalvagedObject { path, data, sums: None, behind_zeros: None, cut: None };
+        let mut found = SalvagedObject {
+            path,
+            data,
+            sums: None,
+            behind_zeros: None,
+            cut: None,
+            is_shadow: object.inode.is_shadow(),
+        };
         let Ok(Some(sums)) = open(sums) else { return Ok(Some(found)) };
         let cut = |sequence| cut_due(sequence, truncates).map(|mark| mark.size);
         let header = read(&sums, 0, HEADER_BYTES as usize);
@@ -132,7 +141,9 @@ impl SalvagedObject {
             let count = SUMS_AT_ONCE.min(blocks.end.saturating_sub(first));
             let bytes = read(file, sum_offset(first), (count * SUM_BYTES) as usize)?;
             let sums = decode_sums(&bytes, count as usize);
-            if let Some(at) = sums.iter().position(|sum| ![HOLE, zero_sum()].contains(sum)) {
+            if let Some(at) =
+                sums.iter().position(|sum| *sum != HOLE && (self.is_shadow || *sum != zero_sum()))
+            {
                 return Ok(Some(first + at as u64));
             }
             blocks.start = first + count;

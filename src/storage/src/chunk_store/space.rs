@@ -94,13 +94,43 @@ impl ChunkStore {
         belongs: impl Fn(ChunkNumber) -> bool,
         truncates: &[TruncateMark],
     ) -> Result<Searched, ChunkError> {
+        self.seek_for(id, bytes, hole, chunk_bytes, belongs, Sender::Knows(truncates))
+    }
+
+    /// As [`ChunkStore::seek`], with marks as for [`ChunkStore::read_under`].
+    pub fn seek_under(
+        &self,
+        id: ObjectId,
+        bytes: Range<u64>,
+        hole: bool,
+        chunk_bytes: u64,
+        belongs: impl Fn(ChunkNumber) -> bool,
+        marks: &[TruncateMark],
+    ) -> Result<Searched, ChunkError> {
+        self.seek_for(id, bytes, hole, chunk_bytes, belongs, Sender::Remembers(marks))
+    }
+
+    fn seek_for(
+        &self,
+        id: ObjectId,
+        bytes: Range<u64>,
+        hole: bool,
+        chunk_bytes: u64,
+        belongs: impl Fn(ChunkNumber) -> bool,
+        sender: Sender<'_>,
+    ) -> Result<Searched, ChunkError> {
         self.watched(|| {
             if !chunk_bytes.is_power_of_two() || chunk_bytes < BLOCK || bytes.end > FILE_BYTES_MAX {
                 return Err(ChunkError::Invalid("invalid range or chunk size".to_owned()));
             }
             self.refuse_purged(id)?;
             let object = self.objects.get(id);
-            let state = self.settled(&object, Sender::Knows(truncates))?;
+            let (state, hidden) = self.visible(&object, sender)?;
+            let hidden = hidden.min(FILE_BYTES_MAX).next_multiple_of(BLOCK);
+            if bytes.start >= hidden {
+                return search(None, bytes, hole, chunk_bytes, belongs);
+            }
+            let bytes = bytes.start..bytes.end.min(hidden);
             let first = bytes.start / BLOCK;
             let searched = search(state.files.as_ref(), bytes, hole, chunk_bytes, belongs)?;
             let holes = match (hole, searched.found) {

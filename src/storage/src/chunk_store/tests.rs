@@ -19,6 +19,7 @@ mod bad_disk;
 mod durability;
 mod levelling;
 mod returning_member;
+mod shadows;
 mod space;
 
 const INODE: InodeId = InodeId(0x1_0203);

@@ -82,7 +82,7 @@ impl Tombstones {
 
     /// Returns whether the inode was purged.
     pub(super) fn contains(&self, inode: InodeId) -> bool {
-        let ((word, bit), words) = (place(inode), self.words.read());
+        let ((word, bit), words) = (place(inode.file()), self.words.read());
         [&words.newer, &words.older]
             .iter()
             .any(|of| of.get(&word).is_some_and(|bits| bits & bit != 0))
@@ -90,7 +90,7 @@ impl Tombstones {
 
     /// Adds inodes, with one sync. Durable on return.
     pub(super) fn insert(&self, inodes: impl Iterator<Item = InodeId>) -> Result<(), ChunkError> {
-        let new = inodes.filter(|inode| !self.contains(*inode)).map(place);
+        let new = inodes.map(InodeId::file).filter(|inode| !self.contains(*inode)).map(place);
         let records: Vec<Record> = new.map(|(word, bit)| [word, bit, 0]).collect();
         if records.is_empty() {
             return Ok(());

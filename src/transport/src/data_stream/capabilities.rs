@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use ministry_types::capabilities::{Capability, DataAccess};
+use ministry_types::capabilities::Capability;
 use ministry_types::limits::CAPABILITY_LIFETIME;
+use ministry_types::shadows::Shadow;
 use ministry_types::{FsError, InodeId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataRequest};
 use ministry_wire::data_needs::DataNeed;
@@ -80,8 +81,8 @@ impl Capabilities {
         let mut presented = Vec::new();
         for need in request.needs().unwrap_or_default() {
             let capability = self.get(&need).await.map_err(Unavailable::Refused)?;
-            if let DataAccess::Read { truncates } = &capability.access {
-                if need.is_write {
+            if let Some(truncates) = capability.access.marks() {
+                if need.is_write && capability.access.is_read_only() {
                     return Err(Unavailable::Refused(FsError::PermissionDenied));
                 }
                 if newest(truncates) != newest(need.truncates) && !is_sync {
@@ -89,6 +90,11 @@ impl Capabilities {
                 }
                 // The two lists differ by marks that storage has confirmed.
                 need.truncates.clone_from(truncates);
+            } else if is_sync {
+                need.truncates.retain(|mark| mark.shadow().is_none());
+            } else if Shadow::current(need.truncates).is_some() {
+                // Its shadow has ended, with a later mark.
+                return Err(Unavailable::Truncated { current: newest(need.truncates) + 1 });
             }
             presented.push(capability);
         }
@@ -97,12 +103,11 @@ impl Capabilities {
     }
 
     async fn get(&self, need: &DataNeed<'_>) -> Result<Capability, FsError> {
-        let is_enough = |capability: &Capability| match &capability.access {
-            DataAccess::Write => true,
-            DataAccess::Read { .. } if mutant!("capability-outlasts-a-truncation") => true,
-            DataAccess::Read { truncates } => {
-                !need.is_write && newest(truncates) == newest(need.truncates)
-            }
+        let is_enough = |capability: &Capability| match capability.access.marks() {
+            None => Shadow::current(need.truncates).is_none(),
+            Some(_) if mutant!("capability-outlasts-a-truncation") => true,
+            Some(_) if need.is_write && capability.access.is_read_only() => false,
+            Some(truncates) => newest(truncates) == newest(need.truncates),
         };
         let mut slot = self.slot(need.inode).lock_owned().await;
         if let Some((held, since)) = &*slot

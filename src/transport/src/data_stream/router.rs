@@ -28,7 +28,9 @@ use ministry_types::{
     ChunkNumber, Epoch, FsError, GroupRange, InodeId, NodeId, ObjectId, PgId, ShardId,
     TruncateMark, mutant,
 };
-use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, checksums};
+use ministry_wire::data::{
+    DataAction, DataError, DataOutcome, DataRequest, SnapshotAction, checksums,
+};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -545,7 +547,11 @@ fn verify(
     bytes: &Bytes,
 ) -> Result<(), &'static str> {
     match (&question.action, outcome) {
-        (DataAction::Read { offset, length }, DataOutcome::Data { checksums: sent }) => {
+        (
+            DataAction::Read { offset, length }
+            | DataAction::Snapshot(SnapshotAction::Read { offset, length, .. }),
+            DataOutcome::Data { checksums: sent },
+        ) => {
             if bytes.len() != *length as usize || *sent != checksums(*offset, bytes) {
                 return Err("the data does not match its checksums: damaged in transit");
             }
@@ -568,6 +574,12 @@ fn verify(
             DataOutcome::Done,
         )
         | (DataAction::Sync { .. }, DataOutcome::Syncing { .. })
+        | (
+            DataAction::Snapshot(SnapshotAction::Seek { .. } | SnapshotAction::Prune { .. }),
+            DataOutcome::Searched { .. },
+        )
+        | (DataAction::Snapshot(SnapshotAction::Prune { .. }), DataOutcome::Done)
+        | (DataAction::Snapshot(SnapshotAction::Measure { .. }), DataOutcome::Measured(_))
         | (DataAction::Seek { .. }, DataOutcome::Searched { .. }) => Ok(()),
         _ => Err("the reply does not match the request"),
     }

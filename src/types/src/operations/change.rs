@@ -476,6 +476,19 @@ pub fn move_out_mark(ctime: Timestamp) -> TruncateMark {
 }
 
 impl Operation {
+    /// Returns whether it changes nothing but locks.
+    pub fn is_about_locks(&self) -> bool {
+        matches!(
+            self,
+            Operation::Lock { .. }
+                | Operation::Unlock { .. }
+                | Operation::CancelLock { .. }
+                | Operation::InsistLock { .. }
+                | Operation::LeaseLocks { .. }
+                | Operation::ReturnLocks { .. }
+        )
+    }
+
     /// Returns whether it can need inodes of several ministries.
     pub fn may_span_ministries(&self) -> bool {
         if let Operation::Coordination(of) = self {

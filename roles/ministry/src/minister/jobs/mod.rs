@@ -12,6 +12,7 @@ mod orphans;
 mod reclaim;
 mod removal;
 mod settling;
+mod snapshots;
 mod spreading;
 mod tidying;
 mod trash;
@@ -91,6 +92,8 @@ impl<'a> Jobs<'a> {
             runner.run(reign, "trash", || trash::TrashExpiry::new(minister, self)),
             runner.run(reign, "volumes", || volumes::VolumeTables { minister }),
             runner.run(reign, "volume-roots", || volumes::LostRoots { minister }),
+            runner.run(reign, "snapshots", || snapshots::SnapshotTables { minister }),
+            runner.run(reign, "pruning", || snapshots::Pruner::new(minister)),
             runner.run(reign, "ephemerals", || ephemerals::EphemeralExpiry { minister }),
             runner.run(reign, "orphans", || orphans::OrphanRelease::new(minister, &self.orphans)),
             runner.run(reign, "purges", || Cleaner::new(minister, CleanupKind::Purges)),

@@ -151,6 +151,8 @@ impl<'a> Finisher<'a> {
     async fn finish_batch(&self, batch: &FrozenBatch, map: Arc<Routing>) -> Result<(), Refusal> {
         let step = match map.ownership.owns_all(self.minister.member.ministry, &batch.numbers) {
             true => {
+                // Its records must be versioned for all snapshots, and not be read for one that the source has deleted.
+                self.minister.await_snapshots(map.snapshots.version).await?;
                 self.minister.state.leases.note_arrival(&batch.numbers);
                 MigrationStep::Keep(batch.number)
             }

@@ -110,6 +110,8 @@ struct Inner {
     arrived: Vec<(Instant, InodeSet)>,
     /// Number of queries that wait for such directories.
     sharing: u32,
+    /// Until then, a snapshot needs all changes at the minister.
+    shared_until: Option<Instant>,
     sessions: HashMap<SessionId, Recalls>,
     lingering: BTreeMap<SessionId, lingering::Lingering>,
     /// Recalled inodes, with the sessions that have asked once since the last change.

@@ -8,6 +8,7 @@ pub mod closing_locks;
 pub mod cursor;
 pub mod dealer;
 pub mod feed;
+pub mod hold;
 pub mod leases;
 pub mod migration;
 pub mod orphan_checks;
@@ -82,6 +83,8 @@ pub(super) struct ReignState {
     pub spenders: Spenders,
     /// The outbox and the change feed.
     pub feed: FeedState,
+    /// The volume whose snapshot is being taken.
+    pub hold: hold::Hold,
     /// The reign.
     pub reign: ReignId,
 }
@@ -107,6 +110,7 @@ impl ReignState {
             confirmed_volumes: AtomicU64::new(0),
             migration: MigrationState::default(),
             feed: FeedState::default(),
+            hold: hold::Hold::default(),
             dealer: dealer::Dealer::default(),
             referrals: Referrals::default(),
             claims: ClaimTable::default(),

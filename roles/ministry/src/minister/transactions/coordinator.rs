@@ -75,6 +75,7 @@ impl Minister {
         request: ChangeRequest,
         place: Option<Place>,
     ) -> Result<(LogIndex, ChangeResult), Refusal> {
+        let _pass = self.try_pass(request.operation.routing_inode()).ok_or_else(busy)?;
         // An earlier attempt may have ended during the wait for the turn.
         if !self.needs_transaction(&request).await?
             && (place.is_none() || !self.would_create(&request)?)

@@ -25,6 +25,7 @@ use ministry_wire::minister::{
     RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, TenureRequest,
     UnloggedMark, WriteRightsReply, WriteRightsRequest,
 };
+use ministry_wire::snapshots::{SnapshotAnswer, SnapshotQuery};
 use ministry_wire::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
 use tarpc::context::Context;
 
@@ -541,5 +542,14 @@ impl Ministry for Node {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+    }
+
+    async fn snapshot(
+        self,
+        _: Context,
+        _: MinistryId,
+        _: SnapshotQuery,
+    ) -> Result<Result<SnapshotAnswer, FsError>, Refusal> {
+        Ok(Err(FsError::NotSupported))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ministry_types::mutant;
+use ministry_types::{InodeId, mutant};
 use parking_lot::Mutex;
 
 use super::super::ChunkError;
@@ -115,12 +115,16 @@ impl BlockFiles {
     }
 
     fn of(path: &str, data: File, sums: File, stamps: bool) -> BlockFiles {
+        let number = path.rsplit('/').next().and_then(|name| name.split('.').next());
+        let inode = number.and_then(|number| u64::from_str_radix(number, 16).ok());
         BlockFiles {
             path: path.to_owned(),
             data,
             sums,
             data_bytes: 0,
             header: Header::default(),
+            header_lock: Arc::default(),
+            shadow: inode.map(InodeId).filter(|inode| inode.is_shadow()),
             defect: None,
             stamps,
             has_new_names: true,
@@ -218,6 +222,7 @@ impl BlockFiles {
     }
 
     fn write_head(&self, bytes: &[u8]) -> Result<(), ChunkError> {
+        let _only_writer = self.header_lock.lock();
         self.sums.write_at(bytes, 0).map_err(|failure| self.sums_failed("write")(failure.error))
     }
 }

@@ -76,6 +76,10 @@ impl Inner {
         self.own.range(keys_of(inode)).map(|(_, own)| own)
     }
 
+    fn is_sharing(&self) -> bool {
+        self.sharing > 0 || self.shared_until.is_some_and(|until| Instant::now() < until)
+    }
+
     fn conflicts(&self, session: SessionId, file: InodeId, kind: OwnKind) -> bool {
         self.owners(file)
             .any(|own| own.session != session && [own.kind, kind] != [OwnKind::Regions; 2])
@@ -85,7 +89,7 @@ impl Inner {
     /// telling the minister.
     fn may_give(&self, session: SessionId, inode: InodeId) -> bool {
         let is_stale = |own: &Own| own.session == session && own.recall == 0 && !own.is_file();
-        self.owners(inode).all(is_stale) && self.sharing == 0 && self.own.len() < LEASED_INODES_MAX
+        self.owners(inode).all(is_stale) && !self.is_sharing() && self.own.len() < LEASED_INODES_MAX
     }
 
     /// Takes an inode back from its owners, except from those that stay. Returns the recalls to wait for.
@@ -172,7 +176,7 @@ impl LeaseTable {
             || !inner.changes.is_unchanged(directory, since);
         inner.sessions.entry(session).or_default();
         // Else a query could find new directories for ever.
-        let is_asked = inner.sharing > 0;
+        let is_asked = inner.is_sharing();
         if is_used || is_changing || is_asked || inner.own.len() >= LEASED_INODES_MAX {
             return false;
         }
@@ -218,6 +222,16 @@ impl LeaseTable {
             && inner.owners(inode).any(|own| !own.is_file())
     }
 
+    /// Gives no client anything for itself until this moment.
+    pub fn share_until(&self, until: Option<Instant>) {
+        self.inner.lock().shared_until = until;
+    }
+
+    /// Returns the directories and files that any client has for itself.
+    pub fn all_own(&self) -> Vec<InodeId> {
+        self.inner.lock().own.keys().map(|(inode, _)| *inode).collect()
+    }
+
     /// Returns all such objects.
     pub fn all_journaled(&self) -> Vec<InodeId> {
         let inner = self.inner.lock();
@@ -240,7 +254,7 @@ impl LeaseTable {
             _ => {}
         }
         let is_changed_by_others = inner.changing.get(&file) != Some(&1);
-        if inner.sharing > 0 || is_changed_by_others || inner.own.len() >= LEASED_INODES_MAX {
+        if inner.is_sharing() || is_changed_by_others || inner.own.len() >= LEASED_INODES_MAX {
             return false;
         }
         inner.sessions.entry(session).or_default();

@@ -1,0 +1,117 @@
+//! Applies a change at this node, and as master at all members.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use ministry_types::{Epoch, NodeId, mutant};
+use ministry_wire::data::{DataError, DataOutcome, DataRequest};
+
+use crate::recovery::{Recovery, on_demand};
+use crate::replication::Replication;
+use crate::replication::forwarding::{Delivery, Missing, Share, forward};
+use crate::replication::syncs::{asks_for_sync, change_and_sync};
+use crate::replication::unfinished::record_of;
+
+/// Applies a change here, and remembers it. Also returns whether it is synced.
+pub(super) async fn change_here(
+    replication: &Arc<Replication>,
+    request: &DataRequest,
+    payload: &Bytes,
+) -> Result<(DataOutcome, bool), DataError> {
+    let done = change_and_sync(replication, request, payload).await?;
+    if let Some(change) = request.change {
+        replication.effects.note(request.object(), change);
+    }
+    Ok(done)
+}
+
+/// Applies a change here and at the other members at the same time.
+pub(super) async fn change_all(
+    recovery: &Arc<Recovery>,
+    request: &DataRequest,
+    payload: &Bytes,
+    since: Epoch,
+    shares: &[Share],
+    missing: &Missing,
+) -> Result<DataOutcome, DataError> {
+    let replication = &recovery.replication;
+    let Replication { view, groups, changes, .. } = &**replication;
+    let record = record_of(request, payload.len());
+    let change = changes.order(request.pg, record, view.standing(request.pg));
+    missing.expect(shares.iter().map(Share::node));
+    // Taken before the write, as for a separate sync. Other members may lack earlier writes.
+    let must_sync =
+        asks_for_sync(request).then(|| groups.members_for_sync(request.pg).ok()).flatten();
+    let here = change_here(replication, request, payload);
+    let there = shares.iter().map(async |share| {
+        let delivery = Delivery { replication, node: share.node(), since, number: change.number() };
+        forward(&delivery, share, request, payload, missing).await
+    });
+    let (here, there) = tokio::join!(here, join_all(there));
+    if here.is_ok() {
+        let lacking = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(None)));
+        for (share, _) in lacking {
+            if let Err(error) = groups.refused(request.object(), share.node(), since).await {
+                drop(change);
+                groups.wake();
+                return Err(error);
+            }
+        }
+    }
+    let is_refused = |error: &DataError| {
+        matches!(
+            error,
+            DataError::StaleTruncate { .. } | DataError::Purged | DataError::ChecksumMismatch
+        )
+    };
+    let lacks_it = |there: &Result<Option<DataOutcome>, DataError>| match there {
+        Ok(outcome) => outcome.is_none(),
+        Err(error) => is_refused(error),
+    };
+    let all_refused = here.as_ref().is_err_and(is_refused) && there.iter().all(lacks_it);
+    if (here.is_ok() && there.iter().all(Result::is_ok)) || all_refused {
+        let have = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(Some(_))));
+        let have: Vec<NodeId> = have.map(|(share, _)| share.node()).collect();
+        change.complete(groups.is_missed(request.pg, &have), view.standing(request.pg));
+    } else {
+        drop(change);
+        groups.wake();
+    }
+    if let Err(DataError::Damaged { block }) = here {
+        // The change covers a part of the block.
+        Box::pin(on_demand::repair_block(recovery, since, request, block)).await?;
+    }
+    if mutant!("replaced-master-confirms-truncations") {
+        here.clone()?;
+    }
+    // Before this node's own refusal: its sender would believe that all members have the newer truncations.
+    let mut errors = there.iter().filter_map(|there| there.as_ref().err());
+    if let Some(error) =
+        errors.find(|error| !is_refused(error)).filter(|_| here.as_ref().is_err_and(is_refused))
+    {
+        return Err(retried(error.clone()));
+    }
+    let (outcome, is_synced) = here.map_err(retried)?;
+    let copies: Vec<_> = there.into_iter().collect::<Result<_, _>>().map_err(retried)?;
+    view.enough_copies(request.pg, copies.iter().flatten().count())?;
+    let has_synced = |node: &NodeId| {
+        shares
+            .iter()
+            .zip(&copies)
+            .any(|(share, copy)| share.node() == *node && *copy == Some(DataOutcome::Synced))
+    };
+    let are_synced = is_synced && must_sync.is_some_and(|members| members.iter().all(has_synced));
+    let are_synced = are_synced || (is_synced && mutant!("slave-need-not-sync-a-write"));
+    Ok(if are_synced { DataOutcome::Synced } else { outcome })
+}
+
+/// A damaged block is repaired, so the sender must repeat a change of a part of it.
+fn retried(error: DataError) -> DataError {
+    match error {
+        DataError::Damaged { block } => {
+            DataError::Waiting(format!("block {block} was damaged and is being repaired"))
+        }
+        error => error,
+    }
+}

@@ -1,0 +1,245 @@
+//! Saves the blocks that a change is about to replace or cut.
+//!
+//! # Failure modes
+//!
+//! The change fails before it has any effect: on a full disk, or with [`DataError::Waiting`] if there is more to save than
+//! one attempt has time for. The next attempt goes on from there.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use ministry_storage::chunk_store::{Placeholder, REGION_BYTES, is_zero};
+use ministry_types::layout::cut_due;
+use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::regions::join_ranges;
+use ministry_types::shadows::Shadow;
+use ministry_types::{ObjectId, SpaceChange, TruncateMark, mutant};
+use ministry_wire::data::{DataAction, DataError, DataRequest, Extent, SnapshotAction};
+use tokio::time::Instant;
+
+use super::blocks::{BLOCK, Blocks, runs, whole};
+use super::saved::{Coverage, Key, Saved};
+use crate::recovery::{on_demand, presence};
+use crate::replication::forwarding::{Missing, Share};
+use crate::replication::range_locks::{Claim, Place};
+use crate::serve::changes::change_all;
+
+/// A write that continues so many saved bytes counts as sequential, and saves ahead.
+const SEQUENTIAL_BYTES: u64 = 64 << 10;
+
+/// Changes shadows for a request that has its turn at the live object.
+pub struct Saver<'a> {
+    pub blocks: Blocks<'a>,
+    pub saved: &'a Saved,
+    /// The request's own, because a wait for further ones could last for ever.
+    pub shares: &'a [Share],
+    pub missing: &'a Missing,
+    pub until: Instant,
+}
+
+impl Saver<'_> {
+    /// Returns when the request can be applied without a loss for any snapshot.
+    pub async fn before_change(self, payload: usize) -> Result<(), DataError> {
+        let DataRequest { truncates: marks, action, .. } = self.blocks.request;
+        let Some(shadow) = Shadow::current(marks) else { return Ok(()) };
+        if marks.len() > 1 {
+            self.save_tails().await?;
+        }
+        let mut ranges = on_demand::written_ranges(action, payload);
+        ranges.retain(|bytes| bytes.start < shadow.end);
+        match (action, ranges.first()) {
+            (_, None) | (DataAction::Space { change: SpaceChange::Allocate, .. }, _) => Ok(()),
+            (DataAction::Space { .. }, _) if mutant!("punch-saves-nothing") => Ok(()),
+            (DataAction::Space { .. }, Some(bytes)) => self.save_data(shadow, bytes.clone()).await,
+            _ => self.save_all(shadow, ranges).await,
+        }
+    }
+
+    /// Returns the sequence of the live object. Fails if the request lacks a mark, because it would save into an old shadow.
+    async fn live_sequence(&self) -> Result<u64, DataError> {
+        let request = self.blocks.request;
+        let (current, _) = self.blocks.position(request.object(), 0).await?;
+        match request.truncates.last() {
+            Some(newest) if newest.sequence < current && !mutant!("outdated-write-is-saved") => {
+                Err(DataError::StaleTruncate { current })
+            }
+            _ => Ok(current),
+        }
+    }
+
+    /// Saves what the due truncations remove, each into the shadow of its time.
+    async fn save_tails(&self) -> Result<(), DataError> {
+        let (marks, current, mut count) =
+            (&self.blocks.request.truncates, self.live_sequence().await?, 0);
+        for period in marks.chunk_by(|_, next| next.shadow().is_none()) {
+            count += period.len();
+            let Some(cut) = cut_due(current, period).filter(|cut| cut.shadow().is_none()) else {
+                continue;
+            };
+            if let Some(shadow) =
+                period[0].shadow().filter(|of| cut.size < of.end && !mutant!("cut-saves-nothing"))
+            {
+                self.save_data(shadow, cut.size..shadow.end).await?;
+            }
+            if count < marks.len() && !mutant!("cuts-merge-across-a-shadow-mark") {
+                // Durably: if it were due again after a loss of power, later data would be saved for an earlier time.
+                self.truncate(&marks[..count]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn truncate(&self, marks: &[TruncateMark]) -> Result<(), DataError> {
+        let (DataAction::Write { chunk, chunk_bytes, .. }
+        | DataAction::WriteList { chunk, chunk_bytes, .. }
+        | DataAction::Space { chunk, chunk_bytes, .. }
+        | DataAction::Truncate { chunk, chunk_bytes }
+        | DataAction::Snapshot(SnapshotAction::Fence { chunk, chunk_bytes })) =
+            self.blocks.request.action
+        else {
+            return Ok(());
+        };
+        let action = DataAction::Truncate { chunk, chunk_bytes };
+        self.change(self.blocks.request.object(), marks, action, Bytes::new()).await
+    }
+
+    fn key(&self, shadow: Shadow, coverage: Coverage) -> Key {
+        (self.blocks.request.object(), shadow.sequence, self.blocks.since, coverage)
+    }
+
+    /// Saves the blocks of a range that are not zeros.
+    async fn save_data(&self, shadow: Shadow, bytes: Range<u64>) -> Result<(), DataError> {
+        let (key, live) = (self.key(shadow, Coverage::Data), self.blocks.request.object());
+        let Range { start: mut at, end } = whole(bytes.start..bytes.end.min(shadow.end));
+        self.live_sequence().await?;
+        loop {
+            at = self.saved.around(key, at).end;
+            let Some(start) = self.blocks.position(live, at).await?.1.filter(|next| *next < end)
+            else {
+                return Ok(());
+            };
+            let step = start..end.min(start + REGION_BYTES);
+            self.copy(live, shadow, std::slice::from_ref(&step), Coverage::Data).await?;
+            self.saved.add(key, at..step.end);
+            at = step.end;
+            if at < end && Instant::now() >= self.until {
+                return Err(DataError::Waiting(
+                    "the old data is being saved for a snapshot".to_owned(),
+                ));
+            }
+        }
+    }
+
+    /// Saves all blocks of these ranges.
+    async fn save_all(&self, shadow: Shadow, ranges: Vec<Range<u64>>) -> Result<(), DataError> {
+        let (key, live) = (self.key(shadow, Coverage::All), self.blocks.request.object());
+        let unsaved = |bytes: Range<u64>| {
+            let bytes = whole(bytes.start..bytes.end.min(shadow.end));
+            let before = self.saved.around(key, bytes.start);
+            let ahead = Some(before.end - before.start).filter(|run| *run >= SEQUENTIAL_BYTES);
+            let reach = (before.end + ahead.unwrap_or(0).min(REGION_BYTES)).min(shadow.end);
+            (before.end < bytes.end).then(|| whole(before.end..bytes.end.max(reach)))
+        };
+        let mut ranges = Vec::from_iter(ranges.into_iter().filter_map(unsaved));
+        if !ranges.is_empty() {
+            self.live_sequence().await?;
+        }
+        join_ranges(&mut ranges);
+        while !ranges.is_empty() {
+            let batch = take_batch(&mut ranges);
+            self.copy(live, shadow, &batch, Coverage::All).await?;
+            batch.into_iter().for_each(|bytes| self.saved.add(key, bytes));
+        }
+        Ok(())
+    }
+
+    /// Gives a shadow the blocks of another object that it lacks. The ranges ascend, and fit one frame.
+    ///
+    /// No request changes a live block that is not saved. So the lock on the shadow also covers those beyond this request.
+    pub(super) async fn copy(
+        &self,
+        source: ObjectId,
+        shadow: Shadow,
+        ranges: &[Range<u64>],
+        coverage: Coverage,
+    ) -> Result<(), DataError> {
+        let Some((first, last)) = ranges.first().zip(ranges.last()) else { return Ok(()) };
+        let Blocks { recovery, since, request } = self.blocks;
+        let target = request.object().shadow(shadow.slot);
+        let _place = self.lock(target, Claim::of_region(first.start..last.end)).await?;
+        let members = Vec::from_iter(self.shares.iter().map(Share::node));
+        presence::before_change(recovery, since, target, &members).await?;
+        let bytes: u64 = ranges.iter().map(|bytes| bytes.end - bytes.start).sum();
+        let _memory = self.saved.memory.acquire_many(bytes as u32).await;
+        let (mut extents, mut payload) = (Vec::new(), Vec::new());
+        for bytes in ranges {
+            let present = self.blocks.read(target, bytes.clone(), &[shadow.own_mark()]).await?;
+            for lacking in runs(bytes.start, &present, true) {
+                let mut data = self.blocks.read(source, lacking.clone(), &[]).await?;
+                for (number, block) in (lacking.start / BLOCK..).zip(data.chunks_mut(BLOCK_BYTES)) {
+                    if coverage == Coverage::All && is_zero(block) {
+                        Placeholder::Zeros.fill(source.inode, number, block);
+                    }
+                }
+                for run in runs(lacking.start, &data, false) {
+                    let part = &data
+                        [(run.start - lacking.start) as usize..(run.end - lacking.start) as usize];
+                    extents.push(Extent::new(run.start, part));
+                    payload.extend_from_slice(part);
+                }
+            }
+        }
+        if extents.is_empty() {
+            return Ok(());
+        }
+        metrics::counter!("ministry_storekeeper_saved_bytes_total").increment(payload.len() as u64);
+        let action = DataAction::Snapshot(SnapshotAction::Save(extents));
+        self.change(target, &[shadow.own_mark()], action, payload.into()).await
+    }
+
+    /// Waits for the turn at a shadow. Fails if this master may have blocks there that other members lack.
+    pub(super) async fn lock(&self, shadow: ObjectId, claim: Claim) -> Result<Place, DataError> {
+        let replication = &self.blocks.recovery.replication;
+        let mut place = replication.ranges.enter(shadow, claim)?;
+        place.granted().await;
+        if replication.changes.has_given_up_of(shadow) {
+            return Err(DataError::Waiting("not all members have the saved blocks yet".to_owned()));
+        }
+        Ok(place)
+    }
+
+    /// Makes a change at all members.
+    pub(super) async fn change(
+        &self,
+        object: ObjectId,
+        marks: &[TruncateMark],
+        action: DataAction,
+        payload: Bytes,
+    ) -> Result<(), DataError> {
+        let Blocks { recovery, since, request: DataRequest { pg, epoch, trace, .. } } = self.blocks;
+        let view = &recovery.replication.view;
+        if !view.is_master_since(*pg, since) {
+            return Err(DataError::WrongEpoch { current: view.standing(*pg).epoch });
+        }
+        let request = DataRequest {
+            truncates: marks.to_vec(),
+            trace: *trace,
+            ..DataRequest::new(*pg, object, *epoch, action)
+        };
+        Box::pin(change_all(recovery, &request, &payload, since, self.shares, self.missing))
+            .await
+            .map(drop)
+    }
+}
+
+/// Removes as many of the first bytes as one change can have.
+pub(super) fn take_batch(ranges: &mut Vec<Range<u64>>) -> Vec<Range<u64>> {
+    let (mut batch, mut room) = (Vec::new(), REGION_BYTES);
+    ranges.retain_mut(|bytes| {
+        let taken = room.min(bytes.end - bytes.start);
+        batch.extend((taken > 0).then_some(bytes.start..bytes.start + taken));
+        (bytes.start, room) = (bytes.start + taken, room - taken);
+        bytes.start < bytes.end
+    });
+    batch
+}

@@ -1,0 +1,188 @@
+//! Snapshots of one file, with a test in the place of its minister.
+
+use ministry_transport::Subject;
+use ministry_transport::data_stream::router::{DataFailure, DataQuestion};
+use ministry_types::shadows::Shadow;
+use ministry_wire::data::{DataAction, DataOutcome, SnapshotAction};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+/// The part of the file that is changed and compared.
+const WINDOW: usize = 64 << 10;
+
+/// A snapshot, with the shadow that has begun after it.
+struct Taken {
+    marks: Vec<TruncateMark>,
+    bytes: Vec<u8>,
+    shadow: Shadow,
+}
+
+impl Bench {
+    async fn send(&self, marks: &[TruncateMark], action: DataAction) -> (DataOutcome, Bytes) {
+        let ObjectId { inode, shard } = self.object;
+        let question = DataQuestion { shard, inode, truncates: marks.to_vec(), action };
+        let answer = self
+            .cluster
+            .router(Subject::Node(NodeId([9; 32])))
+            .ask(&question, &Bytes::new(), soon())
+            .await
+            .unwrap();
+        (answer.outcome, answer.payload)
+    }
+
+    fn next_sequence(&self) -> u64 {
+        self.marks.last().unwrap().sequence + 1
+    }
+
+    fn take(&mut self, slot: u16) -> Taken {
+        let (marks, shadow) = (
+            self.marks.clone(),
+            Shadow { sequence: self.next_sequence(), slot, end: LENGTH as u64 },
+        );
+        self.marks.push(shadow.mark());
+        Taken { marks, bytes: self.bytes[..WINDOW].to_vec(), shadow }
+    }
+
+    /// Storage learns of it only with the next request.
+    fn cut(&mut self, size: usize) {
+        self.marks.push(mark(self.next_sequence(), size as u64));
+        self.bytes[size..].fill(0);
+    }
+
+    async fn confirm(&mut self) {
+        self.send(&self.marks, DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK }).await;
+        let kept = [Shadow::current(&self.marks).map(Shadow::mark), self.marks.last().copied()];
+        self.marks.retain(|mark| kept.contains(&Some(*mark)));
+    }
+
+    async fn prune(&self, shadow: Shadow, heir: Option<Shadow>) {
+        let mut offset = 0;
+        while let DataOutcome::Searched { at, .. } = self
+            .send(&[], DataAction::Snapshot(SnapshotAction::Prune { shadow, heir, offset }))
+            .await
+            .0
+        {
+            offset = at;
+        }
+    }
+
+    async fn assert_kept(&self, taken: &Taken) {
+        let read = SnapshotAction::Read { offset: 0, length: WINDOW as u32, slots: 4 };
+        let found = self.send(&taken.marks, DataAction::Snapshot(read)).await.1;
+        let wrong = found.iter().zip(&taken.bytes).position(|(one, other)| one != other);
+        assert_eq!(wrong, None, "before {:?}", taken.shadow);
+    }
+
+    async fn write_unsynced(&self, offset: u64, marks: &[TruncateMark]) -> Result<(), DataFailure> {
+        self.cluster
+            .client(1)
+            .write(self.object.inode, offset, bytes(7, 20_000), CHUNK, marks, soon())
+            .await
+            .map(drop)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshots_keep_their_bytes_through_changes_pruning_and_faults() {
+    for seed in 0..6 {
+        let (mut bench, mut all, mut rng) =
+            (Bench::new().await, Vec::<Taken>::new(), SmallRng::seed_from_u64(seed));
+        for step in 0..60 {
+            let (action, offset, member) =
+                (rng.random_range(0..20), rng.random_range(0..WINDOW), rng.random_range(0..3));
+            let (data, slot) = (
+                bytes(step, rng.random_range(1..20_000)),
+                (0..4).find(|slot| all.iter().all(|of| of.shadow.slot != *slot)),
+            );
+            println!(
+                "seed {seed}: action {action} at {offset}, member {member}, under {:?}",
+                bench.marks
+            );
+            match action {
+                _ if bench.marks.len() > 6 => bench.confirm().await,
+                0..4 => all.extend(slot.map(|slot| bench.take(slot))),
+                4..7 => bench.cut(offset),
+                7..9 => bench.assert_read().await,
+                9..11 => {
+                    bench.bytes[offset..][..data.len()].fill(0);
+                    let (offset, length, change) =
+                        (offset as u64, data.len() as u64, SpaceChange::Punch);
+                    bench
+                        .send(
+                            &bench.marks,
+                            DataAction::Space {
+                                offset,
+                                length,
+                                change,
+                                chunk: 0,
+                                chunk_bytes: CHUNK,
+                            },
+                        )
+                        .await;
+                    bench.write(WINDOW, data).await;
+                }
+                11..13 if all.len() > 1 => {
+                    let at = rng.random_range(0..all.len() - 1);
+                    bench.confirm().await;
+                    bench.prune(all.remove(at).shadow, all[..at].last().map(|of| of.shadow)).await;
+                }
+                13 => {
+                    bench.stop(member).await;
+                    bench.write(offset, data).await;
+                    bench.start(member).await;
+                }
+                14 => bench.replace_disk(member).await,
+                15 => bench.reboot(&[0, 1, 2]).await,
+                _ => bench.write(offset, data).await,
+            }
+            for taken in &all {
+                bench.assert_kept(taken).await;
+            }
+        }
+        bench.assert_read().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn saved_blocks_are_durable_before_an_unsynced_write() {
+    let mut bench = Bench::new().await;
+    let taken = bench.take(0);
+    for seed in 0..3 {
+        bench.write_unsynced(seed * 20_000, &bench.marks).await.unwrap();
+        for member in 0..3 {
+            bench.cluster.kill(bench.members[member]);
+            bench.disk(member).crash(Some(seed));
+        }
+        bench.launch(&[0, 1, 2]);
+        sleep(REST).await;
+        bench.assert_kept(&taken).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_that_has_lost_a_shadow_shows_no_later_bytes() {
+    let mut bench = Bench::new().await;
+    let taken = bench.take(0);
+    bench.write(0, bytes(3, 9_000)).await;
+    sleep(REST).await;
+    bench.shut_down(&[0, 1, 2]).await;
+    let stem = data_path(bench.object.shadow(0)).replace(".data", ".");
+    bench.disk(0).put_back(&MemoryDisk::default(), |path| path.starts_with(&stem));
+    bench.launch(&[0, 1, 2]);
+    sleep(REST).await;
+    bench.assert_kept(&taken).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_under_an_earlier_shadow_saves_nothing() {
+    let mut bench = Bench::new().await;
+    let [first, second] = [0, 1].map(|slot| bench.take(slot));
+    bench.write(0, bytes(3, 9_000)).await;
+    assert!(matches!(
+        bench.write_unsynced(0, &second.marks).await,
+        Err(DataFailure::StaleTruncate { .. })
+    ));
+    bench.assert_kept(&first).await;
+}

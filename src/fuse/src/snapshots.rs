@@ -1,0 +1,192 @@
+//! Shows snapshots below `.snapshots` at the root of each volume, or as a whole mount.
+//!
+//! Nothing in a snapshot changes, so the kernel keeps its attributes and pages. It keeps no names, because each caller needs
+//! the permission to search.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use fuser::{FileAttr, FileHandle, FopenFlags, Generation, INodeNo, ReplyEntry, Request};
+use ministry_client::OpenFlags;
+use ministry_types::{Attributes, FsError};
+
+use crate::adapter::{Adapter, Opened};
+use crate::convert;
+use crate::directory::{COOKIE_DOT, COOKIE_DOT_DOT, list_after};
+use crate::failure::Failure;
+use crate::requester::Requester;
+use crate::service::{MinistryFilesystem, Refuse, TIME_TO_LIVE};
+use crate::snapshot_nodes::Node;
+
+/// For how long the kernel keeps attributes, so also those of a deleted snapshot.
+const ATTRIBUTES_FOR: Duration = Duration::from_secs(60);
+/// About as many entries as the kernel's buffer takes.
+const PAGE_ENTRIES: u32 = 128;
+
+/// An object, as the kernel gets it.
+pub(crate) struct Shown {
+    node: Node,
+    pub(crate) attributes: FileAttr,
+    pub(crate) timeout: Duration,
+}
+
+/// Adds an entry with this cookie to a reply. Returns whether that is full.
+type Add<R> = fn(&mut R, u64, &OsStr, &FileAttr, Generation) -> bool;
+
+impl Adapter {
+    fn show_node(&self, who: Requester, node: Node, of: &Attributes) -> Shown {
+        let attributes = FileAttr {
+            ino: self.snapshots.number(&node),
+            ..self.view_for(who.uid(), of).attributes(of)
+        };
+        let is_fixed = matches!(node, Node::Object(..)) && !self.has_common_owner(of);
+        Shown { node, attributes, timeout: if is_fixed { ATTRIBUTES_FOR } else { TIME_TO_LIVE } }
+    }
+
+    pub(crate) async fn look_up_node(
+        &self,
+        who: Requester,
+        parent: &Node,
+        name: &[u8],
+    ) -> Result<Shown, FsError> {
+        let (node, attributes) =
+            Box::pin(parent.look_up(&self.client, &who.caller(), name)).await?;
+        Ok(self.show_node(who, node, &attributes))
+    }
+
+    pub(crate) fn reply_node(
+        &self,
+        reply: ReplyEntry,
+        Shown { node, mut attributes, timeout }: Shown,
+    ) {
+        if attributes.ino.0 == self.view.root.0 {
+            attributes.ino = INodeNo::ROOT;
+        }
+        let generation = node.generation();
+        self.snapshots.replied(node);
+        reply.entry_with_ttls(&timeout, &TIME_TO_LIVE, &attributes, generation);
+    }
+
+    pub(crate) async fn open_node(
+        &self,
+        who: Requester,
+        node: Node,
+        flags: OpenFlags,
+    ) -> Result<Opened, Failure> {
+        let (view, inode) = node.object(FsError::IsDirectory)?;
+        let number = self.snapshots.files.insert(view.open(&who.caller(), inode, flags).await?)?;
+        Ok(Opened { number, flags: FopenFlags::FOPEN_KEEP_CACHE })
+    }
+
+    pub(crate) async fn read_node(
+        &self,
+        number: FileHandle,
+        offset: u64,
+        size: u32,
+    ) -> Result<Vec<Bytes>, Failure> {
+        Ok(vec![self.snapshots.files.get(number)?.read(offset, size as usize).await?])
+    }
+
+    pub(crate) async fn seek_node(
+        &self,
+        number: FileHandle,
+        offset: u64,
+        hole: bool,
+    ) -> Result<Option<u64>, Failure> {
+        Ok(self.snapshots.files.get(number)?.seek(offset, hole).await?)
+    }
+
+    pub(crate) fn close_node(&self, number: FileHandle) {
+        drop(self.snapshots.files.remove(number));
+    }
+}
+
+impl Node {
+    pub(crate) async fn readlink(&self, who: Requester) -> Result<Vec<u8>, FsError> {
+        let (view, inode) = self.object(FsError::Invalid)?;
+        view.readlink(&who.caller_without_groups(), inode).await
+    }
+
+    pub(crate) async fn getxattr(&self, who: Requester, name: &[u8]) -> Result<Bytes, FsError> {
+        let (view, inode) = self.object(FsError::NoAttribute)?;
+        view.getxattr(&who.caller(), inode, name).await
+    }
+
+    pub(crate) async fn listxattr(&self, who: Requester) -> Result<Vec<u8>, FsError> {
+        let Node::Object(view, inode) = self else { return Ok(Vec::new()) };
+        Ok(convert::xattr_list(&view.listxattr(&who.caller(), *inode).await?))
+    }
+
+    pub(crate) async fn access(&self, who: Requester, mask: u32) -> Result<(), FsError> {
+        match self {
+            Node::Object(view, inode) => view.access(&who.caller(), *inode, mask).await,
+            Node::Directory(_) if mask & libc::W_OK as u32 == 0 => Ok(()),
+            Node::Directory(_) => Err(FsError::ReadOnly),
+        }
+    }
+}
+
+impl MinistryFilesystem {
+    /// Returns `None` for a live object.
+    pub(crate) fn node(&self, number: INodeNo) -> Option<Node> {
+        self.adapter.snapshots.find(self.inode(number))
+    }
+
+    /// Lists a directory. `counts`: the kernel takes the entries for lookups.
+    pub(crate) fn list_node<R: Refuse>(
+        &self,
+        (req, ino, node): (&Request, INodeNo, Node),
+        offset: u64,
+        counts: bool,
+        reply: R,
+        (add, end): (Add<R>, fn(R)),
+    ) {
+        let who = Requester::of(req);
+        let work = move |adapter: Arc<Adapter>| async move {
+            let (client, caller, mut rows) = (&adapter.client, who.caller(), Vec::new());
+            let (parent, entries) =
+                node.list(client, &caller, list_after(offset), PAGE_ENTRIES).await?;
+            if offset < COOKIE_DOT_DOT {
+                // The kernel uses only the numbers of these two.
+                let own = node.attributes(client, &caller).await?;
+                rows.push((COOKIE_DOT, b".".to_vec(), adapter.show_node(who, node, &own)));
+                rows.push((COOKIE_DOT_DOT, b"..".to_vec(), adapter.show_node(who, parent, &own)));
+            }
+            for (node, entry) in entries {
+                rows.extend(
+                    entry
+                        .attributes
+                        .map(|of| (entry.cookie, entry.name, adapter.show_node(who, node, &of))),
+                );
+            }
+            Ok((adapter, rows))
+        };
+        self.serve(
+            self.call("readdir", req, ino),
+            reply,
+            work,
+            move |mut reply, (adapter, rows)| {
+                for (cookie, name, shown) in
+                    rows.into_iter().filter(|(cookie, ..)| *cookie > offset)
+                {
+                    if add(
+                        &mut reply,
+                        cookie,
+                        OsStr::from_bytes(&name),
+                        &shown.attributes,
+                        shown.node.generation(),
+                    ) {
+                        break;
+                    }
+                    if counts && cookie > COOKIE_DOT_DOT {
+                        adapter.snapshots.replied(shown.node);
+                    }
+                }
+                end(reply);
+            },
+        );
+    }
+}

@@ -1,0 +1,96 @@
+//! Shows snapshots and schedules.
+
+use ministry_report::schema::{ScheduleOut, SnapshotOut, SnapshotsOut};
+use ministry_report::text;
+use ministry_types::snapshots::{Schedule, Snapshot, Snapshots};
+use ministry_types::text::printable;
+use ministry_types::volumes::VolumeId;
+
+use crate::access::Access;
+use crate::cli::Global;
+use crate::commands::{print, volume};
+use crate::failure::Failure;
+use crate::table;
+
+pub fn report(row: &Snapshot, path: String) -> SnapshotOut {
+    SnapshotOut {
+        id: row.id.0,
+        volume: row.volume.root().0,
+        path,
+        name: row.name.clone(),
+        time: text::time(row.time),
+        scheduled: row.is_scheduled,
+        pinned: row.is_pinned,
+        doubtful: row.is_doubtful,
+    }
+}
+
+/// Prints all, or those of the volumes around `inner`.
+pub async fn show(
+    global: &Global,
+    access: &mut Access,
+    all: &Snapshots,
+    inner: Option<VolumeId>,
+) -> Result<(), Failure> {
+    let volumes = volume::volumes(access).await?;
+    let mut paths = volume::current_paths(access, &volumes).await;
+    paths.retain(|id, _| inner.is_none_or(|inner| volumes.contains(*id, inner)));
+    let snapshots =
+        all.rows.values().filter_map(|row| Some(report(row, paths.get(&row.volume)?.clone())));
+    let schedules = all.schedules.iter().filter_map(|(id, (schedule, _))| {
+        let (Schedule { every, keep, daily, weekly }, path) = (*schedule, paths.get(id)?.clone());
+        Some(ScheduleOut {
+            volume: id.root().0,
+            path,
+            every_seconds: every.as_secs(),
+            keep,
+            daily,
+            weekly,
+        })
+    });
+    let last_failure =
+        all.failure.as_ref().map(|of| format!("{}: {}", text::time(of.time), of.reason));
+    print(
+        global,
+        &SnapshotsOut {
+            snapshots: snapshots.collect(),
+            schedules: schedules.collect(),
+            last_failure,
+        },
+        page,
+    )
+}
+
+fn page(out: &SnapshotsOut) -> String {
+    let mut rows = table::table(&["PATH", "NAME", "TIME", "ID", "VOLUME", "NOTE"]);
+    for of in &out.snapshots {
+        let note = [(of.doubtful, "doubtful"), (of.pinned, "pinned"), (of.scheduled, "scheduled")]
+            .into_iter()
+            .find_map(|(holds, word)| holds.then_some(word));
+        rows.add_row([
+            &of.path,
+            &of.name,
+            &of.time,
+            &of.id.to_string(),
+            &of.volume.to_string(),
+            &table::or_dash(note),
+        ]);
+    }
+    let mut page =
+        if out.snapshots.is_empty() { "no snapshots\n".to_owned() } else { table::text(&rows) };
+    for ScheduleOut { path, every_seconds, keep, daily, weekly, .. } in &out.schedules {
+        let units = [(86_400, "d"), (3600, "h"), (60, "m")];
+        let (length, unit) =
+            units.into_iter().find(|(of, _)| every_seconds % of == 0).unwrap_or((1, "s"));
+        let (path, count) = (printable(path), every_seconds / length);
+        page += &format!(
+            "schedule of {path}: --every {count}{unit} --keep {keep} --daily {daily} --weekly {weekly}\n"
+        );
+    }
+    page.extend(
+        out.last_failure
+            .iter()
+            .map(|why| format!("the last attempt has failed at {}\n", printable(why))),
+    );
+    page
+}

@@ -1,0 +1,257 @@
+//! `snapshot restore` and `snapshot clone`.
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::anyhow;
+use ministry_client::{FileKind, FsError, NewObject, RenameMode, Snapshot};
+use ministry_mirror::manifest::Difference;
+use ministry_mirror::{ClusterTree, Restore, SnapshotTree, Tally};
+use ministry_report::schema::{self, MirrorOut, RestoredOut};
+use ministry_report::text::bytes;
+use ministry_types::limits::SNAPSHOTS_PER_FILE_MAX;
+use ministry_types::text::{PathText, printable};
+use ministry_wire::snapshots::SnapshotRequest;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use super::reader::Reader;
+use super::volumes::RestoredVolumes;
+use super::{UNDO_PREFIX, guards, with_suffix};
+use crate::cli::snapshot::RestoreArgs;
+use crate::commands::argument::explain;
+use crate::commands::target::Directory;
+use crate::commands::trees::{self, attend, interrupted, require_all, show, summarize};
+use crate::commands::{print, print_text, volume};
+use crate::failure::Failure;
+
+/// Number of paths that are checked for their users.
+const CHECKED_MAX: usize = 100_000;
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
+
+/// Copies the reader's path out of one snapshot.
+struct Copier<'a> {
+    reader: &'a Reader<'a>,
+    snapshot: &'a Snapshot,
+    below: &'a Path,
+    kind: FileKind,
+    source: SnapshotTree,
+    /// The whole file system.
+    target: ClusterTree,
+    /// Only an operator sees them.
+    volumes: Option<RestoredVolumes>,
+}
+
+impl<'a> Copier<'a> {
+    async fn new(reader: &'a Reader<'a>, name: &str) -> Result<Copier<'a>, Failure> {
+        let (Reader { client, caller, path, .. }, named @ (snapshot, below)) =
+            (reader, reader.named(name)?);
+        let found = reader
+            .then(named)
+            .await?
+            .ok_or_else(|| anyhow!("the snapshot '{}' has no {}", printable(name), path.text()))?;
+        let target = ClusterTree::new(client.clone(), caller.clone(), "", "/".as_ref()).await?;
+        let source = SnapshotTree::new(
+            client.view_of(snapshot.clone()),
+            caller.clone(),
+            "".as_ref(),
+            &target,
+        )
+        .await?;
+        let mut volumes = None;
+        if reader.is_operator() {
+            volumes = Some(RestoredVolumes::new(
+                volume::volumes(&mut super::open(reader.global).await?).await?,
+            ));
+        }
+        Ok(Copier { reader, snapshot, below, kind: found.kind, source, target, volumes })
+    }
+
+    async fn run(
+        &self,
+        to: &Path,
+        preview: Option<&(dyn Fn(Difference<'_>) + Sync)>,
+    ) -> Result<RestoredOut, Failure> {
+        let tally = Tally::default();
+        let mut restore = Restore::new(&self.source, &self.target, &tally);
+        (restore.is_root, restore.preview) =
+            (self.reader.caller.uid == 0 && !self.reader.client.maps_ids(), preview);
+        let meet = |path: &Path, inode| self.volumes.iter().for_each(|all| all.meet(path, inode));
+        restore.on_directory = &meet;
+        let work = restore.run(self.below, to.strip_prefix("/")?);
+        match attend(&tally, Box::pin(async { Ok(work.await) })).await?.ok_or_else(interrupted)? {
+            Err(error) if error.is_full() => {
+                return Err(anyhow!("{error}; a copy is made beside the file that it replaces: remove that file or make other room, and repeat the command").into());
+            }
+            result => result.map_err(trees::explain)?,
+        }
+        let MirrorOut { updated, removed, sent_bytes, failed, .. } = summarize(&tally.take());
+        Ok(RestoredOut {
+            path: to.text(),
+            updated,
+            removed,
+            sent_bytes,
+            failed,
+            undo_snapshot: None,
+            kept_as: None,
+            dry_run: preview.is_some(),
+        })
+    }
+
+    /// Returns the name under which a copy for this path is made. The next attempt goes on there.
+    fn partial(&self, to: &Path) -> PathBuf {
+        with_suffix(to, &format!(".partial-of-snapshot-{}", self.snapshot.id))
+    }
+
+    /// Makes a whole copy beside a path, and then gives it that name. Keeps what is there.
+    async fn copy_beside(&self, to: &Path) -> Result<RestoredOut, Failure> {
+        let mut out = RestoredOut { path: to.text(), ..self.run(&self.partial(to), None).await? };
+        require_all(out.failed, &format!(", so the copy stays at {}", self.partial(to).text()))?;
+        while self.reader.live(to).await?.is_some() {
+            let kept = with_suffix(to, &format!(".before-restore-{}", super::time_name()));
+            match self.rename(to, &kept).await {
+                Err(FsError::Exists) => sleep(LOOK_PAUSE).await,
+                renamed => {
+                    out.kept_as =
+                        renamed.map(|()| Some(kept.text())).map_err(self.reader.failed())?
+                }
+            }
+        }
+        self.rename(&self.partial(to), to).await.map_err(self.reader.failed()).map(|()| out)
+    }
+
+    /// Renames within a directory, durably.
+    async fn rename(&self, from: &Path, to: &Path) -> Result<(), FsError> {
+        let Reader { client, caller, .. } = self.reader;
+        let directory =
+            client.resolve(caller, to.parent().unwrap_or(to).as_os_str().as_bytes()).await?.inode;
+        client
+            .rename(caller, (directory, name(from)), (directory, name(to)), RenameMode::NoReplace)
+            .await?;
+        client.sync_all().await
+    }
+}
+
+fn name(path: &Path) -> &[u8] {
+    path.file_name().unwrap_or_default().as_bytes()
+}
+
+pub async fn restore(reader: &Reader<'_>, args: &RestoreArgs) -> Result<(), Failure> {
+    let (copier, Reader { global, path, .. }) = (Copier::new(reader, &args.name).await?, reader);
+    let is_top = |(_, below): &(Snapshot, PathBuf)| below.as_os_str().is_empty();
+    if !reader.is_operator() && reader.around.iter().any(is_top) {
+        return Err(anyhow!("only an operator can restore a whole volume: restore a path in it, or use 'snapshot clone'").into());
+    }
+    let replaced = Mutex::new(Vec::new());
+    let report = |difference: Difference<'_>| {
+        let (path, mut replaced) = (Path::new("/").join(difference.path), replaced.lock());
+        if args.dry_run {
+            let mut difference = difference;
+            difference.path = &path;
+            let _the_summary_fails_too = show(global, difference);
+        } else if replaced.len() < CHECKED_MAX
+            && (difference.change == "removed" || difference.fields == ["content"])
+        {
+            replaced.push(path);
+        }
+    };
+    let mut out = RestoredOut { dry_run: args.dry_run, ..copier.run(path, Some(&report)).await? };
+    let is_directory = copier.kind == FileKind::Directory;
+    if let Some(volumes) = copier.volumes.as_ref().filter(|_| is_directory) {
+        volumes
+            .refuse_moved(&reader.client, &reader.client.view_of(copier.snapshot.clone()), path)
+            .await?;
+    }
+    if !args.dry_run && out.updated + out.removed > 0 {
+        if !args.force {
+            if !is_directory {
+                guards::refuse_journals(reader, copier.snapshot, copier.below).await?;
+            }
+            guards::refuse_used(reader, &replaced.into_inner()).await?;
+        }
+        // One file can also be restored when no further snapshot is allowed.
+        out = match reader.is_operator()
+            && (is_directory || reader.around.len() < SNAPSHOTS_PER_FILE_MAX)
+        {
+            true => RestoredOut {
+                undo_snapshot: take_undo_snapshot(reader).await?,
+                ..copier.run(path, None).await?
+            },
+            false => copier.copy_beside(path).await?,
+        };
+    }
+    if let Some(volumes) = copier.volumes.filter(|_| !args.dry_run && out.failed == 0) {
+        volumes.recreate_removed(global, &reader.client).await?;
+    }
+    finish(reader, &out)
+}
+
+/// Takes a snapshot of the innermost volume around the path that has any. `None`: there is nothing to lose.
+async fn take_undo_snapshot(reader: &Reader<'_>) -> Result<Option<String>, Failure> {
+    let tops = reader.around.iter().map(|(_, below)| reader.top(below));
+    let path = tops.max_by_key(|top| top.iter().count()).unwrap_or(&reader.path).to_owned();
+    let (Some(_), Some(top)) = (reader.live(&reader.path).await?, reader.live(&path).await?) else {
+        return Ok(None);
+    };
+    let access = &mut super::open(reader.global).await?;
+    let volume =
+        super::prepare(reader.global, access, &Directory { path, inode: top.inode }).await?;
+    let table = super::ask(access, &SnapshotRequest::List).await?.table;
+    let name = super::unused_name(&table, volume, &format!("{UNDO_PREFIX}{}", super::time_name()));
+    access.wait_long(reader.global);
+    super::take(access, volume, &name).await?;
+    eprintln!("note: the present state is in the snapshot {name}");
+    Ok(Some(name))
+}
+
+pub async fn clone(reader: &Reader<'_>, snapshot: &str, target: &Path) -> Result<(), Failure> {
+    let (copier, to) = (Copier::new(reader, snapshot).await?, reader.resolve(target).await?);
+    let (Reader { global, client, caller, .. }, failed) =
+        (reader, |error| explain(to.as_os_str().as_bytes(), error));
+    if reader.live(&to).await?.is_some() {
+        return Err(failed(FsError::Exists));
+    }
+    let parent =
+        reader.live(to.parent().unwrap_or(&to)).await?.ok_or_else(|| failed(FsError::NotFound))?;
+    // While it is empty, so that nothing must be relabelled.
+    if copier.kind == FileKind::Directory && reader.is_operator() {
+        let partial = copier.partial(&to);
+        let top = match reader.live(&partial).await? {
+            Some(begun) => begun,
+            None => client
+                .create(caller, parent.inode, name(&partial), NewObject::directory(0o700))
+                .await
+                .map_err(failed)?,
+        };
+        client.sync_all().await.map_err(failed)?;
+        volume::ensure_volume(
+            global,
+            &mut super::open(global).await?,
+            &Directory { path: to.clone(), inode: top.inode },
+        )
+        .await?;
+    }
+    finish(reader, &copier.copy_beside(&to).await?)
+}
+
+fn finish(reader: &Reader<'_>, out: &RestoredOut) -> Result<(), Failure> {
+    let (RestoredOut { updated, removed, .. }, path) = (out, printable(&out.path));
+    let kept = out
+        .kept_as
+        .as_ref()
+        .map_or(String::new(), |kept| format!("; the replaced one is {}", printable(kept)));
+    match (out.dry_run, reader.global.json) {
+        (true, true) => print_text(&(schema::json_line(out)? + "\n"))?,
+        (true, false) => print_text(&format!(
+            "{path}: {updated} to update, {removed} to remove; nothing was changed\n"
+        ))?,
+        (false, _) => print(reader.global, out, |out| {
+            format!(
+                "{path}: {updated} updated, {removed} removed, {} copied{kept}\n",
+                bytes(out.sent_bytes)
+            )
+        })?,
+    }
+    require_all(out.failed, ": repeat the command")
+}
