@@ -1,5 +1,6 @@
 //! A rolling upgrade from the programs of the last release, with a rollback and a finalization.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -142,6 +143,21 @@ impl Upgrade {
         assert!(read(mount) == read(&self.cluster.scratch()), "the wide file differs in {mount:?}");
     }
 
+    /// Takes a snapshot under both loads, once no old limited mount writes. Returns its folder with its content.
+    fn take_snapshot(&mut self) -> (PathBuf, BTreeMap<PathBuf, tree::Object>) {
+        self.cluster.use_programs(&self.sides[OLD].programs);
+        fs::create_dir(self.sides[OLD].writing.join("limited")).unwrap();
+        let limited = self.cluster.add_limited_mount(&["--path", "/limited"]);
+        self.cluster.use_programs(&self.sides[NEW].programs);
+        let create = self.cluster.ctl(&["snapshot", "create", ":/", "mixed"]);
+        assert!(create.fails().err.contains("the limited client"));
+        self.cluster.plain_ctl().arg("umount").arg(self.cluster.mount(limited)).ok();
+        self.step("a snapshot is taken", |_, _| drop(create.ok()));
+        let folder = self.sides[NEW].reading.join(".snapshots/mixed");
+        self.verify_wide(&folder);
+        (self.sides[NEW].writing.join(".snapshots/mixed"), tree::read(&folder))
+    }
+
     fn await_state(&self, state: &str, level: u32) -> Value {
         wait::until(MINUTE, &format!("the upgrade is {state} at level {level}"), || {
             let status = self.cluster.json(&["upgrade", "status"]);
@@ -186,14 +202,19 @@ fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_w
     assert!(refused.err.contains(&upgrade.cluster.id(0)[..8]), "{refused}");
     upgrade.install(0, NEW, Cluster::kill_node);
 
+    upgrade.cluster.use_programs(&upgrade.sides[NEW].programs);
+    assert!(upgrade.cluster.ctl(&["snapshot", "create", ":/"]).fails().err.contains("level 3"));
+
     upgrade.step("the upgrade is finalized", |this, _| {
         this.cluster.json(&["upgrade", "finalize"]);
         let status = this.await_state("current", FEATURE_LEVEL);
         let mounts = status["mounts"].as_array().unwrap();
         assert!(mounts.iter().any(|mount| mount["max_level"] == before), "{status}");
     });
+    let (snapshot, content) = upgrade.take_snapshot();
     // The stores were written at the old level, and now begin to use the new one.
     (0..nodes).for_each(|node| upgrade.install(node, NEW, ends[node % 2]));
+    tree::compare(&content, &tree::read(&snapshot));
 
     let Upgrade { cluster, sides, loads, .. } = &mut upgrade;
     cluster.use_programs(&sides[NEW].programs);

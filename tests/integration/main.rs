@@ -59,6 +59,7 @@ mod revival;
 mod rust_api;
 mod scripts;
 mod scrub;
+mod snapshots;
 mod space;
 mod tracing;
 mod trash;

@@ -207,6 +207,7 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     cluster.ctl(&["quota", "set", "/", "--bytes", "1T", "--files", "1G"]).ok();
     prometheus.ends("QuotaAlmostFull");
     fill_a_disk(&cluster, &mut prometheus);
+    keep_too_many_snapshots(&cluster, &mut prometheus);
     slow_a_disk(&mut cluster, &mut prometheus);
     lose_a_write(&mut cluster, &mut prometheus);
     prometheus.is_quiet();
@@ -313,6 +314,25 @@ fn fill_a_disk(cluster: &Cluster, prometheus: &mut Prometheus) {
         rustix::fs::fallocate(&filler, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap();
         prometheus.fires(&[alert], || {});
     }
+}
+
+fn keep_too_many_snapshots(cluster: &Cluster, prometheus: &mut Prometheus) {
+    let snapshot = |words: &str| cluster.ctl(&["snapshot"]).args(words.split(' ')).ok();
+    let (path, data) = (cluster.mount(0).join("kept"), tree::bytes(1, DISK_BYTES as usize / 16));
+    let file = File::create_new(&path).unwrap();
+    for number in 0..128 {
+        if number < 11 {
+            file.write_all_at(&data, 0).unwrap();
+        }
+        snapshot(&format!("create :/ {number}"));
+    }
+    prometheus.fires(&["SnapshotsFillDisks"], || {});
+    snapshot("schedule :/ --every 1m --keep 1");
+    std::thread::sleep(5 * MINUTE);
+    prometheus.fires(&["SnapshotOverdue"], || {});
+    snapshot("schedule :/ --off");
+    (0..128).for_each(|number| drop(snapshot(&format!("delete :/ {number}"))));
+    fs::remove_file(path).unwrap();
 }
 
 /// The president survives, and still believes that it leads.

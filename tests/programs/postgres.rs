@@ -69,6 +69,42 @@ fn postgres_serves_pgbench_and_keeps_every_acknowledged_commit_when_killed() {
     healthy(&mut cluster);
 }
 
+#[test]
+fn postgres_recovers_from_each_snapshot_under_pgbench() {
+    let mut cluster = Cluster::start();
+    let (mut server, _) = founded(&cluster);
+    cluster.migrate(&["split", "/postgres/pg_wal"]);
+    let (mut connection, load) = (server.connect().unwrap(), pgbench(&server, 600));
+    let mut transfers = || -> u64 {
+        connection.run("SELECT count(*) FROM pgbench_history").unwrap()[0].parse().unwrap()
+    };
+    let running = std::thread::spawn(move || load.run());
+    let mut bounds = Vec::new();
+    for number in 0..size("MINISTRY_SNAPSHOTS", 2, 20) {
+        std::thread::sleep(Duration::from_secs(2));
+        let before = transfers();
+        cluster.json(&["snapshot", "create", "/postgres", &number.to_string()]);
+        bounds.push(before..=transfers() + WRITERS);
+    }
+    assert!(
+        !running.is_finished() && bounds.is_sorted_by(|one, next| one.end() < next.start()),
+        "no load: {bounds:?}"
+    );
+    server.stop();
+    running.join().unwrap();
+    for (number, bounds) in bounds.iter().enumerate() {
+        server.start_on_copy(
+            &cluster.mount(0).join(format!("postgres/.snapshots/{number}")),
+            &cluster.scratch().join("copy"),
+        );
+        let found = balance(&server);
+        assert!(bounds.contains(&found), "snapshot {number} has {found} transfers, not {bounds:?}");
+        whole(&mut server);
+        std::fs::remove_dir_all(server.data()).unwrap();
+    }
+    healthy(&mut cluster);
+}
+
 /// Runs pgbench, and returns its number of transactions.
 pub fn transfer(server: &Server, seconds: u64) -> u64 {
     let result = pgbench(server, seconds).ok();

@@ -68,6 +68,14 @@ impl Server {
         server
     }
 
+    /// Starts a stopped server on a copy of another data folder.
+    pub fn start_on_copy(&mut self, original: &Path, copy: &Path) {
+        Program::new("cp").arg("-a").args([original, copy]).within(10 * MINUTE).ok();
+        std::fs::remove_file(copy.join("postmaster.pid")).expect("it was running");
+        self.data = copy.to_owned();
+        self.start();
+    }
+
     /// Returns one of PostgreSQL's programs, set up to run as its user and to find the server.
     pub fn program(&self, name: &str) -> Program {
         Program::new(self.programs.join(name))

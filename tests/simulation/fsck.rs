@@ -115,6 +115,9 @@ fn check_ministry(
     if let Some(batch) = rules.frozen(state)? {
         return Err(format!("has the frozen batch {batch:?}").into());
     }
+    if rules.keeps_snapshots(state)? {
+        return Err("has records of snapshots".into());
+    }
     let (owned, assigned) = (rules.owned(state)?, map.ownership.numbers_of(rules.ministry()));
     if owned != assigned {
         let (more, less) = (owned.without(&assigned), assigned.without(&owned));

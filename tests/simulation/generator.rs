@@ -17,7 +17,9 @@ use ministry_types::volumes::VolumeId;
 use rand::seq::IndexedRandom;
 
 pub use self::actions::Action;
-use self::actions::{cluster, coordination, data, feed, mirror, mounts, names, trash, volumes};
+use self::actions::{
+    cluster, coordination, data, feed, mirror, mounts, names, snapshots, trash, volumes,
+};
 use self::stage::{Actor, MOUNTS, Stage, client_id};
 use crate::run::Run;
 use crate::trace;
@@ -122,6 +124,7 @@ fn finish(stage: &mut Stage<'_>) -> Option<()> {
     feed::catch_up(stage)?;
     volumes::compare_all_usage(stage)?;
     cluster::check(stage)?;
+    snapshots::delete_all(stage)?;
     trash::purge_below(stage, top)?;
     mounts::unmount(stage, Actor::OPERATOR.mount)?;
     stage.until("the migrations end", |run| run.routing().migrations.is_empty())?;

@@ -775,6 +775,11 @@ fn renamed_files_follow_their_names() {
 }
 
 #[test]
+fn each_snapshot_is_one_moment_of_all_mounts() {
+    play_seeds(Scenario::Snapshots, 2);
+}
+
+#[test]
 fn a_large_directory_moves_while_its_names_change() {
     play(Scenario::LargeMoves);
 }

@@ -13,13 +13,15 @@ use ministry_types::government::Event;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::migration::{Migration, MigrationOptions};
 use ministry_types::pools::{PoolId, Replication};
-use ministry_types::volumes::Volumes;
+use ministry_types::snapshots::{Snapshot, SnapshotId, Snapshots};
+use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_types::{InodeId, LogIndex, MinistryId, NodeId};
 use ministry_wire::admin::{
     AdminClient, AdminError, MigrationGoal, MigrationRequest, Status, WantedClerks,
 };
 use ministry_wire::checkup::ClusterHealth;
 use ministry_wire::revival::REVIVAL_TIME_MAX;
+use ministry_wire::snapshots::SnapshotRequest;
 use ministry_wire::volumes::VolumeRequest;
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -323,6 +325,46 @@ impl Operator {
     pub async fn finalize(&self) -> Option<FeatureLevel> {
         self.order_at_once(|admin, context| async move { admin.finalize_upgrade(context).await })
             .await
+    }
+
+    /// Repeats a request until the table is as wanted, and all ministries have it.
+    pub async fn change_snapshots(
+        &self,
+        request: SnapshotRequest,
+        is_done: impl Fn(&Snapshots) -> bool,
+    ) -> Arc<Snapshots> {
+        loop {
+            for asked in [&request, &SnapshotRequest::Await] {
+                let send = |admin: AdminClient, context| async move {
+                    admin.snapshot(context, asked.clone()).await
+                };
+                let status =
+                    self.order_at_once(send).await.filter(|_| *asked == SnapshotRequest::Await);
+                match status {
+                    Some(of) if of.lagging.is_empty() && is_done(&of.table) => return of.table,
+                    Some(of) => {
+                        trace::note(format_args!("{request:?} waits: {:?}", of.table.failure))
+                    }
+                    None => {}
+                }
+            }
+            sleep(AGAIN / 4).await;
+        }
+    }
+
+    /// Takes a snapshot, in as many attempts as that needs.
+    pub async fn take_snapshot(&self, root: InodeId) -> Snapshot {
+        let (volume, name) = (VolumeId(root), trace::tick().to_string());
+        let request = SnapshotRequest::Create(volume, name.clone());
+        let table =
+            self.change_snapshots(request, |table| table.find(volume, &name).is_some()).await;
+        table.find(volume, &name).expect("it is taken").clone()
+    }
+
+    /// Deletes a snapshot.
+    pub async fn delete_snapshot(&self, id: SnapshotId) {
+        self.change_snapshots(SnapshotRequest::Delete(id), |table| !table.rows.contains_key(&id))
+            .await;
     }
 
     /// Repeats a request until it is carried out, and all ministries have the resulting table.

@@ -39,6 +39,7 @@ mod revival;
 mod sharing;
 mod silent_clients;
 mod slow_read;
+mod snapshots;
 mod spreading;
 mod stray_orders;
 mod transactions;
@@ -209,6 +210,8 @@ pub enum Scenario {
     Borders,
     /// Files are renamed into another ministry. Long runs of them move there, also across a failure.
     Following,
+    /// Three mounts pass a counter through two ministries. Each snapshot has a prefix, through faults and migrations.
+    Snapshots,
     /// A large directory migrates while its names change, through a failure and a cancellation.
     LargeMoves,
     /// Clerks are asked for what only the minister or another client knows.
@@ -228,7 +231,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 76] = [
+    const ALL: [Scenario; 77] = [
         Scenario::Generated,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
@@ -297,6 +300,7 @@ impl Scenario {
         Scenario::Spreading,
         Scenario::Borders,
         Scenario::Following,
+        Scenario::Snapshots,
         Scenario::LargeMoves,
         Scenario::Clerks,
         Scenario::ChangingClerks,
@@ -378,6 +382,7 @@ impl Scenario {
             Scenario::Spreading => "spreading",
             Scenario::Borders => "borders",
             Scenario::Following => "following",
+            Scenario::Snapshots => "snapshots",
             Scenario::LargeMoves => "large-moves",
             Scenario::Clerks => "clerks",
             Scenario::ChangingClerks => "changing-clerks",
@@ -477,6 +482,7 @@ impl Scenario {
             Scenario::Spreading => spreading::play(run),
             Scenario::Borders => borders::play(run),
             Scenario::Following => following::play(run),
+            Scenario::Snapshots => snapshots::play(run, seed).is_some(),
             Scenario::LargeMoves => large_moves::play(run),
             Scenario::Clerks => clerks::play(run),
             Scenario::ChangingClerks => clerks::changes(run),

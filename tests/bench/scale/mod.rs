@@ -21,6 +21,7 @@ mod quotas;
 mod rig;
 mod rows;
 mod small_disks;
+mod snapshots;
 mod spread;
 mod throughput;
 mod totals;
@@ -80,6 +81,7 @@ const PARTS: &[(&str, Part)] = &[
     ("files", files::run),
     ("memory", memory::run),
     ("mirror", mirror::run),
+    ("snapshots", snapshots::run),
     ("crowd", crowd::run),
     ("watchers", watchers::run),
     ("totals", totals::run),

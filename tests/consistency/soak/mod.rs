@@ -9,6 +9,7 @@ mod footprint;
 mod operator;
 mod scene;
 mod services;
+mod snapshots;
 mod trees;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -55,6 +56,8 @@ const LANES: &[Lane] = &[
             ("trash purge", 1, services::purge),
             ("mirror", 1, services::mirror),
             ("quota", 1, services::fill_quota),
+            ("snapshot", 1, snapshots::take),
+            ("snapshot restore", 1, snapshots::restore),
         ],
     },
     Lane {

@@ -11,7 +11,7 @@ use rand::rngs::SmallRng;
 use serde_json::Value;
 
 use super::trees::Trees;
-use super::{operator, services};
+use super::{operator, services, snapshots};
 
 /// With three, each node holds everything, so its footprint does not depend on placement.
 pub const NODES: usize = 3;
@@ -101,6 +101,7 @@ impl Scene {
     /// stays, so that errors in its usage add up.
     pub fn clear(&self) {
         self.note("removing all files");
+        snapshots::shrink_to(0, self, &mut rand::SeedableRng::seed_from_u64(0));
         self.plain.shrink_to(0, self, &self.mounts[1]);
         self.team.shrink_to(0, self, &self.mounts[2]);
         for top in [&self.local, &self.mounts[0]] {

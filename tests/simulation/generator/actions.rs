@@ -11,6 +11,7 @@ pub mod feed;
 pub mod mirror;
 pub mod mounts;
 pub mod names;
+pub mod snapshots;
 pub mod trash;
 pub mod volumes;
 
@@ -102,6 +103,11 @@ actions! {
     Fault: 22, cluster::fault;
     Blackout: 1, cluster::blackout;
     BadNode: 3, cluster::bad_node;
+    TakeSnapshot: 16, snapshots::take;
+    ReadSnapshot: 6, snapshots::read;
+    DiffSnapshot: 4, snapshots::diff;
+    RestoreSnapshot: 2, snapshots::restore;
+    DeleteSnapshot: 7, snapshots::delete;
 }
 
 impl Action {

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use rand::prelude::*;
 use tokio::task::JoinHandle;
 
+use super::actions::snapshots::Taken;
 use super::model::{Model, NAMES, Object, Place, SEARCH, USERS, User, Verdict};
 use super::survey::Stat;
 use crate::clients::{WorldClock, connect_by};
@@ -87,6 +88,8 @@ pub struct Stage<'a> {
     /// `None`: the run has no watch.
     pub cursor: Option<Cursor>,
     pub follower: Option<JoinHandle<()>>,
+    /// The oldest first.
+    pub snapshots: Vec<Taken>,
     /// A node has harm that no scrub has repaired yet.
     pub is_harmed: bool,
     /// The next bad node, and an earlier state of its disk.
@@ -114,6 +117,7 @@ impl<'a> Stage<'a> {
             detached: Vec::new(),
             cursor: None,
             follower: None,
+            snapshots: Vec::new(),
             is_harmed: false,
             suspect,
             operator: None,

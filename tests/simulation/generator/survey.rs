@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ministry_client::Client;
+use ministry_client::{Client, OpenFlags, SnapshotView};
 use ministry_mirror::STATE_FOLDER;
 use ministry_types::{Attributes, FileKind, FsError, InodeId};
 
@@ -80,6 +80,46 @@ pub async fn read(client: Client, top: String) -> Result<Survey, FsError> {
             let mut xattrs = BTreeMap::new();
             for name in client.listxattr(me, inode).await? {
                 let value = client.getxattr(me, inode, &name).await?;
+                xattrs.insert(name, value.to_vec());
+            }
+            survey.insert(path, Item { stat, xattrs, content });
+        }
+    }
+    Ok(survey)
+}
+
+/// Reads only what a search calls data, as `cp` does.
+pub async fn read_snapshot(view: SnapshotView) -> Result<Survey, FsError> {
+    let (me, mut survey) = (&me(), Survey::new());
+    let mut unread = vec![(String::new(), view.root(), 0)];
+    while let Some((above, directory, after)) = unread.pop() {
+        let page = view.list(me, directory, after, 3).await?;
+        unread.extend(
+            page.entries
+                .last()
+                .filter(|_| !page.end)
+                .map(|last| (above.clone(), directory, last.cookie)),
+        );
+        for entry in page.entries {
+            let (inode, path) = (entry.inode, format!("{above}/{}", entry.name.escape_ascii()));
+            let (stat, mut content) =
+                (Stat::of(&view.lookup(me, directory, &entry.name).await?), Vec::new());
+            match entry.kind {
+                FileKind::Regular => {
+                    let file = view.open(me, inode, OpenFlags::READ).await?;
+                    while let Some(start) = file.seek(content.len() as u64, false).await? {
+                        let end = file.seek(start, true).await?.ok_or(FsError::Invalid)?;
+                        content.resize(start as usize, 0);
+                        content.extend(file.read(start, (end - start) as usize).await?);
+                    }
+                    content.resize(stat.size, 0);
+                }
+                FileKind::Symlink => content = view.readlink(me, inode).await?,
+                _ => unread.push((path.clone(), inode, 0)),
+            }
+            let mut xattrs = BTreeMap::new();
+            for name in view.listxattr(me, inode).await? {
+                let value = view.getxattr(me, inode, &name).await?;
                 xattrs.insert(name, value.to_vec());
             }
             survey.insert(path, Item { stat, xattrs, content });

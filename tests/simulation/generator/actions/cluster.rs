@@ -121,6 +121,10 @@ pub fn bad_node(stage: &mut Stage<'_>) -> Option<()> {
     let (node, restarts) = (stage.suspect.0, stage.one_in(2));
     let (mut objects, stored) = (objects(stage), stage.run.world.objects(node));
     objects.retain(|object| stored.contains(object));
+    let is_shadow = |of: &&ObjectId| {
+        of.inode.is_shadow() && objects.iter().any(|live| live.inode == of.inode.file())
+    };
+    objects.extend(Vec::from_iter(stored.iter().filter(is_shadow)));
     objects.first()?;
     trace::note(format_args!("node {node} is bad: {harm:?} of {objects:?}"));
     if restarts {

@@ -60,6 +60,7 @@ pub fn create_at(stage: &mut Stage<'_>, root: InodeId) -> Option<()> {
 pub fn remove(stage: &mut Stage<'_>) -> Option<()> {
     let mut roots = Vec::from_iter(stage.model.volumes.keys().copied());
     roots.retain(|root| stage.mounts.iter().all(|mount| mount.grant.root() != *root));
+    roots.retain(|root| stage.snapshots.iter().all(|of| of.root() != *root));
     let root = stage.choose(roots)?;
     let outer = stage.model.enclosing(root)?;
     for setting in [VolumeSetting::Quota(None), VolumeSetting::Trash(None)] {
