@@ -50,6 +50,22 @@ groups:
         annotations:
           summary: 'The disk of node {{ $labels.node }} has {{ $value | humanizePercentage }} left for file data.'
           runbook_url: docs/operations/runbooks/disk-almost-full.md
+      - alert: MinistrySnapshotOverdue
+        expr: 'ministry_president_overdue_schedules > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A schedule of snapshots is overdue.'
+          runbook_url: docs/operations/runbooks/snapshot-overdue.md
+      - alert: MinistrySnapshotsFillDisks
+        expr: 'increase(ministry_storekeeper_saved_bytes_total[1d]) > ministry_node_disk_available_bytes and ministry_node_disk_available_bytes / ministry_node_disk_bytes < 0.25'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Snapshots fill the disk of node {{ $labels.node }}.'
+          runbook_url: docs/operations/runbooks/snapshots-fill-disks.md
       - alert: MinistryDiskFull
         expr: 'ministry_node_disk_available_bytes < 1048576'
         for: 1m

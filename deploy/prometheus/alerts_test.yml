@@ -121,6 +121,46 @@ tests:
             exp_annotations:
               summary: 'The disk of node aa has 5% left for file data.'
               runbook_url: docs/operations/runbooks/disk-almost-full.md
+  - name: MinistrySnapshotOverdue
+    interval: 15s
+    input_series:
+      - series: 'ministry_president_overdue_schedules{node="aa"}'
+        values: '1x60'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: MinistrySnapshotOverdue
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MinistrySnapshotOverdue
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'A schedule of snapshots is overdue.'
+              runbook_url: docs/operations/runbooks/snapshot-overdue.md
+  - name: MinistrySnapshotsFillDisks
+    interval: 15s
+    input_series:
+      - series: 'ministry_storekeeper_saved_bytes_total{node="aa"}'
+        values: '0+1000000000x60'
+      - series: 'ministry_node_disk_available_bytes{node="aa"}'
+        values: '2000000000x60'
+      - series: 'ministry_node_disk_bytes{node="aa"}'
+        values: '10000000000x60'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: MinistrySnapshotsFillDisks
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MinistrySnapshotsFillDisks
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'Snapshots fill the disk of node aa.'
+              runbook_url: docs/operations/runbooks/snapshots-fill-disks.md
   - name: MinistryDiskFull
     interval: 15s
     input_series:
