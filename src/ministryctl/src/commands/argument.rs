@@ -330,7 +330,9 @@ fn through_mounts(path: &Path, last: Last) -> io::Result<Option<(Start, PathBuf)
         Ok(length) => {
             shown(&value[..length]).ok_or_else(|| io::Error::other("it has no valid id"))?
         }
-        Err(Errno::NODATA) if names(&inside).any(|name| name == SNAPSHOTS_DIRECTORY) => {
+        Err(Errno::NODATA | Errno::NOTSUP)
+            if names(&inside).any(|name| name == SNAPSHOTS_DIRECTORY) =>
+        {
             return Err(io::Error::other("it is in a snapshot, and commands need the live path"));
         }
         Err(Errno::NODATA | Errno::NOTSUP) => Start::Unnamed { local, inside },
