@@ -199,6 +199,7 @@ impl Node {
             data: Arc::clone(&data),
             peers: peers.clone(),
             threads,
+            silent_grace: parts.recovery.silent_client_grace.get(),
             compare_every: parts.recovery.compare_states_every.get(),
             leased_inodes_max: parts.leased_inodes_max,
             clerk_reads: parts.clerk_reads,

@@ -76,6 +76,20 @@ impl Gate<'_> {
                 };
                 refuse(checked.await, Response::Journal)
             }
+            Request::LateJournal { request, .. } => {
+                let checked = async {
+                    self.check(request.ministry, request.id.session).await?.journal(request).await
+                };
+                refuse(checked.await, Response::LateJournal)
+            }
+            Request::Outcome { id, .. } => {
+                refuse(self.check_session(id.session), Response::Outcome)
+            }
+            // The earlier sessions may have had another grant.
+            Request::Inherit { request: of } => {
+                let check = self.open(of.ministry, of.session).await;
+                refuse(check.and_then(|check| check.inheritance(of)), Response::Inherit)
+            }
             Request::Query { request } => {
                 Some(Response::Query(self.query(context, request.clone()).await.inspect_err(count)))
             }

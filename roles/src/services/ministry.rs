@@ -13,6 +13,7 @@ use ministry_types::capabilities::{Capability, IssuedGrant};
 use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, BATCH_CHANGES_MAX, OPERATION_TIMEOUT};
 use ministry_types::locks::LockProgress;
+use ministry_types::operations::ChangeResult;
 use ministry_types::operations::Operation;
 use ministry_types::operations::Query;
 use ministry_types::totals::Counted;
@@ -23,11 +24,11 @@ use ministry_types::{
 use ministry_wire::feed::{WatchReply, WatchRequest};
 use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
-    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
-    JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, MapUpdate, Ministry,
-    NotPresident, ObjectLeases, OwnReply, OwnRequest, QueryReply, QueryRequest, RecallsReply,
-    RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, TenureRequest,
-    WriteRightsReply, WriteRightsRequest,
+    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage,
+    InheritRequest, JournalReply, JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest,
+    MapUpdate, Ministry, NotPresident, ObjectLeases, OwnReply, OwnRequest, QueryReply,
+    QueryRequest, RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId,
+    RequestId, TenureRequest, WriteRightsReply, WriteRightsRequest,
 };
 use ministry_wire::snapshots::{SnapshotAnswer, SnapshotQuery};
 use ministry_wire::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
@@ -287,6 +288,29 @@ impl Ministry for MinistryService {
             minister.meter().time_pinned(Work::Journal, journal).await
         });
         counted("journal", |reply| reply.error.is_some(), served).await
+    }
+
+    async fn late_journal(
+        self,
+        _: Context,
+        request: JournalRequest,
+        open: Vec<InodeId>,
+    ) -> Result<JournalReply, Refusal> {
+        let minister = self.minister(request.ministry).await?;
+        Box::pin(minister.late_journal(request, open, self.client())).await
+    }
+
+    async fn outcome(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        id: RequestId,
+    ) -> Result<Option<ChangeResult>, Refusal> {
+        Box::pin(self.minister(ministry).await?.outcome(id, self.client())).await
+    }
+
+    async fn inherit(self, _: Context, request: InheritRequest) -> Result<Vec<InodeId>, Refusal> {
+        Box::pin(self.minister(request.ministry).await?.inherit(request, self.client())).await
     }
 
     async fn query(self, _: Context, request: QueryRequest) -> Result<QueryReply, Refusal> {

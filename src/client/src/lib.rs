@@ -74,9 +74,12 @@ mod snapshots;
 mod storage;
 mod watches;
 
+#[doc(hidden)]
+pub use api::succession::{CarriedFile, Lineage};
 pub use api::{client, names, open, read, regions, space, whole_file, write};
 pub use cluster::{progress, session_lease};
 pub use files::open_files;
+pub use ministry_types::inode_flags::InodeFlags;
 pub use pending::journal;
 pub use storage::{data_path, file_data};
 

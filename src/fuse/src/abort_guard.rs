@@ -1,4 +1,4 @@
-//! Aborts the connection to the kernel when the process that serves it is killed.
+//! Aborts the connection to the kernel when the processes of a mount are killed.
 //!
 //! The kernel does that itself when the device is closed. But a thread that sends a notification can wait, unkillably,
 //! for a reply of its own process, and keeps the device open. Only another process can end that.
@@ -17,11 +17,11 @@ const SCRIPT: &str = "trap '' HUP INT TERM; trap 'echo 1; exit' USR1; read -r li
 
 /// A shell that aborts the connection when this is dropped, or when the thread that has started it dies.
 #[derive(Debug)]
-pub(crate) struct AbortGuard(Child);
+pub struct AbortGuard(Child);
 
 impl AbortGuard {
     /// `device`: that of the mount, as `major:minor`.
-    pub(crate) fn start(device: &str) -> io::Result<AbortGuard> {
+    pub fn start(device: &str) -> io::Result<AbortGuard> {
         let connection = device.strip_prefix("0:").ok_or(io::ErrorKind::NotFound)?;
         let mut shell = Command::new("/bin/sh");
         shell

@@ -13,9 +13,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use fuser::{FileAttr, FileHandle as Number, FopenFlags, WriteFlags};
-use ministry_client::{Client, FileHandle, NewMode, OpenFlags};
+use ministry_client::{Client, FileHandle, NewMode, OpenFlags, SnapshotView};
+use ministry_types::coordination::VIRTUAL_XATTR_PREFIX;
 use ministry_types::operations::Entry;
-use ministry_types::{Attributes, Caller, Capabilities, FsError, InodeId, limits};
+use ministry_types::{
+    Attributes, Caller, Capabilities, FileKind, FsError, InodeId, SpaceChange, limits,
+};
 
 use crate::caller_thread;
 use crate::convert::{self, Opening, SetFields, StatusFlags};
@@ -30,7 +33,8 @@ use crate::lookup_timeouts::LookupTimeouts;
 use crate::moved_directories::KnownDirectories;
 use crate::pages::Pages;
 use crate::path_walks::PathWalks;
-use crate::requester::Requester;
+use crate::requester::{Requester, Trust};
+use crate::shared_state::{HandleKind, HandleRecord, Risk, SharedState};
 use crate::snapshot_nodes::SnapshotNodes;
 use crate::special_files::SpecialFiles;
 use crate::view::View;
@@ -78,6 +82,7 @@ pub(crate) struct WriteRequest {
 pub(crate) struct Adapter {
     pub(crate) client: Client,
     pub(crate) view: View,
+    pub(crate) trust: Trust,
     pub(crate) files: Handles<OpenFile>,
     pub(crate) directories: Handles<OpenDirectory>,
     pub(crate) pages: Arc<Pages>,
@@ -91,21 +96,24 @@ pub(crate) struct Adapter {
     pub(crate) special_files: SpecialFiles,
     pub(crate) lock_history: LockHistory,
     pub(crate) snapshots: SnapshotNodes,
+    pub(crate) shared: Arc<SharedState>,
 }
 
 impl Adapter {
     pub(crate) fn new(
         client: Client,
-        view: View,
+        (view, trust): (View, Trust),
         pages: Arc<Pages>,
         timeouts: Arc<KernelTimeouts>,
-        snapshots: SnapshotNodes,
+        snapshot: Option<SnapshotView>,
+        shared: Arc<SharedState>,
     ) -> Adapter {
         Adapter {
             client,
             view,
-            files: Handles::default(),
-            directories: Handles::default(),
+            trust,
+            files: Handles::new(&shared),
+            directories: Handles::new(&shared),
             pages,
             timeouts,
             lookup_timeouts: LookupTimeouts::default(),
@@ -115,7 +123,8 @@ impl Adapter {
             path_walks: PathWalks::default(),
             special_files: SpecialFiles::default(),
             lock_history: LockHistory::default(),
-            snapshots,
+            snapshots: SnapshotNodes::new(snapshot, &shared),
+            shared,
         }
     }
 
@@ -142,6 +151,10 @@ impl Adapter {
     pub(crate) fn show(&self, user: u32, attributes: &Attributes) -> FileAttr {
         self.pages.saw(attributes);
         self.known_inodes.saw(attributes);
+        // No lookup finds it.
+        if attributes.inode == self.view.root && self.trust != Trust::None {
+            self.known_inodes.replied(attributes);
+        }
         self.view_for(user, attributes).attributes(attributes)
     }
 
@@ -166,13 +179,21 @@ impl Adapter {
         number: Option<Number>,
     ) -> Result<Attributes, Failure> {
         fields.uid = fields.uid.map(|given| self.meant_owner(who.uid(), given));
-        let mut caller = who.caller();
+        // The kernel has not checked a request that sets nothing.
+        let sets_nothing = convert::set_attributes(fields, false) == Default::default();
+        let mut caller =
+            if sets_nothing { who.own_caller() } else { who.also_in(fields.gid).caller() };
         if fields.clears_set_ids && fields.size.is_some() {
             let others = caller.capabilities().without(Capabilities::FSETID);
             caller = caller.with_capabilities(others);
         }
         let caller = &caller;
-        let open = number.and_then(|number| self.files.get(number).ok());
+        let open = match number.map(|number| self.files.get(number)) {
+            Some(Err(lost @ MountFailure::LostHandle)) if fields.size.is_some() => {
+                return Err(lost.into());
+            }
+            found => found.and_then(Result::ok),
+        };
         if let Some(open) = open.as_ref().filter(|_| fields.size.is_some())
             && undoes_write(open, who).await
         {
@@ -190,6 +211,25 @@ impl Adapter {
             self.pages.resized(inode, attributes.size).await;
         }
         Ok(attributes)
+    }
+
+    /// Returns the caller for the change of an extended attribute.
+    pub(crate) fn xattr_caller(&self, who: Requester, inode: InodeId, name: &[u8]) -> Caller {
+        // The kernel does not know what these do.
+        if name.starts_with(VIRTUAL_XATTR_PREFIX) || !who.is_checked() {
+            return who.own_caller();
+        }
+        // Nor does it say whether a new list ends a set-group-ID bit. That of a directory gives no rights.
+        let (own, last) = (who.own_caller(), self.known_inodes.as_removed(inode));
+        let is_harmless = |of: Attributes| {
+            own.in_group(of.gid) || (own.has_unknown_groups() && of.kind == FileKind::Directory)
+        };
+        match own.can(Capabilities::FSETID) || last.is_some_and(is_harmless) {
+            true => who.caller(),
+            false => {
+                who.caller().with_capabilities(Capabilities::ALL.without(Capabilities::FSETID))
+            }
+        }
     }
 
     pub(crate) async fn open(
@@ -229,6 +269,10 @@ impl Adapter {
             None => self.client.create_unnamed(&who.caller(), parent, mode, flags).await?,
         };
         let shown = self.show(who.uid(), &attributes);
+        // It only shares an entry with those that have lost changes.
+        if attributes.btime == attributes.ctime {
+            self.shared.take_loss(attributes.inode);
+        }
         let opened = self.register(file, opening.synchronous)?;
         self.known_inodes.replied(&attributes);
         Ok((shown, opened))
@@ -238,8 +282,14 @@ impl Adapter {
         let (inode, access) = (file.inode(), file.flags());
         let size = self.known_inodes.size(inode).unwrap_or(0);
         let (has_failed_write, regions) = Default::default();
-        let number =
-            self.files.insert(OpenFile { file, synchronous, has_failed_write, regions })?;
+        let kind = if synchronous { HandleKind::SynchronousFile } else { HandleKind::File };
+        let record = HandleRecord {
+            flags: file.carried_flags(),
+            ..HandleRecord::new(kind, inode, file.opener(), None)
+        };
+        let number = self
+            .files
+            .insert(OpenFile { file, synchronous, has_failed_write, regions }, &record)?;
         Ok(Opened { number, flags: self.pages.open(inode, access, size) })
     }
 
@@ -255,11 +305,21 @@ impl Adapter {
             return Box::pin(self.read_node(number, offset, size)).await;
         }
         let open = self.open_file(inode, number, false)?;
+        if fills_pages {
+            self.note_pages(inode, number);
+        }
         Ok(match fills_pages {
             // Boxed, so that ordinary reads stay small.
             true => vec![Box::pin(self.pages.fill(&open.file, offset, size as usize)).await?],
             false => self.pages.read(&open.file, offset, size as usize).await?,
         })
+    }
+
+    /// Records that the kernel gets pages through a handle.
+    fn note_pages(&self, inode: InodeId, number: Number) {
+        if self.pages.is_storable(inode) {
+            self.shared.set_risk(number, Risk::Stores, true);
+        }
     }
 
     /// Writes all of `data`. `FUSE_WRITE_CACHE` marks pages of a shared mapping that the kernel
@@ -280,10 +340,11 @@ impl Adapter {
         WriteRequest { offset, data, flags, status }: WriteRequest,
     ) -> Result<u32, Failure> {
         let open = self.open_file(inode, number, true)?;
+        open.check_place(status.append && !flags.contains(WriteFlags::FUSE_WRITE_CACHE))?;
         let kills = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = match (kills, open.file.may_have_set_ids()) {
             (false, _) => Caller::root(),
-            (true, true) => writer.caller().with_capabilities(Capabilities::NONE),
+            (true, true) => writer.own_caller().with_capabilities(Capabilities::NONE),
             // The groups only matter for those bits, and must be read from `/proc`.
             (true, false) => writer.caller_without_groups().with_capabilities(Capabilities::NONE),
         };
@@ -295,6 +356,9 @@ impl Adapter {
         } else {
             // Only direct I/O names a lock owner.
             let is_cached = !flags.contains(WriteFlags::FUSE_WRITE_LOCKOWNER);
+            if is_cached {
+                self.note_pages(inode, number);
+            }
             self.pages.write(&file, offset, data, is_cached).await.inspect_err(failed)?
         };
         if status.synchronous {
@@ -314,7 +378,8 @@ impl Adapter {
     ) -> Result<(), Failure> {
         let (change, keep_size) = convert::space_change(mode)?;
         let open = self.open_file(inode, number, true)?;
-        let file = open.file.clone().on_behalf_of(writer.caller());
+        open.check_place(change == SpaceChange::Allocate)?;
+        let file = open.file.clone().on_behalf_of(writer.own_caller());
         self.client.fallocate(&file, offset, length, change, keep_size).await?;
         self.pages.replaced(inode, offset..offset.saturating_add(length), !keep_size).await;
         Ok(self.sync_if_wanted(&open).await?)
@@ -347,10 +412,11 @@ impl Adapter {
         (target, target_number, to): (InodeId, Number, u64),
         length: u64,
     ) -> Result<u32, Failure> {
-        let _change = self.timeouts.change(target);
+        let _change = (self.timeouts.change(target), self.shared.change(target));
         let source = self.open_file(source, source_number, false)?;
         let target = self.open_file(target, target_number, true)?;
-        let file = target.file.clone().on_behalf_of(writer.caller());
+        target.check_place(false)?;
+        let file = target.file.clone().on_behalf_of(writer.own_caller());
         // The reply has 32 bits for the length.
         let length = length.min(u64::from(u32::MAX));
         let copied = self.client.copy_range((&source.file, from), (&file, to), length).await?;
@@ -380,7 +446,7 @@ impl Adapter {
                 let right = if to_write { flags.write } else { flags.read || flags.execute };
                 open.file.inode() == inode && right && !flags.append
             };
-            self.files.find(will_do).ok_or(missing)
+            self.files.find(will_do).filter(|_| missing == MountFailure::BadHandle).ok_or(missing)
         })
     }
 
@@ -390,7 +456,7 @@ impl Adapter {
         let flushed = self.client.flush(&open.file).await;
         // Not an error: locks that cannot be released in time are released later.
         let _ = self.client.release_owner(&Caller::root(), open.file.inode(), owner).await;
-        if self.client.has_locks(&open.file) {
+        if self.note_locks(number) {
             self.closed_with_locks(open.file.inode()).await;
         }
         Ok(flushed?)
@@ -398,8 +464,14 @@ impl Adapter {
 
     pub(crate) async fn sync(&self, number: Number, data_only: bool) -> Result<(), Failure> {
         let open = self.files.get(number)?;
-        let synced = self.client.fsync(&open.file, data_only).await;
-        if synced.is_err() {
+        let (inode, since) = (open.file.inode(), self.shared.now());
+        let mut synced = self.client.fsync(&open.file, data_only).await;
+        if self.shared.take_loss(inode) {
+            synced = Err(FsError::Damaged);
+        }
+        if synced.is_ok() {
+            self.shared.synced(inode, since);
+        } else {
             // Writes may be lost. Storing their bytes again must count as a change.
             self.pages.replaced(open.file.inode(), 0..u64::MAX, false).await;
         }
@@ -426,13 +498,19 @@ impl Adapter {
 
     /// Opens a directory that the caller may read.
     pub(crate) fn open_directory(&self, caller: Caller, inode: InodeId) -> Result<Number, Failure> {
+        let record = HandleRecord::new(
+            HandleKind::Directory,
+            inode,
+            &caller,
+            self.known_inodes.helpful_group(inode),
+        );
         let directory = OpenDirectory {
             inode,
             opener: caller,
             position: Position::default(),
             _hold: self.client.hold(inode),
         };
-        Ok(self.directories.insert(directory)?)
+        Ok(self.directories.insert(directory, &record)?)
     }
 
     /// Lists names from `offset` on, until `put` reports a full buffer.

@@ -19,14 +19,15 @@
 //! * Locks (`FUSE_POSIX_LOCKS`, `FUSE_FLOCK_LOCKS`): the ministry keeps them instead of the kernel,
 //!   because they hold across all mounts.
 //! * `readdirplus` only on request: with timeouts of 0, the kernel fetches all attributes again.
+//! * `FUSE_POSIX_ACL` only where the kernel is to check permissions. It implies `default_permissions`.
 //!
-//! Not selected: `O_TRUNC` as part of the open (the kernel sends a `setattr` after it), and
-//! `FUSE_POSIX_ACL` (the kernel would then check mode bits and access control lists itself; without
-//! it, the minister gets both attributes of such lists and checks them: docs/design/metadata.md).
+//! Not selected: `O_TRUNC` as part of the open (the kernel sends a `setattr` after it).
+
+use std::io;
 
 use fuser::{InitFlags, KernelConfig};
 
-use crate::options::IoMode;
+use crate::options::{IoMode, Permissions};
 
 /// Maximum size of a write: one frame of the data path.
 const WRITE_BYTES_MAX: u32 = ministry_types::limits::DATA_FRAME_BYTES_MAX as u32;
@@ -42,6 +43,7 @@ pub(crate) struct Tuning {
     /// Listings with attributes.
     pub(crate) readdirplus: bool,
     pub(crate) io: IoMode,
+    pub(crate) permissions: Permissions,
 }
 
 fn wanted(tuning: &Tuning) -> InitFlags {
@@ -59,6 +61,11 @@ fn wanted(tuning: &Tuning) -> InitFlags {
         | FUSE_HAS_SYNCFS
         | InitFlags::FUSE_EXPORT_SUPPORT;
     flags.set(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP, tuning.io != IoMode::Buffered);
+    flags.set(
+        InitFlags::FUSE_POSIX_ACL,
+        matches!(tuning.permissions, Permissions::Kernel | Permissions::Idmap),
+    );
+    flags.set(InitFlags::FUSE_ALLOW_IDMAP, tuning.permissions == Permissions::Idmap);
     if tuning.readdirplus {
         flags |= InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_READDIRPLUS_AUTO;
     }
@@ -66,7 +73,12 @@ fn wanted(tuning: &Tuning) -> InitFlags {
 }
 
 /// Selects capabilities. Leaves out those that an older kernel does not support.
-pub(crate) fn negotiate(config: &mut KernelConfig, tuning: &Tuning) {
+pub(crate) fn negotiate(config: &mut KernelConfig, tuning: &Tuning) -> io::Result<()> {
+    // Without these, nobody would check permissions.
+    let needed = wanted(tuning) & (InitFlags::FUSE_POSIX_ACL | InitFlags::FUSE_ALLOW_IDMAP);
+    config
+        .add_capabilities(needed)
+        .map_err(|_| io::Error::other("permissions=idmap needs Linux 6.12 and allow_other"))?;
     for flag in wanted(tuning).iter() {
         if config.add_capabilities(flag).is_err() {
             tracing::debug!(?flag, "the kernel does not support this capability");
@@ -82,6 +94,7 @@ pub(crate) fn negotiate(config: &mut KernelConfig, tuning: &Tuning) {
     if let Err(nearest) = config.set_max_background(tuning.max_background) {
         let _ = config.set_max_background(nearest);
     }
+    Ok(())
 }
 
 /// Returns whether reads and writes use the page cache, and logs what is weaker than usual.
@@ -114,7 +127,12 @@ mod tests {
 
     #[test]
     fn nothing_that_would_hide_the_changes_of_other_clients_is_chosen() {
-        let flags = wanted(&Tuning { max_background: 64, readdirplus: true, io: IoMode::Auto });
+        let flags = wanted(&Tuning {
+            max_background: 64,
+            readdirplus: true,
+            io: IoMode::Auto,
+            permissions: Permissions::Minister,
+        });
         assert!(flags.contains(InitFlags::FUSE_AUTO_INVAL_DATA));
         let never = InitFlags::FUSE_WRITEBACK_CACHE
             | InitFlags::FUSE_EXPLICIT_INVAL_DATA
@@ -127,20 +145,35 @@ mod tests {
 
     #[test]
     fn umask_and_lists_are_left_to_the_minister_and_handles_are_found_again() {
-        let flags = wanted(&Tuning { max_background: 64, readdirplus: true, io: IoMode::Auto });
+        let flags = wanted(&Tuning {
+            max_background: 64,
+            readdirplus: true,
+            io: IoMode::Auto,
+            permissions: Permissions::Minister,
+        });
         assert!(flags.contains(InitFlags::FUSE_DONT_MASK | InitFlags::FUSE_EXPORT_SUPPORT));
         assert!(!flags.contains(InitFlags::FUSE_POSIX_ACL), "the kernel would judge");
     }
 
     #[test]
     fn the_kernel_keeps_no_locks_to_itself() {
-        let flags = wanted(&Tuning { max_background: 64, readdirplus: true, io: IoMode::Auto });
+        let flags = wanted(&Tuning {
+            max_background: 64,
+            readdirplus: true,
+            io: IoMode::Auto,
+            permissions: Permissions::Minister,
+        });
         assert!(flags.contains(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS));
     }
 
     #[test]
     fn listings_with_attributes_are_asked_for_only_where_wanted() {
-        let flags = wanted(&Tuning { max_background: 64, readdirplus: false, io: IoMode::Auto });
+        let flags = wanted(&Tuning {
+            max_background: 64,
+            readdirplus: false,
+            io: IoMode::Auto,
+            permissions: Permissions::Minister,
+        });
         assert!(!flags.contains(InitFlags::FUSE_DO_READDIRPLUS));
     }
 }

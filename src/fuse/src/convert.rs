@@ -87,7 +87,7 @@ pub(crate) fn file_attributes(attributes: &Attributes) -> FileAttr {
 }
 
 /// Fields of a `setattr` request.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct SetFields {
     pub(crate) mode: Option<u32>,
     pub(crate) uid: Option<u32>,

@@ -35,7 +35,7 @@ impl MinistryFilesystem {
     ) {
         let call = self.call("getattr", req, ino);
         let walk = self.adapter.path_walks.end(req.pid());
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         if let Some(node) = self.node(ino) {
             let work = move |adapter: Arc<Adapter>| async move {
                 Ok(adapter.look_up_node(who, &node, b".").await?)
@@ -56,7 +56,7 @@ impl MinistryFilesystem {
     }
 
     pub(crate) fn serve_lookup(&self, req: &Request, (number, name): Place, reply: ReplyEntry) {
-        let (call, who) = (self.call("lookup", req, number), Requester::of(req));
+        let (call, who) = (self.call("lookup", req, number), self.who(req, self.inode(number)));
         let (parent, thread) = (call.inode, call.thread);
         let work = move |adapter: Arc<Adapter>| async move {
             let ticket = adapter.timeouts.names_ticket(parent);
@@ -106,7 +106,7 @@ impl MinistryFilesystem {
         reply: ReplyEmpty,
     ) {
         let call = self.call(if is_directory { "rmdir" } else { "unlink" }, req, number);
-        let (who, walk) = (Requester::of(req), self.adapter.path_walks.end(req.pid()));
+        let (who, walk) = (self.who(req, call.inode), self.adapter.path_walks.end(req.pid()));
         self.serve_empty(call, reply, move |adapter| async move {
             let (parent, name) = (call.inode, name.as_bytes());
             let _changes = adapter.timeouts.change_named(&[(parent, name)], &walk);
@@ -121,7 +121,7 @@ impl MinistryFilesystem {
 
     pub(crate) fn serve_rename(
         &self,
-        req: &Request,
+        (req, whiteout): (&Request, Option<fuser::Owner>),
         (old, new): (Place, Place),
         flags: RenameFlags,
         reply: ReplyEmpty,
@@ -130,13 +130,17 @@ impl MinistryFilesystem {
             return reply.error(fuser::Errno::EROFS);
         }
         let call = self.call("rename", req, old.0);
-        let (who, walk) = (Requester::of(req), self.adapter.path_walks.end(req.pid()));
+        let (who, walk) = (self.who(req, call.inode), self.adapter.path_walks.end(req.pid()));
         let (parent, new_parent) = (call.inode, self.inode(new.0));
+        let who = self.also_at(whiteout.map_or(who, |owner| who.creating(owner)), new_parent);
         self.serve_empty(call, reply, move |adapter| async move {
             let mode = convert::rename_mode(flags)?;
             let (from, to) = ((parent, old.1.as_bytes()), (new_parent, new.1.as_bytes()));
             let (timeouts, is_exchange) = (&adapter.timeouts, mode == RenameMode::Exchange);
             let _changes = (timeouts.change(new_parent), timeouts.change_named(&[from, to], &walk));
+            let _unsent = Vec::from_iter(
+                walk.objects().chain([new_parent]).map(|of| adapter.shared.change(of)),
+            );
             let moves = &[(from, to), (to, from)][..=usize::from(is_exchange)];
             let failed = |error: &FsError| adapter.note_failure(call.thread, *error);
             timeouts.before_rename(moves, call.thread, &walk).await.inspect_err(failed)?;

@@ -21,6 +21,8 @@ pub(crate) enum Failure {
 pub(crate) enum MountFailure {
     /// The kernel sent a handle that is not open.
     BadHandle,
+    /// It has lost changes or locks in a crash of the mount.
+    LostHandle,
     /// Too many open files in this mount.
     TooManyOpen,
     /// The target of a conditional replace has another version.
@@ -45,6 +47,7 @@ impl Failure {
         match self {
             Failure::Fs(error) => Errno::from_i32(error.errno().0),
             Failure::Mount(MountFailure::BadHandle) => Errno::EBADF,
+            Failure::Mount(MountFailure::LostHandle) => Errno::EIO,
             Failure::Mount(MountFailure::TooManyOpen) => Errno::ENFILE,
             Failure::Mount(MountFailure::Mismatch) => Errno::from_i32(libc::ECANCELED),
         }
@@ -59,7 +62,7 @@ impl Failure {
                 | FsError::TooManyOpenFiles
                 | FsError::LocksLost,
             )
-            | Failure::Mount(MountFailure::TooManyOpen) => Level::WARN,
+            | Failure::Mount(MountFailure::TooManyOpen | MountFailure::LostHandle) => Level::WARN,
             Failure::Fs(FsError::Stale | FsError::NoSpace) => Level::DEBUG,
             Failure::Fs(_) | Failure::Mount(MountFailure::Mismatch) => Level::TRACE,
         }

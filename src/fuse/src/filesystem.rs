@@ -37,9 +37,9 @@ use crate::capabilities;
 use crate::convert::{self, SetFields, XattrReply};
 use crate::directory::{COOKIE_DOT, COOKIE_DOT_DOT, fill};
 use crate::failure::Failure;
+use crate::inode_flags;
 use crate::ioctl::SYNC_MOUNT;
 use crate::locks::{self, Asked};
-use crate::requester::Requester;
 use crate::service::{GENERATION, MinistryFilesystem, TIME_TO_LIVE};
 use crate::syncs::SYNCFS;
 
@@ -47,15 +47,15 @@ impl MinistryFilesystem {
     fn make(
         &self,
         operation: &'static str,
-        req: &Request,
+        (req, owner): (&Request, Owner),
         (parent, name): (INodeNo, &OsStr),
         new: NewObject,
         reply: ReplyEntry,
     ) {
         let (call, number) = (self.call(operation, req, parent), parent);
-        let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
+        let (who, parent, name) = (self.who(req, call.inode), self.inode(parent), owned(name));
         self.serve_entry(call, reply, move |adapter| async move {
-            let made = adapter.calls_of(who).create(parent, &name, &new).await?;
+            let made = adapter.calls_of(who.creating(owner)).create(parent, &name, &new).await?;
             adapter.known_directories.replied(number, OsStr::from_bytes(&name), &made);
             Ok(made)
         });
@@ -68,7 +68,7 @@ fn owned(name: &OsStr) -> Vec<u8> {
 
 impl Filesystem for MinistryFilesystem {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
-        capabilities::negotiate(config, &self.tuning);
+        capabilities::negotiate(config, &self.tuning)?;
         self.adapter
             .pages
             .set_buffered(capabilities::is_buffered(config.capabilities(), self.tuning.io));
@@ -76,7 +76,7 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn interrupt(&self, _req: &Request, request: RequestId) -> Result<(), Errno> {
-        self.interrupts.interrupt(request.0);
+        self.gate.interrupts.interrupt(request.0);
         Ok(())
     }
 
@@ -89,6 +89,7 @@ impl Filesystem for MinistryFilesystem {
         self.adapter.snapshots.forget(self.inode(ino), nlookup);
         self.adapter.known_inodes.forget(self.inode(ino), nlookup);
         self.adapter.special_files.forget(self.inode(ino), nlookup);
+        self.gate.pass();
     }
 
     fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
@@ -132,7 +133,7 @@ impl Filesystem for MinistryFilesystem {
         reply: ReplyAttr,
     ) {
         let call = self.call("setattr", req, ino);
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         let fields = SetFields { mode, uid, gid, size, atime, mtime, clears_set_ids };
         let work = move |adapter: Arc<Adapter>| async move {
             let attributes = adapter.set_attributes(who, inode, fields, fh).await?;
@@ -145,7 +146,7 @@ impl Filesystem for MinistryFilesystem {
 
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
         let call = self.call("readlink", req, ino);
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             Ok(match adapter.snapshots.find(inode) {
                 Some(node) => node.readlink(who).await?,
@@ -163,7 +164,7 @@ impl Filesystem for MinistryFilesystem {
         mode: u32,
         umask: u32,
         rdev: u32,
-        _owner: Owner,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
         let kind = FileKind::from_mode(mode)
@@ -172,7 +173,7 @@ impl Filesystem for MinistryFilesystem {
         let device = u64::from(rdev);
         let NewMode { permissions, umask } = convert::new_mode(mode, umask);
         let new = NewObject { kind, device, umask, ..NewObject::file(permissions) };
-        self.make("mknod", req, (parent, name), new, reply);
+        self.make("mknod", (req, owner), (parent, name), new, reply);
     }
 
     fn mkdir(
@@ -182,12 +183,12 @@ impl Filesystem for MinistryFilesystem {
         name: &OsStr,
         mode: u32,
         umask: u32,
-        _owner: Owner,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
         let NewMode { permissions, umask } = convert::new_mode(mode, umask);
         let new = NewObject { umask, ..NewObject::directory(permissions) };
-        self.make("mkdir", req, (parent, name), new, reply);
+        self.make("mkdir", (req, owner), (parent, name), new, reply);
     }
 
     fn symlink(
@@ -196,11 +197,11 @@ impl Filesystem for MinistryFilesystem {
         parent: INodeNo,
         link_name: &OsStr,
         target: &Path,
-        _owner: Owner,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
         let new = NewObject::symlink(target.as_os_str().as_bytes());
-        self.make("symlink", req, (parent, link_name), new, reply);
+        self.make("symlink", (req, owner), (parent, link_name), new, reply);
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -219,11 +220,11 @@ impl Filesystem for MinistryFilesystem {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
-        _owner: Option<Owner>,
+        owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let places = ((parent, name.to_owned()), (newparent, newname.to_owned()));
-        self.serve_rename(req, places, flags, reply);
+        self.serve_rename((req, owner), places, flags, reply);
     }
 
     fn link(
@@ -240,10 +241,11 @@ impl Filesystem for MinistryFilesystem {
             (None, None) => {}
         }
         let call = self.call("link", req, ino);
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         let (parent, name) = (self.inode(newparent), owned(newname));
+        let who = self.also_at(who, parent);
         self.serve_entry(call, reply, move |adapter| async move {
-            let _change = adapter.timeouts.change(parent);
+            let _change = (adapter.timeouts.change(parent), adapter.shared.change(parent));
             adapter.client.link(&who.caller(), inode, parent, &name).await
         });
     }
@@ -257,7 +259,7 @@ impl Filesystem for MinistryFilesystem {
         reply: ReplyOpen,
     ) {
         let call = self.opening_call("open", req, ino, flags);
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         let opening = convert::opening(flags.0);
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.sync_before_open(call, flags).await?;
@@ -275,15 +277,15 @@ impl Filesystem for MinistryFilesystem {
         umask: u32,
         flags: i32,
         _kill_suid_gid: bool,
-        _owner: Owner,
+        owner: Owner,
         reply: ReplyCreate,
     ) {
         let call = self.call("create", req, parent);
-        let (who, parent, name) = (Requester::of(req), self.inode(parent), owned(name));
+        let (who, parent, name) = (self.who(req, call.inode), self.inode(parent), owned(name));
         let mode = convert::new_mode(mode, umask);
         let opening = convert::opening(flags);
         let work = move |adapter: Arc<Adapter>| async move {
-            adapter.create(who, parent, Some(&name), mode, opening).await
+            adapter.create(who.creating(owner), parent, Some(&name), mode, opening).await
         };
         self.serve(call, reply, work, |reply, (shown, opened)| {
             reply.created(&TIME_TO_LIVE, &shown, GENERATION, opened.number, opened.flags);
@@ -298,13 +300,13 @@ impl Filesystem for MinistryFilesystem {
         umask: u32,
         flags: i32,
         _kill_suid_gid: bool,
-        _owner: Owner,
+        owner: Owner,
         reply: ReplyCreate,
     ) {
-        let (call, who) = (self.call("tmpfile", req, parent), Requester::of(req));
+        let (call, who) = (self.call("tmpfile", req, parent), self.who(req, self.inode(parent)));
         let (mode, opening) = (convert::new_mode(mode, umask), convert::opening(flags));
         let work = move |adapter: Arc<Adapter>| async move {
-            adapter.create(who, call.inode, None, mode, opening).await
+            adapter.create(who.creating(owner), call.inode, None, mode, opening).await
         };
         self.serve(call, reply, work, |reply, (shown, opened)| {
             reply.created(&TIME_TO_LIVE, &shown, GENERATION, opened.number, opened.flags);
@@ -350,7 +352,7 @@ impl Filesystem for MinistryFilesystem {
         reply: ReplyWrite,
     ) {
         let call = self.call("write", req, ino);
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         // fuser reuses this buffer for the next request.
         let data = Bytes::copy_from_slice(data);
         let status = convert::status_flags(flags.0);
@@ -480,7 +482,7 @@ impl Filesystem for MinistryFilesystem {
     fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let call = self.opening_call("opendir", req, ino, flags);
         let walk = self.adapter.path_walks.end(req.pid());
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             if let Some(node) = adapter.snapshots.find(inode) {
                 // Its listing needs no state.
@@ -607,14 +609,16 @@ impl Filesystem for MinistryFilesystem {
         }
         let call = self.call("fsyncdir", req, ino);
         let inode = self.inode(ino);
-        self.serve_empty(call, reply, move |adapter| async move {
-            adapter.client.fsync_directory(inode).await
-        });
+        self.serve_empty(
+            call,
+            reply,
+            move |adapter| async move { adapter.sync_directory(inode).await },
+        );
     }
 
     fn syncfs(&self, req: &Request, ino: INodeNo, reply: ReplyEmpty) {
         let call = self.call(SYNCFS, req, ino);
-        self.serve_empty(call, reply, |adapter| async move { adapter.client.sync_all().await });
+        self.serve_empty(call, reply, |adapter| async move { adapter.sync_all().await });
     }
 
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
@@ -662,22 +666,25 @@ impl Filesystem for MinistryFilesystem {
         reply: ReplyEmpty,
     ) {
         let call = self.call("setxattr", req, ino);
-        let (who, inode, name) = (Requester::of(req), self.inode(ino), owned(name));
+        let (who, inode, name) = (self.who(req, call.inode), self.inode(ino), owned(name));
         let value = Bytes::copy_from_slice(value);
         self.serve_empty(call, reply, move |adapter| async move {
             let mode = convert::xattr_mode(flags)?;
             if name == REPLACE_XATTR {
-                return Box::pin(adapter.replace(&who.caller(), inode, &value)).await;
+                return Box::pin(adapter.replace(&who.own_caller(), inode, &value)).await;
             }
             adapter.timeouts.before_setxattr(inode, &name, &value).await;
-            Ok(adapter.client.setxattr(&who.caller(), inode, &name, value, mode).await?)
+            Ok(adapter
+                .client
+                .setxattr(&adapter.xattr_caller(who, inode, &name), inode, &name, value, mode)
+                .await?)
         });
     }
 
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let call = self.call("getxattr", req, ino);
         let walk = self.adapter.path_walks.end(req.pid());
-        let (who, inode, name) = (Requester::of(req), self.inode(ino), owned(name));
+        let (who, inode, name) = (self.who(req, call.inode), self.inode(ino), owned(name));
         let work = move |adapter: Arc<Adapter>| async move {
             if let Some(node) = adapter.snapshots.find(inode) {
                 return Ok(convert::xattr_reply(node.getxattr(who, &name).await?, size)?);
@@ -696,12 +703,12 @@ impl Filesystem for MinistryFilesystem {
     fn listxattr(&self, req: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
         let call = self.call("listxattr", req, ino);
         let walk = self.adapter.path_walks.end(req.pid());
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             if let Some(node) = adapter.snapshots.find(inode) {
                 return Ok(convert::xattr_reply(node.listxattr(who).await?, size)?);
             }
-            let names = match adapter.client.listxattr(&who.caller(), inode).await {
+            let names = match adapter.client.listxattr(&who.named_caller(), inode).await {
                 Err(FsError::Stale) if adapter.has_lost_xattrs(inode, &walk) => Vec::new(),
                 other => other?,
             };
@@ -712,16 +719,16 @@ impl Filesystem for MinistryFilesystem {
 
     fn removexattr(&self, req: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let call = self.call("removexattr", req, ino);
-        let (who, inode, name) = (Requester::of(req), self.inode(ino), owned(name));
+        let (who, inode, name) = (self.who(req, call.inode), self.inode(ino), owned(name));
         self.serve_empty(call, reply, move |adapter| async move {
-            adapter.client.removexattr(&who.caller(), inode, &name).await
+            adapter.client.removexattr(&adapter.xattr_caller(who, inode, &name), inode, &name).await
         });
     }
 
     fn access(&self, req: &Request, ino: INodeNo, mask: AccessFlags, reply: ReplyEmpty) {
         let call = self.call("access", req, ino);
         let walk = self.adapter.path_walks.end(req.pid());
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         let mask = mask.bits() as u32;
         self.serve_empty(call, reply, move |adapter| async move {
             match adapter.snapshots.find(inode) {
@@ -739,13 +746,25 @@ impl Filesystem for MinistryFilesystem {
         flags: IoctlFlags,
         cmd: u32,
         in_data: &[u8],
-        _out_size: u32,
+        out_size: u32,
         reply: ReplyIoctl,
     ) {
         if cmd == SYNC_MOUNT {
-            let work = |adapter: Arc<Adapter>| async move { Ok(adapter.client.sync_all().await?) };
+            let work = |adapter: Arc<Adapter>| async move { Ok(adapter.sync_all().await?) };
             return self
                 .serve(self.call(SYNCFS, req, ino), reply, work, |reply, ()| reply.ioctl(0, &[]));
+        }
+        if let Some(operation) = inode_flags::operation(cmd) {
+            let call = self.call(operation, req, ino);
+            let (who, argument) = (self.who(req, call.inode), in_data.to_vec());
+            let work = move |adapter: Arc<Adapter>| async move {
+                Ok(adapter.flags_ioctl(who, call.inode, cmd, &argument).await?)
+            };
+            return self.serve(call, reply, work, move |reply, word| {
+                let mut answer = word.to_ne_bytes().to_vec();
+                answer.resize(out_size as usize, 0);
+                reply.ioctl(0, &answer);
+            });
         }
         if flags.contains(IoctlFlags::FUSE_IOCTL_DIR) || self.node(ino).is_some() {
             return reply.error(Errno::ENOTTY);
@@ -781,7 +800,7 @@ impl Filesystem for MinistryFilesystem {
         reply: ReplyEmpty,
     ) {
         let call = self.call("fallocate", req, ino);
-        let (who, inode) = (Requester::of(req), self.inode(ino));
+        let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         self.serve_empty(call, reply, move |adapter| async move {
             adapter.fallocate(who, inode, fh, offset, length, mode).await
         });
@@ -826,7 +845,7 @@ impl Filesystem for MinistryFilesystem {
             return reply.error(Errno::EXDEV);
         }
         let call = self.call("copy_file_range", req, ino_in);
-        let who = Requester::of(req);
+        let who = self.who(req, call.inode);
         let from = (self.inode(ino_in), fh_in, offset_in);
         let to = (self.inode(ino_out), fh_out, offset_out);
         let work = move |adapter: Arc<Adapter>| async move {
@@ -842,13 +861,12 @@ fn asked_lock(
     (first, last): (u64, u64),
     (word, pid, sleeps): (i32, u32, bool),
 ) -> Asked {
-    let who = Requester::of(req);
     Asked {
         // Locks need no permission: it was checked at open.
         caller: Caller::root(),
-        thread: who.thread(),
+        thread: req.pid(),
         inode,
-        handle,
+        handle: handle.0,
         owner: ministry_types::locks::LockOwner { number: owner.0, kind: LockKind::Posix },
         range: LockRange { first, last },
         word,

@@ -100,6 +100,12 @@ impl KnownInodes {
         })
     }
 
+    /// Returns the last group, unless its members have fewer permissions than the others.
+    pub(crate) fn helpful_group(&self, inode: InodeId) -> Option<u32> {
+        let last = self.as_removed(inode)?;
+        (last.permissions & !(last.permissions >> 3) & 0o7 == 0).then_some(last.gid)
+    }
+
     /// Returns the size in the last reply.
     pub(crate) fn size(&self, inode: InodeId) -> Option<u64> {
         self.table.lock().get(&inode).map(|known| known.size)

@@ -66,6 +66,7 @@ impl CallsOf<'_> {
     {
         let Caller { uid, gid, .. } = self.who.caller_without_groups();
         let mut is_tentative = uid != 0
+            && !self.who.is_checked()
             && mask.is_some_and(|mask| self.known.may_permit(inode, uid, gid, mask))
             && !self.refusals.contains(uid, inode);
         loop {
@@ -132,13 +133,25 @@ impl CallsOf<'_> {
         exclusive: bool,
     ) -> Result<(Attributes, FileHandle), FsError> {
         let call = |caller: Caller| async move {
-            // Another mount may just have created the file, with set-id bits that a truncation concerns.
-            let only_new = exclusive || (flags.truncate && caller.has_unknown_groups());
+            // Another mount may just have created the file, with set-id bits that a truncation concerns. The kernel
+            // has not checked it then.
+            let only_new = exclusive
+                || self.who.is_checked()
+                || (flags.truncate && caller.has_unknown_groups());
             match self.client.create_and_open(&caller, parent, name, mode, flags, only_new).await {
                 Err(FsError::Exists) if only_new != exclusive => {
-                    let real = self.who.caller();
-                    Box::pin(self.client.create_and_open(&real, parent, name, mode, flags, false))
-                        .await
+                    let real = self.who.own_caller();
+                    match Box::pin(
+                        self.client.create_and_open(&real, parent, name, mode, flags, false),
+                    )
+                    .await
+                    {
+                        // The kernel looks the name up again.
+                        Err(FsError::PermissionDenied) if self.who.is_checked() => {
+                            Err(FsError::Stale)
+                        }
+                        result => result,
+                    }
                 }
                 result => result,
             }

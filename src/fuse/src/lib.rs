@@ -5,8 +5,8 @@
 //!
 //! # Invariants
 //!
-//! * **Only the minister checks permissions.** The kernel checks none (`default_permissions` is
-//!   never set). Each request carries the user, groups and capabilities of the process.
+//! * **The minister checks permissions**, with the user, groups and capabilities of the process. Where
+//!   `/proc` cannot show these, the kernel checks them, and the minister only the grant (`requester`).
 //! * **Mounts are coherent.** The kernel caches names and attributes only on request, and within
 //!   a lease (`kernel_cache`). Reads and writes bypass the page cache, except on old kernels.
 //!   `pages` keeps that cache coherent. Inode numbers are Ministry's
@@ -25,19 +25,23 @@
 //! space beyond the end of a file. `SEEK_DATA` and `SEEK_HOLE` ignore pages of a mapping that were
 //! not written back.
 
-mod abort_guard;
+pub mod abort_guard;
 mod access_times;
 mod adapter;
 mod caller_thread;
 mod capabilities;
 mod common_owner;
+pub mod connection;
 mod convert;
 mod directory;
 mod entries;
 mod failure;
 mod filesystem;
 mod fusermount;
+mod gate;
 mod handles;
+mod handover;
+mod inode_flags;
 mod inode_map;
 mod interrupts;
 mod ioctl;
@@ -61,12 +65,14 @@ mod rename_races;
 mod replace;
 mod requester;
 mod service;
+mod shared_state;
 mod snapshot_nodes;
 mod snapshots;
 mod special_files;
 mod syncs;
 mod view;
 
+pub use handover::{Carried, Parked};
 pub use ioctl::sync_mount;
-pub use mount::{Mount, MountError, Unmount, remount, unmount_path};
-pub use options::{IoMode, KernelCache, MountOptions};
+pub use mount::{Mount, MountError, Standby, Unmount, remount, unmount_path};
+pub use options::{IoMode, KernelCache, MountOptions, Permissions};

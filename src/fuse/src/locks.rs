@@ -15,6 +15,7 @@ use fuser::FileHandle as Number;
 use ministry_client::{LockConflict, LockRequest, WaitFor};
 use ministry_types::locks::{CLOSING_FOR, HeldLock, LockKind, LockMode, LockOwner, LockRange};
 use ministry_types::{Caller, FsError, InodeId};
+use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::adapter::Adapter;
 use crate::caller_thread;
 use crate::failure::Failure;
+use crate::shared_state::Risk;
 
 /// How long a request ignores signals, so that a program with frequent ones gets a free lock.
 const UNINTERRUPTED: Duration = Duration::from_millis(50);
@@ -35,13 +37,13 @@ const CLOSING: [Duration; 3] =
 const CLOSING_BEFORE_QUESTION: Duration = Duration::from_millis(1);
 
 /// A lock request of the kernel.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Asked {
     pub(crate) caller: Caller,
     /// The thread that waits for the reply.
     pub(crate) thread: u32,
     pub(crate) inode: InodeId,
-    pub(crate) handle: Number,
+    pub(crate) handle: u64,
     /// The open file or process that owns the lock.
     pub(crate) owner: LockOwner,
     pub(crate) range: LockRange,
@@ -93,8 +95,28 @@ impl Asked {
 }
 
 impl Adapter {
+    /// Records for a crash whether a handle has locks, and returns that.
+    pub(crate) fn note_locks(&self, number: Number) -> bool {
+        let Ok(open) = self.files.get(number) else { return false };
+        // So that an earlier look cannot be stored later.
+        let _one_at_a_time = open.regions.lock();
+        let has_locks = self.client.has_locks(&open.file);
+        self.shared.set_risk(number, Risk::Locks, has_locks);
+        has_locks
+    }
+
     /// Acquires, changes or releases locks.
     pub(crate) async fn set_lock(
+        &self,
+        asked: Asked,
+        interrupted: &CancellationToken,
+    ) -> Result<(), Failure> {
+        let (number, result) = (Number(asked.handle), self.change_lock(asked, interrupted).await);
+        self.note_locks(number);
+        result
+    }
+
+    async fn change_lock(
         &self,
         asked: Asked,
         interrupted: &CancellationToken,
@@ -110,7 +132,7 @@ impl Adapter {
             true => WaitFor::Lock { find_deadlock: asked.is_for_process().await },
         };
         let (handle, converts) = {
-            let open = self.files.get(asked.handle)?;
+            let open = self.files.get(Number(asked.handle))?;
             (
                 open.file.id(),
                 asked.owner.kind == LockKind::Flock && self.client.has_locks(&open.file),
@@ -206,7 +228,7 @@ impl Adapter {
     /// Returns the lock that conflicts with a request. `flock` has no such call.
     pub(crate) async fn test_lock(&self, asked: Asked) -> Result<Option<HeldLock>, Failure> {
         let mode = mode_of(asked.word)?.ok_or(FsError::Invalid)?;
-        let handle = self.files.get(asked.handle)?.file.id();
+        let handle = self.files.get(Number(asked.handle))?.file.id();
         let request = asked.request(handle, mode, WaitFor::Nothing);
         let held = self.client.test_lock(&asked.caller, &request).await?;
         // Locks of this mount have a process id. Only for these can a close be in progress.

@@ -14,6 +14,9 @@
 //! pages are written back, which the runtime must serve meanwhile. So it runs on a thread for
 //! blocking work.
 
+mod replay;
+mod standby;
+
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -22,7 +25,6 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fuser::{Config, Session, SessionACL};
 use ministry_client::{Client, SnapshotView};
 use ministry_types::text::PathText;
 use rustix::mount::UnmountFlags;
@@ -30,25 +32,15 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::abort_guard::AbortGuard;
-use crate::access_times;
+pub use self::standby::Standby;
 use crate::adapter::Adapter;
-use crate::capabilities::Tuning;
-use crate::fusermount;
-use crate::kernel_cache::KernelTimeouts;
+use crate::connection::{Connection, FUSE_DEVICE};
+use crate::gate::Gate;
+use crate::handover::Parked;
 use crate::mount_table::{self, FILE_SYSTEM_TYPE, MountEntry};
-use crate::observer::Observer;
-use crate::options::MountOptions;
-use crate::pages::{Kernel, Pages};
+use crate::options::{MountOptions, Permissions};
 use crate::profile::Profiler;
-use crate::service::MinistryFilesystem;
-use crate::snapshot_nodes::SnapshotNodes;
-
-const FUSE_DEVICE: &str = "/dev/fuse";
-
-/// Number of threads that read requests. Two are enough, because they only pass requests to the
-/// runtime. More would slow down a single caller.
-const THREADS: usize = 2;
+use crate::{fusermount, requester};
 
 /// Why a mount failed.
 #[derive(Debug, thiserror::Error)]
@@ -102,9 +94,9 @@ pub enum MountError {
         /// The reason.
         source: io::Error,
     },
-    /// A thread could not be started, or the mount table could not be read.
-    #[error("cannot serve the mount: {0}")]
-    Serve(io::Error),
+    /// The kernel cannot check permissions as asked.
+    #[error("{0}")]
+    Permissions(&'static str),
 }
 
 /// How to unmount a mount that is in use.
@@ -126,7 +118,9 @@ pub struct Mount {
     adapter: Arc<Adapter>,
     profiler: Arc<Profiler>,
     ended: watch::Receiver<Option<Result<(), String>>>,
-    _follows_options: AbortOnDropHandle<()>,
+    gate: Arc<Gate>,
+    connection: Connection,
+    _tasks: [AbortOnDropHandle<()>; 2],
 }
 
 /// Identifies a mount, so that no other mount at the same path is confused with it.
@@ -155,60 +149,35 @@ impl Mount {
         runtime: &Handle,
     ) -> Result<Mount, MountError> {
         let path = check_mount_point(&options.mount_point)?;
-        let tuning = Tuning {
-            max_background: options.max_background,
-            readdirplus: options.readdirplus,
-            io: options.io,
-        };
-        let pages = Pages::new(&client, runtime, options.kernel_cache);
-        let timeouts = KernelTimeouts::new(&client, &pages, options, runtime);
-        let adapter = Arc::new(Adapter::new(
-            client,
-            options.view(),
-            pages,
-            timeouts,
-            SnapshotNodes::new(snapshot),
-        ));
-        let profiler = Arc::new(Profiler::default());
-        let observer = Observer::new(options, Arc::clone(&profiler));
-        let filesystem =
-            MinistryFilesystem::new(Arc::clone(&adapter), runtime.clone(), observer, tuning);
+        let permissions = choose_permissions(&client, options)?;
         let device = if rustix::process::geteuid().is_root() {
             mount_directly(&path, options)?
         } else {
             mount_by_program(&path, options)?
         };
-        let session = begin_session(filesystem, device, &path, options)?;
-        adapter.known_directories.kernel.get_or_init(|| session.notifier());
-        adapter.timeouts.connect(session.notifier());
-        let entry = mount_table::find(&path).map_err(MountError::Serve)?;
-        if let Some(entry) = &entry {
-            adapter.client.set_access_rules(access_times::rules(entry));
-        }
-        let device = entry.map(|entry| entry.device()).unwrap_or_default();
-        let place = Place { path, device };
-        set_read_ahead(&place.device, options.read_ahead_kib);
-        let (end, ended) = watch::channel(None);
-        let device = place.device.clone();
-        let serve = move || {
-            let guard = AbortGuard::start(&device).inspect_err(|error| {
-tracing::info!(%error, "if this process is killed, the mount may need 'umount --force'");
-});
-            let result = session.run().map_err(|error| error.to_string());
-            if let Err(error) = &result {
-                tracing::error!(error, "the mount has failed");
-            }
-            drop(guard);
-            end.send_replace(Some(result));
-        };
-        let spawned = std::thread::Builder::new().name("mount".to_owned()).spawn(serve);
-        if let Err(error) = spawned {
-            place.take_out_of_sight();
-            return Err(MountError::Serve(error));
-        }
-        let follow = access_times::follow(adapter.client.clone(), place.clone());
-        let follows_options = AbortOnDropHandle::new(runtime.spawn(follow));
-        Ok(Mount { place, adapter, profiler, ended, _follows_options: follows_options })
+        let options = MountOptions { mount_point: path.clone(), permissions, ..options.clone() };
+        let begun =
+            Standby::first(client, snapshot, &options, runtime, device).and_then(Standby::serve);
+        begun.map_err(|source| {
+            // No process serves the mount, so every access would fail.
+            let _ = unmount_path(&path, Unmount::Lazily);
+            MountError::Refused { path, source }
+        })
+    }
+
+    /// Returns what another process needs for [`Standby::resume`].
+    pub fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    /// Prepares an upgrade. Somebody must make calls on the mount meanwhile.
+    pub async fn park(&self) -> io::Result<Parked> {
+        Parked::begin(&self.adapter, &self.gate).await
+    }
+
+    /// Returns whether an earlier process has lost changes, and no sync of the mount has reported that.
+    pub fn take_loss(&self) -> bool {
+        self.adapter.shared.take_mount_loss()
     }
 
     /// Returns the mount point, without symbolic links.
@@ -295,6 +264,26 @@ pub fn unmount_path(path: &Path, how: Unmount) -> io::Result<()> {
     }
 }
 
+/// Never returns [`Permissions::Auto`].
+fn choose_permissions(client: &Client, options: &MountOptions) -> Result<Permissions, MountError> {
+    let shows_other_owners = options.uid.or(options.gid).or(client.common_user()).is_some();
+    match options.permissions {
+        Permissions::Auto if shows_other_owners || requester::sees_all_callers() => {
+            Ok(Permissions::Minister)
+        }
+        Permissions::Auto => Ok(Permissions::Kernel),
+        Permissions::Kernel | Permissions::Idmap if shows_other_owners => {
+            Err(MountError::Permissions(
+                "with uid=, gid= or --all-squash, the kernel does not see the real owners: use permissions=minister",
+            ))
+        }
+        Permissions::Idmap if client.maps_ids() => Err(MountError::Permissions(
+            "a grant that squashes or maps users must know each caller: use permissions=kernel",
+        )),
+        chosen => Ok(chosen),
+    }
+}
+
 fn check_mount_point(path: &Path) -> Result<PathBuf, MountError> {
     let error = |source| MountError::MountPoint { path: path.to_owned(), source };
     let real = path.canonicalize().map_err(error)?;
@@ -310,37 +299,6 @@ fn open_device() -> Result<File, MountError> {
     options.open(FUSE_DEVICE).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => MountError::NoDevice,
         _ => MountError::Device(error),
-    })
-}
-
-fn session_config(options: &MountOptions) -> Config {
-    let mut config = Config::default();
-    config.acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
-    config.n_threads = Some(THREADS);
-    // Gives each thread its own queue if the device can be opened again. `fusermount3` may be able
-    // to open it even if its user is not.
-    config.clone_fd = open_device().is_ok();
-    config
-}
-
-/// Negotiates the capabilities with the kernel. Unmounts if that fails.
-fn begin_session(
-    filesystem: MinistryFilesystem,
-    device: OwnedFd,
-    path: &Path,
-    options: &MountOptions,
-) -> Result<Session<MinistryFilesystem>, MountError> {
-    let config = session_config(options);
-    let pages = Arc::clone(&filesystem.adapter.pages);
-    let begun = device.try_clone().and_then(|copy| {
-        let session = Session::from_fd(filesystem, device, config.acl, config)?;
-        pages.connect(Kernel { notifier: session.notifier(), device: copy });
-        Ok(session)
-    });
-    begun.map_err(|source| {
-        // No process serves the mount, so every access would fail.
-        let _ = unmount_path(path, Unmount::Lazily);
-        MountError::Refused { path: path.to_owned(), source }
     })
 }
 

@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! `default_permissions` is never set, because the minister checks permissions. Setuid programs and
+//! Setuid programs and
 //! device nodes of the cluster get no rights on this machine unless an option permits it.
 
 use std::path::PathBuf;
@@ -27,6 +27,20 @@ pub enum IoMode {
     Direct,
     /// As before Linux 6.6, on any kernel.
     Buffered,
+}
+
+/// Who checks the permissions of processes. Ministers always enforce the grant.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Permissions {
+    /// The kernel, if `/proc` may not show all callers.
+    #[default]
+    Auto,
+    /// The minister, with the groups and capabilities from `/proc`.
+    Minister,
+    /// The kernel.
+    Kernel,
+    /// The kernel, which also allows id-mapped mounts. It then names a user only in requests that create.
+    Idmap,
 }
 
 /// What the kernel may answer without asking the mount. Each level includes the ones before it.
@@ -81,6 +95,8 @@ pub struct MountOptions {
     pub read_ahead_kib: u32,
     /// Whether listings contain attributes. Only useful with leases: see the module `capabilities`.
     pub readdirplus: bool,
+    /// Who checks permissions.
+    pub permissions: Permissions,
     /// Use of the page cache.
     pub io: IoMode,
     /// What the kernel caches.
@@ -112,6 +128,7 @@ impl MountOptions {
             max_background: 128,
             read_ahead_kib: 1024,
             readdirplus: false,
+            permissions: Permissions::Auto,
             io: IoMode::Auto,
             kernel_cache: KernelCache::default(),
             trace: false,

@@ -7,13 +7,14 @@
 //!
 //! # Invariants
 //!
-//! No user but root gets more rights than its process has. If the status cannot be read (a process
+//! Unless the kernel has checked a request, no user but root gets more rights than its process has. If the status cannot be read (a process
 //! outside of our PID namespace), the groups are unknown, and only root has capabilities. Unknown is not the same as
 //! none, because a group can have fewer permissions than the others.
 
+use std::os::unix::fs::MetadataExt;
 use std::sync::{LazyLock, Once};
 
-use fuser::Request;
+use fuser::{Owner, Request};
 use ministry_types::{Caller, Capabilities, limits, mutant};
 
 use crate::caller_thread::Status;
@@ -22,20 +23,68 @@ use crate::caller_thread::Status;
 const CHECKED_BY_KERNEL: Capabilities =
     Capabilities::SYS_ADMIN.with(Capabilities::MKNOD).with(Capabilities::SETFCAP);
 
+/// The user and the group of a request that names none.
+const UNNAMED: u32 = 65_534;
+
+/// How far the minister can rely on the checks of the kernel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trust {
+    /// The kernel has checked nothing.
+    None,
+    /// Wholly, so the caller gets all capabilities.
+    Full,
+    /// The same, for a request without a user.
+    Unnamed,
+    /// The grant may drop capabilities. So a caller that `/proc` does not show gets these groups of its objects.
+    Limited([Option<u32>; 2]),
+}
+
+/// Returns whether `/proc` shows every process of the machine.
+pub(crate) fn sees_all_callers() -> bool {
+    const FIRST_PID_NAMESPACE: u64 = 0xefff_fffc;
+    let own = std::fs::metadata("/proc/self/ns/pid");
+    own.is_ok_and(|own| own.ino() == FIRST_PID_NAMESPACE) && !Status::of(1).0.is_empty()
+}
+
 /// The process that made a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Requester {
     uid: u32,
     gid: u32,
     thread: u32,
+    trust: Trust,
 }
 
 impl Requester {
     /// Returns the identity from a request.
     pub(crate) fn of(request: &Request) -> Requester {
-        // Only a mount with mapped ids has none, and we do not permit that.
-        let [uid, gid] = [request.uid(), request.gid()].map(|id| id.unwrap_or(u32::MAX));
-        Requester { uid, gid, thread: request.pid() }
+        let [uid, gid] = [request.uid(), request.gid()].map(|id| id.unwrap_or(UNNAMED));
+        Requester { uid, gid, thread: request.pid(), trust: Trust::None }
+    }
+
+    /// As [`Requester::of`], on a mount with this trust.
+    pub(crate) fn trusted(request: &Request, trust: Trust) -> Requester {
+        let trust =
+            if request.uid().is_none() && trust == Trust::Full { Trust::Unnamed } else { trust };
+        Requester { trust, ..Requester::of(request) }
+    }
+
+    /// Acts as the owner of a new object, which an id-mapped mount has mapped.
+    pub(crate) fn creating(self, Owner { uid, gid }: Owner) -> Requester {
+        Requester { uid, gid, ..self }
+    }
+
+    /// Returns whether the kernel has checked its permissions.
+    pub(crate) fn is_checked(self) -> bool {
+        self.trust != Trust::None
+    }
+
+    /// Adds a group through which the kernel may have allowed the request.
+    pub(crate) fn also_in(mut self, group: Option<u32>) -> Requester {
+        if let Trust::Limited(groups) = &mut self.trust {
+            *groups = [group, groups[0]];
+        }
+        self
     }
 
     pub(crate) fn uid(self) -> u32 {
@@ -52,8 +101,32 @@ impl Requester {
         Caller { uid: self.uid, gid: self.gid, groups: Vec::new() }
     }
 
-    /// Returns the caller with supplementary groups and capabilities.
+    /// Returns the caller for a request that the kernel checks, if it checks any.
     pub(crate) fn caller(self) -> Caller {
+        let plain = self.caller_without_groups();
+        let caller = match self.trust {
+            Trust::None => return self.own_caller(),
+            Trust::Limited(groups) if !plain.is_root() => match self.own_caller() {
+                own if own.has_unknown_groups() => {
+                    Caller { groups: groups.into_iter().flatten().collect(), ..plain }
+                }
+                own => own,
+            },
+            _ => plain,
+        };
+        caller.with_capabilities(Capabilities::ALL)
+    }
+
+    /// As [`Requester::own_caller`] if the request names a user. Otherwise the checks of the kernel must do.
+    pub(crate) fn named_caller(self) -> Caller {
+        if self.trust == Trust::Unnamed { self.caller() } else { self.own_caller() }
+    }
+
+    /// Returns the caller with no more groups and capabilities than its process has.
+    pub(crate) fn own_caller(self) -> Caller {
+        if self.trust == Trust::Unnamed {
+            return Caller::with_unknown_groups(UNNAMED, UNNAMED);
+        }
         let plain = self.caller_without_groups();
         if plain.is_root() && !is_restricted(self.thread) {
             return plain;
@@ -61,7 +134,9 @@ impl Requester {
         let status = Status::of(self.thread);
         if !plain.is_root() && !self.is_shown_by(&status) && !mutant!("unseen-caller-has-no-groups")
         {
-            warn_of_unknown_groups(self.uid);
+            if !self.is_checked() {
+                warn_of_unknown_groups(self.uid);
+            }
             return Caller::with_unknown_groups(self.uid, self.gid);
         }
         let capabilities = self.capabilities(&status).unwrap_or(plain.capabilities());
@@ -97,7 +172,7 @@ fn warn_of_unknown_groups(uid: u32) {
         tracing::warn!(
             uid,
             "/proc does not show the groups of a caller, so it is refused wherever they could \
-             matter; a container that mounts for others needs --pid=host"
+             matter; mount with permissions=kernel"
         );
     });
 }
@@ -155,12 +230,15 @@ mod tests {
     #[test]
     fn a_process_that_cannot_be_seen_has_unknown_groups() {
         for thread in [0, std::process::id()] {
-            let caller = Requester { uid: 54_321, gid: 6, thread }.caller();
+            let caller = Requester { uid: 54_321, gid: 6, thread, trust: Trust::None }.caller();
             assert_eq!(caller, Caller::with_unknown_groups(54_321, 6));
             assert!(caller.with_capabilities(Capabilities::NONE).has_unknown_groups());
         }
         assert_eq!(groups_of(0), [0u32; 0]);
-        assert_eq!(Requester { uid: 0, gid: 0, thread: 0 }.caller(), Caller::root());
+        assert_eq!(
+            Requester { uid: 0, gid: 0, thread: 0, trust: Trust::None }.caller(),
+            Caller::root()
+        );
     }
 
     #[test]

@@ -34,11 +34,12 @@ use crate::adapter::Adapter;
 use crate::capabilities::Tuning;
 use crate::convert;
 use crate::failure::Failure;
-use crate::interrupts::{self, Interruptible, Interrupts};
+use crate::gate::Gate;
+use crate::interrupts::{self, Interruptible};
 use crate::locks::Asked;
 use crate::observer::Observer;
 use crate::profile::Call;
-use crate::requester::Requester;
+use crate::requester::{Requester, Trust};
 
 /// The timeout of all replies but those to `lookup` and `stat`: see [`crate::kernel_cache`].
 pub(crate) const TIME_TO_LIVE: Duration = Duration::ZERO;
@@ -50,6 +51,7 @@ pub(crate) const GENERATION: Generation = Generation(0);
 const REQUEST_TIMEOUT: Duration = limits::OPERATION_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// The same for requests that may sync, which the client continues while the disks make progress.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const TIMEOUT_STEP: Duration = Duration::from_secs(5);
 
 fn timeout_of(operation: &str) -> Duration {
     match operation {
@@ -84,8 +86,14 @@ async fn given_up(call: Call, request: Option<Interruptible>) -> Failure {
             None => std::future::pending().await,
         }
     };
-    let waited = timeout(timeout_of(call.operation), killed).await;
-    Failure::Fs(waited.map_or(FsError::TimedOut, |()| FsError::Interrupted))
+    // In steps, so that a pause of this process costs only one.
+    let mut killed = pin!(killed);
+    for _ in 0..timeout_of(call.operation).as_secs() / TIMEOUT_STEP.as_secs() {
+        if timeout(TIMEOUT_STEP, &mut killed).await.is_ok() {
+            return Failure::Fs(FsError::Interrupted);
+        }
+    }
+    Failure::Fs(FsError::TimedOut)
 }
 
 /// Answers a request with an error.
@@ -158,7 +166,7 @@ pub(crate) struct MinistryFilesystem {
     runtime: Handle,
     observer: Arc<Observer>,
     pub(crate) tuning: Tuning,
-    pub(crate) interrupts: Interrupts,
+    pub(crate) gate: Arc<Gate>,
 }
 
 impl MinistryFilesystem {
@@ -168,12 +176,25 @@ impl MinistryFilesystem {
         observer: Arc<Observer>,
         tuning: Tuning,
     ) -> Self {
-        MinistryFilesystem { adapter, runtime, observer, tuning, interrupts: Interrupts::default() }
+        MinistryFilesystem { adapter, runtime, observer, tuning, gate: Arc::default() }
     }
 
     /// Returns the inode for a number of the kernel.
     pub(crate) fn inode(&self, number: INodeNo) -> InodeId {
         self.adapter.view.inode(number)
+    }
+
+    /// Returns the process behind a request about an object.
+    pub(crate) fn who(&self, req: &Request, inode: InodeId) -> Requester {
+        self.also_at(Requester::trusted(req, self.adapter.trust), inode)
+    }
+
+    /// Adds a further object of its request.
+    pub(crate) fn also_at(&self, who: Requester, inode: InodeId) -> Requester {
+        match self.adapter.trust {
+            Trust::Limited(_) => who.also_in(self.adapter.known_inodes.helpful_group(inode)),
+            _ => who,
+        }
     }
 
     /// Describes a request about an object.
@@ -207,7 +228,13 @@ impl MinistryFilesystem {
             self.adapter.path_walks.end(call.thread);
         }
         let under_way = self.observer.begin(call);
-        let change = self.adapter.timeouts.begin(call);
+        let is_change = changes_its_inode(call.operation)
+            || matches!(call.operation, "write" | "fallocate" | "link");
+        let change = (
+            self.adapter.timeouts.begin(call),
+            is_change.then(|| self.adapter.shared.change(call.inode)),
+        );
+        self.adapter.shared.note_request(call.request);
         // Boxed, because a spawned future is moved, and may be large.
         let mut work = Box::pin(trace::scope(under_way.origin, work(Arc::clone(&self.adapter))));
         match begin(&self.runtime, work.as_mut()) {
@@ -230,15 +257,20 @@ impl MinistryFilesystem {
                 }));
             }
         }
+        self.gate.pass();
     }
 
     fn killable(&self, call: Call) -> Option<Interruptible> {
-        interrupts::is_killable(call.operation).then(|| self.interrupts.register(call.request))
+        interrupts::is_killable(call.operation).then(|| self.gate.interrupts.register(call.request))
     }
 
     /// Takes a box, so that the code of a task is not compiled again for each operation.
     fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        self.runtime.spawn(task);
+        let running = self.gate.enter();
+        self.runtime.spawn(async move {
+            task.await;
+            drop(running);
+        });
     }
 
     /// Runs a request that answers itself until it has to wait, and then in a task.
@@ -294,9 +326,9 @@ impl MinistryFilesystem {
             return reply.ok();
         }
         let operation = if asked.sleeps { "setlkw" } else { "setlk" };
-        let adapter = Arc::clone(&self.adapter);
+        let (adapter, gate) = (Arc::clone(&self.adapter), Arc::clone(&self.gate));
         let request = req.request_id().0;
-        let waiting = self.interrupts.register(request);
+        let waiting = self.gate.interrupts.register(request);
         let under_way = self.observer.begin(Call {
             request,
             operation,
@@ -306,7 +338,7 @@ impl MinistryFilesystem {
         });
         self.start(Box::pin(async move {
             let mut work =
-                pin!(trace::scope(under_way.origin, adapter.set_lock(asked, &waiting.interrupted)));
+                pin!(trace::scope(under_way.origin, gate.lock(&adapter, request, asked, &waiting)));
             let failure = reply_with(reply, work.as_mut().await, |reply, ()| reply.ok());
             under_way.end(trace::end(work), failure);
         }));

@@ -4,9 +4,10 @@
 //! number of the snapshot is the generation.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use fuser::{Generation, INodeNo};
-use ministry_client::{Client, Listing, SnapshotFile, SnapshotView};
+use ministry_client::{Client, Listing, Snapshot, SnapshotFile, SnapshotView};
 use ministry_types::operations::Entry;
 use ministry_types::shadows::SLOT_SHIFT;
 use ministry_types::snapshots::DIRECTORY_SLOT;
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 
 use crate::directory::COOKIE_DOT_DOT;
 use crate::handles::Handles;
+use crate::shared_state::SharedState;
 
 /// An object that cannot be changed.
 #[derive(Debug, Clone)]
@@ -25,8 +27,11 @@ pub(crate) enum Node {
     Object(SnapshotView, InodeId),
 }
 
+/// For each generation: the snapshot, and its known inodes with their lookups.
+pub(crate) type CarriedNodes = HashMap<u64, (Option<Snapshot>, Vec<(InodeId, u64)>)>;
+
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct SnapshotNodes {
     /// The snapshot that is the whole mount. Its inodes have their live numbers.
     mounted: Option<SnapshotView>,
@@ -36,8 +41,32 @@ pub(crate) struct SnapshotNodes {
 }
 
 impl SnapshotNodes {
-    pub(crate) fn new(mounted: Option<SnapshotView>) -> SnapshotNodes {
-        SnapshotNodes { mounted, ..SnapshotNodes::default() }
+    pub(crate) fn new(mounted: Option<SnapshotView>, shared: &Arc<SharedState>) -> SnapshotNodes {
+        SnapshotNodes { mounted, known: Mutex::default(), files: Handles::new(shared) }
+    }
+
+    pub(crate) fn export(&self) -> CarriedNodes {
+        let mut carried = CarriedNodes::new();
+        for (node, lookups) in self.known.lock().values() {
+            let (view, inode) = match node {
+                Node::Directory(root) => (None, root),
+                Node::Object(view, inode) => (Some(view), inode),
+            };
+            let first = || (view.map(|view| view.snapshot().clone()), Vec::new());
+            carried.entry(node.generation().0).or_insert_with(first).1.push((*inode, *lookups));
+        }
+        carried
+    }
+
+    pub(crate) fn import(&self, client: &Client, carried: CarriedNodes) {
+        for (snapshot, inodes) in carried.into_values() {
+            let view = snapshot.map(|snapshot| client.view_of(snapshot));
+            for (inode, lookups) in inodes {
+                let node =
+                    view.clone().map_or(Node::Directory(inode), |view| Node::Object(view, inode));
+                self.known.lock().insert(InodeId(self.number(&node).0), (node, lookups));
+            }
+        }
     }
 
     /// Returns `None` for a live object.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fuser::{FileAttr, FileHandle, FopenFlags, Generation, INodeNo, ReplyEntry, Request};
 use ministry_client::OpenFlags;
+use ministry_types::InodeId;
 use ministry_types::{Attributes, FsError};
 
 use crate::adapter::{Adapter, Opened};
@@ -19,6 +20,7 @@ use crate::directory::{COOKIE_DOT, COOKIE_DOT_DOT, list_after};
 use crate::failure::Failure;
 use crate::requester::Requester;
 use crate::service::{MinistryFilesystem, Refuse, TIME_TO_LIVE};
+use crate::shared_state::{HandleKind, HandleRecord};
 use crate::snapshot_nodes::Node;
 
 /// For how long the kernel keeps attributes, so also those of a deleted snapshot.
@@ -77,7 +79,10 @@ impl Adapter {
         flags: OpenFlags,
     ) -> Result<Opened, Failure> {
         let (view, inode) = node.object(FsError::IsDirectory)?;
-        let number = self.snapshots.files.insert(view.open(&who.caller(), inode, flags).await?)?;
+        let (caller, shown) = (who.caller(), InodeId(self.snapshots.number(&node).0));
+        let record = HandleRecord::new(HandleKind::SnapshotFile, shown, &caller, None);
+        let number =
+            self.snapshots.files.insert(view.open(&caller, inode, flags).await?, &record)?;
         Ok(Opened { number, flags: FopenFlags::FOPEN_KEEP_CACHE })
     }
 
@@ -117,7 +122,7 @@ impl Node {
 
     pub(crate) async fn listxattr(&self, who: Requester) -> Result<Vec<u8>, FsError> {
         let Node::Object(view, inode) = self else { return Ok(Vec::new()) };
-        Ok(convert::xattr_list(&view.listxattr(&who.caller(), *inode).await?))
+        Ok(convert::xattr_list(&view.listxattr(&who.named_caller(), *inode).await?))
     }
 
     pub(crate) async fn access(&self, who: Requester, mask: u32) -> Result<(), FsError> {
@@ -144,7 +149,7 @@ impl MinistryFilesystem {
         reply: R,
         (add, end): (Add<R>, fn(R)),
     ) {
-        let who = Requester::of(req);
+        let who = self.who(req, self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
             let (client, caller, mut rows) = (&adapter.client, who.caller(), Vec::new());
             let (parent, entries) =

@@ -42,6 +42,17 @@ impl SpecialFiles {
         }
     }
 
+    /// Returns the objects with their lookups.
+    pub(crate) fn export(&self) -> Vec<(InodeId, u64)> {
+        self.kept.lock().iter().map(|kept| (kept.inode, kept.lookups)).collect()
+    }
+
+    pub(crate) fn import(&self, client: &Client, carried: &[(InodeId, u64)]) {
+        let hold =
+            |&(inode, lookups): &_| Some(Kept { inode, lookups, _hold: client.hold(inode)? });
+        self.kept.lock().extend(carried.iter().filter_map(hold));
+    }
+
     /// Records that the kernel has dropped so many lookups of an object.
     pub(crate) fn forget(&self, inode: InodeId, lookups: u64) {
         self.kept.lock().retain_mut(|kept| {

@@ -4,7 +4,7 @@
 //! waits for nothing that the mount could delay. So `sync -f PATH` is served when it opens its path.
 
 use fuser::{INodeNo, OpenFlags, Request};
-use ministry_types::FsError;
+use ministry_types::{FsError, InodeId};
 
 use crate::adapter::Adapter;
 use crate::caller_thread;
@@ -31,6 +31,24 @@ impl MinistryFilesystem {
 }
 
 impl Adapter {
+    /// Fails once if changes were lost, also in an earlier process.
+    pub(crate) async fn sync_all(&self) -> Result<(), FsError> {
+        let (since, synced) = (self.shared.now(), self.client.sync_all().await);
+        let synced = synced.map(|()| self.shared.all_sent(since));
+        if self.shared.take_mount_loss() { Err(FsError::Damaged) } else { synced }
+    }
+
+    /// As [`Adapter::sync_all`], for the changes of names.
+    pub(crate) async fn sync_directory(&self, inode: InodeId) -> Result<(), FsError> {
+        let (since, synced) = (self.shared.now(), self.client.fsync_directory(inode).await);
+        let synced = synced.map(|()| self.shared.synced(inode, since));
+        if self.shared.take_loss(inode) | self.shared.take_names_loss() {
+            Err(FsError::Damaged)
+        } else {
+            synced
+        }
+    }
+
     /// Syncs everything, if [`MinistryFilesystem::opening_call`] has found `sync -f`.
     pub(crate) async fn sync_before_open(
         &self,
@@ -38,7 +56,7 @@ impl Adapter {
         flags: OpenFlags,
     ) -> Result<(), FsError> {
         match (call.operation, flags.0 & libc::O_ACCMODE) {
-            (SYNCFS, libc::O_RDONLY) => Box::pin(self.client.sync_all()).await,
+            (SYNCFS, libc::O_RDONLY) => Box::pin(self.sync_all()).await,
             // sync(1) tries this after an error, which a success would hide.
             (SYNCFS, _) => Err(FsError::PermissionDenied),
             _ => Ok(()),

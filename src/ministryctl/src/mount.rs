@@ -1,7 +1,8 @@
 //! `ministryctl mount` and `ministryctl umount`.
 //!
 //! `mount` starts this program again in the background ([`background`]). The background process
-//! serves the mount ([`serve`]) and reports success or a one-line error to the first process.
+//! holds the mount ([`holder`]), lets a worker serve it ([`serve`]),
+//! and reports success or a one-line error to the first process.
 //! `umount` unmounts and waits until the last write is on the servers ([`unmount`]). Called by
 //! another name, the program is the helper of mount(8) and umount(8) ([`helper`]).
 //!
@@ -13,7 +14,9 @@
 mod addresses;
 mod background;
 mod cache_size;
+mod channel;
 mod helper;
+mod holder;
 mod options;
 mod outcome;
 mod place;
@@ -22,11 +25,15 @@ mod presence;
 pub mod profile_socket;
 mod serve;
 mod source;
+mod succession;
 mod unmount;
+mod upgrade;
+mod worker;
 
 use std::path::PathBuf;
 
 use clap::Args;
+use ministry_telemetry::logging::{self, LogTarget, LoggingError};
 use ministry_types::Address;
 use ministry_types::settings::LogFormat;
 
@@ -46,6 +53,8 @@ Options for -o (see docs/operations/mount.md):
   noexec, suid, dev       do not run programs; honour setuid bits; allow device nodes
   allow_suid, allow_dev   suid and dev for mount(8) and /etc/fstab, which drop those two words
   uid=N, gid=N            show every file as owned by this user, of this group
+  permissions=auto|minister|kernel|idmap
+                          who checks them; auto: the kernel, in a PID namespace of its own
   subdir=/PATH            directory to mount; the same as CLUSTER:/PATH
   snapshot=NAME           show the directory as it is in this snapshot, read-only
   noatime, relatime, strictatime, nodiratime, sync, dirsync
@@ -67,6 +76,7 @@ Examples:
   ministryctl mount home:/projects /srv/projects -o ro,noexec
   ministryctl mount /mnt/ministry --identity /etc/ministry/client
   ministryctl mount home:/ /mnt/ministry --foreground        for a service manager
+  ministryctl mount --upgrade /mnt/ministry                  after the program was replaced
 
 Users other than root need fusermount3 (package fuse3). --timeout limits the wait for the cluster.
 To use mount(8) and /etc/fstab: ln -s \"$(command -v ministryctl)\" /sbin/mount.fuse.ministry";
@@ -91,6 +101,9 @@ pub struct MountArgs {
     /// Stay in the foreground and log to standard error.
     #[arg(long)]
     pub foreground: bool,
+    /// Let this program serve the running mount at DIR. Programs only pause, and keep their files and locks.
+    #[arg(long, conflicts_with_all = ["source", "options", "foreground", "read_only", "log", "log_format", "metrics", "suid", "dev"])]
+    pub upgrade: bool,
     /// Mount read-only.
     #[arg(long)]
     pub read_only: bool,
@@ -130,6 +143,9 @@ pub struct UmountArgs {
 
 /// Mounts. Must not be called from an async runtime, because it creates its own.
 pub fn run(args: MountArgs, global: &Global) -> Result<(), Failure> {
+    if args.upgrade {
+        return upgrade::run(&args.directory);
+    }
     let plan = Plan::of_arguments(&args, global)?;
     if plan.options.remount {
         // mount(8) repeats the flags to keep; this command would drop them.
@@ -144,11 +160,26 @@ fn start_or_serve(plan: &Plan) -> Result<(), Failure> {
     if !plan.foreground && !reporting {
         return background::start(plan);
     }
-    let result = serve::run(plan, reporting);
+    let result = start_logging(plan).and_then(|()| match worker::credentials() {
+        Some(credentials) => serve::run(plan, &credentials, reporting),
+        None => holder::run(plan, reporting),
+    });
     if reporting && let Err(failure) = &result {
         background::report_failure(failure);
     }
     result
+}
+
+fn start_logging(plan: &Plan) -> Result<(), Failure> {
+    match logging::init(
+        &LogTarget::Stderr,
+        "info",
+        plan.options.log_format == Some(LogFormat::Json),
+    ) {
+        // The main program may have initialized logging already.
+        Ok(()) | Err(LoggingError::Twice) => Ok(()),
+        Err(error) => Err(Failure::new(Kind::Usage, error)),
+    }
 }
 
 fn usage(text: impl Into<String>) -> Failure {

@@ -101,6 +101,9 @@ impl Records<'_> {
 
     /// Checks that the caller has all permissions in `mask`.
     pub(crate) fn check(&self, caller: &Caller, record: &InodeRecord, mask: u32) -> Ruled<()> {
+        if mask & permissions::WRITE != 0 && self.flags(record)?.is_immutable {
+            return Err(FsError::NotPermitted.into());
+        }
         let acl = if permissions::asks_acl(caller, &record.attributes) {
             self.acl(record, AclKind::Access)?
         } else {
@@ -169,6 +172,7 @@ impl Work<'_> {
                 None => Ok(Outcome::Done),
             };
         }
+        self.records().check_no_flags(&record)?;
         if !permissions::owns(self.caller, &record.attributes) {
             return Err(FsError::NotPermitted.into());
         }

@@ -35,7 +35,7 @@ use crate::records::{
 use crate::rename::Target;
 use crate::sessions::Turn;
 use crate::unlogged::WriteOrigin;
-use crate::{Namespace, RequestKey, Scope};
+use crate::{Namespace, RequestKey, Scope, SuspensionStep};
 
 /// A change of the name space, with its session, slot and sequence.
 struct Change<'a> {
@@ -136,6 +136,34 @@ impl Namespace {
             return self.at_level(state, *level, |state| {
                 self.journal(state, current, *request, steps, Some(*time))
             });
+        }
+        if let Command::Suspension {
+            session,
+            step: step @ SuspensionStep::Journal { level, slot, steps, time, .. },
+            ..
+        } = command
+        {
+            self.check_level(*level)?;
+            let (root, stamp) = (&Caller::root(), ChangeStamp { time: *time, epoch: current });
+            let begun =
+                self.attempt(state, root, stamp, |work| work.change_suspension(*session, step))?;
+            if !matches!(begun, Ok(CommandReply::Done)) {
+                return Ok(CommandReply::UnknownSession);
+            }
+            let suspension = self.records(state).suspension(*session)?;
+            let reply = self.at_level(state, *level, |state| {
+                self.repeat_all(
+                    state,
+                    current,
+                    (*session, slot.0, slot.1),
+                    steps,
+                    Some(*time),
+                    suspension,
+                )
+            })?;
+            return self
+                .attempt(state, root, stamp, |work| work.stop_waiting_for(*session))
+                .map(|_| reply);
         }
         if let Command::WriteAgain { caller, stamp, operation, session, .. } = command {
             let again =
@@ -311,6 +339,9 @@ impl Work<'_> {
             Command::Revival { step, .. } => self.revive(step)?,
             Command::Volume { step, .. } => return self.change_volumes(step),
             Command::Snapshot { step, .. } => return self.change_snapshots(step),
+            Command::Suspension { session, step, .. } => {
+                return self.change_suspension(*session, step);
+            }
             Command::SetLevel { level, .. } => self.set_level(*level)?,
             Command::Found { time, .. } => self.found(*time)?,
             Command::AddRanges { ranges, .. } => self.add_ranges(ranges)?,

@@ -31,6 +31,7 @@ impl Work<'_> {
             // removes the bits.
             return Ok(Outcome::Attributes(record.attributes));
         }
+        self.check_flags(&record, set)?;
         self.check_size(&record, set)?;
         self.check_times_now(&record, set)?;
         self.check_owner(&record, set)?;
@@ -54,6 +55,17 @@ impl Work<'_> {
         }
         self.write_inode(&record);
         Ok(Outcome::Attributes(record.attributes))
+    }
+
+    /// An append would set the times to now too.
+    fn check_flags(&self, record: &InodeRecord, set: &SetAttributes) -> Ruled<()> {
+        let only_touches = !chooses_time(set)
+            && set.permissions.or(set.uid).or(set.gid).is_none()
+            && set.size.is_none();
+        match only_touches && !self.records().flags(record)?.is_immutable {
+            true => Ok(()),
+            false => self.records().check_no_flags(record),
+        }
     }
 
     fn check_size(&self, record: &InodeRecord, set: &SetAttributes) -> Ruled<()> {

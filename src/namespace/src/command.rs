@@ -26,6 +26,7 @@ pub use feed::FeedStep;
 pub use migration::{MigrationStep, RemovalStep};
 pub use revival::{RevivalStep, Revived};
 pub use snapshot::SnapshotStep;
+pub use suspension::SuspensionStep;
 pub use transaction::{Commit, CommitRecord, RequestKey, TransactionStep};
 pub use volume::VolumeStep;
 
@@ -33,6 +34,7 @@ mod feed;
 mod migration;
 mod revival;
 mod snapshot;
+mod suspension;
 mod transaction;
 mod volume;
 
@@ -353,6 +355,15 @@ pub enum Command {
         /// The step.
         step: SnapshotStep,
     },
+    /// A step for a session whose client may return, from [`FeatureLevel::SUSPENSIONS`] on.
+    Suspension {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The session.
+        session: SessionId,
+        /// The step.
+        step: SuspensionStep,
+    },
 }
 
 impl Command {
@@ -394,9 +405,18 @@ impl Command {
         const COUNT_USAGE: u8 = 31;
         const VOLUME: u8 = 29;
         const SNAPSHOT: u8 = 34;
+        const SUSPENSION: u8 = 35;
         matches!(
             bytes.get(1),
-            Some(&(MIGRATION | REMOVAL | RELEASE_ORPHANS | COUNT_USAGE | VOLUME | SNAPSHOT))
+            Some(
+                &(MIGRATION
+                    | REMOVAL
+                    | RELEASE_ORPHANS
+                    | COUNT_USAGE
+                    | VOLUME
+                    | SNAPSHOT
+                    | SUSPENSION)
+            )
         )
     }
 
@@ -432,6 +452,7 @@ impl Command {
             | Command::Feed { epoch, .. }
             | Command::Volume { epoch, .. }
             | Command::Snapshot { epoch, .. }
+            | Command::Suspension { epoch, .. }
             | Command::CompareStates { epoch }
             | Command::CountUsage { epoch, .. }
             | Command::JournalAt { epoch, .. }

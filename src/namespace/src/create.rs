@@ -182,6 +182,7 @@ impl Work<'_> {
         }
         self.records().check_permanent(&directory)?;
         self.records().check_permanent(&record)?;
+        self.records().check_no_flags(&record)?;
         if record.is_orphan() && !accepts_orphan {
             return Err(FsError::NotFound.into());
         }

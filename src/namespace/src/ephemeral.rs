@@ -49,12 +49,7 @@ impl ChangeSet<'_> {
 impl Namespace {
     /// Returns whether the client of a session owns ephemeral files here.
     pub fn has_ephemerals(&self, state: &dyn KvRead, session: SessionId) -> Result<bool, KvError> {
-        let records = self.records(state);
-        if records.last_sequence()?.is_none() {
-            return Ok(false);
-        }
-        let Some(owner) = records.ephemeral_owner(session)? else { return Ok(false) };
-        Ok(!records.numbers(&self.keys.ephemerals_of(&owner), 1)?.is_empty())
+        self.records(state).has_ephemerals(session)
     }
 
     /// Returns up to `max` files to remove. An empty `from` gives the first page. Each living owner costs two seeks.
@@ -91,6 +86,14 @@ impl Namespace {
 }
 
 impl Records<'_> {
+    pub(crate) fn has_ephemerals(&self, session: SessionId) -> Result<bool, KvError> {
+        if self.last_sequence()?.is_none() {
+            return Ok(false);
+        }
+        let Some(owner) = self.ephemeral_owner(session)? else { return Ok(false) };
+        Ok(!self.numbers(&self.keys.ephemerals_of(&owner), 1)?.is_empty())
+    }
+
     /// Returns whether the files of a directory are ephemeral.
     pub(crate) fn holds_ephemerals(&self, record: &InodeRecord) -> Result<bool, KvError> {
         Ok(record.is_directory() && self.kept_xattr(record, EPHEMERAL_XATTR)?.is_some())
@@ -150,6 +153,7 @@ impl Work<'_> {
         if !permissions::owns(self.caller, &record.attributes) {
             return Err(FsError::NotPermitted.into());
         }
+        self.records().check_no_flags(&record)?;
         if record.entries() > 0 {
             return Err(FsError::NotEmpty.into());
         }

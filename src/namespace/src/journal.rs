@@ -39,7 +39,7 @@ use crate::records::{
 use crate::sessions::Turn;
 use crate::staging::stored_layout;
 use crate::volume_records::VolumeHeader;
-use crate::{CommandReply, Namespace, Scope};
+use crate::{CommandReply, Namespace, Scope, Suspension};
 
 /// Number of inode numbers that a session reserves at a time: enough for the blocks of 4,096 directories.
 const RESERVED_AT_ONCE: u64 = 1 << 20;
@@ -137,11 +137,38 @@ impl Namespace {
         steps: &[JournalStep],
         received: Option<Timestamp>,
     ) -> Result<CommandReply, KvError> {
-        let (session, slot, sequence) = slot;
-        let records = self.records(state);
-        if !records.has_session(session)? {
+        if !self.records(state).has_session(slot.0)? {
             return Ok(CommandReply::UnknownSession);
         }
+        self.repeat_all(state, epoch, slot, steps, received, None)
+    }
+
+    /// Returns whether others have changed what a step of a suspended session relies on. Its own steps have earlier times.
+    fn is_overtaken(
+        &self,
+        state: &dyn KvRead,
+        of: Suspension,
+        step: &JournalStep,
+    ) -> Result<bool, KvError> {
+        for inode in self.affected(state, &step.operation)?.inodes() {
+            if self.attributes(state, inode)?.is_some_and(|found| found.ctime >= of.since) {
+                return Ok(!mutant!("late-journal-overwrites-others"));
+            }
+        }
+        Ok(!of.accepts_journal)
+    }
+
+    /// As [`Namespace::journal`], for a session that is open or has this suspension.
+    pub(crate) fn repeat_all(
+        &self,
+        state: &mut Overlay<'_>,
+        epoch: Epoch,
+        (session, slot, sequence): (SessionId, u32, u64),
+        steps: &[JournalStep],
+        received: Option<Timestamp>,
+        suspension: Option<Suspension>,
+    ) -> Result<CommandReply, KvError> {
+        let records = self.records(state);
         match records.turn(session, slot, sequence)? {
             Turn::New => {}
             Turn::Again(reply) => return Ok(CommandReply::Change(reply)),
@@ -157,6 +184,7 @@ impl Namespace {
         for step in steps {
             // A link by number can lock a new file without a recall of its directory.
             if is_late
+                || suspension.map_or(Ok(false), |of| self.is_overtaken(state, of, step))?
                 || (has_locks && self.scope(state, &table, &step.operation)? == Scope::Locked)
             {
                 error = Some(FsError::Stale);
@@ -218,8 +246,8 @@ impl Namespace {
         let records = self.records(state);
         let record = records.inode_here(inode)?.filter(|record| !record.is_removed());
         let Some(record) = record else { return Ok(None) };
-        // Renames may have to wait, which a journal cannot.
-        if records.is_being_labelled(inode)? {
+        // Renames may have to wait, which a journal cannot. The copy of a file would lack its flags.
+        if records.is_being_labelled(inode)? || records.has_flags(&record)? {
             return Ok(None);
         }
         if !record.is_directory() {

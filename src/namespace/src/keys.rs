@@ -210,6 +210,14 @@ impl Keys {
         (self.late(session, Epoch(0)), self.late(session, Epoch(u64::MAX)))
     }
 
+    pub(crate) fn suspensions(self) -> (Vec<u8>, Vec<u8>) {
+        self.tag_range(Kind::Suspended)
+    }
+
+    pub(crate) fn kept_all(self, session: SessionId) -> (Vec<u8>, Vec<u8>) {
+        (self.kept_by(session, InodeId(0)), self.kept_by(session, InodeId(u64::MAX)))
+    }
+
     pub(crate) fn late_sessions(self) -> (Vec<u8>, Vec<u8>) {
         self.tag_range(Kind::Late)
     }

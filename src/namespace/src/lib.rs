@@ -38,6 +38,7 @@ mod data_access;
 mod ephemeral;
 mod feed;
 mod frozen;
+mod inode_flags;
 mod inode_records;
 mod journal;
 mod keys;
@@ -65,6 +66,7 @@ mod revival;
 mod sessions;
 mod snapshots;
 mod staging;
+mod suspensions;
 mod times;
 mod totals;
 mod transactions;
@@ -82,7 +84,7 @@ pub use change_set::ChangeSet;
 pub use claims::Claim;
 pub use command::{
     Command, CommandReply, Commit, CommitRecord, DecodeError, FeedStep, MigrationStep, RemovalStep,
-    RequestKey, RevivalStep, Revived, SnapshotStep, TransactionStep, VolumeStep,
+    RequestKey, RevivalStep, Revived, SnapshotStep, SuspensionStep, TransactionStep, VolumeStep,
 };
 pub use create::check_name;
 pub use ephemeral::ExpiredPage;
@@ -99,6 +101,7 @@ pub use pending_work::{PendingPurge, PendingTruncate, Ranges};
 pub use query::QueryRefusal;
 pub use snapshots::{Pruning, SnapshotHeader, SnapshotState};
 pub use staging::StagedContent;
+pub use suspensions::Suspension;
 pub use totals::{TotalsCache, TreeChange};
 pub use transactions::{Scope, TransactionLock, TransactionTable};
 pub use trash::{DueRecord, TrashScan};

@@ -112,7 +112,8 @@ impl Work<'_> {
         self.records().check_lockable(inode)?;
         let before = self.records().locks(inode)?;
         let is_alone = before.held.iter().all(|held| held.holder.session == lease.session)
-            && before.waiting.is_empty();
+            && before.waiting.is_empty()
+            && !self.records().has_kept_locks(inode)?;
         if !is_alone || before.lease().is_some() || before.len() > LEASED_LOCKS_MAX / 2 {
             return Ok(Outcome::LockDenied);
         }

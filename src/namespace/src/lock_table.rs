@@ -265,6 +265,15 @@ impl LockTable {
         true
     }
 
+    /// Adds the locks of an earlier session of the same client. They must conflict with none.
+    pub(crate) fn adopt(&mut self, session: SessionId, locks: Vec<Wanted>) {
+        self.held.extend(
+            locks
+                .into_iter()
+                .map(|lock| Wanted { holder: Holder { session, ..lock.holder }, ..lock }),
+        );
+    }
+
     /// Removes all locks and requests of a session.
     pub(crate) fn end_session(&mut self, session: SessionId) {
         self.held.retain(|held| held.holder.session != session);

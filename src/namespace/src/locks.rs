@@ -51,7 +51,7 @@ impl Records<'_> {
     }
 
     /// Returns the files on which a session has locks or requests.
-    fn locked_inodes(&self, session: SessionId) -> Result<Vec<InodeId>, KvError> {
+    pub(crate) fn locked_inodes(&self, session: SessionId) -> Result<Vec<InodeId>, KvError> {
         let mut inodes = Vec::new();
         self.each(&self.keys.locked_inodes(session), |key, _| {
             inodes.push(InodeId(read_number(key)?));
@@ -307,6 +307,7 @@ impl Work<'_> {
             self.state.delete(self.keys.locks(inode));
         } else {
             self.write(self.keys.locks(inode), after);
+            self.break_kept_locks(inode, after)?;
         }
         let (old, new) = (per_session(before), per_session(after));
         for session in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
@@ -361,7 +362,7 @@ impl Work<'_> {
         Ok(())
     }
 
-    fn write_or_delete<T: Serialize>(&mut self, key: Vec<u8>, record: &T, empty: bool) {
+    pub(crate) fn write_or_delete<T: Serialize>(&mut self, key: Vec<u8>, record: &T, empty: bool) {
         if empty {
             self.state.delete(key);
         } else {

@@ -70,6 +70,23 @@ impl Work<'_> {
     /// Stops waiting for an orphan that gets a name.
     pub(crate) fn keep_orphan(&mut self, inode: InodeId) -> Result<(), KvError> {
         self.delete_if_present(self.keys.retained(inode))?;
+        self.end_waits(inode)
+    }
+
+    /// Has all sessions check an inode again, if it is an orphan that may be open.
+    pub(crate) fn check_orphan_again(&mut self, inode: InodeId) -> Ruled<()> {
+        let records = self.records();
+        let wait = records.read(&self.keys.orphan_wait(inode))?;
+        if matches!(wait, Some(OrphanWait::Queued(_)))
+            || records.state.get(&self.keys.orphan(inode))?.is_some()
+        {
+            self.end_waits(inode)?;
+            self.queue_orphan(inode)?;
+        }
+        Ok(())
+    }
+
+    fn end_waits(&mut self, inode: InodeId) -> Result<(), KvError> {
         let key = self.keys.orphan_wait(inode);
         let Some(OrphanWait::Holders(holders)) = self.records().read(&key)? else {
             return self.forget_orphans(&(inode..InodeId(inode.0 + 1)));
@@ -170,13 +187,18 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Removes an inode and all its records, unless the trash or a snapshot keeps it.
+    /// Removes an inode and all its records, unless a suspended session, the trash or a snapshot keeps it.
     fn remove_object(&mut self, inode: InodeId) -> Ruled<()> {
         let record = self.records().inode(inode)?;
         assert!(record.is_orphan(), "an inode with names is not removed");
+        if self.records().is_kept_open(inode)? {
+            self.await_holders(inode, Vec::new());
+            return Ok(());
+        }
         if self.retain(&record)? {
             return Ok(());
         }
+        self.forget_kept(&[inode])?;
         self.delete_records(&record, |of| of.dies)?;
         self.count_objects(-1)?;
         if let Layout::Chunked { chunk_bytes, .. } = record.attributes.layout {

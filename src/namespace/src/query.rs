@@ -179,6 +179,10 @@ impl Asker<'_> {
         let bits = [(wanted.read, READ), (wanted.write, WRITE), (wanted.execute, EXECUTE)];
         let mask = bits.into_iter().filter(|(want, _)| *want).map(|(_, bit)| bit).sum();
         self.records.check(self.caller, &record, mask)?;
+        // A client that only appends then asks for access instead.
+        if wanted.write {
+            self.records.check_no_flags(&record)?;
+        }
         Ok(Answer::Attributes(record.attributes))
     }
 

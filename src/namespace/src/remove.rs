@@ -85,7 +85,9 @@ impl Work<'_> {
         as_directory: bool,
     ) -> Ruled<()> {
         self.records().check(self.caller, directory, WRITE | EXECUTE)?;
+        self.records().check_no_flags(directory)?;
         if let Some(record) = &child.record {
+            self.records().check_no_flags(record)?;
             permissions::check_sticky(self.caller, &directory.attributes, &record.attributes)?;
         }
         match (as_directory, child.is_directory()) {

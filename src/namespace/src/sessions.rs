@@ -6,7 +6,7 @@
 //! # Invariants
 //!
 //! The sequence number of a slot only grows. After a session has ended, it has no slots and no
-//! locks, and no orphan waits for it.
+//! locks, and no orphan waits for it. [`crate::suspensions`] keeps these for a client that may return.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -105,16 +105,29 @@ impl Work<'_> {
         }
         self.end_locks(session)?;
         self.end_claims(session)?;
-        self.end_staged(session, InodeId(u64::MAX))?;
+        self.end_reservations(session)?;
+        self.end_slots(session)?;
+        self.remove_session(session)
+    }
+
+    pub(crate) fn end_reservations(&mut self, session: SessionId) -> Ruled<()> {
+        self.state.delete(self.keys.reserved(session));
+        self.end_staged(session, InodeId(u64::MAX))
+    }
+
+    pub(crate) fn end_slots(&mut self, session: SessionId) -> Result<(), KvError> {
         let mut slots = Vec::new();
         self.records().each(&self.keys.slots(session), |key, _| {
             slots.push(key.to_vec());
             Ok(ControlFlow::Continue(()))
         })?;
         slots.into_iter().for_each(|key| self.state.delete(key));
+        Ok(())
+    }
+
+    pub(crate) fn remove_session(&mut self, session: SessionId) -> Ruled<()> {
         self.catch_up(session)?;
         self.state.delete(self.keys.session(session));
-        self.state.delete(self.keys.reserved(session));
         let count = self.records().session_count()?;
         assert!(count > 0, "the session was counted");
         self.write(self.keys.session_count(), &(count - 1));

@@ -654,7 +654,8 @@ impl Namespace {
         for answered in &unlogged.answered {
             let Answered { session, slot, sequence, offset } = *answered;
             let records = self.records(state);
-            let lives = records.has_session(session)?;
+            let lives = records.has_session(session)?
+                || records.suspension(session)?.is_some_and(|of| of.is_in_grace);
             if lives && matches!(records.turn(session, slot, sequence)?, Turn::New) {
                 let attributes = record.attributes.clone();
                 let reply = Ok(match offset {

@@ -15,6 +15,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ministry_types::coordination::{EPHEMERAL_XATTR, SEQUENCE_XATTR, VIRTUAL_XATTR_PREFIX};
+use ministry_types::inode_flags::FLAGS_XATTR;
 use ministry_types::kv::KvError;
 use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::{XATTR_NAME_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
@@ -42,6 +43,9 @@ fn check_xattr(
     let of = &record.attributes;
     if name.is_empty() || name.len() > XATTR_NAME_BYTES_MAX {
         return Err(FsError::Range.into());
+    }
+    if write {
+        records.check_no_flags(record)?;
     }
     let refused = if write { FsError::NotPermitted } else { FsError::NoAttribute };
     let rest = if let Some(rest) = name.strip_prefix(b"user.") {
@@ -79,7 +83,7 @@ impl Records<'_> {
             return self.acl_xattr(inode, kind);
         }
         let record = self.inode(inode)?;
-        if ![EPHEMERAL_XATTR, SEQUENCE_XATTR].contains(&name) {
+        if ![EPHEMERAL_XATTR, SEQUENCE_XATTR, FLAGS_XATTR].contains(&name) {
             check_xattr(self, caller, &record, name, false)?;
         }
         Ok(self.kept_xattr(&record, name)?.ok_or(FsError::NoAttribute)?)
@@ -145,6 +149,9 @@ impl Work<'_> {
         let mut record = self.records().inode(inode)?;
         if value.len() > XATTR_VALUE_BYTES_MAX {
             return Err(FsError::TooLarge.into());
+        }
+        if name == FLAGS_XATTR {
+            return self.set_flags(record, value);
         }
         // As in Linux, `mode` has no effect on access control lists.
         if let Some(kind) = AclKind::of_xattr(name) {
@@ -215,7 +222,9 @@ impl Work<'_> {
         // The kernel removes capabilities before a truncation or `chgrp`, in the name of the
         // caller. If a program removes them itself, the kernel has already checked that it may set
         // them.
-        let takes_privilege = name == CAPABILITY && self.may_strip(&record)?;
+        let takes_privilege = name == CAPABILITY
+            && self.may_strip(&record)?
+            && !self.records().flags(&record)?.is_immutable;
         if !takes_privilege {
             check_xattr(&self.records(), self.caller, &record, name, true)?;
         }

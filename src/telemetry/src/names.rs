@@ -202,6 +202,8 @@ metrics_table! {
         "Requests of limited clients that their grants do not cover.";
     "ministry_minister_sessions_expired_total" Counter Count Stable []
         "Sessions that expired because their client sent no keep-alive.";
+    "ministry_minister_suspended_sessions" Gauge Count Stable ["ministry"]
+        "Expired sessions whose locks or open files wait for the return of their client.";
     "ministry_minister_writes_lost_total" Counter Count Stable []
         "Acknowledged writes that were lost: clients sent them to a new minister after others had changed the files.";
     "ministry_minister_unlogged_files" Gauge Count Stable []
@@ -436,6 +438,8 @@ metrics_table! {
         "Attributes or directories whose lease ended while the kernel cached them: the mount 'notified' it, or 'waited' for the timeouts.";
     "ministry_fuse_kernel_waits_total" Counter Count Stable []
         "Calls that waited for timeouts of this mount's kernel.";
+    "ministry_fuse_restarts_total" Counter Count Stable ["cause"]
+        "1 if this process has taken the mount over after a crash or an upgrade. All counters begin anew then.";
     "ministry_fuse_unmerged_pages_total" Counter Count Stable []
         "Mapped pages that were written back whole, because there was no room for a copy to compare them with.";
     "ministry_fuse_inflight" Gauge Count Stable []

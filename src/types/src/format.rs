@@ -84,6 +84,12 @@ impl FeatureLevel {
     /// The balancer relieves disks, spreads directories, undoes splits and adapts its waiting times.
     pub const ADAPTIVE_BALANCING: FeatureLevel = FeatureLevel(3);
 
+    /// The next session of a silent client inherits its locks and open files.
+    pub const SUSPENSIONS: FeatureLevel = FeatureLevel(3);
+
+    /// Files and directories can be immutable or append-only.
+    pub const INODE_FLAGS: FeatureLevel = FeatureLevel(3);
+
     /// Volumes can have snapshots.
     pub const SNAPSHOTS: FeatureLevel = FeatureLevel(3);
 

@@ -24,6 +24,7 @@ pub mod government;
 pub mod grants;
 pub mod ids;
 pub mod inode;
+pub mod inode_flags;
 pub mod inode_set;
 pub mod kv;
 pub mod layout;

@@ -206,6 +206,10 @@ pub const SESSIONS_PER_MINISTRY_MAX: usize = 100_000;
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Replaces `SESSION_TIMEOUT` on an overloaded node, where keep-alives may be unread. Leases lapse as usual.
 pub const SESSION_TIMEOUT_IN_OVERLOAD: Duration = Duration::from_secs(30);
+/// How long a silent client keeps the locks that nobody else asks for.
+pub const SUSPENDED_LOCKS_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// Expired sessions of which a ministry keeps locks and open files. When met: the oldest loses them.
+pub const SUSPENSIONS_PER_MINISTRY_MAX: usize = 1024;
 /// Interval at which a client renews its sessions.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a client may use its cache after it has sent a renewal of its read lease.

@@ -143,6 +143,8 @@ pub struct RecoverySettings {
     pub drain_slow_disk_after: Seconds,
     /// Interval at which the members of a ministry compare their states.
     pub compare_states_every: Seconds,
+    /// How long a silent client keeps its removed open files, and may still send its changes.
+    pub silent_client_grace: Seconds,
     /// A node whose log or state is damaged joins again as a new node. Otherwise it ends.
     pub rejoin_when_damaged: bool,
 }
@@ -162,6 +164,7 @@ impl Default for RecoverySettings {
             scrub_every: Seconds(7 * 24 * 3600),
             drain_slow_disk_after: Seconds(600),
             compare_states_every: Seconds(60),
+            silent_client_grace: Seconds(3600),
             rejoin_when_damaged: true,
         }
     }

@@ -14,7 +14,7 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::leases::{LeasedRecords, OwnRecords, Prefetch};
 use ministry_types::locks::{LockKind, LockMode, LockProgress, LockRange};
 use ministry_types::operations::{
-    AccessTimes, Answer, JournalStep, Name, Operation, Outcome, Query,
+    AccessTimes, Answer, ChangeResult, JournalStep, Name, Operation, Outcome, Query,
 };
 use ministry_types::regions::Regions;
 use ministry_types::totals::Counted;
@@ -30,6 +30,21 @@ pub use crate::map_update::MapUpdate;
 use crate::migration::MigrationNotice;
 use crate::snapshots::{SnapshotAnswer, SnapshotQuery};
 use crate::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
+
+/// Ends the earlier sessions of a running client, and gives a new one what is left of them. It can be repeated.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InheritRequest {
+    /// The ministry.
+    pub ministry: MinistryId,
+    /// The new session.
+    pub session: SessionId,
+    /// The files whose locks it wants.
+    pub locked: Vec<InodeId>,
+    /// The inodes that the client has open.
+    pub open: Vec<InodeId>,
+    /// The earlier sessions have sent everything. They need no fences, and all their locks pass on without a gap.
+    pub is_orderly: bool,
+}
 
 /// Identifies a change. A retry with the same id gets the first reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -802,4 +817,13 @@ pub trait Ministry {
         ministry: MinistryId,
         query: SnapshotQuery,
     ) -> Result<Result<SnapshotAnswer, FsError>, Refusal>;
+    /// As `journal`, after the end of the session. `open`: its inodes that the client has open. Since wire version 32.
+    async fn late_journal(
+        request: JournalRequest,
+        open: Vec<InodeId>,
+    ) -> Result<JournalReply, Refusal>;
+    /// Returns the result of a change whose session has ended. `None`: it was not made. Since wire version 32.
+    async fn outcome(ministry: MinistryId, id: RequestId) -> Result<Option<ChangeResult>, Refusal>;
+    /// Returns the files whose locks the session has got. Since wire version 32.
+    async fn inherit(request: InheritRequest) -> Result<Vec<InodeId>, Refusal>;
 }

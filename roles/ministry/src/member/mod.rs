@@ -66,6 +66,8 @@ pub struct ReplicaContext {
     pub threads: Threads,
     /// Interval at which the members compare their states.
     pub compare_every: Duration,
+    /// How long a suspended session keeps its open files.
+    pub silent_grace: Duration,
     /// Number of inodes of one ministry that clients may cache.
     pub leased_inodes_max: usize,
     /// Runs the requests of clients, and knows whether they wait for long.

@@ -24,6 +24,12 @@ use super::state::leases::{Asker, Author, busy};
 /// earlier minister. A rejection loses acknowledged changes, so this allows even for a wrong time zone.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(26 * 3600);
 
+/// Returns whether a step has a time that no clock can have given it.
+pub(super) fn is_ahead(steps: &[JournalStep], now: Timestamp) -> bool {
+    let latest = Timestamp(now.0.saturating_add(CLOCK_SKEW_MAX.as_nanos() as i64));
+    steps.iter().any(|step| step.time > latest)
+}
+
 impl Minister {
     /// Applies a change. One of a batch sets `is_logging` when it waits only for the log. It has no effect before that.
     pub async fn change(
@@ -278,9 +284,7 @@ impl Minister {
         // A slow log must not make the client lose its session.
         self.state.leases.has_journaled(session);
         let now = self.member.context.clock.now();
-        let latest = Timestamp(now.0.saturating_add(CLOCK_SKEW_MAX.as_nanos() as i64));
-        let is_ahead = |step: &JournalStep| step.time > latest;
-        if steps.iter().any(is_ahead) {
+        if is_ahead(&steps, now) {
             let (index, error) = (self.linearize().await?, Some(FsError::Stale));
             return Ok(JournalReply { index, done: 0, error, time: now });
         }

@@ -8,15 +8,15 @@
 use std::sync::Arc;
 
 use ministry_namespace::grants::{Need, Needs, Reach};
-use ministry_namespace::{Replay, Retold};
+use ministry_namespace::{Namespace, Replay, Retold};
 use ministry_types::grants::Grant;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::operations::Outcome;
 use ministry_types::totals::{PARTS_AT_ONCE, TreePart};
 use ministry_types::{ClientId, FsError, InodeId, SessionId, mutant};
 use ministry_wire::minister::{
-    ChangeReply, ChangeRequest, JournalRequest, QueryRequest, ReclaimReply, ReclaimRequest,
-    Refusal, RequestId,
+    ChangeReply, ChangeRequest, InheritRequest, JournalRequest, QueryRequest, ReclaimReply,
+    ReclaimRequest, Refusal, RequestId,
 };
 use ministry_wire::transactions::{TransactionReply, TransactionRequest};
 
@@ -122,6 +122,21 @@ impl GrantCheck {
                 Reach::Denied(error) => return Err(Refusal::Denied(error)),
                 Reach::Unpermitted | Reach::Absent | Reach::Remote | Reach::Frozen => {}
             }
+        }
+        Ok(())
+    }
+
+    /// Leaves out the locks on files that the grant no longer covers.
+    pub fn inheritance(&self, request: &mut InheritRequest) -> Result<(), Refusal> {
+        let is_covered = |inode: &InodeId| self.reach(*inode, Need::See) == Ok(Reach::Granted);
+        request.locked.retain(is_covered);
+        let namespace = self.minister.member.machine.namespace();
+        for earlier in self.minister.sessions.within(Namespace::predecessors(self.session)) {
+            request.is_orderly &= self
+                .minister
+                .read(|state| namespace.locked_by(state, earlier))?
+                .iter()
+                .all(is_covered);
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt};
 use ministry_namespace::Command;
 use ministry_roles_common::disconnect;
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::SESSION_TIMEOUT;
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::Refusal;
@@ -26,6 +27,11 @@ impl Minister {
     /// that nobody caches their data before.
     pub(super) fn forget_expired(&self, session: SessionId) {
         metrics::counter!("ministry_minister_sessions_expired_total").increment(1);
+        self.forget_silent(session);
+    }
+
+    /// As [`Minister::forget_expired`], without counting it.
+    pub(super) fn forget_silent(&self, session: SessionId) {
         self.state.unlogged.forget_session(session);
         self.state.reclaim.forget(session);
         self.state.leases.forget_session(session);
@@ -87,7 +93,25 @@ impl Minister {
         if self.sessions.ending().contains(&session) && self.state.leases.has_names(session) {
             self.disconnect(self.sessions.clients(&[session])).await;
         }
-        self.member.command(&Command::EndSession { epoch: self.epoch, session }).await?;
+        self.log_end(session, None).await
+    }
+
+    /// Logs the end of a session that has no writes in flight. One that has expired is suspended.
+    pub(super) async fn log_end(
+        &self,
+        session: SessionId,
+        heir: Option<SessionId>,
+    ) -> Result<(), Refusal> {
+        match self.sessions.left_open(session) {
+            Some(open) if self.level()? >= FeatureLevel::SUSPENSIONS => {
+                self.suspend(session, open, heir).await?
+            }
+            _ => self
+                .member
+                .command(&Command::EndSession { epoch: self.epoch, session })
+                .await
+                .map(drop)?,
+        }
         self.sessions.remove(session);
         self.state.orphans.forget(session);
         self.state.leases.forget_own(session);

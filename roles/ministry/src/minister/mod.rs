@@ -37,6 +37,7 @@ mod revival;
 mod session_requests;
 mod snapshots;
 mod state;
+mod suspensions;
 mod totals;
 mod transactions;
 mod trash;

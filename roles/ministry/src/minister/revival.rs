@@ -7,7 +7,8 @@
 
 use futures::future::try_join_all;
 use ministry_namespace::{
-    Command, CommandReply, MigrationStep, Namespace, RevivalStep, Revived, TransactionStep,
+    Command, CommandReply, MigrationStep, Namespace, RevivalStep, Revived, SuspensionStep,
+    TransactionStep,
 };
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{KvError, KvRead};
@@ -99,6 +100,15 @@ impl Steps<'_> {
             let end = |&(session, _): &_| Command::EndSession { epoch: self.epoch, session };
             let commands = Vec::from_iter(sessions.iter().map(end));
             try_join_all(commands.iter().map(|command| self.member.command(command))).await?;
+        }
+        for (session, _) in self.read(Namespace::suspensions)? {
+            self.member
+                .command(&Command::Suspension {
+                    epoch: self.epoch,
+                    session,
+                    step: SuspensionStep::End,
+                })
+                .await?;
         }
         Ok(())
     }

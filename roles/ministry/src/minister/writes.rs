@@ -110,7 +110,9 @@ impl Minister {
     ) -> Result<(LogIndex, WriteOutcome), Refusal> {
         self.when_free(|| {
             let without_room = !was_taken_on && self.is_without_room(write.operation);
-            if without_room && self.would_grow(write.operation)? {
+            // Its client may have been told that it was not made.
+            let has_expired = !was_taken_on && self.sessions.renewed(write.id.session).is_none();
+            if has_expired || (without_room && self.would_grow(write.operation)?) {
                 return Ok(Some(WriteOutcome::MustBeLogged));
             }
             let namespace = *self.member.machine.namespace();

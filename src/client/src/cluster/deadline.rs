@@ -4,6 +4,7 @@ use ministry_types::FsError;
 use ministry_types::limits::OPERATION_TIMEOUT;
 use tokio::time::Instant;
 
+use super::pauses;
 use super::progress::Progress;
 
 /// Runs an operation of a program with a deadline, and records its duration.
@@ -28,14 +29,17 @@ where
 {
     let began = Instant::now();
     let deadline = began + OPERATION_TIMEOUT;
-    let result = tokio::select! {
-        biased;
-        result = work(deadline) => result,
-        () = progress.missed(deadline) => {
-            tracing::warn!(operation = word, "operation timed out");
-            Err(FsError::TimedOut)
+    let limited = async {
+        tokio::select! {
+            biased;
+            result = work(deadline) => result,
+            () = progress.missed(deadline) => {
+                tracing::warn!(operation = word, "operation timed out");
+                Err(FsError::TimedOut)
+            }
         }
     };
+    let result = pauses::watching(began, limited).await;
     metrics::histogram!("ministry_client_operation_seconds", "operation" => word)
         .record(began.elapsed().as_secs_f64());
     result

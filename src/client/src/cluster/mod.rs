@@ -3,6 +3,7 @@
 pub(crate) mod clerks;
 pub(crate) mod deadline;
 pub(crate) mod map_cache;
+pub(crate) mod pauses;
 pub mod progress;
 pub(crate) mod reachability;
 pub(crate) mod retry;

@@ -108,6 +108,18 @@ impl Ministries {
         self.maps.grant().map_or(id, |issued| bind_session(id, issued.version))
     }
 
+    /// Returns the start of the session ids, and the number of the next one.
+    pub fn numbering(&self) -> (u64, u32) {
+        let instance = self.instance.get_or_init(|| self.rng.lock().next_u64().to_be_bytes());
+        (u64::from_be_bytes(*instance), self.sessions_drawn.load(Ordering::Relaxed))
+    }
+
+    /// Continues the session ids of another process.
+    pub fn set_numbering(&self, instance: u64, next: u32) {
+        assert!(self.instance.set(instance.to_be_bytes()).is_ok(), "no session id was drawn");
+        self.sessions_drawn.store(next, Ordering::Relaxed);
+    }
+
     /// Returns the rights of this client.
     pub fn grant(&self) -> Grant {
         self.maps.grant().map(|issued| issued.grant).unwrap_or_default()

@@ -6,6 +6,7 @@
 //! confirmed that it holds nothing. A lock that was granted under an ended session is never
 //! recorded as held.
 
+mod inheritance;
 mod io_guard;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use ministry_types::locks::{LockKind, LockOwner};
-use ministry_types::{InodeId, SessionId, mutant};
+use ministry_types::{InodeId, MinistryId, SessionId, mutant};
 use parking_lot::Mutex;
 
 use crate::cluster::session_lease::SessionLeases;
@@ -58,6 +59,8 @@ struct Book {
     entries: BTreeMap<Key, Entry>,
     /// Handles whose locks were lost with their session, and their files.
     lost: BTreeMap<u64, InodeId>,
+    /// Ended sessions whose locks the next one may inherit.
+    suspended: BTreeMap<SessionId, MinistryId>,
 }
 
 impl Book {
@@ -163,7 +166,7 @@ impl LockBook {
     /// Records that a session has ended, and with it the locks that were granted under it.
     pub(crate) fn session_ended(&self, session: SessionId) {
         let mut inner = self.inner.lock();
-        let Book { entries, lost } = &mut *inner;
+        let Book { entries, lost, .. } = &mut *inner;
         let before = lost.len();
         for ((inode, _), entry) in entries.iter_mut() {
             if entry.holds && entry.session == Some(session) {
@@ -183,11 +186,11 @@ impl LockBook {
     /// Records that the owner of a file has answered a lock call in this session. Files with locks do not move, so another
     /// session whose lease has expired has lost its locks on the file. Its minister may be unreachable and cannot say so.
     pub(crate) fn answered_in(&self, inode: InodeId, session: SessionId) {
-        if self.leases.all_last() || mutant!("locks-follow-their-file") {
+        let mut inner = self.inner.lock();
+        if self.all_last(&inner) || mutant!("locks-follow-their-file") {
             return;
         }
-        let mut inner = self.inner.lock();
-        let Book { entries, lost } = &mut *inner;
+        let Book { entries, lost, .. } = &mut *inner;
         for (_, entry) in entries.range_mut(owners_of(inode)) {
             if entry.holds
                 && entry.session.is_some_and(|of| of != session && !self.leases.lasts(of))
@@ -226,7 +229,7 @@ impl LockBook {
             return LockState::Lost;
         }
         // There are few sessions, but there may be many lock owners.
-        if self.leases.all_last() {
+        if self.all_last(&inner) {
             return LockState::Held;
         }
         let mut relied_on = inner.of_file(inode).filter(|(_, entry)| {
@@ -254,6 +257,11 @@ impl LockBook {
             entry.closed.insert(handle);
         }
         self.measure(&inner);
+    }
+
+    fn all_last(&self, book: &Book) -> bool {
+        self.leases.all_last()
+            && (book.suspended.is_empty() || mutant!("suspended-lock-counts-as-held"))
     }
 
     fn measure(&self, book: &Book) {

@@ -128,7 +128,7 @@ impl FileHandle {
     /// Returns the same open file with appending on or off, as `fcntl(2)` can change it.
     #[must_use]
     pub fn appending(mut self, append: bool) -> FileHandle {
-        self.flags.append = append;
+        self.flags.append = append || self.is_append_only();
         self
     }
 
@@ -137,6 +137,11 @@ impl FileHandle {
     pub fn writing_through(mut self, write_through: bool) -> FileHandle {
         self.flags.write_through = write_through;
         self
+    }
+
+    /// Returns whether the file was append-only when it was opened for writing.
+    pub fn is_append_only(&self) -> bool {
+        self.opened.is_append_only
     }
 
     /// Returns the newest attributes of the file that any reply contained.
@@ -178,6 +183,11 @@ impl FileHandle {
         let reported = self.opened.losses_reported.load(Ordering::Acquire);
         self.opened.losses_at_close.fetch_max(reported, Ordering::AcqRel);
         self.report_losses(&self.opened.losses_at_close)
+    }
+
+    /// Returns whether [`FileHandle::check_losses`] would fail.
+    pub(crate) fn has_unreported_losses(&self) -> bool {
+        self.opened.losses_reported.load(Ordering::Acquire) < self.file().losses()
     }
 
     fn report_losses(&self, reported: &AtomicU64) -> Result<(), FsError> {
@@ -382,6 +392,8 @@ pub(crate) struct Opened {
     /// The same, with those that only `close` has reported.
     losses_at_close: AtomicU64,
     pub read_ahead: Arc<ReadAhead>,
+    /// The inode was append-only at the open.
+    pub is_append_only: bool,
     id: u64,
 }
 
@@ -431,6 +443,7 @@ impl OpenTable {
             losses_reported,
             losses_at_close,
             read_ahead,
+            is_append_only: false,
             id,
         })
     }

@@ -38,14 +38,21 @@ impl Opener<'_> {
         flags: OpenFlags,
         deadline: Instant,
     ) -> Result<FileHandle, FsError> {
-        let opened = match self.open_files.begin(inode) {
+        let mut opened = match self.open_files.begin(inode) {
             Err(FsError::Stale) => Box::pin(self.begin_linked(caller, inode)).await,
             begun => begun,
         }?;
         self.writer.settle(inode).await;
         let OpenFlags { read, write, execute, .. } = flags;
         let query = Query::Open { inode, read, write: write || flags.truncate, execute };
-        let attributes = match self.metadata.query(caller, query).await? {
+        let answer = match self.metadata.query(caller, query).await {
+            Err(FsError::NotPermitted) if flags.append && !flags.truncate => {
+                opened.is_append_only = true;
+                Box::pin(self.open_append_only(caller, inode, read)).await
+            }
+            answer => answer,
+        };
+        let attributes = match answer? {
             Answer::Attributes(attributes) => self.metadata.learned(attributes),
             other => return Err(unexpected("open", &other)),
         };
@@ -53,6 +60,18 @@ impl Opener<'_> {
             self.writer.truncate_at_open(caller, inode, deadline).await?;
         }
         Ok(self.handle(opened, caller, flags))
+    }
+
+    /// Fails for an immutable file.
+    async fn open_append_only(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        read: bool,
+    ) -> Result<Answer, FsError> {
+        const WRITE: u32 = 2;
+        self.metadata.query(caller, Query::Access { inode, mask: WRITE }).await?;
+        self.metadata.query(caller, Query::Open { inode, read, write: false, execute: false }).await
     }
 
     /// Begins to open a file that this client has reported as a closed orphan, if it has got its first name since.

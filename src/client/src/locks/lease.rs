@@ -146,14 +146,17 @@ impl LockRouter {
     }
 
     /// Returns all leases, within the time of an attempt. The minister would fence their files at the end of the session.
-    pub async fn return_all_leases(&self) {
+    /// `false`: some are left.
+    pub async fn return_all_leases(&self) -> bool {
         let files = self.leases.files();
         let returns = files.into_iter().map(async |(inode, file)| {
             self.return_lease(inode, &mut *file.lock().await, None).await
         });
         if !matches!(timeout(ATTEMPT_TIMEOUT, try_join_all(returns)).await, Ok(Ok(_))) {
             tracing::debug!("not all leases on locks were returned; they end with the sessions");
+            return false;
         }
+        true
     }
 
     /// Answers a call under a lease. `None`: the client has no lease now, and must ask the ministry. `met`: a lease of
@@ -201,8 +204,7 @@ impl LockRouter {
         file: &mut File,
         unused: Option<u64>,
     ) -> Result<(), FsError> {
-        // It has ended with its session. A return would only open another session.
-        file.lease.take_if(|lease| !self.book.leases.lives(lease.id.session));
+        // Also after the end of its session, because the next one may have inherited it.
         let (lease, held) = match (&mut file.lease, unused) {
             (Some(lease), _) => {
                 lease.is_returning = true;

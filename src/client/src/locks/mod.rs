@@ -15,7 +15,8 @@
 //! * Later requests of the same owner wait for such a task, so that it does not release a lock that
 //!   was granted later.
 //!
-//! When a session ends, its locks are gone, but programs still assume that they hold them. The open
+//! When a session ends, the next one inherits the locks that nobody else has taken. Programs still assume that they hold
+//! the others. The open
 //! files through which they were taken are then *lost*: reads and writes through them fail, as with
 //! NFS, because another client may hold the lock. While it is unknown whether the session has
 //! ended, reads and writes wait ([`LockBook::guard`]).
@@ -207,8 +208,8 @@ impl Locks {
     }
 
     /// Returns all leases on locks, before the sessions are closed.
-    pub async fn return_all_leases(&self) {
-        self.router.return_all_leases().await;
+    pub async fn return_all_leases(&self) -> bool {
+        self.router.return_all_leases().await
     }
 
     async fn release(

@@ -361,10 +361,15 @@ impl Metadata {
                         doubtful |=
                             under_way.as_ref().is_some_and(unlogged::UnderWay::was_reported);
                         if ministries.is_end(ministry, refused) {
-                            return if doubtful {
-                                ChangeAttempt::Lost
-                            } else {
-                                ChangeAttempt::NotDone
+                            if !doubtful {
+                                return ChangeAttempt::NotDone;
+                            } else if is_harmless_twice(operation) {
+                                return ChangeAttempt::Lost;
+                            }
+                            return match self.sessions.outcome(session, id).await {
+                                Ok(Some(result)) => ChangeAttempt::Answered(result),
+                                Ok(None) => ChangeAttempt::NotDone,
+                                Err(_) => ChangeAttempt::Lost,
                             };
                         }
                         has_arrived |= doubtful
@@ -466,7 +471,7 @@ fn follows_all(operation: &Operation) -> bool {
 /// Returns whether a change can be executed twice without harm, whatever others did in between.
 fn is_harmless_twice(operation: &Operation) -> bool {
     match operation {
-        // The locks have ended together with the session.
+        // An owner that has a lock gets it again, and waiting requests have ended with the session.
         Operation::Lock { .. }
         | Operation::Unlock { .. }
         | Operation::CancelLock { .. }

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use ministry_namespace::{Affected, Namespace, Overlay, Rehearsed};
 use ministry_transport::trace::{self, Stage};
+use ministry_types::inode_flags::FLAGS_XATTR;
 use ministry_types::kv::{KvError, Step};
 use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::INODE_BLOCK;
@@ -451,7 +452,7 @@ impl Journal {
                     inner.unnamed.contains_key(inode) || mutant!("unnamed-file-keeps-its-label")
                 }
                 Operation::ReportWrite { turn, .. } => *turn == 0,
-                Operation::SetXattr { name, .. } => name != DIRSYNC_XATTR,
+                Operation::SetXattr { name, .. } => name != DIRSYNC_XATTR && name != FLAGS_XATTR,
                 _ => true,
             };
         if !is_possible {

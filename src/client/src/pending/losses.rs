@@ -43,6 +43,12 @@ impl JournalLosses {
         *self.write_error.lock() = Some(why);
     }
 
+    /// Returns whether [`JournalLosses::take_write_error`] would return one.
+    pub fn has_write_error(&self) -> bool {
+        let _losing = self.is_unreported.lock();
+        self.write_error.lock().is_some()
+    }
+
     /// Returns why writes were lost since the last call.
     pub fn take_write_error(&self) -> Option<FsError> {
         // Waits for a loss that is being recorded.

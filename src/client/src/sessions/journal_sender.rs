@@ -1,10 +1,13 @@
 //! The task of a session that sends the changes in own directories, and the content of staged files.
 
+use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use ministry_transport::trace;
+use ministry_types::InodeId;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_wire::minister::{JournalRequest, RequestId};
 use tokio::sync::mpsc;
@@ -52,7 +55,17 @@ impl JournalSender {
             if self.send(&mut slot).await.is_none() || self.upload().await.is_none() {
                 return;
             }
+            if let Some((sessions, here)) = self.suspended() {
+                sessions.lost(&here);
+            }
         }
+    }
+
+    /// Returns the session if it has ended at the minister.
+    fn suspended(&self) -> Option<(Arc<Sessions>, Arc<Session>)> {
+        let here =
+            self.session.upgrade().filter(|here| here.is_suspended.load(Ordering::SeqCst))?;
+        Some((self.sessions.upgrade()?, here))
     }
 
     /// Sends the next steps. `None`: the session has ended.
@@ -73,15 +86,29 @@ impl JournalSender {
         let mut backoff = Backoff::new();
         let reply = loop {
             let request = JournalRequest { ministry, id, steps: steps.clone(), level };
+            let open = self.suspended().map(|(sessions, _)| {
+                let here = HashSet::<InodeId>::from_iter(journal.inodes());
+                sessions.files.open.reported(|inode| here.contains(inode))
+            });
+            let is_late = open.is_some();
             let attempt = ministries.attempt(ministry, |client, context| async move {
-                client.journal(context, request).await
+                match open {
+                    None => client.journal(context, request).await,
+                    Some(open) => client.late_journal(context, request, open).await,
+                }
             });
             match trace::scope(origin, attempt).await {
                 Attempt::Done(reply) => break reply,
                 Attempt::NotDone(refused) => {
                     let (sessions, here) = (self.sessions.upgrade()?, self.session.upgrade()?);
-                    if refused == Refused::Stale || ministries.is_end(ministry, refused) {
+                    if refused == Refused::UnknownSession && !is_late {
                         sessions.lost(&here);
+                        if journal.is_sending() {
+                            continue;
+                        }
+                    }
+                    if refused == Refused::Stale || ministries.is_end(ministry, refused) {
+                        sessions.give_up(&here);
                         return None;
                     }
                     if let Refused::Denied(error) = refused {

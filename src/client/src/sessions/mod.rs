@@ -6,9 +6,8 @@
 //!
 //! # Invariants
 //!
-//! A session id is used for one session only. If a minister no longer knows the session, all its
-//! state is gone. The next call opens a new session with a new id, and the outcome of unfinished
-//! changes stays unknown.
+//! A session id is used for one session only. If a minister no longer knows the session, the next call
+//! opens a new one with a new id, which inherits what is left (`succession`).
 
 pub(crate) mod batcher;
 mod by_inode;
@@ -24,6 +23,7 @@ mod reclaim;
 mod rotation;
 pub(crate) mod session;
 pub(crate) mod slots;
+mod succession;
 pub(crate) mod supervisor;
 
 use std::collections::BTreeMap;
@@ -61,6 +61,7 @@ pub(crate) struct Sessions {
     closed: CancellationToken,
     table: Mutex<BTreeMap<MinistryId, Arc<Session>>>,
     leases: Arc<SessionLeases>,
+    predecessors: succession::Predecessors,
     caching: Caching,
     /// Receives the content of staged files.
     data: Arc<dyn FileData>,
@@ -84,6 +85,7 @@ impl Sessions {
             changed: Notify::new(),
             closed: CancellationToken::new(),
             table: Mutex::default(),
+            predecessors: Default::default(),
             leases,
             caching,
             data,
@@ -164,6 +166,7 @@ impl Sessions {
                     let owns = self.ministries.maps.newest().ownership.has_owner(ministry);
                     if self.remove(&session) && !owns {
                         self.lose_unlogged(ministry);
+                        self.disinherit(&session);
                     }
                     self.ministries.after_refusal(refused, &mut backoff).await;
                     return None;
@@ -192,15 +195,6 @@ impl Sessions {
         })
     }
 
-    /// Removes a session that the minister no longer knows.
-    pub fn lost(&self, session: &Arc<Session>) {
-        if self.remove(session) {
-            metrics::counter!("ministry_client_sessions_lost_total").increment(1);
-            tracing::warn!(ministry = %session.ministry, session = %session.id,
-                "the session has ended; a new one will be opened");
-        }
-    }
-
     /// Removes a session with all that depends on it. `false`: it was removed before.
     fn remove(&self, session: &Arc<Session>) -> bool {
         let mut table = self.table.lock();
@@ -209,7 +203,7 @@ impl Sessions {
             // Before another session can allow to use its data.
             session.cache.end_reign();
             table.remove(&session.ministry);
-            self.files.locks.session_ended(session.id);
+            self.end_locks(session);
             self.lose_journal(session, "the session has ended");
             self.changed.notify_one();
             return true;
@@ -363,6 +357,7 @@ self.pending.losses.writes_lost(FsError::Damaged);
                         session.cache.begin_reign(reply.reign);
                         session.write_rights.begin_reign(reply.reign);
                     }
+                    Box::pin(self.inherit(session, backoff)).await?;
                     let recalls = recalls::receive_recalls(
                         Arc::downgrade(self),
                         Arc::downgrade(session),

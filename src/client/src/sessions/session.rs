@@ -57,6 +57,8 @@ pub(crate) struct Session {
     pub(super) notices: Arc<Notices>,
     /// The cache is about to be dropped, so the outer one gets nothing new.
     pub(super) is_draining: AtomicBool,
+    /// It has ended at the minister, and stays here only until its journal is sent.
+    pub(super) is_suspended: AtomicBool,
     /// Steps until it counts as unused. Each call begins them anew.
     steps_left: AtomicU32,
 }
@@ -85,6 +87,7 @@ impl Session {
             late_in: Mutex::default(),
             notices: Arc::default(),
             is_draining: AtomicBool::new(false),
+            is_suspended: AtomicBool::new(false),
             steps_left: AtomicU32::new(0),
         }
     }

@@ -122,6 +122,7 @@ impl Supervisor {
         let mut wanted = BTreeSet::new();
         if !sessions.closed.is_cancelled() && !mutant!("idle-client-stays-without-a-session") {
             wanted = sessions.files.open.owners(&map.ownership);
+            wanted.extend(sessions.files.locks.suspended_at());
         }
         for session in &all {
             let Some(notice) = session.notices.newest() else { continue };

@@ -35,6 +35,7 @@ use ministry_wire::data::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::cluster::pauses;
 use crate::cluster::progress::Progress;
 use crate::storage::unsynced::{Scope, UnsyncedObjects};
 use crate::storage::verifiers::OpenVerifiers;
@@ -580,7 +581,13 @@ impl DataPath {
         let files = self.open_files.as_ref().filter(|_| is_relevant);
         let file = files.and_then(|files| files.verifiers(inode));
         let covered = file.as_ref().map_or(0, |file| file.lock().changes());
-        let answer = self.router.ask(question, payload, deadline).await?;
+        let answer = loop {
+            let until = pauses::extended(deadline);
+            match self.router.ask(question, payload, until).await {
+                Err(DataFailure::TimedOut(_)) if pauses::extended(deadline) > until => {}
+                answer => break answer?,
+            }
+        };
         let DataAnswer { ref outcome, verifier, range, .. } = answer;
         let object = question.object();
         match outcome {

@@ -28,6 +28,11 @@ impl KernelTimeouts {
         self.expired(&self.lingering()).await;
     }
 
+    /// Undoes [`Self::stop`].
+    pub(crate) fn resume(&self) {
+        self.table.lock().is_stopped = false;
+    }
+
     /// Begins to expire a grant, if there is one.
     pub(super) fn revoke(&self, table: &mut Table, key: Key) {
         if table.grants.contains_key(&key)

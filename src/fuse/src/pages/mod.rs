@@ -18,6 +18,7 @@ mod twins;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::ops::Range;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once, OnceLock};
@@ -34,6 +35,7 @@ use tokio::time::{Instant, timeout};
 use self::closed::ClosedFiles;
 use self::file::{CONCURRENCY, Context, KernelFile, PATIENCE, POLL_LATE, POLL_SOON};
 pub(crate) use self::kernel::Kernel;
+pub(crate) use self::twins::CarriedTwins;
 use self::twins::Twins;
 use crate::options::KernelCache;
 
@@ -73,8 +75,12 @@ fn is_storable(flags: OpenFlags) -> bool {
 }
 
 impl Pages {
-    /// Must be called before mounting.
-    pub(crate) fn new(client: &Client, runtime: &Handle, level: KernelCache) -> Arc<Pages> {
+    pub(crate) fn new(
+        client: &Client,
+        runtime: &Handle,
+        level: KernelCache,
+        mounted: &Path,
+    ) -> Arc<Pages> {
         Arc::new(Pages {
             context: Arc::new(Context {
                 client: client.clone(),
@@ -86,7 +92,7 @@ impl Pages {
             files: Mutex::default(),
             closed: Mutex::default(),
             caches_reads: level >= KernelCache::Data,
-            twins: Arc::new(Twins::new().into()),
+            twins: Arc::new(Twins::new(mounted).into()),
             is_buffered: AtomicBool::new(false),
             lacked_twins: Once::new(),
         })
@@ -334,6 +340,34 @@ impl Pages {
             self.with_twins(move |twins| twins.written(inode, offset, &data)).await?;
         }
         Ok(length)
+    }
+
+    pub(crate) async fn export(&self) -> CarriedTwins {
+        self.twins.lock().await.export()
+    }
+
+    /// Begins to drop the pages from an earlier process, whose leases have ended: those of open files, and of `lost` ones.
+    pub(crate) async fn import(&self, carried: CarriedTwins, lost: Vec<InodeId>) {
+        let mut twins = self.twins.lock().await;
+        for (key, twin) in carried.into_iter().filter(|((inode, _), _)| self.wants_twins(*inode)) {
+            twins.import(key, &twin);
+        }
+        let open = Vec::from_iter(self.files.lock().values().map(|open| Arc::clone(&open.file)));
+        for file in open {
+            file.gets_pages();
+            file.drop_pages();
+        }
+        let context = Arc::clone(&self.context);
+        self.context.runtime.spawn_blocking(move || {
+            context.kernel.get().inspect(|kernel| {
+                lost.iter().for_each(|inode| kernel.invalidate(*inode, 0..u64::MAX))
+            });
+        });
+    }
+
+    /// Returns whether an open file of an inode allows a writable shared mapping.
+    pub(crate) fn is_storable(&self, inode: InodeId) -> bool {
+        self.files.lock().get(&inode).is_some_and(|open| open.storable > 0)
     }
 
     pub(crate) fn is_open(&self, inode: InodeId) -> bool {

@@ -12,7 +12,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::Path;
 
+use bytes::Bytes;
 use ministry_types::InodeId;
 
 use super::spill::{PAGE, Page, Spill};
@@ -23,6 +25,8 @@ const IN_MEMORY_MAX: usize = 1 << 13;
 const TWINS_MAX: usize = 1 << 19;
 
 type Key = (InodeId, u64);
+/// Twins for another process. Those of zeros are empty.
+pub(crate) type CarriedTwins = Vec<(Key, Bytes)>;
 
 #[derive(Debug)]
 enum Twin {
@@ -41,9 +45,12 @@ pub(super) struct Twins {
 }
 
 impl Twins {
-    /// Must be called before mounting, so that the spill file cannot lie in the mount.
-    pub(super) fn new() -> Twins {
+    /// `mounted`: the mount point, where the spill file must not lie.
+    pub(super) fn new(mounted: &Path) -> Twins {
         let folder = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
+        if Path::new(&folder).starts_with(mounted) {
+            return Twins::default();
+        }
         let spill = Spill::new(folder.as_ref()).inspect_err(|error| {
             tracing::info!(%error, ?folder, "copies of mapped pages are kept only in memory");
         });
@@ -108,6 +115,20 @@ impl Twins {
             }
         }
         (runs, missing)
+    }
+
+    /// Returns those that are not spilled.
+    pub(super) fn export(&self) -> CarriedTwins {
+        let carried = self.index.iter().filter_map(|(key, twin)| match twin {
+            Twin::Zeros => Some((*key, Bytes::new())),
+            Twin::InMemory(page) => Some((*key, Bytes::copy_from_slice(&page[..]))),
+            Twin::Spilled(_) => None,
+        });
+        carried.collect()
+    }
+
+    pub(super) fn import(&mut self, (inode, number): Key, twin: &[u8]) {
+        self.filled(inode, number * PAGE as u64, PAGE, twin);
     }
 
     /// Removes the twins of some bytes.
@@ -201,7 +222,7 @@ mod tests {
 
     #[test]
     fn twins_beyond_the_memory_are_spilled_or_missing() {
-        for (mut twins, missing) in [(Twins::new(), 0), (Twins::default(), 1)] {
+        for (mut twins, missing) in [(Twins::new("/mnt".as_ref()), 0), (Twins::default(), 1)] {
             let offsets = (0..=IN_MEMORY_MAX).map(|number| (number * PAGE) as u64);
             offsets.for_each(|offset| twins.filled(FILE, offset, PAGE, &[1; PAGE]));
             assert_eq!(twins.in_memory, IN_MEMORY_MAX);

@@ -95,15 +95,19 @@ pub fn report_failure(failure: &Failure) {
 
 /// Reports to the first process that the mount is ready. The report pipe has no reader afterwards.
 pub fn report_mounted() {
-    // Not earlier: autofs stops all other process groups at the mount point until it is mounted.
-    // `setsid` fails only for a process group leader, and a newly started process is not one.
-    if let Err(error) = rustix::process::setsid() {
-        tracing::debug!(%error, "cannot create a session");
-    }
+    leave_session();
     report(MOUNTED);
     if let Ok(nowhere) = OpenOptions::new().write(true).open("/dev/null") {
         // Otherwise a later write to standard output would fail.
         let _ = rustix::stdio::dup2_stdout(nowhere);
+    }
+}
+
+/// Only after mounting: autofs stops all other process groups at the mount point until then.
+pub fn leave_session() {
+    // `setsid` fails only for a process group leader, and a newly started process is not one.
+    if let Err(error) = rustix::process::setsid() {
+        tracing::debug!(%error, "cannot create a session");
     }
 }
 

@@ -13,7 +13,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use ministry_client::Caching;
-use ministry_fuse::{IoMode, KernelCache, MountOptions};
+use ministry_fuse::{IoMode, KernelCache, MountOptions, Permissions};
 use ministry_types::Address;
 use ministry_types::operations::AccessTimes;
 use ministry_types::settings::LogFormat;
@@ -27,7 +27,8 @@ use crate::mount::usage;
 const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev nodev relatime \
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
     timeout= log= log_format= trace slow= metrics= cache= cache_size= kernel_cache= io= \
-    max_background= read_ahead= readdirplus noreaddirplus nonempty remount allow_suid allow_dev snapshot=";
+    max_background= read_ahead= readdirplus noreaddirplus nonempty remount allow_suid allow_dev snapshot= \
+    permissions=";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.
 const IGNORED: [&str; 22] = [
@@ -116,6 +117,8 @@ pub struct Options {
     pub gid: Option<u32>,
     /// `subdir=`.
     pub subdir: Option<String>,
+    /// `permissions=`.
+    pub permissions: Permissions,
     /// `snapshot=`.
     pub snapshot: Option<String>,
     /// `name=`.
@@ -197,8 +200,7 @@ impl Options {
         }
         if name == "default_permissions" {
             return Err(usage(
-                "default_permissions is not supported: the minister checks permissions, because it \
-                 knows groups and ACLs that the kernel does not; remove the option",
+                "the minister checks permissions, unless you give permissions=kernel instead of default_permissions",
             ));
         }
         match value {
@@ -236,7 +238,7 @@ impl Options {
             "remount" => self.remount = true,
             "uid" | "gid" | "subdir" | "name" | "credentials" | "timeout" | "log" | "metrics"
             | "log_format" | "slow" | "cache" | "cache_size" | "max_background" | "read_ahead"
-            | "kernel_cache" | "io" | "snapshot" => {
+            | "kernel_cache" | "io" | "snapshot" | "permissions" => {
                 return Err(usage(format!("the option '{name}' needs a value: {name}=…")));
             }
             _ => return Ok(false),
@@ -284,6 +286,13 @@ impl Options {
                 "data" => self.kernel_cache = KernelCache::Data,
                 _ => return Err(wrong(name, value, "give 'off', 'names', 'attributes' or 'data'")),
             },
+            "permissions" => match value {
+                "auto" => self.permissions = Permissions::Auto,
+                "minister" => self.permissions = Permissions::Minister,
+                "kernel" => self.permissions = Permissions::Kernel,
+                "idmap" => self.permissions = Permissions::Idmap,
+                _ => return Err(wrong(name, value, "use auto, minister, kernel or idmap")),
+            },
             "io" => match value {
                 "auto" => self.io = IoMode::Auto,
                 "direct" => self.io = IoMode::Direct,
@@ -327,6 +336,7 @@ impl Options {
             read_ahead_kib: self.read_ahead_kib.unwrap_or(plain.read_ahead_kib),
             readdirplus: self.readdirplus,
             io: self.io,
+            permissions: self.permissions,
             kernel_cache: self.kernel_cache,
             trace: self.trace,
             slow: self.slow.unwrap_or(plain.slow),

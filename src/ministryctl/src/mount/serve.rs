@@ -1,35 +1,35 @@
-//! The process that serves a mount: connects, mounts, waits for the unmount, closes the sessions.
+//! The worker, which serves a mount: connects, mounts, waits for the unmount, closes the sessions.
 //!
 //! It ends when the mount is unmounted, or at SIGTERM, SIGINT or SIGHUP. If the mount is in use at
 //! a signal, it is detached, and its programs have [`LINGER`] to finish.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use ministry_client::{BootClock, Client, ClientConfig, SnapshotView};
-use ministry_fuse::{Mount, MountError, MountOptions, Unmount, mount_users};
+use ministry_fuse::{Mount, MountError, MountOptions, Standby, Unmount, mount_users};
 use ministry_telemetry::http::{Health, PageServer};
-use ministry_telemetry::logging::{self, LogTarget, LoggingError};
 use ministry_telemetry::{process, recorder};
 use ministry_transport::{Role, Security, TcpConnector, resolve};
 use ministry_types::format::FeatureLevel;
-use ministry_types::settings::LogFormat;
 use ministry_types::text::PathText;
 use ministry_types::{Caller, FileKind, FsError, InodeId, limits};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::runtime::Handle;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::channel::{self, Channel, Message};
+use super::{succession, worker};
 use crate::credentials::Credentials;
 use crate::failure::{Failure, Kind};
 use crate::mount::outcome::Outcome;
 use crate::mount::plan::Plan;
-use crate::mount::presence::Presence;
 use crate::mount::profile_socket::ProfileSocket;
 use crate::mount::{addresses, background, cache_size, place, usage};
 use crate::renewal;
@@ -41,54 +41,85 @@ const LINGER: Duration = Duration::from_secs(10);
 /// Timeout for closing the sessions; the servers expire them otherwise.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Serves the mount until it ends. `reporting`: another process waits for a report.
-pub fn run(plan: &Plan, reporting: bool) -> Result<(), Failure> {
-    let place = place::check(&plan.directory, plan.options.non_empty)?;
-    let credentials = Credentials::load(&plan.credentials, Role::Client, &plan.addresses)?;
-    let folder = std::path::absolute(&credentials.folder)?;
-    if reporting {
-        background::leave_working_directory();
-    }
-    match logging::init(
-        &LogTarget::Stderr,
-        "info",
-        plan.options.log_format == Some(LogFormat::Json),
-    ) {
-        // The main program may have initialized logging already.
-        Ok(()) | Err(LoggingError::Twice) => {}
-        Err(error) => return Err(Failure::new(Kind::Usage, error)),
-    }
+/// Serves the mount until it ends. `folder` has the credentials. `reporting`: it runs in the background.
+pub fn run(plan: &Plan, folder: &Path, reporting: bool) -> Result<(), Failure> {
     ministry_telemetry::allocator::limit_unused_memory()?;
     ministry_telemetry::huge_pages::prefault()?;
     let runtime = process::runtime().thread_name("requests").build()?;
-    let options = plan.mount_options(place);
-    let serve = async {
-        let mut tasks = JoinSet::new();
-        if let Some(address) = &plan.options.metrics {
-            let address = resolve::local(&TcpConnector, address).await?;
-            serve_metrics(&mut tasks, address, &options).await?;
-        }
-        let seeds = credentials.addresses.clone();
-        let security = security(&credentials)?;
-        let (client, root, snapshot) = connect(credentials, Arc::clone(&security), plan).await?;
-        if let Some(mib) = plan.options.cache_mib {
-            client.set_cache_size(usize::from(mib) << 20);
-        } else {
-            tasks.spawn(cache_size::follow_memory(client.clone()));
-        }
-        tasks.spawn(renewal::keep_fresh(security, folder.clone(), client.clone()));
-        tasks.spawn(addresses::keep(client.clone(), folder, seeds));
-        let read_only = options.read_only || client.is_read_only();
-        let options = MountOptions { root, read_only, ..options };
-        let mut presence = None;
-        let result = mount_and_wait(&client, snapshot, options, reporting, &mut presence).await;
-        // `umount` waits for the lock, so that no server waits for this client afterwards.
-        close_sessions(&client).await;
-        drop(presence);
-        result
-    };
-    let result = runtime.block_on(serve);
+    let result = runtime.block_on(async {
+        let holder = worker::attach().await?;
+        let served = serve(plan, folder, reporting, &holder).await;
+        served.inspect_err(|failure| holder.send(&Message::Refused(failure.to_string()), &[]))
+    });
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    result
+}
+
+async fn serve(
+    plan: &Plan,
+    folder: &Path,
+    reporting: bool,
+    holder: &Channel,
+) -> Result<(), Failure> {
+    let (held, place) = match holder.receive().await? {
+        (Message::Mount, _) => (None, place::check(&plan.directory, plan.options.non_empty)?),
+        other => (Some(channel::connection_of(other)?), plan.directory.clone()),
+    };
+    let credentials = Credentials::load(folder, Role::Client, &plan.addresses)?;
+    if reporting {
+        background::leave_working_directory();
+    }
+    let (mut options, mut tasks) = (plan.mount_options(place), JoinSet::new());
+    if let Some(address) = &plan.options.metrics {
+        let address = resolve::local(&TcpConnector, address).await?;
+        serve_metrics(&mut tasks, address, &options, held.is_some()).await?;
+    }
+    let (security, deadline) = (security(&credentials)?, Instant::now() + plan.timeout);
+    let client = loop {
+        match connect(&credentials, &security, plan).await {
+            // After a crash, to give up would end the mount for good.
+            Err(failure) if held.as_ref().is_some_and(|of| of.queue.is_none() && of.is_alive()) => {
+                tracing::warn!(%failure, "the mount waits for the cluster");
+            }
+            connected => break connected?,
+        }
+    };
+    if let Some(mib) = plan.options.cache_mib {
+        client.set_cache_size(usize::from(mib) << 20);
+    } else {
+        tasks.spawn(cache_size::follow_memory(client.clone()));
+    }
+    options.read_only |= client.is_read_only();
+    let mut found = None;
+    if held.is_none() {
+        let root = timeout_at(deadline, find_root(&client, plan)).await;
+        (options.root, found) = root.map_err(|_| no_minister(&plan.source.path))??;
+    }
+    let served = async {
+        let signals = [
+            signal(SignalKind::terminate())?,
+            signal(SignalKind::interrupt())?,
+            signal(SignalKind::hangup())?,
+        ];
+        let mount = match held {
+            Some(held) => {
+                succession::take_over(holder, Standby::resume(client.clone(), &options, held)?)
+                    .await?
+            }
+            None => mount(&client, found, options)
+                .await
+                .inspect(|mount| holder.send_connection(mount.connection()))?,
+        };
+        tasks.spawn(renewal::keep_fresh(security, credentials.folder.clone(), client.clone()));
+        tasks.spawn(addresses::keep(client.clone(), credentials.folder, credentials.addresses));
+        if reporting {
+            background::leave_session();
+        }
+        wait(&client, &mount, holder, signals).await
+    };
+    let result = served.await;
+    // `umount` waits for this process, so that no server waits for this client afterwards.
+    close_sessions(&client).await;
     result
 }
 
@@ -99,19 +130,16 @@ fn security(credentials: &Credentials) -> Result<Arc<Security>, Failure> {
     Ok(Arc::new(security.with_level(level)))
 }
 
-/// Connects to the cluster and looks up the directory that becomes the root of the mount. Without
-/// this check, a mount of an unreachable directory would hang.
 async fn connect(
-    credentials: Credentials,
-    security: Arc<Security>,
+    credentials: &Credentials,
+    security: &Arc<Security>,
     plan: &Plan,
-) -> Result<(Client, InodeId, Option<SnapshotView>), Failure> {
-    let (path, cache, deadline) =
-        (&plan.source.path, plan.options.caching(), Instant::now() + plan.timeout);
+) -> Result<Client, Failure> {
+    let (cache, deadline) = (plan.options.caching(), Instant::now() + plan.timeout);
     let mut last = "no node has answered yet".to_owned();
-    let client = loop {
+    loop {
         let config = ClientConfig {
-            security: Arc::clone(&security),
+            security: Arc::clone(security),
             connector: Arc::new(TcpConnector),
             addresses: Vec::new(),
             rng: SmallRng::from_os_rng(),
@@ -119,25 +147,23 @@ async fn connect(
             cache,
         };
         match timeout_at(deadline, Client::connect_to(&credentials.addresses, config)).await {
-            Ok(Ok(client)) => break client,
+            Ok(Ok(client)) => return Ok(client),
             Ok(Err(error)) => last = error.to_string(),
             Err(_) => return Err(Failure::text(Kind::Unreachable, last)),
         }
         sleep_until(deadline.min(Instant::now() + CONNECT_PAUSE)).await;
-    };
-    match timeout_at(deadline, find_root(&client, plan)).await {
-        Ok(found) => found.map(|(root, snapshot)| (client, root, snapshot)),
-        Err(_) => Err(Failure::text(
-            Kind::Unreachable,
-            format!(
-                "the nodes answer, but no minister serves {path}: 'ministryctl status' shows the \
-                 reason; wait longer with --timeout or the option timeout"
-            ),
-        )),
     }
 }
 
-/// Returns the directory to mount, and the snapshot that it is in.
+fn no_minister(path: &str) -> Failure {
+    let text = format!(
+        "the nodes answer, but no minister serves {path}: 'ministryctl status' shows the reason; \
+         wait longer with --timeout or the option timeout"
+    );
+    Failure::text(Kind::Unreachable, text)
+}
+
+/// Returns the directory to mount, and the snapshot that it is in. A mount of an unreachable directory would hang.
 async fn find_root(
     client: &Client,
     plan: &Plan,
@@ -201,51 +227,47 @@ async fn close_sessions(client: &Client) {
     }
 }
 
-async fn mount_and_wait(
+async fn mount(
     client: &Client,
     snapshot: Option<SnapshotView>,
     options: MountOptions,
-    reporting: bool,
-    presence: &mut Option<Presence>,
+) -> Result<Mount, Failure> {
+    let (runtime, client) = (Handle::current(), client.clone());
+    let start = move || Mount::start_showing(client, snapshot, &options, &runtime);
+    tokio::task::spawn_blocking(start).await.context("cannot start the mount")?.map_err(explain)
+}
+
+async fn wait(
+    client: &Client,
+    mount: &Mount,
+    holder: &Channel,
+    [mut terminate, mut interrupt, mut hang_up]: [Signal; 3],
 ) -> Result<(), Failure> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut hang_up = signal(SignalKind::hangup())?;
-    let runtime = Handle::current();
-    let serving = client.clone();
-    let mount = tokio::task::spawn_blocking(move || {
-        Mount::start_showing(serving, snapshot, &options, &runtime)
-    })
-    .await
-    .context("cannot start the mount")?
-    .map_err(explain)?;
-    *presence = Presence::announce(mount.device());
     let profiles = ProfileSocket::serve(mount.device(), mount.profiler(), client.held_leases());
-    tracing::info!(path = %mount.path().text(), device = mount.device(), "mounted");
-    if reporting {
-        background::report_mounted();
-    } else if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        tracing::warn!(%error, "cannot notify the service manager");
-    }
-    let ended = tokio::select! {
-        ended = mount.ended() => ended,
-        _ = terminate.recv() => end(&mount).await,
-        _ = interrupt.recv() => end(&mount).await,
-        _ = hang_up.recv() => end(&mount).await,
+    let (worker, version) = (std::process::id(), env!("CARGO_PKG_VERSION"));
+    tracing::info!(path = %mount.path().text(), device = mount.device(), worker, version, "mounted");
+    holder.send(&Message::Serving(mount.device().to_owned()), &[]);
+    let ended = loop {
+        tokio::select! {
+            ended = mount.ended() => break ended,
+            Ok(()) = succession::asked_to_park(holder) => succession::hand_over(holder, mount).await,
+            _ = terminate.recv() => break end(mount).await,
+            _ = interrupt.recv() => break end(mount).await,
+            _ = hang_up.recv() => break end(mount).await,
+        }
     };
     tracing::info!(path = %mount.path().text(), "unmounted");
     drop(profiles);
     let sent = client.flush_all().await;
     let outcome = match sent {
+        Ok(()) if mount.take_loss() => Outcome::Lost,
         Ok(()) => Outcome::Sent,
         Err(error) => {
             tracing::error!(%error, "not all changes have reached the cluster");
             if error == FsError::TimedOut { Outcome::Unreachable } else { Outcome::Lost }
         }
     };
-    if let Some(presence) = presence {
-        presence.record(outcome);
-    }
+    holder.send(&Message::Ended(outcome as u8), &[]);
     outcome.check(mount.path())?;
     ended.map_err(|error| Failure::text(Kind::Failed, format!("the mount failed: {error}")))
 }
@@ -256,6 +278,7 @@ fn explain(error: MountError) -> Failure {
         | MountError::NoProgram
         | MountError::DeviceClosed
         | MountError::AllowOther
+        | MountError::Permissions(_)
         | MountError::SuperUserOnly { .. }
         | MountError::MountPoint { .. } => usage(error.to_string()),
         // The text of this error already contains that of its source.
@@ -289,6 +312,7 @@ async fn serve_metrics(
     tasks: &mut JoinSet<()>,
     address: SocketAddr,
     options: &MountOptions,
+    is_successor: bool,
 ) -> Result<(), Failure> {
     let metrics = recorder::install(recorder::Process::Mount)?;
     let mount_point = options.mount_point.text();
@@ -300,13 +324,23 @@ async fn serve_metrics(
         ministries: Vec::new(),
         reason: None,
     });
-    let server = PageServer::bind(address, metrics.clone(), health)
-        .await
-        .map_err(|error| Failure::new(Kind::Usage, error))?;
-    tracing::info!(address = %server.address(), "serving metrics");
-    tasks.spawn(recorder::run_upkeep(metrics));
+    tasks.spawn(recorder::run_upkeep(metrics.clone()));
     tasks.spawn(process::run_sampler());
+    let bind = move || PageServer::bind(address, metrics.clone(), health.clone());
+    let mut bound = match bind().await {
+        Err(error) if !is_successor => return Err(Failure::new(Kind::Usage, error)),
+        bound => bound.ok(),
+    };
     tasks.spawn(async move {
+        let server = loop {
+            if let Some(server) = bound {
+                break server;
+            }
+            // The previous worker still has the address.
+            tokio::time::sleep(CONNECT_PAUSE).await;
+            bound = bind().await.ok();
+        };
+        tracing::info!(address = %server.address(), "serving metrics");
         // The server stops when its task is dropped.
         if let Err(error) = server.run(std::future::pending()).await {
             tracing::error!(%error, "the metrics server has stopped");

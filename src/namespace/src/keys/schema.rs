@@ -214,6 +214,12 @@ kinds! {
     LockTotal = 0x34, lock_total(), Ministry;
     /// A reign that began without the reports of a session.
     Late = 0x38, late(session: SessionId, epoch: Epoch), Session;
+    /// A session that has expired, and whose client may return.
+    Suspended = 0x39, suspended(session: SessionId), Session;
+    /// An inode at which it may keep something.
+    KeptBy = 0x3a, kept_by(session: SessionId, inode: InodeId), Session;
+    /// What such sessions keep of an inode.
+    Kept = 0x3b, kept(inode: InodeId), Ministry;
     /// An encoded claim of a session.
     Claim = 0x3c, claim(session: SessionId, claim: &[u8]), Session;
     /// The last completed revival.

@@ -231,7 +231,11 @@ impl Work<'_> {
     pub(super) fn discard_batch(&mut self, number: BatchNumber) -> Ruled<bool> {
         let Some(batch) = self.records().batch(number)? else { return Ok(true) };
         if !batch.is_being_deleted() {
-            batch.numbers.intervals().iter().try_for_each(|of| self.forget_orphans(of))?;
+            for of in batch.numbers.intervals() {
+                self.forget_orphans(of)?;
+                let kept = (self.keys.kept(of.start), self.keys.kept(of.end));
+                self.forget_kept(&self.records().numbers(&kept, usize::MAX)?)?;
+            }
         }
         let part = self.records().part(&batch.numbers, &batch.deleted_until, None)?;
         for (key, value) in &part.records {

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use ministry_types::balance::bucket_of;
+use ministry_types::inode_flags::FLAGS_XATTR;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::INODE_BLOCK;
 use ministry_types::transactions::{Completion, LockSet, PortableRecords, Prepared, TransactionId};
@@ -84,6 +85,7 @@ impl Namespace {
                 continue;
             };
             records.has_ephemeral_mark(&record)?;
+            records.kept_xattr(&record, FLAGS_XATTR)?;
             for kind in Kind::with(|of| of.travels == Travels::Whole) {
                 if record.may_have(kind) {
                     records.present(kind, *inode, usize::MAX)?;

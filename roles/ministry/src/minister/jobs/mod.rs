@@ -14,6 +14,7 @@ mod removal;
 mod settling;
 mod snapshots;
 mod spreading;
+mod suspensions;
 mod tidying;
 mod trash;
 mod upkeep;
@@ -41,6 +42,7 @@ const SERVING_POLL: Duration = Duration::from_millis(200);
 pub(crate) struct Jobs<'a> {
     newest: &'a watch::Sender<Epoch>,
     sessions: Gauge,
+    suspended: Gauge,
     clerk_lag: Gauge,
     orphans: Gauge,
     lock_age: Gauge,
@@ -56,6 +58,7 @@ impl<'a> Jobs<'a> {
         Jobs {
             newest,
             sessions: gauge!("ministry_minister_sessions", &labels),
+            suspended: gauge!("ministry_minister_suspended_sessions", &labels),
             clerk_lag: gauge!("ministry_minister_clerk_lag", &labels),
             orphans: gauge!("ministry_minister_orphans_queued", &labels),
             lock_age: gauge!("ministry_minister_transaction_lock_age_seconds", &labels),
@@ -96,6 +99,10 @@ impl<'a> Jobs<'a> {
             runner.run(reign, "pruning", || snapshots::Pruner::new(minister)),
             runner.run(reign, "ephemerals", || ephemerals::EphemeralExpiry { minister }),
             runner.run(reign, "orphans", || orphans::OrphanRelease::new(minister, &self.orphans)),
+            runner.run(reign, "suspensions", || suspensions::SuspensionExpiry::new(
+                minister,
+                &self.suspended
+            )),
             runner.run(reign, "purges", || Cleaner::new(minister, CleanupKind::Purges)),
             runner.run(reign, "truncations", || Cleaner::new(minister, CleanupKind::Truncations)),
             runner.run(reign, "quotas", || usage::QuotaWatch::new(minister)),

@@ -7,10 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::{CheckedOrphans, OrphanPage};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// Orphans at the front of the queue that are in memory. Sessions are asked only about these.
 pub const WINDOW: u64 = 1 << 16;
@@ -28,6 +30,8 @@ struct Inner {
     /// The place of the first inode of `window`.
     first: u64,
     window: VecDeque<InodeId>,
+    /// When the window has reached each of these places.
+    reached: BTreeMap<u64, Instant>,
     cursors: BTreeMap<SessionId, u64>,
     open: BTreeMap<u64, BTreeSet<SessionId>>,
 }
@@ -56,6 +60,7 @@ impl OrphanChecks {
         let count = first.min(inner.end()).saturating_sub(inner.first) as usize;
         inner.first = inner.first.max(first);
         inner.open = inner.open.split_off(&first);
+        inner.reached = inner.reached.split_off(&first);
         inner.window.drain(..count).collect()
     }
 
@@ -66,7 +71,28 @@ impl OrphanChecks {
     }
 
     pub fn extend(&self, inodes: Vec<InodeId>) {
-        self.0.lock().window.extend(inodes);
+        let mut inner = self.0.lock();
+        inner.window.extend(inodes);
+        let end = inner.end();
+        inner.reached.entry(end).or_insert_with(Instant::now);
+    }
+
+    /// Returns the orphans that a silent session has named as open, and the last ones from before its silence that it has
+    /// not checked.
+    pub fn maybe_open(&self, session: SessionId, silence: Duration) -> Vec<InodeId> {
+        let inner = self.0.lock();
+        let end = inner
+            .reached
+            .iter()
+            .rfind(|(_, at)| at.elapsed() >= silence)
+            .map_or(0, |(end, _)| *end);
+        let unchecked = inner.cursor(session).max(end.saturating_sub(RELEASE))..end;
+        let named =
+            inner.open.iter().filter(|(_, by)| by.contains(&session)).map(|(place, _)| *place);
+        named
+            .chain(unchecked)
+            .filter_map(|place| inner.window.get((place - inner.first) as usize).copied())
+            .collect()
     }
 
     /// Records that the orphans before a place are older than a session. Otherwise a series of short sessions would

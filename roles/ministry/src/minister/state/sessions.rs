@@ -11,6 +11,7 @@
 //! learn that its locks are gone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use ministry_types::limits::{
 };
 use ministry_types::{ClientId, InodeId, SessionId, mutant};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::cursor::Cursor;
@@ -56,6 +58,8 @@ impl SessionState {
 /// The sessions of a reign.
 #[derive(Debug, Default)]
 pub struct Sessions {
+    /// Signals a new suspension.
+    pub suspended: Notify,
     inner: Mutex<Inner>,
 }
 
@@ -64,6 +68,8 @@ struct Inner {
     living: BTreeMap<SessionId, SessionState>,
     /// No longer served, but their end is not logged yet.
     ending: BTreeMap<SessionId, ClientId>,
+    /// The files that these had reported as open.
+    left_open: BTreeMap<SessionId, Vec<InodeId>>,
     /// The last sessions that have ended, also in earlier reigns of this node.
     ended: VecDeque<SessionId>,
     /// Clients cannot reach the minister, so no session expires.
@@ -82,7 +88,10 @@ impl Sessions {
     ) -> Sessions {
         let fresh = known.into_iter().map(|(id, client)| (id, SessionState::new(client, now)));
         let ended = before.map(|before| before.inner.lock().ended.clone()).unwrap_or_default();
-        Sessions { inner: Mutex::new(Inner { living: fresh.collect(), ended, ..Inner::default() }) }
+        Sessions {
+            suspended: Notify::new(),
+            inner: Mutex::new(Inner { living: fresh.collect(), ended, ..Inner::default() }),
+        }
     }
 
     /// Returns whether a session belongs to another client.
@@ -108,6 +117,7 @@ impl Sessions {
         let mut inner = self.inner.lock();
         inner.living.remove(&session);
         inner.ending.remove(&session);
+        inner.left_open.remove(&session);
         if inner.ended.len() >= ENDED_MAX {
             inner.ended.pop_front();
         }
@@ -221,12 +231,9 @@ impl Sessions {
             inner.back_in_reach = Some(now);
         }
         let silent = inner.living.iter().filter(|(_, s)| now.duration_since(s.heard) > timeout);
-        let silent: Vec<_> = silent.map(|(id, state)| (*id, state.client)).collect();
-        for (session, _) in &silent {
-            inner.living.remove(session);
-        }
-        inner.ending.extend(silent.iter().copied());
-        silent.into_iter().map(|(session, _)| session).collect()
+        let silent: Vec<_> = silent.map(|(id, _)| *id).collect();
+        silent.iter().for_each(|session| inner.expire(*session));
+        silent
     }
 
     /// Expires a session whose client still sends requests. `false`: it was renewed within `timeout`, so its client
@@ -237,10 +244,29 @@ impl Sessions {
         if inner.living.get(&session).is_some_and(|state| now < state.renewed + timeout) {
             return false;
         }
-        if let Some(state) = inner.living.remove(&session) {
-            inner.ending.insert(session, state.client);
-        }
+        inner.expire(session);
         true
+    }
+
+    /// Expires a session that its client has given up. It has these further files open.
+    pub fn give_up(&self, session: SessionId, open: &[InodeId]) {
+        let mut inner = self.inner.lock();
+        inner.expire(session);
+        if let Some(left) = inner.left_open.get_mut(&session) {
+            *left = open.iter().chain(&*left).copied().take(REPORTED_OPEN_FILES_MAX).collect();
+        }
+    }
+
+    /// Returns the files that a session had open. `None`: it has not expired, or its end is logged.
+    pub fn left_open(&self, session: SessionId) -> Option<Vec<InodeId>> {
+        self.inner.lock().left_open.get(&session).cloned()
+    }
+
+    /// Returns the sessions with these ids whose end is not logged.
+    pub fn within(&self, ids: Range<SessionId>) -> Vec<SessionId> {
+        let inner = self.inner.lock();
+        let living = inner.living.range(ids.clone()).map(|(id, _)| *id);
+        living.chain(inner.ending.range(ids).map(|(id, _)| *id)).collect()
     }
 
     /// Returns the sessions whose end must be logged, until [`Sessions::remove`].
@@ -260,6 +286,13 @@ impl Sessions {
 }
 
 impl Inner {
+    fn expire(&mut self, session: SessionId) {
+        if let Some(state) = self.living.remove(&session) {
+            self.ending.insert(session, state.client);
+            self.left_open.insert(session, state.open);
+        }
+    }
+
     fn is_of_another(&self, session: SessionId, client: ClientId) -> bool {
         let living = self.living.get(&session).map(|state| state.client);
         let owner = living.or(self.ending.get(&session).copied());

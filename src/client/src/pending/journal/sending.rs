@@ -123,6 +123,12 @@ impl Journal {
         (count, all.into_iter().collect())
     }
 
+    /// Returns whether changes are still being sent.
+    pub fn is_sending(&self) -> bool {
+        let inner = self.inner.lock();
+        !inner.steps.is_empty() && !inner.has_ended
+    }
+
     /// Nobody sends changes any more.
     pub fn end(&self) {
         self.inner.lock().has_ended = true;

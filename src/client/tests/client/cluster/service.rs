@@ -10,6 +10,7 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::KEEP_ALIVE_INTERVAL;
 use ministry_types::locks::LockProgress;
+use ministry_types::operations::ChangeResult;
 use ministry_types::operations::Outcome;
 use ministry_types::totals::Counted;
 use ministry_types::{
@@ -19,11 +20,11 @@ use ministry_types::{
 use ministry_wire::feed::{WatchReply, WatchRequest};
 use ministry_wire::map_update::MapHistory;
 use ministry_wire::minister::{
-    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage, JournalReply,
-    JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest, MapUpdate, Ministry,
-    NotPresident, ObjectLeases, OwnReply, OwnRequest, Ownership, QueryReply, QueryRequest,
-    RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId, TenureRequest,
-    UnloggedMark, WriteRightsReply, WriteRightsRequest,
+    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage,
+    InheritRequest, JournalReply, JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest,
+    MapUpdate, Ministry, NotPresident, ObjectLeases, OwnReply, OwnRequest, Ownership, QueryReply,
+    QueryRequest, RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId,
+    RequestId, TenureRequest, UnloggedMark, WriteRightsReply, WriteRightsRequest,
 };
 use ministry_wire::snapshots::{SnapshotAnswer, SnapshotQuery};
 use ministry_wire::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
@@ -551,5 +552,27 @@ impl Ministry for Node {
         _: SnapshotQuery,
     ) -> Result<Result<SnapshotAnswer, FsError>, Refusal> {
         Ok(Err(FsError::NotSupported))
+    }
+
+    async fn late_journal(
+        self,
+        _: Context,
+        _: JournalRequest,
+        _: Vec<InodeId>,
+    ) -> Result<JournalReply, Refusal> {
+        Err(Refusal::UnknownSession)
+    }
+
+    async fn outcome(
+        self,
+        _: Context,
+        _: MinistryId,
+        _: RequestId,
+    ) -> Result<Option<ChangeResult>, Refusal> {
+        Err(Refusal::UnknownSession)
+    }
+
+    async fn inherit(self, _: Context, _: InheritRequest) -> Result<Vec<InodeId>, Refusal> {
+        Ok(Vec::new())
     }
 }

@@ -1,0 +1,197 @@
+//! Serves clients that return after the end of their session. See `docs/design/pauses.md`. All calls are cancel safe.
+
+use std::collections::BTreeSet;
+
+use ministry_namespace::{
+    Affected, Command, CommandReply, Namespace, Replay, Suspension, SuspensionStep,
+};
+use ministry_types::format::FeatureLevel;
+use ministry_types::limits::{
+    ATTEMPT_TIMEOUT, KEEP_ALIVE_INTERVAL, LOCKS_PER_SESSION_MAX, REPORTED_OPEN_FILES_MAX,
+    SESSION_TIMEOUT,
+};
+use ministry_types::operations::{ChangeResult, JournalStep, Outcome};
+use ministry_types::{ClientId, FsError, InodeId, SessionId, mutant};
+use ministry_wire::minister::{InheritRequest, JournalReply, JournalRequest, Refusal, RequestId};
+use tokio::time::Instant;
+
+use super::Minister;
+use super::changes::is_ahead;
+use super::drain::Drain;
+use super::state::leases::{Author, Change, busy};
+
+impl Minister {
+    pub(super) async fn log_suspension(
+        &self,
+        session: SessionId,
+        step: SuspensionStep,
+    ) -> Result<(), Refusal> {
+        self.member.command(&Command::Suspension { epoch: self.epoch, session, step }).await?;
+        self.sessions.suspended.notify_one();
+        Ok(())
+    }
+
+    pub(super) async fn suspend(
+        &self,
+        session: SessionId,
+        mut open: Vec<InodeId>,
+        heir: Option<SessionId>,
+    ) -> Result<(), Refusal> {
+        // A temporary file can be younger than the last report.
+        open.extend(self.state.orphans.maybe_open(session, SESSION_TIMEOUT - KEEP_ALIVE_INTERVAL));
+        let time = self.member.context.clock.now();
+        self.log_suspension(session, SuspensionStep::Begin { time, open, heir }).await
+    }
+
+    /// Ends a session of a client at its own request, unless that is logged already.
+    async fn give_up(
+        &self,
+        (session, client): (SessionId, ClientId),
+        open: &[InodeId],
+        heir: Option<SessionId>,
+    ) -> Result<(), Refusal> {
+        if !self.sessions.clients(&[session]).contains(&client) {
+            return Ok(());
+        }
+        if heir.is_some() {
+            // It has nothing to report, and the expiry must not come before its heir.
+            self.state.reclaim.hear(session, Vec::new(), false);
+            self.sessions.heard(session, client, Instant::now());
+            self.opened().await?;
+        }
+        self.sessions.give_up(session, open);
+        self.forget_silent(session);
+        self.opened().await?;
+        if heir.is_none() {
+            return self.end_session(session).await;
+        }
+        self.state.leases.forget_files(session, &self.state.leases.files_of(session));
+        self.log_end(session, heir).await
+    }
+
+    /// Fails unless a session of this client is suspended and has its slots.
+    async fn suspension(
+        &self,
+        session: SessionId,
+        client: ClientId,
+    ) -> Result<Suspension, Refusal> {
+        self.check_serves()?;
+        self.give_up((session, client), &[], None).await?;
+        self.linearize().await?;
+        let found =
+            self.read(|state| self.member.machine.namespace().suspension(state, session))?;
+        found.filter(|of| of.client == client && of.is_in_grace).ok_or(Refusal::UnknownSession)
+    }
+
+    /// Answers an [`InheritRequest`].
+    pub async fn inherit(
+        &self,
+        request: InheritRequest,
+        client: ClientId,
+    ) -> Result<Vec<InodeId>, Refusal> {
+        let InheritRequest { session, locked, mut open, is_orderly, .. } = request;
+        self.serving_for(session, client)?;
+        if self.level()? < FeatureLevel::SUSPENSIONS {
+            return Ok(Vec::new());
+        }
+        open.truncate(REPORTED_OPEN_FILES_MAX);
+        for earlier in self.sessions.within(Namespace::predecessors(session)) {
+            self.give_up((earlier, client), &open, is_orderly.then_some(session)).await?;
+        }
+        let locked = locked.into_iter().take(LOCKS_PER_SESSION_MAX as usize).collect();
+        self.log_suspension(session, SuspensionStep::Inherit(locked)).await?;
+        let locked = self.scan(move |namespace, state| namespace.locked_by(state, session)).await?;
+        self.serving_for(session, client).map(|()| locked)
+    }
+
+    /// Returns the result in the slot of a suspended session.
+    pub async fn outcome(
+        &self,
+        id: RequestId,
+        client: ClientId,
+    ) -> Result<Option<ChangeResult>, Refusal> {
+        let (RequestId { session, slot, sequence }, namespace) =
+            (id, self.member.machine.namespace());
+        self.suspension(session, client).await?;
+        Drain::of_ministry(self).await?.settle().await?;
+        self.read(|state| {
+            let has_slots = namespace.suspension(state, session)?.is_some_and(|of| of.is_in_grace);
+            Ok(match namespace.replayed(state, session, slot, sequence)? {
+                _ if namespace.is_unfinished(state, (session, slot, sequence))? => Err(busy()),
+                None | Some(Replay::Answered(Ok(Outcome::NotHere))) if has_slots => Ok(None),
+                Some(Replay::Answered(result)) => Ok(Some(result)),
+                _ => Err(Refusal::UnknownSession),
+            })
+        })?
+    }
+
+    /// Repeats the unsent changes of a suspended session. Others may use their inodes by now, so this is an ordinary change.
+    pub async fn late_journal(
+        &self,
+        request: JournalRequest,
+        mut open: Vec<InodeId>,
+        client: ClientId,
+    ) -> Result<JournalReply, Refusal> {
+        let JournalRequest { id: RequestId { session, slot, sequence }, mut steps, level, .. } =
+            request;
+        self.suspension(session, client).await?;
+        let (epoch, time, count) = (self.epoch, self.member.context.clock.now(), steps.len());
+        let routed = BTreeSet::from_iter(steps.iter().map(|step| step.operation.routing_inode()));
+        let _passes: Vec<_> = routed
+            .into_iter()
+            .map(|inode| self.try_pass(inode).ok_or_else(busy))
+            .collect::<Result<_, _>>()?;
+        let (mut change, objects) = self.begin_steps(&steps).await?;
+        // Data at storage may be newer than the times show. The slot still has the reply to an earlier attempt.
+        if objects.iter().any(|inode| self.state.writers.has(*inode)) || is_ahead(&steps, time) {
+            steps.clear();
+        }
+        open.truncate(REPORTED_OPEN_FILES_MAX);
+        let step = SuspensionStep::Journal {
+            level: level.min(self.level()?),
+            slot: (slot, sequence),
+            steps,
+            open,
+            time,
+        };
+        let begun =
+            Vec::from_iter(objects.into_iter().map(|inode| self.state.unlogged.begin(Some(inode))));
+        let unlogged = begun.iter().filter_map(|of| of.unlogged.as_deref().cloned()).collect();
+        let then = Some(Box::new(Command::Suspension { epoch, session, step }));
+        change.begin_logging();
+        let reply = self.member.command(&Command::Settle { epoch, unlogged, then }).await;
+        change.end_logging(&reply);
+        let (index, CommandReply::Change(Ok(Outcome::Journaled { done, error }))) = reply? else {
+            return Err(Refusal::Unknown);
+        };
+        begun.into_iter().for_each(|of| of.logged());
+        metrics::counter!("ministry_minister_journal_steps_total").increment(done.into());
+        let error = error.or(((done as usize) < count).then_some(FsError::Stale));
+        Ok(JournalReply { index, done, error, time })
+    }
+
+    /// Takes the leases back on all that steps may change. Also returns those objects.
+    async fn begin_steps(
+        &self,
+        steps: &[JournalStep],
+    ) -> Result<(Change<'_>, BTreeSet<InodeId>), Refusal> {
+        let (namespace, deadline) =
+            (self.member.machine.namespace(), Instant::now() + ATTEMPT_TIMEOUT);
+        let names =
+            BTreeSet::from_iter(steps.iter().flat_map(|step| Affected::names(&step.operation)));
+        let mut change = self.state.leases.begin(names.into_iter().collect(), deadline).await?;
+        // If a recalled journal changes these names, the steps are rejected.
+        let objects = self.read(|state| {
+            let mut objects = BTreeSet::new();
+            for step in steps {
+                objects.extend(namespace.affected(state, &step.operation)?.objects);
+            }
+            Ok(objects)
+        })?;
+        if !mutant!("late-journal-recalls-nothing") {
+            self.take_back(&mut change, objects.iter().copied().collect(), Author::Any, deadline)
+                .await?;
+        }
+        Ok((change, objects))
+    }
+}

@@ -1,0 +1,35 @@
+//! Gives an operation its whole time again after a pause of this process.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use ministry_types::limits::OPERATION_TIMEOUT;
+use tokio::task::futures::TaskLocalFuture;
+use tokio::time::Instant;
+
+/// A waiting operation calls [`extended`] this often. Twice this time without a call is a pause.
+pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy)]
+pub(super) struct Watch {
+    looked: Instant,
+    resumed: Option<Instant>,
+}
+
+tokio::task_local!(static WATCH: Cell<Watch>);
+
+/// Runs an operation that has just begun.
+pub(super) fn watching<F: Future>(began: Instant, work: F) -> TaskLocalFuture<Cell<Watch>, F> {
+    WATCH.scope(Cell::new(Watch { looked: began, resumed: None }), work)
+}
+
+/// Returns a deadline of the present operation, extended if there was a pause.
+pub(crate) fn extended(deadline: Instant) -> Instant {
+    let resumed = WATCH.try_with(|watch| {
+        let (Watch { looked, resumed }, now) = (watch.get(), Instant::now());
+        let resumed = (now > looked + 2 * LOOK_INTERVAL).then_some(now).or(resumed);
+        watch.set(Watch { looked: now, resumed });
+        resumed
+    });
+    resumed.ok().flatten().map_or(deadline, |resumed| deadline.max(resumed + OPERATION_TIMEOUT))
+}
