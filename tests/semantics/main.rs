@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use ministry_tests::Cluster;
 use ministry_tests::migrator::Migrator;
+use ministry_tests::mount::OWN_PID_NAMESPACE;
 
 /// Its thread gets a descriptor table of its own. Else each program that it starts would have the
 /// files of a case open until `exec`, and keep their locks.
@@ -42,6 +43,15 @@ fn every_sentence_holds_on_the_mounts() {
     raw::signals_interrupt();
     let mut cluster = Cluster::light(2);
     run::run_all(run::Place::Mount, cluster.mount(0), cluster.mount(1), None);
+    cluster.assert_all_run();
+}
+
+#[test]
+fn every_sentence_holds_where_the_kernel_checks_permissions() {
+    raw::signals_interrupt();
+    let mut cluster = Cluster::light(0);
+    let [near, far] = [(); 2].map(|()| cluster.add_mount_with(OWN_PID_NAMESPACE));
+    run::run_all(run::Place::Mount, cluster.mount(near), cluster.mount(far), None);
     cluster.assert_all_run();
 }
 

@@ -775,6 +775,11 @@ fn renamed_files_follow_their_names() {
 }
 
 #[test]
+fn a_pause_loses_only_what_others_have_wanted() {
+    play_seeds(Scenario::Suspensions, 1);
+}
+
+#[test]
 fn each_snapshot_is_one_moment_of_all_mounts() {
     play_seeds(Scenario::Snapshots, 2);
 }

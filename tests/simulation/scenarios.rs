@@ -42,6 +42,7 @@ mod slow_read;
 mod snapshots;
 mod spreading;
 mod stray_orders;
+pub mod suspensions;
 mod transactions;
 mod trash;
 mod upgrade;
@@ -212,6 +213,8 @@ pub enum Scenario {
     Following,
     /// Three mounts pass a counter through two ministries. Each snapshot has a prefix, through faults and migrations.
     Snapshots,
+    /// Mounts with locks, removed open files and unsent changes are paused, while another one wants some of that.
+    Suspensions,
     /// A large directory migrates while its names change, through a failure and a cancellation.
     LargeMoves,
     /// Clerks are asked for what only the minister or another client knows.
@@ -231,7 +234,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 77] = [
+    const ALL: [Scenario; 78] = [
         Scenario::Generated,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
@@ -301,6 +304,7 @@ impl Scenario {
         Scenario::Borders,
         Scenario::Following,
         Scenario::Snapshots,
+        Scenario::Suspensions,
         Scenario::LargeMoves,
         Scenario::Clerks,
         Scenario::ChangingClerks,
@@ -383,6 +387,7 @@ impl Scenario {
             Scenario::Borders => "borders",
             Scenario::Following => "following",
             Scenario::Snapshots => "snapshots",
+            Scenario::Suspensions => "suspensions",
             Scenario::LargeMoves => "large-moves",
             Scenario::Clerks => "clerks",
             Scenario::ChangingClerks => "changing-clerks",
@@ -483,6 +488,7 @@ impl Scenario {
             Scenario::Borders => borders::play(run),
             Scenario::Following => following::play(run),
             Scenario::Snapshots => snapshots::play(run, seed).is_some(),
+            Scenario::Suspensions => suspensions::play(run).is_some(),
             Scenario::LargeMoves => large_moves::play(run),
             Scenario::Clerks => clerks::play(run),
             Scenario::ChangingClerks => clerks::changes(run),

@@ -412,8 +412,11 @@ impl World {
         let chunks = ChunkStore::open(disk, ChunkStoreOptions::new(Incarnation(incarnation)));
         let chunks = Arc::new(chunks?);
         machine.chunks = Some(Arc::clone(&chunks));
-        let mut recovery =
-            RecoverySettings { compare_states_every: Seconds(2), ..Default::default() };
+        let mut recovery = RecoverySettings {
+            compare_states_every: Seconds(2),
+            silent_client_grace: Seconds(10),
+            ..Default::default()
+        };
         if node_count() > NODES_MIN {
             // The processes differ, so most new presidents change the electors.
             recovery.electors = [3, 5, 7][seed as usize % 3];

@@ -7,6 +7,9 @@ use std::time::Duration;
 use crate::process::{Process, Spawner};
 use crate::{sandbox, wait};
 
+/// With this option, which the program ignores, a mount runs in a PID namespace of its own.
+pub const OWN_PID_NAMESPACE: &str = "x-own-pid-namespace";
+
 /// A mount. Unmounted when dropped.
 #[derive(Debug)]
 pub struct Mount {
@@ -26,6 +29,10 @@ impl Mount {
     ) -> Mount {
         std::fs::create_dir_all(path).expect("the mount point can be made");
         let mut command = Command::new(ministryctl);
+        if options.contains(OWN_PID_NAMESPACE) {
+            command = Command::new("unshare");
+            command.args(["--pid", "--kill-child"]).arg(ministryctl);
+        }
         command.arg("mount").arg(path).arg("--foreground").arg("--identity").arg(identity);
         // As for a local disk; by default a mount has neither.
         command.args(["-o", "suid,dev"]);

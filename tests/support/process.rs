@@ -76,9 +76,22 @@ pub struct Process {
 }
 
 impl Process {
-    /// Returns the process id.
-    pub fn id(&self) -> u32 {
+    /// Returns the id of the process that was started.
+    pub fn top_id(&self) -> u32 {
         self.child.id()
+    }
+
+    /// Returns the id of the process that does the work: for a mount, that of its newest worker.
+    pub fn id(&self) -> u32 {
+        let read = |path: String| std::fs::read_to_string(path).unwrap_or_default();
+        let worker = |parent: &u32| {
+            let children = read(format!("/proc/{parent}/task/{parent}/children"));
+            children
+                .split(' ')
+                .flat_map(str::parse)
+                .rfind(|id| read(format!("/proc/{id}/comm")) == "ministryctl\n")
+        };
+        std::iter::successors(Some(self.top_id()), worker).last().expect("it has a first one")
     }
 
     /// Returns the path of the log.
@@ -91,8 +104,10 @@ impl Process {
         if self.child.try_wait().ok().flatten().is_some() {
             return;
         }
-        // SAFETY: no memory is involved, and the number belongs to our child.
-        unsafe { libc::kill(self.child.id() as libc::pid_t, signal) };
+        let id =
+            if matches!(signal, libc::SIGSTOP | libc::SIGCONT) { self.id() } else { self.top_id() };
+        // SAFETY: no memory is involved, and the number belongs to our child or its worker.
+        unsafe { libc::kill(id as libc::pid_t, signal) };
         match signal {
             libc::SIGSTOP => {
                 self.paused = true;
@@ -105,7 +120,7 @@ impl Process {
 
     /// All threads go on until the one that got the signal is scheduled. One that waits for a disk may not stop at all.
     fn await_stop(&self) {
-        let (began, stat) = (Instant::now(), format!("/proc/{}/stat", self.child.id()));
+        let (began, stat) = (Instant::now(), format!("/proc/{}/stat", self.id()));
         let runs = || std::fs::read_to_string(&stat).is_ok_and(|line| !line.contains(") T "));
         while runs() && began.elapsed() < Duration::from_secs(1) {
             std::thread::sleep(Duration::from_millis(1));
@@ -150,7 +165,7 @@ impl Process {
 
     /// Returns the resident memory in bytes, or 0 if the process has exited.
     pub fn memory(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()));
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id()));
         let status = status.unwrap_or_default();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or("0 kB");
         let kib: u64 = line.trim().trim_end_matches(" kB").trim().parse().unwrap_or(0);

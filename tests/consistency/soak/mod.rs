@@ -56,6 +56,7 @@ const LANES: &[Lane] = &[
             ("trash purge", 1, services::purge),
             ("mirror", 1, services::mirror),
             ("quota", 1, services::fill_quota),
+            ("mount upgrade", 1, services::upgrade_mount),
             ("snapshot", 1, snapshots::take),
             ("snapshot restore", 1, snapshots::restore),
         ],

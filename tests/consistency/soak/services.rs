@@ -120,3 +120,10 @@ pub fn fill_quota(scene: &Scene, random: &mut SmallRng) -> bool {
     fs::remove_dir_all(directory).unwrap();
     true
 }
+
+/// Mount 0 keeps its process, so that a leak shows. A fault can make an upgrade give up.
+pub fn upgrade_mount(scene: &Scene, _: &mut SmallRng) -> bool {
+    let ran = scene.ctl("mount --upgrade").arg(&scene.mounts[1]).run();
+    assert!(ran.err.is_empty() || ran.err.contains("the old program goes on"), "{}", ran.err);
+    ran.err.is_empty()
+}

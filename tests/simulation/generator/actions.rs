@@ -70,6 +70,7 @@ actions! {
     SetTime: 10, attributes::set_time;
     SetAcl: 12, attributes::set_acl;
     SetXattr: 15, attributes::set_xattr;
+    SetFlags: 4, attributes::set_flags;
     RemoveXattr: 8, attributes::remove_xattr;
     ReplaceIf: 20, coordination::replace_if;
     UnlinkIf: 8, coordination::unlink_if;
@@ -93,6 +94,8 @@ actions! {
     LeaveGrant: 12, mounts::leave_grant;
     Remount: 3, mounts::remount;
     KillMount: 1, mounts::kill;
+    PauseMount: 1, mounts::pause;
+    UpgradeMount: 3, mounts::upgrade;
     Split: 14, cluster::split;
     Move: 14, cluster::move_directory;
     Spread: 6, cluster::spread;

@@ -1,6 +1,6 @@
 //! Changes modes, owners, times, access control lists and extended attributes.
 
-use ministry_client::{SetAttributes, SetTime, XattrMode};
+use ministry_client::{InodeFlags, OpenFlags, SetAttributes, SetTime, XattrMode};
 use ministry_types::FsError::{Exists, NoAttribute, NotPermitted};
 use ministry_types::{FileKind, InodeId, Timestamp};
 
@@ -96,4 +96,27 @@ pub fn remove_xattr(stage: &mut Stage<'_>) -> Option<()> {
     })?;
     stage.model[inode].xattr = None;
     Some(())
+}
+
+/// The operator protects a file for a moment. Mount 0, whatever it has cached, can then neither open nor remove it.
+pub fn set_flags(stage: &mut Stage<'_>) -> Option<()> {
+    let (who, letters) = (Actor::root_at(0), stage.one_of(["a", "i"]));
+    let at = stage.name(who, |of| of.is_file() && of.holder.is_none())?;
+    let inode = stage.model.at(at)?;
+    stage.walk(Actor::OPERATOR, inode)?;
+    let set = |stage: &mut Stage<'_>, letters: &str| {
+        let flags = InodeFlags::from_letters(letters.as_bytes());
+        stage.change(Actor::OPERATOR, (inode, flags), Verdict::default(), |client, me| async move {
+            client.set_inode_flags(&me, inode, flags).await
+        })
+    };
+    set(stage, letters)?;
+    let errors = stage.must(who, |client, me| async move {
+        Ok([
+            client.open(&me, inode, OpenFlags::READ_WRITE).await.err(),
+            client.unlink(&me, at.0, at.1.as_bytes()).await.err(),
+        ])
+    })?;
+    stage.same("changes of a protected file", errors, [Some(NotPermitted); 2])?;
+    set(stage, "")
 }

@@ -53,7 +53,7 @@ pub fn open(
 }
 
 /// Draws an open file of a mount, or opens one.
-fn draw_file(stage: &mut Stage<'_>, mount: usize, flags: OpenFlags) -> Option<OpenFile> {
+pub fn draw_file(stage: &mut Stage<'_>, mount: usize, flags: OpenFlags) -> Option<OpenFile> {
     let fits = |of: &&OpenFile| of.who.mount == mount && (of.flags == flags || !flags.write);
     let known = stage.choose(stage.files.iter().filter(fits).cloned().collect());
     known.filter(|_| stage.one_in(2)).or_else(|| {

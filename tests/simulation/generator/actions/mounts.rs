@@ -1,12 +1,15 @@
 //! Mounts end and start, and meet the borders of their grants.
 
-use ministry_client::OpenFlags;
+use std::mem::ManuallyDrop;
+
+use ministry_client::{CarriedFile, LockRequest, OpenFlags};
 use ministry_types::limits::SESSION_TIMEOUT;
 use ministry_types::{FsError, InodeId};
 
 use super::{cluster, data, names};
 use crate::generator::model::{NAMES, Place, User, Verdict};
-use crate::generator::stage::{Actor, Stage};
+use crate::generator::stage::{Actor, OpenFile, Stage};
+use crate::scenarios::suspensions::flock;
 
 /// A limited mount uses the number of an object outside of its volume.
 pub fn leave_grant(stage: &mut Stage<'_>) -> Option<()> {
@@ -65,6 +68,87 @@ pub fn kill(stage: &mut Stage<'_>) -> Option<()> {
         }
     }
     stage.connect(mount)
+}
+
+/// Locks a file of the mount that has the turn.
+fn lock_any(stage: &mut Stage<'_>) -> Option<(Actor, LockRequest)> {
+    let OpenFile { who, handle, .. } =
+        data::draw_file(stage, stage.current, OpenFlags::READ_WRITE)?;
+    let request = flock(&handle);
+    stage.must(who, |client, me| async move {
+        client.lock(&me, &request, &Default::default()).await
+    })?;
+    Some((who, flock(&handle)))
+}
+
+/// Checks that a lock is still held, and releases it.
+fn unlock(stage: &mut Stage<'_>, (who, request): (Actor, LockRequest)) -> Option<()> {
+    let LockRequest { inode, owner, range, .. } = request;
+    stage.must(who, |client, me| async move { client.getattr(&me, inode).await })?;
+    let held = stage
+        .must(Actor::OPERATOR, |client, me| async move { client.test_lock(&me, &request).await })?;
+    stage.require(held.is_some(), "a lock is lost")?;
+    stage.must(who, |client, me| async move { client.unlock(&me, inode, owner, range).await })
+}
+
+/// A mount is stopped beyond the end of its sessions. It keeps a lock, its removed open files and its unsent changes.
+pub fn pause(stage: &mut Stage<'_>) -> Option<()> {
+    let (mount, length) = (stage.current, 6000 + stage.below(2000) as u64);
+    cluster::await_calm(stage)?;
+    // A file that migrates leaves behind what is kept of it.
+    stage.run.world.routing(0)?.migrations.is_empty().then_some(())?;
+    let (who, lock) = (stage.actor(), lock_any(stage));
+    // Until it has reported its open files.
+    stage.pass(1200)?;
+    // Its ephemeral files end, and with them the right to send late.
+    if stage
+        .model
+        .below(stage.model.top)
+        .iter()
+        .all(|(_, inode)| stage.model[*inode].holder != Some(mount))
+    {
+        create_unsynced(stage, who, &mut Vec::new());
+    }
+    stage.run.world.pause(stage.mounts[mount].host, length);
+    stage.pass(length + 500)?;
+    stage.sync(|other| other == mount)?;
+    await_ephemerals(stage, mount)?;
+    unlock(stage, lock?)
+}
+
+/// A mount goes on in another process, with its open files, locks and ephemeral files.
+pub fn upgrade(stage: &mut Stage<'_>) -> Option<()> {
+    cluster::await_calm(stage)?;
+    let (mount, lock) = (stage.current, lock_any(stage));
+    stage.sync(|other| other == mount)?;
+    stage.eventually(|stage| {
+        stage.must(Actor::root_at(mount), |client, _| async move {
+            Ok((!client.come_to_rest().await).then(|| "a mount does not rest".to_owned()))
+        })
+    })?;
+    stage.run.world.freeze(stage.mounts[mount].host);
+    let old = ManuallyDrop::new(stage.mounts[mount].client.take()?);
+    let carried = stage.files.iter().filter(|file| file.who.mount == mount).map(
+        |OpenFile { handle, .. }| {
+            let (locks, _) = old.carried_state(handle).unwrap();
+            CarriedFile {
+                inode: handle.inode(),
+                caller: handle.opener().clone(),
+                flags: handle.carried_flags(),
+                locks,
+            }
+        },
+    );
+    let (lineage, carried) = (old.lineage(), carried.collect());
+    stage.connect(mount)?;
+    let handles = stage.must(Actor::root_at(mount), |client, _| async move {
+        client.succeed(&lineage, true, carried)
+    })?;
+    for (file, handle) in stage.files.iter_mut().filter(|file| file.who.mount == mount).zip(handles)
+    {
+        std::mem::forget(std::mem::replace(&mut file.handle, handle.into()));
+    }
+    unlock(stage, lock?)
 }
 
 fn create_unsynced(

@@ -1,0 +1,90 @@
+//! A mount outlives pauses, upgrades and crashes of its process.
+
+use ministry_tests::sizes::size;
+use ministry_tests::{Cluster, Program, cluster};
+
+use crate::MINUTE;
+
+/// Runs a script with the mounts `$A` and `$B`. `worker` prints the process that serves the first.
+fn shell(options: &str, script: &str) {
+    let mut cluster = Cluster::light(1);
+    let number = cluster.add_mount_with(options);
+    let holder = cluster.mount_process(number).process().top_id();
+    let helpers =
+        r#"exec 9>&2; BASH_XTRACEFD=9; set -x; worker() { pgrep -nP "$HOLDER" ministryctl; }"#;
+    let printed = Program::script(&format!("{helpers}\n{script}"))
+        .dir(&cluster.scratch())
+        .env("A", cluster.mount(number))
+        .env("B", cluster.mount(0))
+        .env("TOP", cluster.top())
+        .env("HOLDER", holder.to_string())
+        .env("CTL", cluster::binaries().join("ministryctl"))
+        .env("MINISTRY_ADMIN", cluster.top().join("admin"))
+        .env("LOAD", include_str!("restarts.py"))
+        .within(15 * MINUTE)
+        .ok();
+    println!("{printed}");
+}
+
+/// The programs use a bind mount in another mount namespace, as in a container.
+fn under_load(options: &str, mode: &str, count: u64) {
+    let script = format!(
+        r#"mkdir "$A/work" bound
+        unshare -m sh -ec 'mount --bind "$A/work" bound
+            python3 -c "$LOAD" {mode} {count} bound "$B/work" "$A" "$HOLDER" "$CTL"'
+        grep -h 'VmRSS\|RssAnon' /proc/$HOLDER/status"#
+    );
+    shell(options, &script);
+}
+
+#[test]
+fn a_pause_causes_no_error() {
+    under_load("", "pause", size("MINISTRY_PAUSE_SECONDS", 7, 70));
+}
+
+#[test]
+fn upgrades_cause_no_error() {
+    under_load("", "upgrade", size("MINISTRY_RESTARTS", 5, 100));
+}
+
+#[test]
+fn upgrades_cause_no_error_with_the_caches_of_the_kernel() {
+    under_load("io=buffered,kernel_cache=data", "upgrade", size("MINISTRY_RESTARTS", 3, 100));
+}
+
+#[test]
+fn kills_cause_no_wrong_byte_no_hang_and_no_false_sync() {
+    under_load("", "kill", size("MINISTRY_RESTARTS", 5, 100));
+}
+
+#[test]
+fn a_crash_breaks_only_the_files_that_it_may_have_harmed() {
+    let script = r#"
+        cd "$A"; for name in read locked written closed removed; do seq 9999 > $name; done
+        exec 3<read 4<locked 5>>written 6<removed; rm removed; flock 4; "$CTL" sync .
+        old=$(worker); echo more >> closed; echo more >&5; kill -KILL "$old"
+        until test "$(worker)" != "$old"; do sleep 0.1; done
+        fails_with Input/output cat <&4; flock -w 3 "$B/locked" true
+        if ! sync closed; then sync closed; fails_with lost "$CTL" sync .; else grep more "$B/closed"; fi
+        ! echo last >&5 || grep more "$B/written"
+        sleep 3; cmp "$B/read" <&3; cmp "$B/read" <&6"#;
+    shell("", script);
+}
+
+#[test]
+fn an_upgrade_keeps_ephemeral_files_and_snapshots_or_leaves_the_old_program() {
+    let script = r#"
+        fails_with 'not the mount point' "$CTL" mount --upgrade .
+        cd "$A"; seq 9999 > file; "$CTL" snapshot create :/ one
+        mkdir members; setfattr -n ministry.ephemeral -v 1 members; touch members/me
+        cd .snapshots/one; exec 3<file 4<"$A/file"; flock 4
+        flock "$A/file" true 4<&- & waiter=$!
+        old=$(worker); mv "$TOP"/clients/{client-1,away}
+        fails_with 'the old program goes on' "$CTL" mount --upgrade "$A"; kill -0 "$old"
+        mv "$TOP"/clients/{away,client-1}; "$CTL" mount --upgrade "$A"
+        kill $waiter; wait $waiter || test $? = 143
+        cmp "$B/file" <&3; cmp file <&4
+        if flock -w 6 "$B/file" true; then exit 1; fi
+        test -e "$B/members/me""#;
+    shell("", script);
+}
