@@ -49,6 +49,16 @@ fn groups_and_rootless_containers_work_from_another_pid_namespace() {
 }
 
 #[test]
+fn a_file_without_a_name_opens_with_the_caches_of_the_kernel() {
+    let mut cluster = Cluster::light(1);
+    cluster.add_mount_with("permissions=kernel,kernel_cache=names");
+    shell(
+        &cluster,
+        r#"mkdir sub; python3 -c 'import os; os.open("sub", os.O_TMPFILE | os.O_RDWR)'"#,
+    );
+}
+
+#[test]
 fn ministers_still_squash_root() {
     let mut cluster = Cluster::light(1);
     cluster.new_client_with("client-1", &["--root-squash"]);

@@ -88,3 +88,23 @@ fn an_upgrade_keeps_ephemeral_files_and_snapshots_or_leaves_the_old_program() {
         test -e "$B/members/me""#;
     shell("", script);
 }
+
+#[test]
+fn a_lost_rename_fails_the_sync_of_both_files() {
+    let script = r#"
+        for signal in KILL STOP; do
+            mkdir "$A/$signal"; cd "$A/$signal"; echo old > file; echo new > next; sync file next
+            old=$(worker)
+            python3 -c "import os, signal; os.rename('next', 'file'); os.kill($old, signal.SIG$signal)"
+            if test $signal = STOP; then
+                fails_with 'not upgraded yet' "$CTL" mount --upgrade "$A" --timeout 100ms
+                touch "$B/STOP/other"; kill -CONT "$old"
+            fi
+            until ls; do sleep 0.1; done
+            if grep old "$B/$signal/file"; then
+                fails_with Input/output sync file; fails_with Input/output sync next
+            fi
+            sync file || sync file
+        done"#;
+    shell("permissions=kernel", script);
+}

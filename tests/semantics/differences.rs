@@ -13,6 +13,12 @@ const fn differs(sentence: &'static str, there: &'static str, reason: &'static s
     Difference { sentence, there, reason }
 }
 
+/// What a mount in a PID namespace of its own does instead.
+pub const UNSEEN: &[Difference] = &[
+    differs("node-8", "checks its mode", "the kernel checks permissions, as for ext4"),
+    differs("lock-5", "shows process 0", "the kernel names no process of another namespace"),
+];
+
 /// All of them, in the order of the page.
 pub const DIFFERENCES: &[Difference] = &[
     differs(

@@ -51,7 +51,7 @@ fn every_sentence_holds_where_the_kernel_checks_permissions() {
     raw::signals_interrupt();
     let mut cluster = Cluster::light(0);
     let [near, far] = [(); 2].map(|()| cluster.add_mount_with(OWN_PID_NAMESPACE));
-    run::run_all(run::Place::Mount, cluster.mount(near), cluster.mount(far), None);
+    run::run_all(run::Place::OwnPidNamespace, cluster.mount(near), cluster.mount(far), None);
     cluster.assert_all_run();
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use crate::cases;
-use crate::differences::{DIFFERENCES, Difference};
+use crate::differences::{DIFFERENCES, Difference, UNSEEN};
 use crate::scene::Scene;
 use crate::spread::{self, Spread};
 
@@ -43,6 +43,8 @@ pub enum Place {
     Local,
     /// A mount: every sentence must hold.
     Mount,
+    /// A mount that cannot see its callers: the same, except for [`UNSEEN`].
+    OwnPidNamespace,
 }
 
 /// A case with the wrong result.
@@ -89,14 +91,15 @@ pub fn run_all(place: Place, near: &Path, far: &Path, spread: Option<&Arc<Spread
     let mut scene = Scene::new(spread);
     let fits = |id: &str| spread.is_none() || spread::has_case(id);
     for case in cases::all().filter(|case| case.id.starts_with(&wanted) && fits(case.id)) {
-        let listed = DIFFERENCES.iter().find(|difference| difference.sentence == case.id);
+        let list = if place == Place::OwnPidNamespace { UNSEEN } else { DIFFERENCES };
+        let listed = list.iter().find(|difference| difference.sentence == case.id);
         let began = Instant::now();
         let found = run_one(case, &mut scene, near, far);
         if began.elapsed() > SLOW {
             eprintln!("{}: {:.1} s", case.id, began.elapsed().as_secs_f64());
         }
         ran += 1;
-        differ += usize::from(place == Place::Local && listed.is_some());
+        differ += usize::from(place != Place::Mount && listed.is_some());
         let what = judged(place, listed, found);
         if let Err(what) = what {
             // The actors may still be blocked in the case.
@@ -131,11 +134,11 @@ fn judged(
     found: Result<(), String>,
 ) -> Result<(), String> {
     match (place, listed) {
-        (Place::Local, Some(listed)) => match found {
+        (Place::Local | Place::OwnPidNamespace, Some(listed)) => match found {
             Ok(()) => Err(vanished(listed)),
             Err(_) => Ok(()),
         },
-        (Place::Local, None) | (Place::Mount, _) => found,
+        (_, None) | (Place::Mount, _) => found,
     }
 }
 

@@ -466,6 +466,7 @@ impl Adapter {
         let open = self.files.get(number)?;
         let (inode, since) = (open.file.inode(), self.shared.now());
         let mut synced = self.client.fsync(&open.file, data_only).await;
+        self.record_losses();
         if self.shared.take_loss(inode) {
             synced = Err(FsError::Damaged);
         }

@@ -22,11 +22,11 @@ const BETWEEN_LOOKS: Duration = Duration::from_millis(1);
 /// As [`LOOKS`], enough for a thread that waits for a core of a busy machine.
 const PATIENT_LOOKS: u32 = 2_000;
 
-/// Returns whether a thread is known to be in an `fcntl` with `F_SETLKW`. The kernel sends the same request for
+/// Returns whether a thread is in an `fcntl` with `F_SETLKW`, if that is known. The kernel sends the same request for
 /// `F_OFD_SETLKW`. Blocks briefly, because the kernel waits until the thread sleeps.
-pub(crate) fn locks_for_process(thread: u32) -> bool {
+pub(crate) fn locks_for_process(thread: u32) -> Option<bool> {
     let of_open_file = format!("{:#x}", libc::F_OFD_SETLKW);
-    system_call(thread).is_some_and(|call| call.split(' ').nth(2) != Some(&of_open_file))
+    system_call(thread).map(|call| call.split(' ').nth(2) != Some(&of_open_file))
 }
 
 /// Returns whether a thread is in a `rename`. `None`: the call is unknown. Blocks until the thread sleeps.

@@ -138,13 +138,16 @@ impl MinistryFilesystem {
             let (from, to) = ((parent, old.1.as_bytes()), (new_parent, new.1.as_bytes()));
             let (timeouts, is_exchange) = (&adapter.timeouts, mode == RenameMode::Exchange);
             let _changes = (timeouts.change(new_parent), timeouts.change_named(&[from, to], &walk));
-            let _unsent = Vec::from_iter(
-                walk.objects().chain([new_parent]).map(|of| adapter.shared.change(of)),
-            );
+            let _unsent = adapter.shared.change(new_parent);
             let moves = &[(from, to), (to, from)][..=usize::from(is_exchange)];
             let failed = |error: &FsError| adapter.note_failure(call.thread, *error);
             timeouts.before_rename(moves, call.thread, &walk).await.inspect_err(failed)?;
             adapter.calls_of(who).rename(from, to, mode).await.inspect_err(failed)?;
+            adapter
+                .client
+                .unsent_rename(to)
+                .into_iter()
+                .for_each(|of| drop(adapter.shared.change(of)));
             if !is_exchange {
                 timeouts.removed(from);
             }

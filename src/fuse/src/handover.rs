@@ -137,7 +137,12 @@ fn opener(&HandleRecord { opener: [uid, gid, further], .. }: &HandleRecord) -> C
 }
 
 impl Adapter {
+    pub(crate) fn record_losses(&self) {
+        self.client.take_harmed(|inode| self.shared.lose(inode));
+    }
+
     pub(crate) fn record_client(&self) {
+        self.record_losses();
         let since = self.shared.now();
         self.shared.set_lineage(&self.client.lineage());
         if self.client.has_sent_all() {

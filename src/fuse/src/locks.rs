@@ -36,6 +36,11 @@ const CLOSING: [Duration; 3] =
 /// test, but perhaps to another thread.
 const CLOSING_BEFORE_QUESTION: Duration = Duration::from_millis(1);
 
+/// A cycle of waits for the locks of open files is no deadlock, because another thread can end it. So if the kind of
+/// a lock is unknown, a cycle must outlast these checks.
+const DEADLOCK_CHECKS: u32 = 25;
+const DEADLOCK_PAUSE: Duration = Duration::from_millis(200);
+
 /// A lock request of the kernel.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Asked {
@@ -72,12 +77,13 @@ fn mode_of(word: i32) -> Result<Option<LockMode>, Failure> {
 }
 
 impl Asked {
-    async fn is_for_process(&self) -> bool {
+    /// `None`: `/proc` does not show it.
+    async fn is_for_process(&self) -> Option<bool> {
         let thread = self.thread;
-        self.owner.kind == LockKind::Posix
-            && spawn_blocking(move || caller_thread::locks_for_process(thread))
-                .await
-                .unwrap_or(false)
+        if self.owner.kind != LockKind::Posix {
+            return Some(false);
+        }
+        spawn_blocking(move || caller_thread::locks_for_process(thread)).await.ok().flatten()
     }
 
     /// Creates a request through the open file with this [id](ministry_client::FileHandle::id).
@@ -127,9 +133,10 @@ impl Adapter {
                 .unlock(&asked.caller, asked.inode, asked.owner, asked.range)
                 .await?);
         };
+        let is_for_process = if asked.sleeps { asked.is_for_process().await } else { None };
         let wait = match asked.sleeps {
             false => WaitFor::Nothing,
-            true => WaitFor::Lock { find_deadlock: asked.is_for_process().await },
+            true => WaitFor::Lock { find_deadlock: is_for_process != Some(false) },
         };
         let (handle, converts) = {
             let open = self.files.get(Number(asked.handle))?;
@@ -142,7 +149,17 @@ impl Adapter {
         if wait == WaitFor::Nothing {
             self.try_lock(&asked.caller, &request, converts).await?;
         } else {
-            self.await_lock(&asked.caller, &request, interrupted).await?;
+            let mut doubts = if is_for_process.is_none() { DEADLOCK_CHECKS } else { 0 };
+            loop {
+                match self.await_lock(&asked.caller, &request, interrupted).await {
+                    Err(FsError::Deadlock) if doubts > 0 && interrupted.is_cancelled() => {
+                        return Err(FsError::Interrupted.into());
+                    }
+                    Err(FsError::Deadlock) if doubts > 0 => doubts -= 1,
+                    result => break result?,
+                }
+                sleep(DEADLOCK_PAUSE).await;
+            }
         }
         // A mapping must show what the last holder has written.
         self.pages.refresh(asked.inode).await;
@@ -154,16 +171,16 @@ impl Adapter {
         caller: &Caller,
         request: &LockRequest,
         interrupted: &CancellationToken,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FsError> {
         let withdrawn = CancellationToken::new();
         let lock = self.client.lock(caller, request, &withdrawn);
         tokio::pin!(lock);
         tokio::select! {
             biased;
-            result = &mut lock => return Ok(result?),
+            result = &mut lock => return result,
             _ = async { tokio::join!(interrupted.cancelled(), sleep(UNINTERRUPTED)) } => withdrawn.cancel(),
         }
-        Ok(lock.await?)
+        lock.await
     }
 
     /// Acquires a lock without waiting for its holder. The holder may just have closed the file,

@@ -75,6 +75,10 @@ impl Adapter {
         walk: Walk,
         removed: Attributes,
     ) -> Result<Attributes, FsError> {
+        // The kernel's own checks ask in the middle of a call, where a retry cannot be recognized.
+        if who.is_checked() {
+            return Ok(removed);
+        }
         let found = walk.found(removed.inode);
         // A cached name needs no lookup, except in a retry.
         if found.is_none() && (walk.is_retry || !self.timeouts.is_on()) {

@@ -101,7 +101,7 @@ pub struct MountArgs {
     /// Stay in the foreground and log to standard error.
     #[arg(long)]
     pub foreground: bool,
-    /// Let this program serve the running mount at DIR. Programs only pause, and keep their files and locks.
+    /// Let this program serve the running mount at DIR. Programs only pause, and keep their files and locks. Waits 45s, or --timeout.
     #[arg(long, conflicts_with_all = ["source", "options", "foreground", "read_only", "log", "log_format", "metrics", "suid", "dev"])]
     pub upgrade: bool,
     /// Mount read-only.
@@ -144,7 +144,7 @@ pub struct UmountArgs {
 /// Mounts. Must not be called from an async runtime, because it creates its own.
 pub fn run(args: MountArgs, global: &Global) -> Result<(), Failure> {
     if args.upgrade {
-        return upgrade::run(&args.directory);
+        return upgrade::run(&args.directory, global.timeout);
     }
     let plan = Plan::of_arguments(&args, global)?;
     if plan.options.remount {

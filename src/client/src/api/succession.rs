@@ -74,6 +74,17 @@ impl Client {
             && !sessions.pending.losses.has_write_error()
     }
 
+    /// Returns what the last rename to a name has moved and replaced, if the end of this process would undo it.
+    pub fn unsent_rename(&self, to: (InodeId, &[u8])) -> Vec<InodeId> {
+        let sessions = self.core.sessions.all();
+        sessions.iter().flat_map(|of| of.journal.unsent_rename(to)).flatten().collect()
+    }
+
+    /// Passes on the objects that have lost changes since the last call, and of which no handle says so.
+    pub fn take_harmed(&self, take: impl FnMut(InodeId)) {
+        self.core.sessions.pending.losses.take_harmed(take);
+    }
+
     /// Returns whether the cluster lets a successor inherit locks.
     pub fn can_hand_over(&self) -> bool {
         self.core

@@ -33,3 +33,14 @@ pub(crate) fn extended(deadline: Instant) -> Instant {
     });
     resumed.ok().flatten().map_or(deadline, |resumed| deadline.max(resumed + OPERATION_TIMEOUT))
 }
+
+/// Waits for the time of an operation, in which a pause counts for little.
+pub(crate) async fn in_operation_time<F: Future>(work: F) -> Option<F::Output> {
+    let mut work = std::pin::pin!(work);
+    for _ in 0..OPERATION_TIMEOUT.as_secs() / LOOK_INTERVAL.as_secs() {
+        if let Ok(output) = tokio::time::timeout(LOOK_INTERVAL, &mut work).await {
+            return Some(output);
+        }
+    }
+    None
+}

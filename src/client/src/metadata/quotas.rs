@@ -12,14 +12,13 @@ use std::ops::Range;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ministry_types::limits::OPERATION_TIMEOUT;
 use ministry_types::operations::Query;
 use ministry_types::quota::Usage;
 use ministry_types::{Caller, FsError, InodeId, mutant};
-use tokio::time::timeout;
 
 use self::waiting::{Shortage, Wait};
 use super::Metadata;
+use crate::cluster::pauses::in_operation_time;
 use crate::files::open_files::FileHandle;
 use crate::pending::allowances::Charge;
 
@@ -184,5 +183,5 @@ impl Metadata {
 fn in_time<'a, T: 'a>(
     work: impl Future<Output = Result<T, FsError>> + Send + 'a,
 ) -> BoxFuture<'a, Result<T, FsError>> {
-    timeout(OPERATION_TIMEOUT, work).map(|result| result.unwrap_or(Err(FsError::TimedOut))).boxed()
+    in_operation_time(work).map(|result| result.unwrap_or(Err(FsError::TimedOut))).boxed()
 }

@@ -497,6 +497,20 @@ impl Journal {
         let time = inner.time();
         let inode = operation.routing_inode();
         let before = self.rules.attributes(&inner.copy, inode)?;
+        let find = |directory, name: &[u8]| {
+            self.rules
+                .find(&inner.copy, directory, name)
+                .map(|found| found.map(|(_, object)| object))
+        };
+        let objects = match operation {
+            Operation::Rename { parent, name, new_parent, new_name, .. } => {
+                [find(*parent, name)?, find(*new_parent, new_name)?]
+            }
+            Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => {
+                [Some(*inode), None]
+            }
+            _ => [Some(inode).filter(|inode| !inner.directories.contains(inode)), None],
+        };
         let mut copy = Overlay::new(&inner.copy);
         let rehearsed = self.rules.rehearse(&mut copy, self.session, caller, time, operation)?;
         let Rehearsed { outcome, step } = match rehearsed {
@@ -515,7 +529,7 @@ impl Journal {
                 inner.directories.insert(number);
             }
         }
-        inner.steps.push(step, trace::current(), Instant::now());
+        inner.steps.push(step, objects, trace::current(), Instant::now());
         let after = self.rules.attributes(&inner.copy, inode)?;
         if let Some((before, after)) = before.zip(after).filter(|(of, _)| of.layout.is_chunked()) {
             if before.layout.truncate_sequence() < after.layout.truncate_sequence() {

@@ -20,11 +20,24 @@ pub(crate) struct JournalLosses {
     incomplete: Mutex<BTreeSet<InodeId>>,
     /// Why changes of any file were lost. The next sync of everything reports it.
     write_error: Mutex<Option<FsError>>,
+    /// The objects of lost changes, for a mount's next `fsync` of each. They may be closed.
+    harmed: Mutex<BTreeSet<InodeId>>,
 }
+
+/// A mount takes them each second, and other programs never do.
+const HARMED_MAX: usize = 1 << 16;
 
 impl JournalLosses {
     /// Drops the unlogged changes of a journal. Returns their number and inodes, if there were any.
-    pub fn lose(&self, journal: &Journal, cache: &RecordCache) -> Option<(usize, Vec<InodeId>)> {
+    /// `is_told`: an object learns of the loss through its open handles.
+    pub fn lose(
+        &self,
+        journal: &Journal,
+        cache: &RecordCache,
+        is_told: impl Fn(InodeId) -> bool,
+    ) -> Option<(usize, Vec<InodeId>)> {
+        let mut objects = journal.unsent_objects();
+        objects.retain(|inode| !is_told(*inode));
         // Locked before: an `fsync` that finds nothing to send must see the loss.
         let mut is_unreported = self.is_unreported.lock();
         let directories = journal.directories();
@@ -35,7 +48,18 @@ impl JournalLosses {
         *is_unreported = true;
         self.writes_lost(FsError::Damaged);
         self.incomplete.lock().extend(directories);
+        let mut harmed = self.harmed.lock();
+        if harmed.len() < HARMED_MAX {
+            harmed.extend(objects);
+        }
         Some((count, inodes))
+    }
+
+    /// Passes on the objects of the changes that were lost since the last call.
+    pub fn take_harmed(&self, take: impl FnMut(InodeId)) {
+        // Also makes a second caller wait until the first has stored them.
+        let _losing = self.is_unreported.lock();
+        std::mem::take(&mut *self.harmed.lock()).into_iter().for_each(take);
     }
 
     /// Records that acknowledged writes are lost. Their file may be closed.

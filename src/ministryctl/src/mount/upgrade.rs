@@ -1,13 +1,14 @@
 //! `ministryctl mount --upgrade`, and the socket through which it reaches the holder.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::anyhow;
+use ministry_telemetry::progress::Progress;
 use ministry_types::coordination::ID_XATTR;
 use ministry_types::text::PathText;
 use tokio::net::{UnixListener, UnixStream};
@@ -15,8 +16,10 @@ use tokio::time::{sleep, timeout};
 
 use super::channel::{self, Channel, Message};
 use super::{place, presence, usage};
-use crate::failure::Failure;
+use crate::failure::{Failure, Kind};
 
+/// Longer than the attempts of the old worker.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(45);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const CALL_PAUSE: Duration = Duration::from_millis(2);
 
@@ -25,7 +28,7 @@ fn path_of(device: &str) -> Option<PathBuf> {
 }
 
 /// Lets this program serve a running mount.
-pub fn run(directory: &Path) -> Result<(), Failure> {
+pub fn run(directory: &Path, patience: Option<Duration>) -> Result<(), Failure> {
     let place = place::resolve(directory)
         .map_err(|error| usage(format!("cannot use {}: {error}", directory.text())))?;
     let (shown, entry) =
@@ -47,8 +50,16 @@ pub fn run(directory: &Path) -> Result<(), Failure> {
         });
         channel::expect(&Message::Upgraded, holder.receive().await?)
     };
-    let done =
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(upgrade);
+    let _progress = io::stderr().is_terminal().then(|| Progress::begin("waiting for the mount"));
+    let in_time = async { timeout(patience.unwrap_or(UPGRADE_TIMEOUT), upgrade).await };
+    let Ok(done) =
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(in_time)
+    else {
+        let text = format!(
+            "{shown} is not upgraded yet: its process or the cluster does not answer; see its log"
+        );
+        return Err(Failure::text(Kind::Unknown, text));
+    };
     done.map(|[]| ()).map_err(|error| anyhow!("{shown} is not upgraded: {error}").into())
 }
 

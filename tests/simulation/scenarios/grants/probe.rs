@@ -23,6 +23,7 @@ use ministry_wire::minister::{
     MinistryClient, OwnRequest, QueryReply, QueryRequest, RecallsRequest, ReclaimRequest, Refusal,
     ReignId, RequestId, TenureRequest, UnloggedWrite, WriteRightsRequest,
 };
+use ministry_wire::snapshots::SnapshotQuery;
 use ministry_wire::usage::{QuotaRequest, TotalsRequest};
 use tarpc::client::RpcError;
 use tarpc::context::Context;
@@ -150,6 +151,10 @@ impl Probe {
     }
 
     pub async fn journal(&self, operations: &[Operation]) -> Verdict {
+        self.send_journal(self.steps(operations)).await
+    }
+
+    fn steps(&self, operations: &[Operation]) -> Vec<JournalStep> {
         let step = |operation| JournalStep {
             caller: self.caller.clone(),
             time: Timestamp(1),
@@ -157,16 +162,15 @@ impl Probe {
             operation,
             digest: 0,
         };
-        self.send_journal(operations.iter().cloned().map(step).collect()).await
+        operations.iter().cloned().map(step).collect()
+    }
+
+    fn journal_request(&self, steps: Vec<JournalStep>) -> JournalRequest {
+        JournalRequest { ministry: self.ministry, id: self.id(), steps, level: self.routing.level }
     }
 
     pub async fn send_journal(&self, steps: Vec<JournalStep>) -> Verdict {
-        let request = JournalRequest {
-            ministry: self.ministry,
-            id: self.id(),
-            steps,
-            level: self.routing.level,
-        };
+        let request = self.journal_request(steps);
         self.ask(call!(journal(request))).await
     }
 
@@ -219,7 +223,23 @@ impl Probe {
             (*ministry, *session, *reign, Duration::ZERO, 1);
         Some(match kind {
             "Map" | "ConfirmMap" | "ReportUnreached" | "Usage" | "OpenSession" | "CloseSession"
-            | "KeepAlive" | "RenewReadLease" => return None,
+            | "KeepAlive" | "RenewReadLease" | "Outcome" => return None,
+            // It drops what the grant does not cover, instead of refusing.
+            "Inherit" => return None,
+            "LateJournal" => {
+                let (request, open) =
+                    (self.journal_request(self.steps(&[operation("Put", at, at)])), Vec::new());
+                self.ask(call!(late_journal(request, open), |reply| match reply {
+                    Err(denied @ Refusal::Denied(_)) => Err(denied),
+                    _ => Ok(()),
+                }))
+                .await
+            }
+            "Snapshot" => {
+                let query = SnapshotQuery::List(volume.root());
+                let list = self.ask(call!(snapshot(ministry, query), |reply| reply)).await;
+                list.and_then(|list| list.map(drop).or(Err(FsError::PermissionDenied)))
+            }
             "Own" => {
                 let request =
                     OwnRequest { ministry, session, inodes: vec![directory], entries_max: 9 };

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_types::limits::OPERATION_TIMEOUT;
 use ministry_types::{FileKind, FsError};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::room::RoomProbe;
+use crate::cluster::pauses::in_operation_time;
 use crate::cluster::retry::Backoff;
 use crate::files::open_files::FileHandle;
 use crate::pending::journal::Here;
@@ -91,8 +92,8 @@ impl DeferredWriter {
             return Ok(true);
         }
         // This process was stopped meanwhile, and others may have used the directory.
-        match timeout(OPERATION_TIMEOUT, session.journal.flush()).await {
-            Ok(true) => Ok(true),
+        match in_operation_time(session.journal.flush()).await {
+            Some(true) => Ok(true),
             _ => Err(FsError::TimedOut),
         }
     }

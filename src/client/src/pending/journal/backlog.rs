@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use ministry_transport::trace::Origin;
+use ministry_types::InodeId;
 use ministry_types::limits::BACKLOG_AGE_MAX;
 use ministry_types::operations::JournalStep;
 use tokio::time::Instant;
@@ -24,7 +25,11 @@ struct Entry {
     /// The call that made it.
     origin: Origin,
     made: Instant,
+    objects: Objects,
 }
+
+/// What a change is about, apart from the directories of its names.
+pub(crate) type Objects = [Option<InodeId>; 2];
 
 impl Backlog {
     pub fn len(&self) -> usize {
@@ -45,8 +50,8 @@ impl Backlog {
         self.entries.front().map(|entry| entry.made)
     }
 
-    pub fn push(&mut self, step: JournalStep, origin: Origin, now: Instant) {
-        self.entries.push_back(Entry { step, origin, made: now });
+    pub fn push(&mut self, step: JournalStep, objects: Objects, origin: Origin, now: Instant) {
+        self.entries.push_back(Entry { step, origin, made: now, objects });
     }
 
     pub fn remove_first(&mut self, count: usize) {
@@ -59,6 +64,10 @@ impl Backlog {
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut JournalStep> {
         self.entries.iter_mut().map(|entry| &mut entry.step)
+    }
+
+    pub fn objects(&self) -> impl DoubleEndedIterator<Item = (&JournalStep, Objects)> {
+        self.entries.iter().map(|entry| (&entry.step, entry.objects))
     }
 
     pub fn origins(&self) -> impl Iterator<Item = Origin> {

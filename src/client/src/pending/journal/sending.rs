@@ -7,8 +7,10 @@ use futures::FutureExt;
 use ministry_transport::trace::Origin;
 use ministry_types::format::FeatureLevel;
 use ministry_types::operations::JournalStep;
+use ministry_types::operations::Operation;
 use ministry_types::{InodeId, Timestamp};
 
+use super::backlog::Objects;
 use super::{GATHER, Inner, Journal, STEPS_AT_ONCE};
 use crate::cache::record_cache::RecordCache;
 
@@ -121,6 +123,23 @@ impl Journal {
         inner.is_doubtful = false;
         self.progress.notify_waiters();
         (count, all.into_iter().collect())
+    }
+
+    /// Returns the objects of all changes that are not in the log.
+    pub fn unsent_objects(&self) -> Vec<InodeId> {
+        self.inner.lock().steps.objects().flat_map(|(_, objects)| objects).flatten().collect()
+    }
+
+    /// Returns what the last rename to a name has moved and replaced, unless it is in the log.
+    pub fn unsent_rename(&self, to: (InodeId, &[u8])) -> Objects {
+        let is_it = |of: &Operation| matches!(of, Operation::Rename { new_parent, new_name, .. } if (*new_parent, &new_name[..]) == to);
+        let inner = self.inner.lock();
+        inner
+            .steps
+            .objects()
+            .rfind(|(step, _)| is_it(&step.operation))
+            .map(|(_, objects)| objects)
+            .unwrap_or_default()
     }
 
     /// Returns whether changes are still being sent.
