@@ -26,6 +26,18 @@ install_packages() {
     fi
 }
 
+# Only unpacks the server, because its package would start a service that listens on the network.
+install_samba() {
+    if [[ ! -x "$TOOLS/samba/usr/sbin/smbd" ]] || ! command -v smbtorture >/dev/null; then
+        apt-get update -qq
+        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-remove --no-install-recommends \
+            samba-common-bin samba-vfs-modules smbclient samba-testsuite libcups2 >/dev/null
+        mkdir -p "$TOOLS/samba"
+        (cd "$TOOLS/samba" && apt-get download -qq samba && dpkg-deb -x samba_*.deb . && rm samba_*.deb)
+    fi
+    export MINISTRY_SAMBA="$TOOLS/samba"
+}
+
 # Compiles in a temporary folder, because no other build can use these crates.
 install_crate() { # name, version, optimization level
     if [[ ! -x "$TOOLS/bin/$1" ]]; then

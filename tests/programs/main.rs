@@ -9,6 +9,7 @@
 //! hangs is killed at its deadline, and the test shows where it waited.
 
 mod builds;
+mod csi;
 mod failovers;
 mod fio;
 mod holes;
@@ -16,6 +17,7 @@ mod migrations;
 mod postgres;
 mod postgres_client;
 mod postgres_server;
+mod samba;
 mod sqlite;
 mod stress;
 

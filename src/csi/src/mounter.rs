@@ -1,0 +1,176 @@
+//! The mounter runs the mounts of a machine, in a container that is rarely replaced.
+//!
+//! A connection carries one [`Order`] and its answer, as JSON. Newer node services talk to older mounters, so only add to them.
+
+mod process;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ministry_client::{Identity, Role};
+use ministry_types::text::PathText;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::watch;
+use tonic::{Code, Status};
+
+use self::process::MountProcess;
+use crate::calls::Calls;
+use crate::names::VolumeId;
+use crate::{ctl, mounts};
+
+const MESSAGE_BYTES_MAX: u64 = 64 << 10;
+
+#[derive(Serialize, Deserialize)]
+pub struct Order {
+    pub volume: String,
+    pub place: PathBuf,
+    pub action: Action,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Action {
+    /// With these options.
+    Mount(Vec<String>),
+    Unmount,
+}
+
+/// An error has the code and the message of a [`Status`].
+type Answer = Result<(), (i32, String)>;
+
+impl Order {
+    pub async fn send(&self, socket: &Path) -> Result<(), Status> {
+        let ask = async {
+            let mut stream = UnixStream::connect(socket).await?;
+            write(&mut stream, self).await?;
+            read::<Answer>(&mut stream).await
+        };
+        let answer = ask.await.map_err(|error| {
+            Status::unavailable(format!(
+                "the mounter at {} does not answer: {error}",
+                socket.text()
+            ))
+        })?;
+        answer.map_err(|(code, message)| Status::new(code.into(), message))
+    }
+}
+
+async fn write(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
+    stream.write_all(&serde_json::to_vec(message)?).await?;
+    stream.shutdown().await
+}
+
+async fn read<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
+    let mut bytes = Vec::new();
+    stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes).await?;
+    Ok(serde_json::from_slice(&bytes)?)
+}
+
+struct Mounter {
+    identity: PathBuf,
+    calls: Calls,
+    /// The options of the mount at each place.
+    options: Mutex<BTreeMap<PathBuf, Vec<String>>>,
+    /// Each process has a receiver until it has ended.
+    is_stopping: watch::Sender<bool>,
+}
+
+/// Serves until `stop`. Then it waits until the mounts have sent their changes.
+pub async fn serve(
+    listener: UnixListener,
+    identity: PathBuf,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
+    Identity::load(&identity, Role::Client)?;
+    let (calls, options, is_stopping) = Default::default();
+    let (mounter, mut stop) =
+        (Arc::new(Mounter { identity, calls, options, is_stopping }), std::pin::pin!(stop));
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((stream, _)) => drop(tokio::spawn(Arc::clone(&mounter).answer(stream))),
+                // An exit would end all mounts.
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+                }
+            },
+            () = &mut stop => break,
+        }
+    }
+    mounter.is_stopping.send_replace(true);
+    mounter.is_stopping.closed().await;
+    Ok(())
+}
+
+impl Mounter {
+    async fn answer(self: Arc<Self>, mut stream: UnixStream) -> io::Result<()> {
+        let Order { volume, place, action } = read(&mut stream).await?;
+        let (this, object) = (Arc::clone(&self), place.text());
+        let result = match (volume.parse(), action) {
+            (Ok(volume), Action::Mount(options)) => {
+                self.calls.run("NodeStageVolume", object, this.mount(volume, place, options)).await
+            }
+            (Ok(volume), Action::Unmount) => {
+                self.calls.run("NodeUnstageVolume", object, this.unmount(volume, place)).await
+            }
+            (Err(error), _) => Err(error),
+        };
+        let answer: Answer =
+            result.map_err(|error| (error.code().into(), error.message().to_owned()));
+        write(&mut stream, &answer).await
+    }
+
+    async fn mount(
+        self: Arc<Self>,
+        volume: VolumeId,
+        place: PathBuf,
+        options: Vec<String>,
+    ) -> Result<(), Status> {
+        while mounts::find(&volume, &place, Code::AlreadyExists)?.is_some() {
+            if !mounts::is_dead(&place).await? {
+                return match self.options.lock().get(&place).is_none_or(|old| *old == options) {
+                    true => Ok(()),
+                    false => {
+                        Err(Status::already_exists("the volume is staged there with other options"))
+                    }
+                };
+            }
+            mounts::detach(&place).await?;
+        }
+        MountProcess {
+            volume: &volume,
+            place: &place,
+            options: &options,
+            identity: &self.identity,
+        }
+        .start(self.is_stopping.subscribe())
+        .await?;
+        self.options.lock().insert(place, options);
+        Ok(())
+    }
+
+    async fn unmount(self: Arc<Self>, volume: VolumeId, place: PathBuf) -> Result<(), Status> {
+        while mounts::find(&volume, &place, Code::FailedPrecondition)?.is_some() {
+            // First, so that the volume stays staged while the cluster is away.
+            if !mounts::is_dead(&place).await?
+                && mounts::at(&place, |top| Ok(!is_removed(top))).await?
+            {
+                ctl::run(ctl::command().arg("sync").arg(&place)).await?;
+            }
+            ctl::run(ctl::command().arg("umount").arg(&place)).await?;
+        }
+        self.options.lock().remove(&place);
+        Ok(())
+    }
+}
+
+fn is_removed(top: &Path) -> bool {
+    std::fs::File::open(top)
+        .is_err_and(|error| matches!(error.raw_os_error(), Some(libc::ESTALE | libc::ENOENT)))
+}

@@ -1,0 +1,352 @@
+//! `ministry-csi` with a real cluster, called as Kubernetes would. `tests/install/parts` has the test with a kubelet.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use bpfman_csi::v1::controller_client::ControllerClient;
+use bpfman_csi::v1::node_client::NodeClient;
+use bpfman_csi::v1::volume_capability::{AccessMode, AccessType, MountVolume, access_mode};
+use bpfman_csi::v1::*;
+use ministry_tests::process::{Process, Spawner};
+use ministry_tests::{Cluster, Program, cluster, wait};
+use tonic::Code;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::{MINUTE, text};
+
+const MIB: i64 = 1 << 20;
+
+/// Makes a call on a new connection. Other fields of the request are empty.
+macro_rules! call {
+    ($driver:expr, $service:ident.$method:ident($request:ident { $($field:ident: $value:expr),* $(,)? })) => {{
+        #[allow(clippy::needless_update, clippy::useless_conversion)]
+        let request = $request { $($field: $value.into(),)* ..Default::default() };
+        let reply = $driver.runtime.block_on(async { $driver.$service().$method(request).await });
+        reply.map(tonic::Response::into_inner).map_err(|error| {
+            println!("{}: {}", stringify!($method), error.message());
+            error.code()
+        })
+    }};
+}
+
+struct Driver {
+    runtime: tokio::runtime::Runtime,
+    spawner: Spawner,
+    folder: PathBuf,
+    cluster: Cluster,
+}
+
+fn capability(flags: &str) -> VolumeCapability {
+    let mount_flags = flags.split_whitespace().map(String::from).collect();
+    VolumeCapability {
+        access_mode: Some(AccessMode { mode: access_mode::Mode::MultiNodeMultiWriter.into() }),
+        access_type: Some(AccessType::Mount(MountVolume {
+            mount_flags,
+            volume_mount_group: "2000".into(),
+            ..Default::default()
+        })),
+    }
+}
+
+fn size(mib: i64) -> CapacityRange {
+    CapacityRange { required_bytes: mib * MIB, limit_bytes: 0 }
+}
+
+impl Driver {
+    fn new() -> Driver {
+        let cluster = Cluster::light(1);
+        let driver = Driver {
+            runtime: tokio::runtime::Runtime::new().unwrap(),
+            spawner: Spawner::new(),
+            folder: cluster.scratch(),
+            cluster,
+        };
+        driver.shell("mkdir -p $A/{k/class,private/data} staged; ln -s ../private $A/k/link; ln -s ../../private $A/k/class/link");
+        driver
+    }
+
+    fn shell(&self, script: &str) {
+        Program::script(&format!("set -x; {script}"))
+            .dir(&self.folder)
+            .env("A", self.cluster.mount(0))
+            .ok();
+    }
+
+    fn path(&self, name: &str) -> String {
+        text(&self.folder.join(name)).to_owned()
+    }
+
+    fn start(&self, service: &str, flags: &[&str]) -> Process {
+        let (mut command, socket) =
+            (Command::new(cluster::binaries().join("ministry-csi")), self.path(service));
+        command
+            .env("PATH", format!("{}:/usr/bin", text(&cluster::binaries())))
+            .args([service, "--socket", &socket])
+            .args(flags);
+        let process =
+            self.spawner.start(command, &self.cluster.top().join(format!("log/{service}.log")));
+        wait::until(MINUTE, "the service listens", || {
+            std::os::unix::net::UnixStream::connect(&socket).ok()
+        });
+        process
+    }
+
+    fn start_controller(&self) -> Process {
+        self.start(
+            "controller",
+            &["--root", "/k", "--admin", text(&self.cluster.top().join("admin"))],
+        )
+    }
+
+    fn channel(&self, service: &str) -> Channel {
+        let socket = self.path(service);
+        Endpoint::from_static("http://localhost").connect_with_connector_lazy(tower::service_fn(
+            move |_| tokio::net::UnixStream::connect(socket.clone()),
+        ))
+    }
+
+    fn controller(&self) -> ControllerClient<Channel> {
+        ControllerClient::new(self.channel("controller"))
+    }
+
+    fn node(&self) -> NodeClient<Channel> {
+        NodeClient::new(self.channel("node"))
+    }
+
+    fn create(
+        &self,
+        directory: &str,
+        name: &str,
+        mib: i64,
+        snapshot: Option<&str>,
+    ) -> Result<String, Code> {
+        let source = |id: &str| {
+            volume_content_source::Type::Snapshot(volume_content_source::SnapshotSource {
+                snapshot_id: id.into(),
+            })
+        };
+        let reply = call!(
+            self,
+            controller.create_volume(CreateVolumeRequest {
+                name: name,
+                capacity_range: size(mib),
+                volume_capabilities: [capability("")],
+                parameters: [("directory".to_owned(), directory.to_owned())],
+                volume_content_source: snapshot
+                    .map(|id| VolumeContentSource { r#type: Some(source(id)) }),
+            })
+        );
+        Ok(reply?.volume.unwrap().volume_id)
+    }
+
+    fn delete(&self, id: &str) -> Result<(), Code> {
+        call!(self, controller.delete_volume(DeleteVolumeRequest { volume_id: id })).map(drop)
+    }
+
+    fn expand(&self, id: &str, mib: i64) -> Result<i64, Code> {
+        call!(
+            self,
+            controller.controller_expand_volume(ControllerExpandVolumeRequest {
+                volume_id: id,
+                capacity_range: size(mib)
+            })
+        )
+        .map(|of| of.capacity_bytes / MIB)
+    }
+
+    fn snapshot(&self, id: &str, name: &str) -> Result<Snapshot, Code> {
+        call!(
+            self,
+            controller.create_snapshot(CreateSnapshotRequest { source_volume_id: id, name: name })
+        )
+        .map(|of| of.snapshot.unwrap())
+    }
+
+    fn delete_snapshot(&self, id: &str) {
+        call!(self, controller.delete_snapshot(DeleteSnapshotRequest { snapshot_id: id })).unwrap();
+    }
+
+    fn stage(&self, id: &str, flags: &str) -> Result<(), Code> {
+        call!(
+            self,
+            node.node_stage_volume(NodeStageVolumeRequest {
+                volume_id: id,
+                staging_target_path: self.path("staged"),
+                volume_capability: capability(flags)
+            })
+        )
+        .map(drop)
+    }
+
+    fn publish(&self, id: &str, pod: &str, is_read_only: bool) -> Result<(), Code> {
+        call!(
+            self,
+            node.node_publish_volume(NodePublishVolumeRequest {
+                volume_id: id,
+                staging_target_path: self.path("staged"),
+                target_path: self.path(pod),
+                volume_capability: capability(""),
+                readonly: is_read_only,
+            })
+        )
+        .map(drop)
+    }
+
+    fn unpublish(&self, id: &str, pod: &str) -> Result<(), Code> {
+        call!(
+            self,
+            node.node_unpublish_volume(NodeUnpublishVolumeRequest {
+                volume_id: id,
+                target_path: self.path(pod)
+            })
+        )
+        .map(drop)
+    }
+
+    fn statistics(&self, id: &str, pod: &str) -> Result<NodeGetVolumeStatsResponse, Code> {
+        call!(
+            self,
+            node.node_get_volume_stats(NodeGetVolumeStatsRequest {
+                volume_id: id,
+                volume_path: self.path(pod)
+            })
+        )
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        for name in ["one", "two", "staged"] {
+            let _only_after_a_failure =
+                rustix::mount::unmount(self.path(name), rustix::mount::UnmountFlags::DETACH);
+        }
+    }
+}
+
+#[test]
+fn calls_about_volumes_and_snapshots_can_be_repeated() {
+    let driver = Driver::new();
+    let _controller = driver.start_controller();
+    for _ in 0..2 {
+        assert_eq!(driver.create("new", "a", 1, None).unwrap(), "new/a");
+    }
+    assert_eq!(driver.create("new", "a", 2, None), Err(Code::AlreadyExists));
+    driver.shell("fails_with quota truncate -s 2M $A/k/new/a/file");
+    assert_eq!([3, 3, 2].map(|mib| driver.expand("new/a", mib)), [Ok(3); 3]);
+    driver.shell("seq 300000 | tee expected > $A/k/new/a/file");
+    let first = driver.snapshot("new/a", "first").unwrap();
+    assert_eq!(
+        (first.size_bytes, first.ready_to_use, first.creation_time.is_some()),
+        (3 * MIB, true, true)
+    );
+    assert_eq!(driver.snapshot("new/a", "first").unwrap(), first);
+    assert_eq!([(); 2].map(|()| driver.delete("new/a")), [Ok(()); 2]);
+    assert_eq!(driver.expand("new/a", 9), Err(Code::NotFound));
+
+    let source = Some(first.snapshot_id.as_str());
+    assert_eq!(driver.create("new", "small", 1, source), Err(Code::OutOfRange));
+    for _ in 0..2 {
+        driver.create("new", "b", 3, source).unwrap();
+    }
+    assert_eq!(driver.create("new", "b", 3, None), Err(Code::AlreadyExists));
+    assert_eq!(driver.snapshot("new/b", "first"), Err(Code::AlreadyExists));
+    let (second, mut token) = (driver.snapshot("new/b", "second").unwrap(), String::new());
+    for expected in [&first, &second] {
+        let page = call!(
+            driver,
+            controller
+                .list_snapshots(ListSnapshotsRequest { max_entries: 1, starting_token: token })
+        )
+        .unwrap();
+        assert_eq!(page.entries[0].snapshot.as_ref().unwrap().snapshot_id, expected.snapshot_id);
+        token = page.next_token;
+        (0..2).for_each(|_| driver.delete_snapshot(&expected.snapshot_id));
+    }
+    assert_eq!((token.as_str(), driver.create("new", "c", 3, source)), ("", Err(Code::NotFound)));
+    driver.shell(r#"cmp expected $A/k/new/b/file; cd $A/k/new; test "$(stat -c %n:%a *)" = b:777"#);
+    nothing_outside_is_reached(&driver);
+}
+
+fn nothing_outside_is_reached(driver: &Driver) {
+    for bad in
+        ["", ".", "..", "../../private", "/private", "a/b", "--help", "a\0", &"a".repeat(129)]
+    {
+        assert_eq!(driver.create("class", bad, 1, None), Err(Code::InvalidArgument));
+        assert_eq!(driver.create(bad, "private", 1, None), Err(Code::InvalidArgument));
+        assert_eq!(driver.snapshot("new/b", bad), Err(Code::InvalidArgument));
+    }
+    for id in ["class", "class/", "class/.", "../private", "/private", "class/../../private"] {
+        assert_eq!((driver.delete(id), driver.expand(id, 1)), (Ok(()), Err(Code::NotFound)));
+    }
+    for (directory, name) in [("link", "data"), ("class", "link")] {
+        let id = &format!("{directory}/{name}");
+        let errors = [
+            driver.create(directory, name, 1, None).err(),
+            driver.expand(id, 1).err(),
+            driver.snapshot(id, "s").err(),
+            driver.delete(id).err(),
+        ];
+        assert_eq!(errors, [Some(Code::FailedPrecondition); 4]);
+    }
+    let foreign =
+        format!("new/b@{}", driver.cluster.json(&["snapshot", "create", ":/", "all"])["id"]);
+    assert_eq!(driver.create("class", "copy", 1, Some(&foreign)), Err(Code::NotFound));
+    driver.delete_snapshot(&foreign);
+    driver.shell("ls $A/{private/data,k/class,.snapshots/all}");
+}
+
+#[test]
+fn pods_share_a_mount_that_outlives_the_node_service() {
+    let driver = Driver::new();
+    let identity = driver.cluster.new_client_with("csi", &["--path", "/k"]);
+    let start_mounter = || driver.start("mounter", &["--identity", text(&identity)]);
+    let start_node =
+        || driver.start("node", &["--name", "test", "--mounter", &driver.path("mounter")]);
+    let (_controller, mut node) = (driver.start_controller(), start_node());
+    let id = &driver.create("class", "a", 8, None).unwrap();
+    assert_eq!(driver.publish(id, "one", false), Err(Code::Unavailable));
+    let mut mounter = start_mounter();
+    for flags in ["subdir=/", "noatime,log=/etc/passwd", "cache=much"] {
+        assert_eq!(driver.stage(id, flags), Err(Code::InvalidArgument));
+    }
+    assert_eq!(driver.stage("class/absent", ""), Err(Code::NotFound));
+    driver.stage("class/link", "").unwrap_err();
+    for _ in 0..2 {
+        driver.stage(id, "cache_size=32M").unwrap();
+        driver.publish(id, "one", false).unwrap();
+        driver.publish(id, "two", true).unwrap();
+    }
+    assert_eq!(
+        [driver.stage(id, "ro"), driver.stage("class/b", ""), driver.publish(id, "one", true)],
+        [Err(Code::AlreadyExists); 3]
+    );
+    assert_eq!(driver.unpublish("class/b", "one"), Err(Code::FailedPrecondition));
+    node.kill();
+    driver.shell("head -c 1M /dev/urandom > one/file; cmp two/file $A/k/class/a/file; test $(stat -c %g one/file) = 2000; fails_with Read-only rm two/file");
+    let _node = start_node();
+    wait::until_true(MINUTE, "the usage is counted", || {
+        let bytes = &driver.statistics(id, "one").unwrap().usage[0];
+        (bytes.total, bytes.used, bytes.available) == (8 * MIB, MIB, 7 * MIB)
+    });
+
+    driver.shell("echo last > one/unsynced");
+    assert!(mounter.stop(MINUTE).unwrap().success());
+    assert!(driver.statistics(id, "one").unwrap().volume_condition.unwrap().abnormal);
+    let _mounter = start_mounter();
+    driver.publish(id, "one", false).unwrap();
+    driver.shell("grep last one/unsynced");
+    driver.delete(id).unwrap();
+    for _ in 0..2 {
+        assert_eq!(["one", "two"].map(|pod| driver.unpublish(id, pod)), [Ok(()); 2]);
+        call!(
+            driver,
+            node.node_unstage_volume(NodeUnstageVolumeRequest {
+                volume_id: id,
+                staging_target_path: driver.path("staged")
+            })
+        )
+        .unwrap();
+    }
+    assert_eq!(driver.statistics(id, "one"), Err(Code::NotFound));
+    driver.shell("rmdir staged; mkdir one two");
+}
