@@ -94,17 +94,28 @@ fn a_lost_rename_fails_the_sync_of_both_files() {
     let script = r#"
         for signal in KILL STOP; do
             mkdir "$A/$signal"; cd "$A/$signal"; echo old > file; echo new > next; sync file next
-            old=$(worker)
-            python3 -c "import os, signal; os.rename('next', 'file'); os.kill($old, signal.SIG$signal)"
+            old=$(worker); cd /
+            python3 -c "import os, signal; os.rename('$OLDPWD/next', '$OLDPWD/file'); os.kill($old, signal.SIG$signal)"
             if test $signal = STOP; then
                 fails_with 'not upgraded yet' "$CTL" mount --upgrade "$A" --timeout 100ms
                 touch "$B/STOP/other"; kill -CONT "$old"
             fi
-            until ls; do sleep 0.1; done
+            until cd "$A/$signal"; do sleep 0.1; done
             if grep old "$B/$signal/file"; then
                 fails_with Input/output sync file; fails_with Input/output sync next
             fi
             sync file || sync file
         done"#;
     shell("permissions=kernel", script);
+}
+
+#[test]
+fn a_mount_that_cannot_restart_is_unmounted_when_it_is_stopped() {
+    let mut cluster = Cluster::light(1);
+    cluster.kill_all(false);
+    let holder = cluster.mount_process(0).process().top_id();
+    let script = format!(
+        r#"pkill -KILL -nP {holder} ministryctl; sleep 1; kill {holder}; while grep -F "$A" /proc/mounts; do sleep 0.2; done"#
+    );
+    Program::script(&script).env("A", cluster.mount(0)).within(MINUTE / 3).ok();
 }

@@ -17,6 +17,7 @@ const fn differs(sentence: &'static str, there: &'static str, reason: &'static s
 pub const UNSEEN: &[Difference] = &[
     differs("node-8", "checks its mode", "the kernel checks permissions, as for ext4"),
     differs("lock-5", "shows process 0", "the kernel names no process of another namespace"),
+    differs("ofd-3", "shows process 0", "the same"),
 ];
 
 /// All of them, in the order of the page.

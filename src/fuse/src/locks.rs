@@ -248,8 +248,9 @@ impl Adapter {
         let handle = self.files.get(Number(asked.handle))?.file.id();
         let request = asked.request(handle, mode, WaitFor::Nothing);
         let held = self.client.test_lock(&asked.caller, &request).await?;
-        // Locks of this mount have a process id. Only for these can a close be in progress.
-        if held.as_ref().is_none_or(|held| held.pid == 0) {
+        // Locks of this mount have a process id, if it sees their process. Only for these can a close be in progress.
+        let was_closed = self.lock_history.was_announced(asked.inode, CLOSING_FOR);
+        if held.as_ref().is_none_or(|held| held.pid == 0 && !was_closed) {
             return Ok(held);
         }
         self.closes_are_done(asked.inode, CLOSING_BEFORE_QUESTION).await;

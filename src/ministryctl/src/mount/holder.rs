@@ -10,6 +10,8 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use ministry_fuse::abort_guard::AbortGuard;
 use ministry_fuse::connection::Connection;
+use ministry_fuse::mount_table::{self, MountEntry};
+use ministry_fuse::{Unmount, unmount_path};
 use ministry_types::limits::OPERATION_TIMEOUT;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -46,6 +48,7 @@ struct Holder {
 
 /// What exists from the first request to the end.
 struct Mounted {
+    entry: Option<MountEntry>,
     socket: Option<UpgradeSocket>,
     guard: Option<AbortGuard>,
     presence: Option<Presence>,
@@ -104,9 +107,27 @@ impl Holder {
                 _ = hang_up.recv() => self.end(),
             }
         }
+        if self.is_ending {
+            self.detach();
+        }
         // The abort also frees a worker that is stuck.
         drop((self.connection, self.mounted.as_mut().map(|mounted| mounted.guard.take())));
         self.worker.child.wait()
+    }
+
+    /// A worker that is ended before it serves has not unmounted.
+    fn detach(&self) {
+        // While the connection lives, no other mount has its numbers.
+        if let Some(entry) = self.mounted.as_ref().and_then(|of| of.entry.as_ref())
+            && mount_table::find(&entry.mount_point)
+                .ok()
+                .flatten()
+                .is_some_and(|now| now.id == entry.id && now.device() == entry.device())
+            && self.connection.as_ref().is_some_and(Connection::is_alive)
+            && let Err(error) = unmount_path(&entry.mount_point, Unmount::Lazily)
+        {
+            tracing::warn!(%error, "cannot unmount");
+        }
     }
 
     fn end(&mut self) {
@@ -141,8 +162,14 @@ impl Holder {
         // Without a clone, the requests of a dead worker would wait for ever.
         self.connection.take_if(|connection| connection.queue.is_none());
         let presence = Presence::announce(device);
-        self.mounted =
-            Some(Mounted { socket: UpgradeSocket::bind(device), guard: guard.ok(), presence });
+        let entry =
+            mount_table::read().unwrap_or_default().into_iter().find(|of| of.device() == device);
+        self.mounted = Some(Mounted {
+            entry,
+            socket: UpgradeSocket::bind(device),
+            guard: guard.ok(),
+            presence,
+        });
         if self.reporting {
             background::leave_working_directory();
             background::report_mounted();

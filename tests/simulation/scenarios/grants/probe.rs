@@ -227,8 +227,12 @@ impl Probe {
             // It drops what the grant does not cover, instead of refusing.
             "Inherit" => return None,
             "LateJournal" => {
+                // It ends its session.
+                let other = Probe::open(self.peers.clone(), Arc::clone(&self.routing), directory)
+                    .await
+                    .expect("as for this one");
                 let (request, open) =
-                    (self.journal_request(self.steps(&[operation("Put", at, at)])), Vec::new());
+                    (other.journal_request(self.steps(&[operation("Put", at, at)])), Vec::new());
                 self.ask(call!(late_journal(request, open), |reply| match reply {
                     Err(denied @ Refusal::Denied(_)) => Err(denied),
                     _ => Ok(()),
