@@ -1,5 +1,6 @@
 //! `ministry-csi` with a real cluster, called as Kubernetes would. `tests/install/parts` has the test with a kubelet.
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -120,6 +121,16 @@ impl Driver {
         mib: i64,
         snapshot: Option<&str>,
     ) -> Result<String, Code> {
+        Ok(self.create_in(directory, name, size(mib), snapshot)?.volume_id)
+    }
+
+    fn create_in(
+        &self,
+        directory: &str,
+        name: &str,
+        range: CapacityRange,
+        snapshot: Option<&str>,
+    ) -> Result<Volume, Code> {
         let source = |id: &str| {
             volume_content_source::Type::Snapshot(volume_content_source::SnapshotSource {
                 snapshot_id: id.into(),
@@ -129,14 +140,14 @@ impl Driver {
             self,
             controller.create_volume(CreateVolumeRequest {
                 name: name,
-                capacity_range: size(mib),
+                capacity_range: range,
                 volume_capabilities: [capability("")],
                 parameters: [("directory".to_owned(), directory.to_owned())],
                 volume_content_source: snapshot
                     .map(|id| VolumeContentSource { r#type: Some(source(id)) }),
             })
         );
-        Ok(reply?.volume.unwrap().volume_id)
+        Ok(reply?.volume.unwrap())
     }
 
     fn delete(&self, id: &str) -> Result<(), Code> {
@@ -244,11 +255,15 @@ fn calls_about_volumes_and_snapshots_can_be_repeated() {
     assert_eq!(driver.expand("new/a", 9), Err(Code::NotFound));
 
     let source = Some(first.snapshot_id.as_str());
-    assert_eq!(driver.create("new", "small", 1, source), Err(Code::OutOfRange));
+    let small = CapacityRange { limit_bytes: MIB, ..size(1) };
+    assert_eq!(driver.create_in("new", "small", small, source), Err(Code::OutOfRange));
     for _ in 0..2 {
-        driver.create("new", "b", 3, source).unwrap();
+        assert_eq!(
+            driver.create_in("new", "b", size(1), source).unwrap().capacity_bytes,
+            1_988_895
+        );
     }
-    assert_eq!(driver.create("new", "b", 3, None), Err(Code::AlreadyExists));
+    assert_eq!(driver.create("new", "b", 1, None), Err(Code::AlreadyExists));
     assert_eq!(driver.snapshot("new/b", "first"), Err(Code::AlreadyExists));
     let (second, mut token) = (driver.snapshot("new/b", "second").unwrap(), String::new());
     for expected in [&first, &second] {
@@ -325,16 +340,19 @@ fn pods_share_a_mount_that_outlives_the_node_service() {
     driver.shell("head -c 1M /dev/urandom > one/file; cmp two/file $A/k/class/a/file; test $(stat -c %g one/file) = 2000; fails_with Read-only rm two/file");
     let _node = start_node();
     wait::until_true(MINUTE, "the usage is counted", || {
-        let bytes = &driver.statistics(id, "one").unwrap().usage[0];
-        (bytes.total, bytes.used, bytes.available) == (8 * MIB, MIB, 7 * MIB)
+        let [bytes, files] = &driver.statistics(id, "one").unwrap().usage[..] else { return false };
+        (bytes.total, bytes.used, bytes.available) == (8 * MIB, MIB, 7 * MIB) && files.used == 2
     });
 
-    driver.shell("echo last > one/unsynced");
+    let mut log = std::fs::File::create(driver.path("one/log")).unwrap();
+    let writer =
+        std::thread::spawn(move || (0..).take_while(|_| log.write_all(b".").is_ok()).count());
     assert!(mounter.stop(MINUTE).unwrap().success());
+    let returned = writer.join().unwrap();
     assert!(driver.statistics(id, "one").unwrap().volume_condition.unwrap().abnormal);
     let _mounter = start_mounter();
     driver.publish(id, "one", false).unwrap();
-    driver.shell("grep last one/unsynced");
+    driver.shell(&format!("test $(stat -c %s one/log) -ge {returned}"));
     driver.delete(id).unwrap();
     for _ in 0..2 {
         assert_eq!(["one", "two"].map(|pod| driver.unpublish(id, pod)), [Ok(()); 2]);

@@ -63,16 +63,20 @@ fn smbtorture_gives_the_results_of_a_local_folder() {
 fn snapshots_are_previous_versions() {
     let cluster = Cluster::light(2);
     let write = |script: &str| Program::script(script).dir(cluster.mount(1)).ok();
-    write("mkdir -p team/sub; echo monday > team/sub/report; echo kept > team/sub/removed");
+    write(
+        "mkdir -p team/{sub,gone}; echo deep > team/gone/file; echo monday > team/sub/report; echo kept > team/sub/removed",
+    );
     cluster.ctl(&["snapshot", "schedule", ":/team", "--every", "7d", "--keep", "2"]).ok();
     write(
-        "until ls team/.snapshots/auto-*; do sleep 0.2; done; echo tuesday > team/sub/report; rm team/sub/removed",
+        "until ls team/.snapshots/auto-*; do sleep 0.2; done; echo tuesday > team/sub/report; rm -r team/{gone,sub/removed}",
     );
+    cluster.ctl(&["snapshot", "create", ":/team/sub", "inner"]).ok();
     let script = r#"set -x
         version=$(smb 'allinfo sub/report' | grep -m 1 ^@GMT)
         smb "get $version/sub/report -" | grep monday
         smb "get $version/sub/removed -" | grep kept
         smb "get sub/report -" | grep tuesday
+        smb "get .snapshots/$(ls "$A/team/.snapshots")/gone/file -" | grep deep
         echo friday > "$B/team/sub/report"; smb "get sub/report -" | grep friday"#;
     with_server(&cluster, script);
 }

@@ -10,7 +10,7 @@ use crate::calls::missing;
 
 /// Mount options that choose no other directory, credentials, file or address.
 const OPTIONS: &str = "ro rw cache cache_size kernel_cache dirsync sync async exec noexec nosuid nodev relatime noatime \
-    strictatime diratime nodiratime snapshot permissions slow max_background read_ahead io readdirplus noreaddirplus";
+    strictatime diratime nodiratime snapshot slow max_background read_ahead io readdirplus noreaddirplus";
 
 pub struct Capability {
     pub options: Vec<String>,
@@ -49,7 +49,9 @@ impl Capability {
 
 fn option(text: &str) -> Result<String, Status> {
     let name = text.split('=').next().unwrap_or_default();
-    if OPTIONS.split(' ').any(|allowed| allowed == name) && !text.contains('"') {
+    if OPTIONS.split(' ').any(|allowed| allowed == name) && !text.contains('"')
+        || text == "permissions=idmap"
+    {
         return Ok(text.to_owned());
     }
     Err(Status::invalid_argument(format!(

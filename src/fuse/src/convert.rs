@@ -242,9 +242,10 @@ impl Room {
             self.available = self.available.min(self.free).min(room.bytes / block);
         }
         if room.files < u64::MAX {
-            // The reply has no field for the used files.
-            (self.files, self.files_free) = (used.files + room.files, room.files);
+            self.files_free = room.files;
         }
+        // The reply has no field for the used files.
+        self.files = used.files.saturating_add(self.files_free);
         self
     }
 }

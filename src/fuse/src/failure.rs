@@ -27,6 +27,8 @@ pub(crate) enum MountFailure {
     TooManyOpen,
     /// The target of a conditional replace has another version.
     Mismatch,
+    /// The process is about to exit.
+    Ended,
 }
 
 impl From<FsError> for Failure {
@@ -49,6 +51,7 @@ impl Failure {
             Failure::Mount(MountFailure::BadHandle) => Errno::EBADF,
             Failure::Mount(MountFailure::LostHandle) => Errno::EIO,
             Failure::Mount(MountFailure::TooManyOpen) => Errno::ENFILE,
+            Failure::Mount(MountFailure::Ended) => Errno::ENOTCONN,
             Failure::Mount(MountFailure::Mismatch) => Errno::from_i32(libc::ECANCELED),
         }
     }
@@ -63,7 +66,8 @@ impl Failure {
                 | FsError::LocksLost,
             )
             | Failure::Mount(MountFailure::TooManyOpen | MountFailure::LostHandle) => Level::WARN,
-            Failure::Fs(FsError::Stale | FsError::NoSpace) => Level::DEBUG,
+            Failure::Fs(FsError::Stale | FsError::NoSpace)
+            | Failure::Mount(MountFailure::Ended) => Level::DEBUG,
             Failure::Fs(_) | Failure::Mount(MountFailure::Mismatch) => Level::TRACE,
         }
     }

@@ -1,4 +1,4 @@
-//! Stops the flow of requests for an upgrade.
+//! Stops the flow of requests for an upgrade, or for good.
 //!
 //! fuser cannot stop reading. So its threads wait here after their next request, and `mount --upgrade` makes requests
 //! until all of them do. A wait for a lock has no end, so it is withdrawn at the ministry and left unanswered.
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::adapter::Adapter;
-use crate::failure::Failure;
+use crate::failure::{Failure, MountFailure};
 use crate::interrupts::{Interruptible, Interrupts};
 use crate::locks::Asked;
 
@@ -31,6 +31,7 @@ pub(crate) type LockWaits = BTreeMap<u64, Asked>;
 pub(crate) struct Gate {
     pub(crate) interrupts: Interrupts,
     is_open: AtomicBool,
+    has_ended: AtomicBool,
     parked: Mutex<usize>,
     opened: Condvar,
     tasks: AtomicUsize,
@@ -61,6 +62,16 @@ impl Gate {
             self.opened.wait_while(&mut parked, |_| !self.is_open.load(Ordering::Acquire));
             *parked -= 1;
         }
+    }
+
+    /// No request succeeds any more, so a flush that begins now has every change that has returned.
+    pub(crate) fn end(&self) {
+        self.has_ended.store(true, Ordering::SeqCst);
+    }
+
+    /// Fails after [`Gate::end`].
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        if self.has_ended.load(Ordering::SeqCst) { Err(MountFailure::Ended.into()) } else { Ok(()) }
     }
 
     pub(crate) fn are_all_parked(&self) -> bool {

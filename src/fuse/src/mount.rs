@@ -211,6 +211,7 @@ impl Mount {
     pub async fn abandon(&self) {
         self.adapter.timeouts.stop().await;
         self.adapter.pages.stop().await;
+        self.gate.end();
     }
 
     /// Unmounts. The kernel first writes dirty pages back, which may take as long as an operation.

@@ -222,6 +222,8 @@ impl MinistryFilesystem {
     {
         if self.adapter.snapshots.find(call.inode).is_some() && changes_its_inode(call.operation) {
             return reply.refuse(Errno::EROFS);
+        } else if let Err(ended) = self.gate.check() {
+            return reply.refuse(ended.errno());
         }
         // A path walk consists of these two.
         if !matches!(call.operation, "lookup" | "readlink") {
@@ -241,10 +243,11 @@ impl MinistryFilesystem {
             Poll::Ready(result) => {
                 let waits = trace::end(work.as_mut());
                 drop((work, change));
-                under_way.end(waits, reply_with(reply, result, answer));
+                under_way.end(waits, reply_with(reply, self.gate.check().and(result), answer));
             }
             Poll::Pending => {
                 let given_up = given_up(call, self.killable(call));
+                let gate = Arc::clone(&self.gate);
                 self.spawn(Box::pin(async move {
                     let result = tokio::select! {
                         biased;
@@ -253,7 +256,7 @@ impl MinistryFilesystem {
                     };
                     let waits = trace::end(work.as_mut());
                     drop((work, change));
-                    under_way.end(waits, reply_with(reply, result, answer));
+                    under_way.end(waits, reply_with(reply, gate.check().and(result), answer));
                 }));
             }
         }

@@ -97,6 +97,7 @@ def extended_attributes():
 
 
 def fails(case):
+    print("case", case.__name__, file=sys.stderr)
     try:
         case()
     except (OSError, AssertionError):

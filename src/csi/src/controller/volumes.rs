@@ -25,7 +25,7 @@ pub struct Capacity {
 
 #[derive(Deserialize)]
 struct Usage {
-    used_bytes: Option<u64>,
+    used_bytes: Option<i64>,
 }
 
 impl Capacity {
@@ -78,7 +78,11 @@ pub async fn create(
     };
     cluster.with_tree(|tree| make(tree).boxed()).await?;
     match set_quota(&cluster, id, capacity.chosen()).await {
-        Ok(used) if found.is_none() && used > capacity.chosen().unsigned_abs() => {
+        // Several machines at once can have filled the source beyond its quota.
+        Ok(used) if used > capacity.chosen() && used <= capacity.most => {
+            set_quota(&cluster, id, used).await.and(Ok(used))
+        }
+        Ok(used) if found.is_none() && used > capacity.most => {
             remove(&cluster, id, id.name.as_str()).await?;
             Err(Status::out_of_range(format!("the snapshot needs {used} bytes")))
         }
@@ -121,7 +125,7 @@ async fn copy(cluster: &Cluster, source: &SnapshotId, id: &VolumeId) -> Result<(
 }
 
 /// Returns the bytes in use.
-async fn set_quota(cluster: &Cluster, id: &VolumeId, bytes: i64) -> Result<u64, Status> {
+async fn set_quota(cluster: &Cluster, id: &VolumeId, bytes: i64) -> Result<i64, Status> {
     let (path, bytes) = (cluster.root.path(id), bytes.to_string());
     let usage: Usage =
         cluster.ctl(&["quota", "set", "--fs-path", &path, "--bytes", &bytes]).await?;

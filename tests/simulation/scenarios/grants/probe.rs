@@ -233,11 +233,14 @@ impl Probe {
                     .expect("as for this one");
                 let (request, open) =
                     (other.journal_request(self.steps(&[operation("Put", at, at)])), Vec::new());
-                self.ask(call!(late_journal(request, open), |reply| match reply {
-                    Err(denied @ Refusal::Denied(_)) => Err(denied),
-                    _ => Ok(()),
-                }))
-                .await
+                let verdict = self
+                    .ask(call!(late_journal(request, open), |reply| match reply {
+                        Err(denied @ Refusal::Denied(_)) => Err(denied),
+                        _ => Ok(()),
+                    }))
+                    .await;
+                let _it_may_have_ended = other.close().await;
+                verdict
             }
             "Snapshot" => {
                 let query = SnapshotQuery::List(volume.root());
