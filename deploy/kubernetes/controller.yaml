@@ -11,6 +11,7 @@ spec:
     spec:
       serviceAccountName: ministry-controller
       priorityClassName: system-cluster-critical
+      nodeSelector: {kubernetes.io/os: linux}
       securityContext: {runAsUser: 0}
       initContainers:
         # Renewal needs a folder that can be written.

@@ -38,6 +38,9 @@ fn kill(cluster: &mut Cluster, power_too: bool) {
 /// Runs the load until a random moment, kills everything and starts it again.
 fn round(cluster: &mut Cluster, load: Load, seed: &mut Seed, power_too: bool) -> Load {
     let running = load.start(cluster.mount(0));
+    wait::until_true(Duration::from_secs(60), "the load has begun", || {
+        running.done().iter().sum::<u64>() >= 20
+    });
     std::thread::sleep(seed.millis(50..1_500));
     running.falling();
     kill(cluster, power_too);
@@ -70,7 +73,7 @@ fn everything_synced_survives_the_death_of_all_processes() {
     let rounds = size("MINISTRY_ROUNDS", 4, 80);
     let loop_disks = LoopDisk::is_possible();
     println!("disks lose power: {loop_disks}");
-    let mut cluster = Cluster::with(Plan { loop_disks, ..Plan::default() });
+    let mut cluster = Cluster::with(Plan { loop_disks, ..Plan::default() }.with_short_grace());
     std::fs::create_dir(cluster.mount(0).join("second")).unwrap();
     let made = cluster.create_ministry("/second");
     assert!(made.status.success(), "{made}");

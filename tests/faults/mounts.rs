@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ministry_tests::Plan;
 use ministry_tests::load::{Kind, Load};
 use ministry_tests::{Cluster, tree};
 use rustix::fs::{FlockOperation, flock};
@@ -21,7 +22,7 @@ const FREED_WITHIN: Duration = Duration::from_secs(30);
 #[test]
 fn files_that_a_dead_mount_held_open_are_freed_and_the_other_mount_goes_on() {
     let seed = Seed::of("files_that_a_dead_mount_held_open_are_freed_and_the_other_mount_goes_on");
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = Cluster::with(Plan { mounts: 2, ..Plan::default() }.with_short_grace());
     let mut load = Load::new(
         seed.number,
         &[(Kind::Small, "small"), (Kind::Large, "large"), (Kind::Rename, "rename")],

@@ -95,7 +95,7 @@ END
 /// This mount has a PID namespace of its own, so it sees no caller in `/proc`.
 const LOCKS: &str = r#"
 mkdir "$blind"
-unshare --pid --fork --kill-child "$ctl" mount "$blind" --foreground --identity "$identity" &
+unshare --pid --fork --kill-child "$ctl" mount "$blind" -o permissions=minister --foreground --identity "$identity" &
 trap 'umount -l "$blind"; wait' EXIT
 until mountpoint -q "$blind"; do sleep 0.05; done
 python3 - <<'END'
@@ -118,7 +118,7 @@ const UNSEEN_GROUPS: &str = r#"
 mkdir -p "$blind"; mkdir -m 777 unseen; cd unseen
 touch mode list public; chgrp 77 mode; chmod 604 mode; setfacl -m g:77:- list
 mkdir -m 700 named; setfacl -m u:5001:rwx,d:u:5001:rw named; touch named/file
-unshare --pid --fork --kill-child "$ctl" mount "$blind" --foreground --identity "$identity" &> "$blind.log" &
+unshare --pid --fork --kill-child "$ctl" mount "$blind" -o permissions=minister --foreground --identity "$identity" &> "$blind.log" &
 trap 'cd /; umount -l "$blind"; wait' EXIT
 until mountpoint -q "$blind"; do sleep 0.05; done
 member() { setpriv --reuid 5001 --regid 5001 --groups 77 "$@"; }
@@ -127,8 +127,8 @@ fails_with denied member cat mode
 fails_with denied member cat list
 member sh -ec 'cd named; ls; echo 1 > file; cat file; touch new; mv new file; rm file'
 member sh -ec 'cat public; ls; echo 1 > own; echo 2 > own; chmod 600 own; mv own mine; rm mine'
-until grep -q pid=host "$blind.log"; do sleep 0.05; done
-[ "$(grep -c pid=host "$blind.log")" = 1 ]
+until grep -q permissions=kernel "$blind.log"; do sleep 0.05; done
+[ "$(grep -c permissions=kernel "$blind.log")" = 1 ]
 "#;
 
 /// The renames of the second mount hold the lock that its kernel needs to move a name: first elsewhere, then in both parents.

@@ -43,6 +43,15 @@ pub struct Plan {
     pub loop_disks: bool,
     /// Worker threads of each node. By default, half of the tests get [`threads::MANY`].
     pub threads: Option<usize>,
+    /// Names and values for the settings file of each node.
+    pub settings: &'static [(&'static str, &'static str)],
+}
+
+impl Plan {
+    /// Nodes keep the files of a dead mount for seconds instead of an hour.
+    pub fn with_short_grace(self) -> Plan {
+        Plan { settings: &[("recovery.silent_client_grace", "5")], ..self }
+    }
 }
 
 impl Default for Plan {
@@ -54,6 +63,7 @@ impl Default for Plan {
             network: false,
             loop_disks: false,
             threads: threads::of_this_test(),
+            settings: &[],
         }
     }
 }
@@ -78,6 +88,7 @@ pub struct Cluster {
     top: PathBuf,
     binaries: PathBuf,
     threads: Option<usize>,
+    settings: &'static [(&'static str, &'static str)],
 }
 
 /// Returns the folder with `ministryd` and `ministryctl`: `MINISTRY_BIN` or `target/release`.
@@ -134,6 +145,7 @@ impl Cluster {
         let mut cluster = Cluster::with_network(plan.network.then_some(plan.nodes));
         cluster.binaries = programs.to_owned();
         cluster.threads = plan.threads;
+        cluster.settings = plan.settings;
         if let Some(bytes) = plan.disk_bytes {
             (0..plan.nodes).for_each(|node| sandbox::small_disk(&cluster.data(node), bytes));
         }
@@ -185,6 +197,7 @@ impl Cluster {
             top,
             binaries: binaries(),
             threads: threads::of_this_test(),
+            settings: &[],
         }
     }
 
@@ -489,6 +502,7 @@ impl Cluster {
 
     /// As [`Cluster::start_node`], with another program or further flags.
     pub fn start_node_with(&mut self, node: usize, program: &Path, flags: &[&str]) {
+        self.settings.iter().for_each(|(name, value)| self.set(node, name, value));
         let mut command = Command::new(program);
         command.arg("run").arg("--data").arg(self.data(node)).args(flags);
         if let (Some(count), None) = (self.threads, std::env::var_os(threads::VARIABLE)) {

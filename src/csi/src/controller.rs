@@ -73,7 +73,6 @@ impl csi::controller_server::Controller for Service {
             rpc::Type::ExpandVolume,
             rpc::Type::CreateDeleteSnapshot,
             rpc::Type::ListSnapshots,
-            rpc::Type::SingleNodeMultiWriter,
         ];
         let wrap = |kind: rpc::Type| csi::ControllerServiceCapability {
             r#type: Some(Type::Rpc(Rpc { r#type: kind.into() })),

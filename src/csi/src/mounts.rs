@@ -41,7 +41,11 @@ pub async fn at<T: Send + 'static>(
 ) -> Result<T, Status> {
     let owned = place.to_owned();
     let result = tokio::task::spawn_blocking(move || call(&owned)).await.map_err(internal)?;
-    result.map_err(|error| Status::internal(format!("{}: {error}", place.text())))
+    result.map_err(|error| {
+        let code =
+            if error.kind() == ErrorKind::TimedOut { Code::Unavailable } else { Code::Internal };
+        Status::new(code, format!("{}: {error}", place.text()))
+    })
 }
 
 /// Returns whether a mount has lost its processes. Waits while it starts.

@@ -96,7 +96,6 @@ impl csi::node_server::Node for Service {
             rpc::Type::GetVolumeStats,
             rpc::Type::VolumeCondition,
             rpc::Type::VolumeMountGroup,
-            rpc::Type::SingleNodeMultiWriter,
         ];
         let wrap = |kind: rpc::Type| csi::NodeServiceCapability {
             r#type: Some(Type::Rpc(Rpc { r#type: kind.into() })),

@@ -180,6 +180,9 @@ impl Tree {
 pub fn status(error: FsError) -> Status {
     match error {
         FsError::NoSpace | FsError::Quota => Status::resource_exhausted(error.to_string()),
+        FsError::NotPermitted | FsError::NotDirectory => {
+            Status::failed_precondition(error.to_string())
+        }
         _ => Status::unavailable(error.to_string()),
     }
 }

@@ -85,7 +85,10 @@ impl Namespace {
                 continue;
             };
             records.has_ephemeral_mark(&record)?;
-            records.kept_xattr(&record, FLAGS_XATTR)?;
+            // Otherwise the reply must be that of earlier releases.
+            if self.records(state).has_flags(&record)? {
+                records.kept_xattr(&record, FLAGS_XATTR)?;
+            }
             for kind in Kind::with(|of| of.travels == Travels::Whole) {
                 if record.may_have(kind) {
                     records.present(kind, *inode, usize::MAX)?;
