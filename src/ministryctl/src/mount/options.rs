@@ -57,8 +57,8 @@ const IGNORED: [&str; 22] = [
 ];
 
 /// Options that the kernel shows for a mount. mount(8) passes them again on remount.
-const SHOWN_BY_THE_KERNEL: [&str; 6] =
-    ["user_id", "group_id", "rootmode", "fd", "max_read", "blksize"];
+const SHOWN_BY_THE_KERNEL: [&str; 7] =
+    ["user_id", "group_id", "rootmode", "fd", "max_read", "blksize", "default_permissions"];
 
 /// The options for setuid bits, or those for device nodes. Both are off by default.
 ///
@@ -177,11 +177,14 @@ impl Options {
                 return Err(usage(format!("unknown option '{word}'; known are: {KNOWN}")));
             }
         }
-        match &options.shown_by_the_kernel {
-            Some(word) if !options.remount && !sloppy => {
+        match options.shown_by_the_kernel.as_deref().filter(|_| !options.remount && !sloppy) {
+            Some("default_permissions") => Err(usage(
+                "the minister checks permissions, unless you give permissions=kernel instead of default_permissions",
+            )),
+            Some(word) => {
                 Err(usage(format!("'{word}' is set by the kernel; known options are: {KNOWN}")))
             }
-            _ => Ok(options),
+            None => Ok(options),
         }
     }
 
@@ -197,11 +200,6 @@ impl Options {
         if SHOWN_BY_THE_KERNEL.contains(&name) {
             self.shown_by_the_kernel = Some(name.to_owned());
             return Ok(true);
-        }
-        if name == "default_permissions" {
-            return Err(usage(
-                "the minister checks permissions, unless you give permissions=kernel instead of default_permissions",
-            ));
         }
         match value {
             None => self.take_flag(name),
@@ -424,6 +422,7 @@ mod tests {
                 Some("metrics") => "metrics=127.0.0.1:1".to_owned(),
                 Some("cache_size") => "cache_size=16".to_owned(),
                 Some("kernel_cache") => "kernel_cache=names".to_owned(),
+                Some("permissions") => "permissions=kernel".to_owned(),
                 Some("io") => "io=direct".to_owned(),
                 Some("cache") => "cache=none".to_owned(),
                 Some(name) => format!("{name}=7"),
