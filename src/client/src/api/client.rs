@@ -12,6 +12,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::{Connector, Dialer, Peers, Revocations, Security, Service, Suspects};
@@ -287,8 +289,11 @@ impl Client {
     }
 }
 
+/// A silent node delays a new client only for this long.
+const NEXT_SEED_AFTER: Duration = Duration::from_millis(100);
+
 /// Returns the map of the first node that has one.
-async fn first_map(peers: &Peers, seeds: &[Address]) -> Result<MapUpdate, ConnectError> {
+async fn first_map<'a>(peers: &Peers, seeds: &'a [Address]) -> Result<MapUpdate, ConnectError> {
     if seeds.is_empty() {
         return Err(ConnectError::NoAddresses);
     }
@@ -297,14 +302,22 @@ async fn first_map(peers: &Peers, seeds: &[Address]) -> Result<MapUpdate, Connec
     // Starts all lookups at once. Seeds that need none come first.
     let mut seeds = Vec::from_iter(seeds);
     seeds.sort_by_cached_key(|seed| resolver.last_answer(seed).is_empty());
-    for address in seeds {
+    let ask = |address: &'a Address| async move {
         // A lookup may take longer than a call. The call reports its failure.
         let _ = resolver.resolve(address).await;
         let call = |client: MinistryClient, context| async move {
             client.map(context, MapVersion::default(), Duration::ZERO).await
         };
-        let ask = peers.call_at(address, Service::Client, ATTEMPT_TIMEOUT, call);
-        let reason = match ask.await {
+        (address, peers.call_at(address, Service::Client, ATTEMPT_TIMEOUT, call).await)
+    };
+    let (mut seeds, mut answers) = (seeds.into_iter(), FuturesUnordered::new());
+    loop {
+        answers.extend(seeds.next().map(ask));
+        let Ok(next) = tokio::time::timeout(NEXT_SEED_AFTER, answers.next()).await else {
+            continue;
+        };
+        let Some((address, answer)) = next else { break };
+        let reason = match answer {
             Ok(Some(map)) => return Ok(map),
             Ok(None) => "it has no cluster map yet".to_owned(),
             Err(error) => error.to_string(),
