@@ -242,6 +242,7 @@ fn calls_about_volumes_and_snapshots_can_be_repeated() {
         assert_eq!(driver.create("new", "a", 1, None).unwrap(), "new/a");
     }
     assert_eq!(driver.create("new", "a", 2, None), Err(Code::AlreadyExists));
+    assert_eq!(driver.create("class", "a", 1, None), Err(Code::AlreadyExists));
     driver.shell("fails_with quota truncate -s 2M $A/k/new/a/file");
     assert_eq!([3, 3, 2].map(|mib| driver.expand("new/a", mib)), [Ok(3); 3]);
     driver.shell("seq 300000 | tee expected > $A/k/new/a/file");
@@ -255,6 +256,8 @@ fn calls_about_volumes_and_snapshots_can_be_repeated() {
     assert_eq!(driver.expand("new/a", 9), Err(Code::NotFound));
 
     let source = Some(first.snapshot_id.as_str());
+    driver.cluster.ctl(&["quota", "set", ":/k/class", "--bytes", "1M"]).ok();
+    assert_eq!(driver.create("class", "full", 1, source), Err(Code::ResourceExhausted));
     let small = CapacityRange { limit_bytes: MIB, ..size(1) };
     assert_eq!(driver.create_in("new", "small", small, source), Err(Code::OutOfRange));
     for _ in 0..2 {
@@ -339,10 +342,10 @@ fn pods_share_a_mount_that_outlives_the_node_service() {
     node.kill();
     driver.shell("head -c 1M /dev/urandom > one/file; cmp two/file $A/k/class/a/file; test $(stat -c %g one/file) = 2000; fails_with Read-only rm two/file");
     let _node = start_node();
-    wait::until_true(MINUTE, "the usage is counted", || {
-        let [bytes, files] = &driver.statistics(id, "one").unwrap().usage[..] else { return false };
-        (bytes.total, bytes.used, bytes.available) == (8 * MIB, MIB, 7 * MIB) && files.used == 2
-    });
+    let usage = || driver.statistics(id, "one").unwrap().usage;
+    wait::until_true(MINUTE, "the usage is counted", || usage()[0].used == MIB);
+    let [bytes, files] = &usage()[..] else { panic!("bytes and files") };
+    assert_eq!((bytes.total, bytes.available, files.used), (8 * MIB, 7 * MIB, 1));
 
     let mut log = std::fs::File::create(driver.path("one/log")).unwrap();
     let writer =

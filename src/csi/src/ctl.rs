@@ -2,6 +2,7 @@
 
 use std::process::{ExitStatus, Stdio};
 
+use ministry_client::FsError;
 use tokio::process::Command;
 use tonic::{Code, Status};
 
@@ -33,7 +34,11 @@ pub fn not_started(error: std::io::Error) -> Status {
 }
 
 pub fn failure(status: ExitStatus, last_line: &str) -> Status {
+    let is_full = [FsError::Quota, FsError::NoSpace]
+        .iter()
+        .any(|full| last_line.to_lowercase().contains(&full.to_string()));
     let code = match status.code() {
+        Some(1) if is_full => Code::ResourceExhausted,
         Some(1) => Code::Internal,
         Some(2) => Code::InvalidArgument,
         Some(4) => Code::FailedPrecondition,

@@ -46,6 +46,7 @@ struct Volumes {
 #[derive(Deserialize)]
 struct Volume {
     volume: u64,
+    path: String,
     limit_bytes: Option<u64>,
 }
 
@@ -123,6 +124,13 @@ impl Cluster {
 
     pub async fn require(&self, id: &VolumeId) -> Result<InodeId, Status> {
         self.find(id).await?.ok_or_else(|| Status::not_found(format!("there is no volume {id}")))
+    }
+
+    /// Returns a volume of the same name in another storage class.
+    pub async fn namesake(&self, id: &VolumeId) -> Result<Option<VolumeId>, Status> {
+        let Volumes { volumes } = self.ctl(&["volume", "list"]).await?;
+        let mut ours = volumes.iter().filter_map(|of| self.root.volume_at(&of.path));
+        Ok(ours.find(|other| other.name == id.name && other != id))
     }
 
     /// Asks the president, because a client's map can be late.

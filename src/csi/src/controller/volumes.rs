@@ -63,6 +63,9 @@ pub async fn create(
         }
         return Ok(bytes);
     }
+    if let Some(other) = cluster.namesake(id).await? {
+        return Err(Status::already_exists(format!("{other} has this name")));
+    }
     if let Some(source) = source.as_ref().filter(|_| found.is_none()) {
         copy(&cluster, source, id).await?;
     }
@@ -118,7 +121,9 @@ async fn copy(cluster: &Cluster, source: &SnapshotId, id: &VolumeId) -> Result<(
     match copy.await {
         Err(error) if error.code() != Code::Unavailable => {
             let partial = format!("{}.partial-of-snapshot-{}", id.name.as_str(), source.number);
-            remove(cluster, id, &partial).await.and(Err(error))
+            remove(cluster, id, &partial).await?;
+            // The snapshot may have been deleted meanwhile.
+            snapshots::find(cluster, source).await.and(Err(error))
         }
         result => result,
     }
