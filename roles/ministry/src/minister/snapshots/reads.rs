@@ -79,7 +79,8 @@ impl Minister {
         }
         let span = (old.id, new);
         match self.scan(move |namespace, state| namespace.changes_since(state, span, from)).await? {
-            None => Ok(Err(FsError::Stale)),
+            // A new ministry has not logged the table yet. If the snapshot is deleted, the next map shows that.
+            None => Err(busy()),
             Some((_, end)) if end == from => match self.read_served(from, |_| Ok(()))? {
                 Served::Elsewhere => Err(self.member.not_owner(from)),
                 _ => Err(busy()),
