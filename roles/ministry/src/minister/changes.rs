@@ -61,10 +61,12 @@ impl Minister {
             drop(self.pass(inode).await?);
         }
         let place = may_place.then(|| self.next_place(&request)).flatten();
+        let session = request.id.session;
         let mut reply = match is_remote || place.is_some() {
             true => Box::pin(self.coordinate(request, place)).await?,
             false => self.change_locally(request, is_logging).await?,
         };
+        self.state.orphans.note_change(session);
         if reply.result == Ok(Outcome::NotHere) {
             return Err(self.member.not_owner(inode));
         }
@@ -312,6 +314,7 @@ impl Minister {
             false => Command::Journal { epoch, session, slot, sequence, steps },
         };
         let reply = self.member.command(&journal).await;
+        self.state.orphans.note_change(session);
         change.end_logging(&reply);
         let (index, CommandReply::Change(Ok(Outcome::Journaled { done, error }))) = reply? else {
             tracing::error!(ministry = %self.member.ministry, "unexpected reply to a journal");

@@ -6,10 +6,7 @@ use ministry_namespace::{
     Affected, Command, CommandReply, Namespace, Replay, Suspension, SuspensionStep,
 };
 use ministry_types::format::FeatureLevel;
-use ministry_types::limits::{
-    ATTEMPT_TIMEOUT, KEEP_ALIVE_INTERVAL, LOCKS_PER_SESSION_MAX, REPORTED_OPEN_FILES_MAX,
-    SESSION_TIMEOUT,
-};
+use ministry_types::limits::{ATTEMPT_TIMEOUT, LOCKS_PER_SESSION_MAX, REPORTED_OPEN_FILES_MAX};
 use ministry_types::operations::{ChangeResult, JournalStep, Outcome};
 use ministry_types::{ClientId, FsError, InodeId, SessionId, mutant};
 use ministry_wire::minister::{InheritRequest, JournalReply, JournalRequest, Refusal, RequestId};
@@ -38,7 +35,7 @@ impl Minister {
         heir: Option<SessionId>,
     ) -> Result<(), Refusal> {
         // A temporary file can be younger than the last report.
-        open.extend(self.state.orphans.maybe_open(session, SESSION_TIMEOUT - KEEP_ALIVE_INTERVAL));
+        open.extend(self.state.orphans.maybe_open(session));
         let time = self.member.context.clock.now();
         self.log_suspension(session, SuspensionStep::Begin { time, open, heir }).await
     }

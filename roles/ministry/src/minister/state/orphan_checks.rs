@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use ministry_types::limits::SUSPENDED_LOCKS_TIMEOUT;
 use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::{CheckedOrphans, OrphanPage};
 use parking_lot::Mutex;
@@ -20,6 +21,8 @@ pub const WINDOW: u64 = 1 << 16;
 const PAGE: u64 = 1 << 13;
 /// Orphans in one command, and the number of their holders after which it takes no more.
 const RELEASE: u64 = 1 << 10;
+/// Time in which a new orphan gets into the window.
+const WINDOW_LAG: Duration = Duration::from_secs(1);
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -33,6 +36,8 @@ struct Inner {
     /// When the window has reached each of these places.
     reached: BTreeMap<u64, Instant>,
     cursors: BTreeMap<SessionId, u64>,
+    /// The last change of each session.
+    changed: BTreeMap<SessionId, Instant>,
     open: BTreeMap<u64, BTreeSet<SessionId>>,
 }
 
@@ -77,15 +82,17 @@ impl OrphanChecks {
         inner.reached.entry(end).or_insert_with(Instant::now);
     }
 
-    /// Returns the orphans that a silent session has named as open, and the last ones from before its silence that it has
-    /// not checked.
-    pub fn maybe_open(&self, session: SessionId, silence: Duration) -> Vec<InodeId> {
+    /// Records a change of a session, which may have removed a file that it has just opened.
+    pub fn note_change(&self, session: SessionId) {
+        self.0.lock().changed.insert(session, Instant::now());
+    }
+
+    /// Returns the orphans that a silent session has named as open, and the last unchecked ones that it may have made.
+    pub fn maybe_open(&self, session: SessionId) -> Vec<InodeId> {
         let inner = self.0.lock();
-        let end = inner
-            .reached
-            .iter()
-            .rfind(|(_, at)| at.elapsed() >= silence)
-            .map_or(0, |(end, _)| *end);
+        let until = inner.changed.get(&session).map(|changed| *changed + WINDOW_LAG);
+        let end =
+            inner.reached.iter().rfind(|(_, at)| Some(**at) <= until).map_or(0, |(end, _)| *end);
         let unchecked = inner.cursor(session).max(end.saturating_sub(RELEASE))..end;
         let named =
             inner.open.iter().filter(|(_, by)| by.contains(&session)).map(|(place, _)| *place);
@@ -103,7 +110,10 @@ impl OrphanChecks {
 
     /// Removes a session whose end is logged.
     pub fn forget(&self, session: SessionId) {
-        self.0.lock().cursors.remove(&session);
+        let mut inner = self.0.lock();
+        inner.cursors.remove(&session);
+        // A change can end after its session.
+        inner.changed.retain(|of, at| *of != session && at.elapsed() < SUSPENDED_LOCKS_TIMEOUT);
     }
 
     /// Records the answer of a session, and returns its next page.
@@ -176,6 +186,20 @@ mod tests {
         assert_eq!((checks.advance(25).len(), releasable()), (15, None));
         checks.checked(other, &answer(25..30, &[27]));
         assert_eq!(releasable(), Some(Release { end: 30, open: [(27, SESSIONS.into())].into() }));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_session_keeps_only_the_unchecked_orphans_that_it_may_have_made() {
+        let checks = with_queue(0..1);
+        checks.note_change(SESSIONS[0]);
+        for inode in [1, 2] {
+            tokio::time::advance(WINDOW_LAG).await;
+            checks.extend(vec![InodeId(inode)]);
+        }
+        assert_eq!(
+            SESSIONS.map(|of| checks.maybe_open(of)),
+            [vec![InodeId(0), InodeId(1)], vec![]]
+        );
     }
 
     #[test]
