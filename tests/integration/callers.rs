@@ -113,6 +113,33 @@ except KeyboardInterrupt:
 END
 "#;
 
+/// As [`RENAMES`] on a mount that sees no caller, with a request of another thread between the two lookups.
+const UNSEEN_RENAMES: &str = r#"
+mkdir -p "$blind" queue; touch queue/{1,2,3}
+unshare --pid --fork --kill-child --mount-proc "$ctl" mount "$blind" -o cache=none --foreground --identity "$identity" &
+outer=$!; trap 'cd /; kill -KILL $outer; wait' EXIT
+until cd "/proc/$outer/root/$blind/queue" 2>/dev/null; do sleep 0.05; done
+worker=$(pgrep -nP "$(pgrep -P $outer)" ministryctl)
+strace -fqq -o /dev/null -p "$worker" -P /dev/fuse --trace=writev --inject=writev:delay_enter=200ms &
+while grep -q 'TracerPid:.0' /proc/"$worker"/task/*/status; do sleep 0.05; done
+python3 -I - <<'END'
+import os, time
+from concurrent.futures import ThreadPoolExecutor
+def claim(path):
+    try:
+        os.rename(path, path + ".taken")
+        return 1
+    except FileNotFoundError:
+        return 0
+# The kernel's checks come before the lookups.
+for name, requests_before in ("1", 2), ("2", 3), ("3", 4):
+    slow = ThreadPoolExecutor().submit(claim, name)
+    time.sleep(0.2 * requests_before + 0.08)
+    ThreadPoolExecutor().submit(os.statvfs, ".")
+    assert claim(f"{os.environ['a']}/queue/{name}") + slow.result() == 1, name
+END
+"#;
+
 /// As [`LOCKS`]. The group of these files has fewer permissions than the others.
 const UNSEEN_GROUPS: &str = r#"
 mkdir -p "$blind"; mkdir -m 777 unseen; cd unseen
@@ -229,6 +256,7 @@ fn calls_behave_as_on_a_local_disk() {
         ("renames", RENAMES),
         ("locks", LOCKS),
         ("unseen groups", UNSEEN_GROUPS),
+        ("unseen renames", UNSEEN_RENAMES),
         ("moved directories", MOVED_DIRECTORIES),
         ("squashed", SQUASHED),
         ("unnamed", UNNAMED),

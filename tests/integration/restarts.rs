@@ -66,7 +66,7 @@ fn a_crash_breaks_only_the_files_that_it_may_have_harmed() {
         until test "$(worker)" != "$old"; do sleep 0.1; done
         fails_with Input/output cat <&4; flock -w 3 "$B/locked" true
         if ! sync closed; then sync closed; fails_with lost "$CTL" sync .; else grep more "$B/closed"; fi
-        ! echo last >&5 || grep more "$B/written"
+        if echo last >&5; then grep more "$B/written"; fi
         sleep 3; cmp "$B/read" <&3; cmp "$B/read" <&6"#;
     shell("", script);
 }
@@ -107,6 +107,40 @@ fn a_lost_rename_fails_the_sync_of_both_files() {
             sync file || sync file
         done"#;
     shell("permissions=kernel", script);
+}
+
+#[test]
+fn the_sync_of_a_path_fails_if_a_crash_has_brought_its_old_file_back() {
+    let script = r#"
+        losses=0
+        for top in "$A"/{1..5}; do
+            old=$(worker); mkdir -p "$top/sub"; echo old | tee "$top/file" > "$top/sub/file"; sync "$A" || sync "$A"
+            python3 -I -c "import os; os.chdir('$top'); [os.mknod(name) for name in 'abcdefgh']
+os.rename('sub', 'away'); os.unlink('file'); os.kill($old, 9)"
+            until ls "$top"; do sleep 0.1; done
+            for path in "$top"/{sub/file,file}; do
+                if grep old "$path"; then fails_with Input/output sync "$path"; sync "$path"; losses=$((losses + 1)); fi
+            done
+            test $losses = 0 || break
+        done
+        test $losses != 0"#;
+    shell("", script);
+}
+
+#[test]
+fn a_lost_lock_stops_all_descriptors_that_write_its_file_and_no_idle_directory() {
+    let script = r#"
+        for signal in KILL STOP; do
+            mkdir -p "$A/$signal"/{idle,busy}; touch "$A/$signal"/{idle,busy}/first
+            exec 3>>"$A/file" 4>>"$A/file"; flock 3; "$CTL" sync "$A" || "$CTL" sync "$A"; old=$(worker)
+            python3 -I -c "import os, signal; os.mkdir('$A/$signal/busy/last'); os.kill($old, signal.SIG$signal)
+os.system('flock $B/file true; kill -CONT $old')" 3>&- 4>&-
+            until ls "$A"; do sleep 0.1; done
+            fails_with Input/output sh -c '/bin/echo late >&4'
+            echo anew >> "$A/file"; touch "$A/$signal/idle/next"; exec 3>&- 4>&-
+        done
+        fails grep late "$B/file""#;
+    shell("", script);
 }
 
 #[test]

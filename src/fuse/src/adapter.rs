@@ -279,6 +279,7 @@ impl Adapter {
     }
 
     fn register(&self, file: FileHandle, synchronous: bool) -> Result<Opened, Failure> {
+        self.client.share_locks(&file);
         let (inode, access) = (file.inode(), file.flags());
         let size = self.known_inodes.size(inode).unwrap_or(0);
         let (has_failed_write, regions) = Default::default();
@@ -467,7 +468,8 @@ impl Adapter {
         let (inode, since) = (open.file.inode(), self.shared.now());
         let mut synced = self.client.fsync(&open.file, data_only).await;
         self.record_losses();
-        if self.shared.take_loss(inode) {
+        if self.shared.take_loss(inode) | (!open.file.flags().write && self.shared.take_path_loss())
+        {
             synced = Err(FsError::Damaged);
         }
         if synced.is_ok() {

@@ -109,11 +109,13 @@ impl MinistryFilesystem {
         let (who, walk) = (self.who(req, call.inode), self.adapter.path_walks.end(req.pid()));
         self.serve_empty(call, reply, move |adapter| async move {
             let (parent, name) = (call.inode, name.as_bytes());
+            adapter.path_walks.unseen.changed(parent, name);
             let _changes = adapter.timeouts.change_named(&[(parent, name)], &walk);
             match is_directory {
                 true => adapter.client.rmdir(&who.caller(), parent, name).await?,
                 false => adapter.calls_of(who).unlink(parent, name).await?,
             }
+            adapter.note_unsent((parent, name));
             adapter.timeouts.removed((parent, name));
             Ok::<_, FsError>(())
         });
@@ -136,6 +138,9 @@ impl MinistryFilesystem {
         self.serve_empty(call, reply, move |adapter| async move {
             let mode = convert::rename_mode(flags)?;
             let (from, to) = ((parent, old.1.as_bytes()), (new_parent, new.1.as_bytes()));
+            for (parent, name) in [from, to] {
+                adapter.path_walks.unseen.changed(parent, name);
+            }
             let (timeouts, is_exchange) = (&adapter.timeouts, mode == RenameMode::Exchange);
             let _changes = (timeouts.change(new_parent), timeouts.change_named(&[from, to], &walk));
             let _unsent = adapter.shared.change(new_parent);
@@ -143,11 +148,7 @@ impl MinistryFilesystem {
             let failed = |error: &FsError| adapter.note_failure(call.thread, *error);
             timeouts.before_rename(moves, call.thread, &walk).await.inspect_err(failed)?;
             adapter.calls_of(who).rename(from, to, mode).await.inspect_err(failed)?;
-            adapter
-                .client
-                .unsent_rename(to)
-                .into_iter()
-                .for_each(|of| drop(adapter.shared.change(of)));
+            adapter.note_unsent(to);
             if !is_exchange {
                 timeouts.removed(from);
             }
@@ -158,6 +159,11 @@ impl MinistryFilesystem {
 }
 
 impl Adapter {
+    /// After a crash, the name would lead to its old file again, whose `fsync` must fail.
+    fn note_unsent(&self, name: (ministry_types::InodeId, &[u8])) {
+        self.client.unsent_at(name).into_iter().for_each(|of| drop(self.shared.change(of)));
+    }
+
     async fn look_up(
         &self,
         who: Requester,

@@ -179,15 +179,18 @@ impl Adapter {
         let files =
             self.client.succeed(&self.shared.next_lineage(), is_orderly, wanted.collect())?;
         self.special_files.import(&self.client, &carried.special_files);
-        let stored =
-            handles.iter().filter(|(number, _)| self.shared.has_risk(*number, Risk::Stores));
-        let (stored, mut lost) =
-            (HashSet::<InodeId>::from_iter(stored.map(|(_, of)| of.inode)), Vec::new());
+        let [stored, locked] = [Risk::Stores, Risk::Locks].map(|risk| {
+            let at_risk = handles.iter().filter(|(number, _)| self.shared.has_risk(*number, risk));
+            HashSet::<InodeId>::from_iter(at_risk.map(|(_, of)| of.inode))
+        });
+        let mut lost = Vec::new();
         for ((number, of), file) in handles.into_iter().zip(files) {
             let OpenFlags { read, write, .. } = file.flags();
             let has_survived = !(self.shared.has_risk(number, Risk::Locks)
                 || (write
-                    && (self.shared.is_unsent(of.inode) || (read && stored.contains(&of.inode)))));
+                    && (locked.contains(&of.inode)
+                        || self.shared.is_unsent(of.inode)
+                        || (read && stored.contains(&of.inode)))));
             let state = if is_orderly {
                 carried.files.remove(&number.0)
             } else {
@@ -232,6 +235,7 @@ impl Adapter {
         if state.has_loss {
             self.shared.lose(file.inode());
         }
+        self.client.share_locks(&file);
         self.pages.open(file.inode(), file.flags(), 0);
         let regions = Vec::from_iter(
             state.regions.into_iter().flat_map(|bytes| self.client.open_region(&file, bytes)),

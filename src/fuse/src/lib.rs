@@ -70,6 +70,7 @@ mod snapshot_nodes;
 mod snapshots;
 mod special_files;
 mod syncs;
+mod unseen_lookups;
 mod view;
 
 pub use handover::{Carried, Parked};

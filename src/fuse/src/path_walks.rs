@@ -11,6 +11,8 @@ use std::collections::HashMap;
 use ministry_types::{Attributes, InodeId};
 use parking_lot::Mutex;
 
+use crate::unseen_lookups::UnseenLookups;
+
 /// Maximum number of entries. One stays behind if a thread exits after a lookup.
 const WALKS_MAX: usize = 4_096;
 
@@ -18,6 +20,7 @@ const WALKS_MAX: usize = 4_096;
 #[derive(Debug, Default)]
 pub(crate) struct PathWalks {
     threads: Mutex<HashMap<u32, Walk>>,
+    pub(crate) unseen: UnseenLookups,
 }
 
 /// A name with its directory.

@@ -26,7 +26,13 @@ impl Adapter {
         found: &Attributes,
     ) -> Result<(), FsError> {
         let thread = who.thread();
-        let Some((source, before)) = self.path_walks.other_name(thread, target, found.inode) else {
+        // A path can have several moved directories, but the kernel repeats a call only once.
+        let other = if thread == 0 && found.kind == FileKind::Regular && !self.timeouts.is_on() {
+            self.path_walks.unseen.found(found.inode, target).map(|source| (source, Race::None))
+        } else {
+            self.path_walks.other_name(thread, target, found.inode)
+        };
+        let Some((source, before)) = other else {
             return Ok(());
         };
         if found.kind != FileKind::Directory && found.links > 1 {

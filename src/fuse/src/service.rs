@@ -228,6 +228,9 @@ impl MinistryFilesystem {
         // A path walk consists of these two.
         if !matches!(call.operation, "lookup" | "readlink") {
             self.adapter.path_walks.end(call.thread);
+            if call.thread == 0 {
+                self.adapter.path_walks.unseen.used(call.inode);
+            }
         }
         let under_way = self.observer.begin(call);
         let is_change = changes_its_inode(call.operation)

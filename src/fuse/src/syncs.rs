@@ -35,6 +35,7 @@ impl Adapter {
     pub(crate) async fn sync_all(&self) -> Result<(), FsError> {
         let (since, synced) = (self.shared.now(), self.client.sync_all().await);
         let synced = synced.map(|()| self.shared.all_sent(since));
+        self.record_losses();
         if self.shared.take_mount_loss() { Err(FsError::Damaged) } else { synced }
     }
 

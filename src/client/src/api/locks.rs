@@ -91,4 +91,12 @@ impl Client {
     pub async fn locks_given_back(&self, inode: InodeId) {
         self.core.locks.locks_given_back(inode).await;
     }
+
+    /// Lets a writable handle rely on the locks of all handles of its file, unless some are lost already. A program can
+    /// lock through one descriptor and write through another.
+    #[doc(hidden)]
+    pub fn share_locks(&self, file: &crate::files::open_files::FileHandle) {
+        let shares = file.flags.write && !self.core.sessions.files.locks.has_lost(file.inode());
+        file.opened.shares_locks.store(shares, std::sync::atomic::Ordering::Relaxed);
+    }
 }

@@ -74,10 +74,10 @@ impl Client {
             && !sessions.pending.losses.has_write_error()
     }
 
-    /// Returns what the last rename to a name has moved and replaced, if the end of this process would undo it.
-    pub fn unsent_rename(&self, to: (InodeId, &[u8])) -> Vec<InodeId> {
+    /// Returns what the last change of a name has moved there and removed, if the end of this process would undo it.
+    pub fn unsent_at(&self, to: (InodeId, &[u8])) -> Vec<InodeId> {
         let sessions = self.core.sessions.all();
-        sessions.iter().flat_map(|of| of.journal.unsent_rename(to)).flatten().collect()
+        sessions.iter().flat_map(|of| of.journal.unsent_at(to)).flatten().collect()
     }
 
     /// Passes on the objects that have lost changes since the last call, and of which no handle says so.
@@ -109,7 +109,7 @@ impl Client {
     pub fn carried_state(&self, file: &FileHandle) -> Result<(Vec<LockOwner>, bool), FsError> {
         let book = &self.core.sessions.files.locks;
         let owners = book.holders(file.inode(), file.id());
-        if book.is_lost(file.id()) {
+        if file.locks().handle.map_or(book.has_lost(file.inode()), |own| book.is_lost(own)) {
             Err(FsError::LocksLost)
         } else {
             Ok((owners, file.has_unreported_losses()))

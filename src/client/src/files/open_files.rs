@@ -164,7 +164,8 @@ impl FileHandle {
 
     /// Returns the locks that a call through this open file relies on.
     pub(crate) fn locks(&self) -> LockScope {
-        LockScope { inode: self.inode(), handle: Some(self.id()) }
+        let shares_locks = self.opened.shares_locks.load(Ordering::Relaxed);
+        LockScope { inode: self.inode(), handle: (!shares_locks).then(|| self.id()) }
     }
 
     pub(crate) fn file(&self) -> &OpenFile {
@@ -394,6 +395,8 @@ pub(crate) struct Opened {
     pub read_ahead: Arc<ReadAhead>,
     /// The inode was append-only at the open.
     pub is_append_only: bool,
+    /// See [`crate::Client::share_locks`].
+    pub shares_locks: AtomicBool,
     id: u64,
 }
 
@@ -444,6 +447,7 @@ impl OpenTable {
             losses_at_close,
             read_ahead,
             is_append_only: false,
+            shares_locks: false.into(),
             id,
         })
     }

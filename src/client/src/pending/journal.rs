@@ -506,6 +506,7 @@ impl Journal {
             Operation::Rename { parent, name, new_parent, new_name, .. } => {
                 [find(*parent, name)?, find(*new_parent, new_name)?]
             }
+            Operation::Unlink { parent, name } => [find(*parent, name)?, None],
             Operation::Link { inode, .. } | Operation::LinkUnnamed { inode, .. } => {
                 [Some(*inode), None]
             }

@@ -40,7 +40,7 @@ impl JournalLosses {
         objects.retain(|inode| !is_told(*inode));
         // Locked before: an `fsync` that finds nothing to send must see the loss.
         let mut is_unreported = self.is_unreported.lock();
-        let directories = journal.directories();
+        let directories = journal.unsent_directories();
         let (count, inodes) = journal.lose(cache, &self.count);
         if count == 0 {
             return None;

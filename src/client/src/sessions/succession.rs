@@ -21,9 +21,24 @@ use super::Sessions;
 use super::session::Session;
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 
-/// The ministries at which the next session inherits, each with [`InheritRequest::is_orderly`].
+/// The ministries at which the next session inherits, and how the last one has ended there.
 #[derive(Debug, Default)]
-pub(super) struct Predecessors(Mutex<BTreeMap<MinistryId, bool>>);
+pub(super) struct Predecessors(Mutex<BTreeMap<MinistryId, End>>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum End {
+    /// See [`InheritRequest::is_orderly`].
+    Orderly,
+    Expired,
+    Other,
+}
+
+impl Predecessors {
+    /// Returns the ministries that keep removed files until this client has a new session.
+    pub fn expired_at(&self) -> Vec<MinistryId> {
+        self.0.lock().iter().filter(|(_, end)| **end == End::Expired).map(|(at, _)| *at).collect()
+    }
+}
 
 impl Session {
     pub fn is_open(&self) -> bool {
@@ -51,6 +66,12 @@ impl Sessions {
     /// Removes such a session, and loses the rest of its journal.
     pub(super) fn give_up(&self, session: &Arc<Session>) {
         if self.remove(session) {
+            self.predecessors
+                .0
+                .lock()
+                .entry(session.ministry)
+                .and_modify(|end| *end = End::Expired);
+            self.changed.notify_one();
             metrics::counter!("ministry_client_sessions_lost_total").increment(1);
             tracing::warn!(ministry = %session.ministry, session = %session.id,
                 "the session has ended; a new one will be opened");
@@ -60,7 +81,7 @@ impl Sessions {
     /// Stops relying on the locks of a session.
     pub(super) fn end_locks(&self, session: &Session) {
         if session.can_be_suspended() {
-            self.predecessors.0.lock().entry(session.ministry).or_insert(false);
+            self.predecessors.0.lock().entry(session.ministry).or_insert(End::Other);
             self.files.locks.suspend(session.ministry, session.id);
         } else {
             self.files.locks.session_ended(session.id);
@@ -76,8 +97,11 @@ impl Sessions {
     ) -> T {
         let (_table, map) = (self.table.lock(), self.ministries.maps.newest());
         let all = map.ministries.keys().chain(known);
-        *self.predecessors.0.lock() =
-            all.map(|at| (*at, is_orderly && known.contains(at))).collect();
+        *self.predecessors.0.lock() = all
+            .map(|at| {
+                (*at, if is_orderly && known.contains(at) { End::Orderly } else { End::Other })
+            })
+            .collect();
         for &ministry in known {
             let sessions = Arc::clone(self);
             tokio::spawn(timeout(OPERATION_TIMEOUT, async move {
@@ -106,7 +130,9 @@ impl Sessions {
         backoff: &mut Backoff,
     ) -> Result<(), Refused> {
         let (ministry, ministries) = (session.ministry, &self.ministries);
-        let Some(is_orderly) = self.predecessors.0.lock().get(&ministry).copied() else {
+        let Some(is_orderly) =
+            self.predecessors.0.lock().get(&ministry).map(|end| *end == End::Orderly)
+        else {
             return Ok(());
         };
         let files = loop {

@@ -123,6 +123,13 @@ impl Supervisor {
         if !sessions.closed.is_cancelled() && !mutant!("idle-client-stays-without-a-session") {
             wanted = sessions.files.open.owners(&map.ownership);
             wanted.extend(sessions.files.locks.suspended_at());
+            wanted.extend(
+                sessions
+                    .predecessors
+                    .expired_at()
+                    .into_iter()
+                    .filter(|at| map.ownership.has_owner(*at)),
+            );
         }
         for session in &all {
             let Some(notice) = session.notices.newest() else { continue };

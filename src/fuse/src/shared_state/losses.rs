@@ -30,6 +30,8 @@ pub(super) struct Table {
     mount_loss: Word,
     /// So does that of any directory.
     names_loss: Word,
+    /// And that of any file which is open only for reading, as for `sync FILE`: its path may lead to an older file again.
+    path_loss: Word,
     entries: [Entry; 1 << ENTRY_BITS],
 }
 
@@ -115,12 +117,14 @@ impl SharedState {
     /// Records a loss that the next `fsync` of an inode must report.
     pub(crate) fn lose(&self, inode: InodeId) {
         self.entry(inode).lose(inode.0);
+        self.layout.losses.path_loss.set(1);
     }
 
     /// Records a loss that the next syncs of the mount and of a directory must report.
     pub(crate) fn lose_some(&self) {
         self.layout.losses.mount_loss.set(1);
         self.layout.losses.names_loss.set(1);
+        self.layout.losses.path_loss.set(1);
     }
 
     /// Returns whether an inode may have lost changes. Says so once.
@@ -135,12 +139,17 @@ impl SharedState {
         }
     }
 
+    pub(crate) fn take_path_loss(&self) -> bool {
+        self.layout.losses.path_loss.take() > 0
+    }
+
     pub(crate) fn take_names_loss(&self) -> bool {
         self.layout.losses.names_loss.take() > 0
     }
 
     /// As [`SharedState::take_loss`], for the whole mount. That report also ends the mere suspicions.
     pub(crate) fn take_mount_loss(&self) -> bool {
+        self.take_path_loss();
         let has_loss = self.layout.losses.mount_loss.take() > 0;
         let entries = self.layout.losses.entries.iter().take_while(|_| has_loss);
         entries.filter(|entry| entry.lost.get() == ALL).for_each(|entry| entry.lost.set(0));

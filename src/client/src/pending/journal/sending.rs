@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::FutureExt;
+use ministry_namespace::Affected;
 use ministry_transport::trace::Origin;
 use ministry_types::format::FeatureLevel;
 use ministry_types::operations::JournalStep;
@@ -130,9 +131,19 @@ impl Journal {
         self.inner.lock().steps.objects().flat_map(|(_, objects)| objects).flatten().collect()
     }
 
-    /// Returns what the last rename to a name has moved and replaced, unless it is in the log.
-    pub fn unsent_rename(&self, to: (InodeId, &[u8])) -> Objects {
-        let is_it = |of: &Operation| matches!(of, Operation::Rename { new_parent, new_name, .. } if (*new_parent, &new_name[..]) == to);
+    /// Returns the directories whose names these change.
+    pub fn unsent_directories(&self) -> Vec<InodeId> {
+        let inner = self.inner.lock();
+        let names = inner.steps.iter().flat_map(|step| Affected::names(&step.operation));
+        names.map(|(directory, _)| directory).collect()
+    }
+
+    /// Returns what the last change of a name has moved there and removed, unless it is in the log.
+    pub fn unsent_at(&self, to: (InodeId, &[u8])) -> Objects {
+        let is_it = |of: &Operation| {
+            matches!(of, Operation::Rename { new_parent: parent, new_name: name, .. }
+            | Operation::Unlink { parent, name } if (*parent, &name[..]) == to)
+        };
         let inner = self.inner.lock();
         inner
             .steps
