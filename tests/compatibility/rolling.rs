@@ -147,11 +147,11 @@ impl Upgrade {
     fn take_snapshot(&mut self) -> (PathBuf, BTreeMap<PathBuf, tree::Object>) {
         self.cluster.use_programs(&self.sides[OLD].programs);
         fs::create_dir(self.sides[OLD].writing.join("limited")).unwrap();
-        let limited = self.cluster.add_limited_mount(&["--path", "/limited"]);
+        self.cluster.add_limited_mount(&["--path", "/limited"]);
         self.cluster.use_programs(&self.sides[NEW].programs);
         let create = self.cluster.ctl(&["snapshot", "create", ":/", "mixed"]);
         assert!(create.fails().err.contains("the limited client"));
-        self.cluster.plain_ctl().arg("umount").arg(self.cluster.mount(limited)).ok();
+        self.cluster.unmount_last();
         self.step("a snapshot is taken", |_, _| drop(create.ok()));
         let folder = self.sides[NEW].reading.join(".snapshots/mixed");
         self.verify_wide(&folder);

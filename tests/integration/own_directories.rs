@@ -181,6 +181,8 @@ fn the_next_new_file_in_a_directory_reports_that_others_were_lost() {
         cluster.mount_process(0).process().signal(libc::SIGSTOP);
         // Takes the directory back, and waits until the session of the stopped mount has ended.
         let left = fs::read_dir(there.join(format!("new-{round}"))).unwrap().count();
+        // Without a foreign change, the mount could still send the rest.
+        fs::create_dir(there.join(format!("new-{round}/foreign"))).unwrap();
         cluster.mount_process(0).process().signal(libc::SIGCONT);
         if left == 51 {
             continue;

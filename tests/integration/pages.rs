@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use ministry_tests::program::Program;
+use ministry_tests::wait;
 use ministry_tests::{Cluster, Plan};
 
 use crate::{MINUTE, healthy};
@@ -37,8 +38,17 @@ fn pages_and_sizes_follow_another_mount_in_each_mode() {
     assert!(log.contains("reads and writes use the page cache"), "{log}");
     healthy(&mut cluster);
 
-    let process = cluster.mount_process(1).process().id().to_string();
-    checks([cluster.mount(0), cluster.mount(1)], "killed").env("PROCESS_OF_B", process).ok();
+    for with_holder in [false, true] {
+        let process = cluster.mount_process(1).process();
+        let (worker, holder) = (process.id(), process.top_id());
+        let killed = if with_holder { holder } else { worker }.to_string();
+        checks([cluster.mount(0), cluster.mount(1)], "killed").env("PROCESS_OF_B", killed).ok();
+        wait::until_true(MINUTE, "all threads of the worker end", || {
+            // An orphan can stay a zombie.
+            std::fs::read_dir(format!("/proc/{worker}/task")).map_or(0, Iterator::count) <= 1
+        });
+        assert_eq!(std::fs::read_dir(cluster.mount(1)).is_err(), with_holder);
+    }
     assert!(cluster.mount_process(1).process().wait(MINUTE).is_some(), "the killed mount hangs");
 }
 

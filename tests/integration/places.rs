@@ -125,7 +125,7 @@ fn the_lines_under_share_it_in_the_readme_work() {
     let table = readme.split("## Share it").nth(1).unwrap().split("\n## ").next().unwrap();
     let cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let mut script = String::from(
-        r#"mkdir -p "$A/team/inbox" backup; touch "$A/team/file"
+        r#"mkdir -p "$A/team/inbox" backup; touch "$A"/team/{file,report.odt}
         for program in import scheduler; do printf '#!/bin/sh\ntouch %s.ran\n' $program > $program; chmod +x $program; done
         in_background() { "${@:2}" & until eval "$1"; do kill -0 $!; sleep 0.1; done; kill $!; wait $! || true; }
         "#,

@@ -24,7 +24,7 @@ const SERVER: &str = r#"
     printf 'word\nword\n' | smbpasswd -c smb.conf -s -a daemon
     LD_LIBRARY_PATH=$(echo "$MINISTRY_SAMBA"/usr/lib/*/samba) "$MINISTRY_SAMBA/usr/sbin/smbd" -D -s "$PWD/smb.conf" -l "$PWD/state"
     smb() { smbclient -s smb.conf //127.0.0.1/team -U daemon%word -c "$1"; }
-    for _ in {1..100}; do smb ls &>/dev/null && break; sleep 0.2; done
+    for _ in {1..100}; do if smb ls &>/dev/null; then break; fi; sleep 0.2; done
     smb ls || { cat state/log*; false; }"#;
 
 fn with_server(cluster: &Cluster, script: &str) -> String {

@@ -847,6 +847,16 @@ fn a_quota_counts_what_is_restored_in_a_ministry_that_had_only_trash() {
 }
 
 #[test]
+fn a_diff_waits_for_a_new_ministry() {
+    play_these(Scenario::Generated, &[140032]);
+}
+
+#[test]
+fn a_mount_that_returns_frees_what_each_ministry_has_kept() {
+    play_these(Scenario::Generated, &[150098]);
+}
+
+#[test]
 fn a_full_quota_waits_for_an_orphan_that_has_changed_its_minister() {
     play_these(Scenario::Generated, &[91013]);
 }

@@ -60,6 +60,11 @@ pub fn watch(client: &Client) {
     ORACLE.with_borrow_mut(|oracle| oracle.clients.push((trace::host(), client.held_leases())));
 }
 
+/// Removes the clients of a process that has ended.
+pub fn forget(name: &str) {
+    ORACLE.with_borrow_mut(|oracle| oracle.clients.retain(|(host, _)| **host != *name));
+}
+
 /// Returns the numbers of checks so far.
 pub fn counts() -> OracleCounts {
     ORACLE.with_borrow(|oracle| oracle.counts)

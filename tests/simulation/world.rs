@@ -50,6 +50,8 @@ use crate::network::{HostId, Link, Network, address};
 use crate::replicas::{Replicas, WatchedKv};
 use crate::trace;
 
+/// How long the removed open files of a silent client are kept.
+pub const GRACE_SECONDS: u16 = 10;
 /// Number of nodes in most scenarios, and the lowest in a random run: all five are electors, and two are idle.
 pub const NODES_MIN: usize = 5;
 /// A start time in 2026, for realistic timestamps.
@@ -414,7 +416,7 @@ impl World {
         machine.chunks = Some(Arc::clone(&chunks));
         let mut recovery = RecoverySettings {
             compare_states_every: Seconds(2),
-            silent_client_grace: Seconds(10),
+            silent_client_grace: Seconds(GRACE_SECONDS.into()),
             ..Default::default()
         };
         if node_count() > NODES_MIN {

@@ -655,6 +655,12 @@ impl Cluster {
         nodes.chain(self.mounts.iter().map(Mount::memory)).sum()
     }
 
+    /// Unmounts the newest mount in order, and forgets it.
+    pub fn unmount_last(&mut self) {
+        let mount = self.mounts.pop().expect("there is a mount");
+        self.plain_ctl().arg("umount").arg(mount.path()).ok();
+    }
+
     /// Panics if a process has exited by itself.
     pub fn assert_all_run(&mut self) {
         for number in 0..self.nodes.len() {

@@ -7,6 +7,7 @@ import contextlib
 import fcntl
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import traceback
@@ -98,14 +99,16 @@ def extended_attributes():
 
 def fails(case):
     print("case", case.__name__, file=sys.stderr)
+    signal.alarm(15)
     try:
         case()
-    except (OSError, AssertionError):
+    except (OSError, AssertionError, KeyboardInterrupt):
         traceback.print_exc()
         return True
     return False
 
 
+signal.signal(signal.SIGALRM, signal.default_int_handler)
 os.setgroups([GROUP])
 os.setegid(USER)
 os.seteuid(USER)

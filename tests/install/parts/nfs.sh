@@ -53,7 +53,7 @@ the_kernels_server_fails_only_as_the_manual_says() {
     echo '/mnt/kernel 127.0.0.1(rw,fsid=0,no_subtree_check)' >/etc/exports
     systemctl start nfs-server
     connect /
-    [[ "$(failing_cases kernel)" == 'outside_write extended_attributes' ]]
+    [[ "$(failing_cases kernel)" == 'locks extended_attributes' ]]
     umount /mnt/nfs
 }
 

@@ -92,6 +92,8 @@ pub struct Stage<'a> {
     pub snapshots: Vec<Taken>,
     /// A node has harm that no scrub has repaired yet.
     pub is_harmed: bool,
+    /// Until this tick, quotas count the removed files that a dead mount had open.
+    pub grace_ends: u64,
     /// The next bad node, and an earlier state of its disk.
     pub suspect: (usize, MemoryDisk),
     operator: Option<Arc<Operator>>,
@@ -119,6 +121,7 @@ impl<'a> Stage<'a> {
             follower: None,
             snapshots: Vec::new(),
             is_harmed: false,
+            grace_ends: 0,
             suspect,
             operator: None,
             recent: Vec::new(),
@@ -422,7 +425,7 @@ impl Stage<'_> {
         self.sync(|mount| mount != who.mount)?;
         let others = self.mounts.iter().enumerate().filter(|of| of.0 != who.mount);
         let last = others.map(|of| of.1.synced_at).max()?;
-        self.pass((last + ALLOWANCE).saturating_sub(trace::tick()))
+        self.pass((last + ALLOWANCE).max(self.grace_ends).saturating_sub(trace::tick()))
     }
 
     /// Judges a call that adds to the volume of an object.
@@ -433,6 +436,7 @@ impl Stage<'_> {
         } else if more != Usage::default() && self.model.has_quota(inode) {
             // The room may come from removals that they have not sent.
             self.sync(|mount| mount != who.mount)?;
+            self.pass(self.grace_ends.saturating_sub(trace::tick()))?;
         }
         Some(Verdict::when(!fits, FsError::Quota))
     }

@@ -25,14 +25,16 @@ const MOUNTS: usize = 3;
 /// Snapshots without a fault.
 const CALM: usize = 12;
 
+/// A snapshot with the numbers that can be its last.
+type Taken = (Snapshot, RangeInclusive<usize>);
+
 #[derive(Clone, Default)]
 struct Relay {
     top: InodeId,
     files: Vec<InodeId>,
     /// The last number whose write has returned.
     count: Arc<Mutex<usize>>,
-    /// Each with the numbers that can be its last.
-    taken: Arc<Mutex<Vec<(Snapshot, RangeInclusive<usize>)>>>,
+    taken: Arc<Mutex<Vec<Taken>>>,
     is_over: Signal,
 }
 

@@ -102,7 +102,11 @@ pub fn remove_xattr(stage: &mut Stage<'_>) -> Option<()> {
 pub fn set_flags(stage: &mut Stage<'_>) -> Option<()> {
     let (who, letters) = (Actor::root_at(0), stage.one_of(["a", "i"]));
     let at = stage.name(who, |of| of.is_file() && of.holder.is_none())?;
-    let inode = stage.model.at(at)?;
+    // Some names are drawn blindly.
+    let inode = stage
+        .model
+        .at(at)
+        .filter(|of| stage.model[*of].is_file() && stage.model[*of].holder.is_none())?;
     stage.walk(Actor::OPERATOR, inode)?;
     let set = |stage: &mut Stage<'_>, letters: &str| {
         let flags = InodeFlags::from_letters(letters.as_bytes());

@@ -53,6 +53,7 @@ pub fn kill(stage: &mut Stage<'_>) -> Option<()> {
     std::mem::forget(data::forget(stage, |file| file.who.mount == mount));
     std::mem::forget(stage.mounts[mount].client.take());
     stage.pass(SESSION_TIMEOUT.as_millis() as u64)?;
+    stage.grace_ends = crate::trace::tick() + 1000 * crate::world::GRACE_SECONDS as u64;
     await_ephemerals(stage, mount)?;
     let mut is_lost = false;
     for (at, inode) in unsynced {
@@ -109,6 +110,10 @@ pub fn pause(stage: &mut Stage<'_>) -> Option<()> {
     {
         create_unsynced(stage, who, &mut Vec::new());
     }
+    if !stage.run.routing().spreads.all().is_empty() {
+        // A spread directory can begin a migration at any time.
+        stage.sync(|other| other == mount)?;
+    }
     stage.run.world.pause(stage.mounts[mount].host, length);
     stage.pass(length + 500)?;
     stage.sync(|other| other == mount)?;
@@ -127,6 +132,7 @@ pub fn upgrade(stage: &mut Stage<'_>) -> Option<()> {
         })
     })?;
     stage.run.world.freeze(stage.mounts[mount].host);
+    crate::oracle::forget(&format!("mount-{mount}"));
     let old = ManuallyDrop::new(stage.mounts[mount].client.take()?);
     let carried = stage.files.iter().filter(|file| file.who.mount == mount).map(
         |OpenFile { handle, .. }| {
