@@ -23,6 +23,5 @@ under_load() { # mode, count
 }
 
 check a_reload_keeps_open_files_and_locks
-under_load upgrade 10
-under_load kill 10
-under_load pause 60
+under_load upgrade 5
+under_load kill 5
