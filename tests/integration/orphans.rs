@@ -144,8 +144,9 @@ fn a_second_name_keeps_a_file() {
 }
 
 #[test]
-fn what_a_killed_mount_had_open_is_given_up_with_its_session() {
-    let mut cluster = Cluster::light(2);
+fn what_a_killed_mount_had_open_is_given_up_after_the_grace_time() {
+    let plan = ministry_tests::Plan { nodes: 3, mounts: 2, ..Default::default() };
+    let mut cluster = Cluster::with(plan.with_short_grace());
     let (here, there) = (cluster.mount(0).join("f"), cluster.mount(1).join("f"));
     std::fs::write(&here, tree::bytes(5, LENGTH)).unwrap();
     let file = open(&there);
