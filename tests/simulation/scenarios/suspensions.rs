@@ -113,6 +113,7 @@ async fn interfere(client: Client, rival: Rival, directory: InodeId) -> Result<C
     sleep(Duration::from_secs(6)).await;
     let size = async || client.lookup(&me(), directory, b"file").await.map(|found| found.size);
     expect(rival, "the file in the pause", [size().await?, size().await?], [0; 2]);
+    let old = client.lookup(&me(), directory, b"file").await?.inode;
     let expected = match rival {
         Rival::Looks | Rival::Failover => 20_000,
         Rival::Writes => {
@@ -123,7 +124,14 @@ async fn interfere(client: Client, rival: Rival, directory: InodeId) -> Result<C
             0
         }
     };
-    end.await;
+    // The late rename must also recall the file that it replaces.
+    let links = async || client.getattr(&me(), old).await.map_or(0, |found| found.links);
+    while tokio::time::Instant::now() < end.deadline() {
+        if size().await? == 20_000 {
+            expect(rival, "the links of the replaced file", links().await, 0);
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
     expect(rival, "the file after the pause", size().await?, expected);
     expect(rival, "the other lock", lock(&client, "unwanted").await.err(), Some(FsError::Locked));
     Ok(client)
