@@ -481,6 +481,16 @@ mod tests {
     }
 
     #[test]
+    fn a_suspended_lock_is_doubtful_until_it_is_inherited() {
+        let (book, _) = book();
+        hold(&book, 1, SESSION);
+        book.suspend(MinistryId::ROOT, SESSION);
+        assert_eq!(standing(&book, 1), LockState::Doubtful);
+        book.inherited(MinistryId::ROOT, OTHER, &[INODE]);
+        assert_eq!(standing(&book, 1), LockState::Held);
+    }
+
+    #[test]
     fn a_handle_that_was_closed_before_its_session_ended_is_not_lost() {
         let (book, _) = book();
         hold(&book, 1, SESSION);
