@@ -453,10 +453,21 @@ impl ChunkStore {
         self.watched(|| {
             self.refuse_purged(id)?;
             let object = self.objects.get(id);
-            let sender = Sender::Knows(truncates);
-            drop(self.settled_to_change(&object, sender, newest(truncates) > 0)?);
+            self.apply_marks(&object, truncates)?;
             self.timed_sync(&object, Scope::Header)
         })
+    }
+
+    /// Applies due marks. An object without files gets them, to record the sequence.
+    fn apply_marks(&self, object: &Object, marks: &[TruncateMark]) -> Result<(), ChunkError> {
+        let create = newest(marks) > 0;
+        // A loss of power can keep the names of new files without the header. Only an intent tells that from damage.
+        let _intent =
+            match create && !self.has_files(object)? && !mutant!("marks-create-files-undeclared") {
+                true => Some(self.begin_write(object.id, Regions::WHOLE_FILE, true)?),
+                false => None,
+            };
+        self.settled_to_change(object, Sender::Knows(marks), create).map(drop)
     }
 
     /// Makes all earlier writes to the object durable.

@@ -22,7 +22,7 @@ impl ChunkStore {
     pub fn fence(&self, id: ObjectId, marks: &[TruncateMark]) -> Result<(), ChunkError> {
         self.watched(|| {
             self.refuse_purged(id)?;
-            self.settled_to_change(&self.objects.get(id), Sender::Knows(marks), true).map(drop)
+            self.apply_marks(&self.objects.get(id), marks)
         })
     }
 

@@ -323,6 +323,23 @@ fn an_intent_whose_sync_failed_is_written_again() {
     }
 }
 
+#[test]
+fn files_that_a_mark_creates_do_not_look_damaged_after_a_crash() {
+    let cut = Call::Cut { inode: 2, size: 0, confirm: true };
+    for seed in 0..50 {
+        let crash = Call::Crash { seed: Some(seed) };
+        let mut run = Run::new();
+        for call in [&Call::FailSyncs { after: seed % 8 }, &cut, &crash] {
+            run.carry_out(call).unwrap();
+        }
+        let mut run = Run::new();
+        let model = run.models.get_mut(&1).unwrap();
+        model.cut(0);
+        run.store.fence(object(1), &model.marks).unwrap();
+        run.carry_out(&crash).unwrap();
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(
         std::env::var("MINISTRY_STORAGE_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(150)
