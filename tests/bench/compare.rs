@@ -1,7 +1,6 @@
 //! Runs the measures on all chosen systems.
 //!
-//! Ministry and the programs of `--against` take turns at each measure. Every other system runs alone afterwards, so that
-//! its idle servers slow no other.
+//! They take turns at each measure, so that a change in the speed of the machine affects all alike.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,7 +11,7 @@ use ministry_tests::{cluster, sandbox};
 
 use crate::figures::{Line, Results};
 use crate::inputs::Inputs;
-use crate::measures::{self, Measure};
+use crate::measures::Measure;
 use crate::options::Options;
 use crate::place::{self, Place};
 use crate::profile::{Processes, Profile};
@@ -42,20 +41,17 @@ pub fn run(options: &Options) -> Result<Results> {
     let mut comparison =
         Comparison { options, places: BTreeMap::new(), inputs: Inputs::new()?, runs: 0 };
     let (began, mut results) = (Instant::now(), Results::default());
-    let mut ours = vec![System::Ministry];
-    ours.extend(options.against.as_ref().map(|_| System::Against));
-    for mut group in [ours].into_iter().chain(options.systems.iter().map(|one| vec![*one])) {
-        let first = group[0];
-        for measure in measures::ALL.iter().filter(|measure| measure.runs_on(first)) {
-            for _ in 0..options.turns_of(measure, first) {
-                for system in &group {
-                    eprintln!("{:.0?}, {}: {}", began.elapsed(), system.name(), measure.name);
-                    comparison.turn(measure, *system, &mut results)?;
-                }
-                group.reverse();
+    let mut systems = vec![System::Ministry];
+    systems.extend(options.against.as_ref().map(|_| System::Against));
+    systems.extend(&options.systems);
+    for measure in options.measures() {
+        for _ in 0..options.turns_of(measure) {
+            for system in systems.iter().filter(|system| measure.runs_on(**system)) {
+                eprintln!("{:.0?}, {}: {}", began.elapsed(), system.name(), measure.name);
+                comparison.turn(measure, *system, &mut results)?;
             }
+            systems.reverse();
         }
-        comparison.places.clear();
     }
     Ok(results)
 }
@@ -121,7 +117,8 @@ impl Comparison<'_> {
         let setting = Setting {
             sizes,
             limit,
-            patience: limit.0 * 3 + if measure.is_long() { LONG_PATIENCE } else { PATIENCE },
+            patience: limit.0 * 3
+                + if measure.is_long() || options.programs { LONG_PATIENCE } else { PATIENCE },
             inputs: self.inputs.path(),
             folder: &self.runs.to_string(),
         };

@@ -25,6 +25,7 @@ mod overwrites;
 mod peers;
 mod place;
 mod profile;
+mod programs;
 mod recalls;
 mod report;
 mod scale;

@@ -4,7 +4,9 @@ use anyhow::Result;
 
 use crate::system::System;
 use crate::work::Work;
-use crate::{builds, content, databases, directories, names, overwrites, recalls, sharing, trees};
+use crate::{
+    builds, content, databases, directories, names, overwrites, programs, recalls, sharing, trees,
+};
 
 /// A piece of work with one or more lines.
 pub struct Measure {
@@ -39,7 +41,29 @@ const fn measure(
     Measure { name, run: Some(run), tags }
 }
 
-/// All measures in their order.
+macro_rules! program {
+    ($function:literal, $line:literal) => {
+        measure($line, |work| programs::run(work, $function, $line), &[])
+    };
+}
+
+/// The measures of `--programs`.
+pub const PROGRAMS: &[Measure] = &[
+    program!("delete", "SQLite, bulk delete"),
+    program!("update", "SQLite, bulk update"),
+    program!("pgbench", "pgbench"),
+    program!("qcow2", "qemu-img bench, qcow2"),
+    program!("lmdb", "LMDB, load"),
+    program!("git", "git gc"),
+    program!("sort", "sort"),
+    program!("link", "linking"),
+    program!("zip", "zip"),
+    program!("pip", "pip install"),
+    program!("rsync", "rsync --inplace"),
+    program!("tar", "tar -d"),
+];
+
+/// All other measures in their order.
 pub const ALL: &[Measure] = &[
     measure("names: create, stat, rename, unlink", names::one_by_one, &[Peers, Kernel]),
     measure("names by eight callers", names::by_eight, &[Peers]),

@@ -26,9 +26,10 @@ Options:
   --skip A,B      not these of the six above, or of local, bindfs, cached and etcd;
                   'baselines' means the last four
   --seconds S     time after which a series of calls ends [default: 1; none for the library]
-  --turns N       medians of N runs of Ministry and --against [default: 1; with --repeat: 3]
+  --turns N       medians of N runs of each system [default: 1; with --repeat: 3]
   --repeat WORD   turns only for the measures whose name contains WORD; several times too
   --profile DIR   CPU profiles of the machine for each line, by perf
+  --programs      instead: real programs, such as SQLite, pgbench and git gc
   --idle          instead: CPU time of an idle cluster
   --healing       instead: speed of healing, and what a client sees of it
   --scale         instead: the gain of ministries and clerks under CPU quotas, and the cost of
@@ -46,6 +47,7 @@ pub struct Options {
     pub json: bool,
     pub json_to: Option<PathBuf>,
     pub idle: bool,
+    pub programs: bool,
     pub healing: bool,
     pub scale: bool,
     pub files: Option<NonZeroUsize>,
@@ -68,6 +70,7 @@ pub fn parse() -> Result<Option<Options>> {
         match word.as_str() {
             "--quick" => options.quick = true,
             "--json" => options.json = true,
+            "--programs" => options.programs = true,
             "--idle" => options.idle = true,
             "--healing" => options.healing = true,
             "--scale" => options.scale = true,
@@ -110,13 +113,16 @@ pub fn parse() -> Result<Option<Options>> {
     }
     if options.scale || options.idle || options.healing {
         ensure!(
-            options.against.is_none() && options.systems.is_empty() && options.json_to.is_none(),
-            "--against, --peers, --kernel-cache and --json-to do not go with --scale, --idle or --healing"
+            !options.programs
+                && options.against.is_none()
+                && options.systems.is_empty()
+                && options.json_to.is_none(),
+            "--programs, --against, --peers, --kernel-cache and --json-to do not go with --scale, --idle or --healing"
         );
         return Ok(Some(options));
     }
     for word in options.only.iter().chain(&options.repeat) {
-        let is_known = measures::ALL.iter().any(|measure| measure.name.contains(word));
+        let is_known = options.measures().iter().any(|measure| measure.name.contains(word));
         ensure!(is_known, "no measure has '{word}' in its name; see --help");
     }
     options.systems.extend(System::BASELINES);
@@ -143,11 +149,16 @@ fn programs(folder: String) -> Result<PathBuf> {
 }
 
 pub fn help() -> String {
-    let names: Vec<_> = measures::ALL.iter().map(|measure| measure.name).collect();
-    format!("{USAGE}\n\nMeasures:\n  {}", names.join("\n  "))
+    let [usual, programs] = [measures::ALL, measures::PROGRAMS]
+        .map(|all| Vec::from_iter(all.iter().map(|measure| measure.name)).join("\n  "));
+    format!("{USAGE}\n\nMeasures:\n  {usual}\n\nWith --programs:\n  {programs}")
 }
 
 impl Options {
+    pub fn measures(&self) -> &'static [Measure] {
+        if self.programs { measures::PROGRAMS } else { measures::ALL }
+    }
+
     pub fn sizes(&self) -> Sizes {
         if self.quick { Sizes::QUICK } else { Sizes::FULL }
     }
@@ -156,14 +167,17 @@ impl Options {
         Duration::from_secs_f64(self.seconds.unwrap_or(if self.quick { 0.1 } else { 1.0 }))
     }
 
-    /// Returns how often a measure runs on a system.
-    pub fn turns_of(&self, measure: &Measure, system: System) -> usize {
+    /// Returns how often a measure runs on each system.
+    pub fn turns_of(&self, measure: &Measure) -> usize {
         let is_chosen = measure.matches(&self.only) || (self.only.is_empty() && !measure.is_long());
-        match system {
-            _ if !is_chosen => 0,
-            System::Ministry if self.repeat.is_empty() => self.turns.map_or(1, usize::from),
-            System::Ministry if measure.matches(&self.repeat) => self.turns.map_or(3, usize::from),
-            _ => 1,
+        if !is_chosen {
+            0
+        } else if self.repeat.is_empty() {
+            self.turns.map_or(1, usize::from)
+        } else if measure.matches(&self.repeat) {
+            self.turns.map_or(3, usize::from)
+        } else {
+            1
         }
     }
 }

@@ -31,6 +31,8 @@ pub struct Sizes {
     pub recalls: usize,
     /// Calls that leave little behind.
     pub calls: usize,
+    /// `$SCALE` in `programs.sh`.
+    pub program_scale: usize,
 }
 
 impl Sizes {
@@ -48,6 +50,7 @@ impl Sizes {
         shared_mib: 64,
         recalls: 100,
         calls: 100_000,
+        program_scale: 10,
     };
     /// Sizes for a run of seconds.
     pub const QUICK: Sizes = Sizes {
@@ -63,6 +66,7 @@ impl Sizes {
         shared_mib: 4,
         recalls: 10,
         calls: 48,
+        program_scale: 1,
     };
 
     /// Reduces the set-ups for which a peer would need half a minute.
