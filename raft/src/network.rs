@@ -34,6 +34,7 @@ use openraft::{EmptyNode, StorageError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::append_window::AppendWindow;
 use crate::calls::RaftNetwork;
 use crate::commit_coalescing;
 use crate::config::Timings;
@@ -135,9 +136,18 @@ impl RaftNetworkFactory<TypeConfig> for Callers {
     }
 }
 
+type Append = AppendEntriesRequest<TypeConfig>;
 type CallError = RPCError<TypeConfig>;
 type AppendAnswer = Result<AppendResult<TypeConfig>, CallError>;
 type AppendAnswers<'s> = BoxFuture<'s, Result<BoxStream<'s, AppendAnswer>, CallError>>;
+
+fn command_bytes(request: &Append) -> usize {
+    let sizes = request.entries.iter().map(|entry| match &entry.payload {
+        openraft::EntryPayload::Normal(commands) => commands.0.iter().map(Bytes::len).sum(),
+        _ => 0,
+    });
+    sizes.sum()
+}
 
 fn unexpected(reply: &RaftReply) -> CallError {
     let what = match reply {
@@ -182,6 +192,89 @@ impl Caller {
             }
             Some(_) | None => {}
         }
+    }
+
+    async fn append(&self, rpc: &Append) -> AppendAnswer {
+        let (vote, previous) =
+            (convert::vote(&rpc.vote), rpc.prev_log_id.as_ref().map(convert::position));
+        let acknowledged =
+            previous.filter(|previous| self.acknowledgements.has(self.to, vote, previous.index));
+        let request = RaftRequest::Append {
+            vote,
+            previous,
+            committed: rpc.leader_commit.as_ref().map(convert::position),
+            entries: rpc.entries.iter().map(convert::entry).collect(),
+        };
+        // openraft's own limit for this call is one heartbeat, too short for a large append with
+        // its sync, or for a distant member.
+        let reply = self.call(RPCTypes::AppendEntries, request, self.timings.call).await?;
+        let RaftReply::Append(outcome) = &reply else { return Err(unexpected(&reply)) };
+        let last = commit_coalescing::last(rpc);
+        match (outcome, last, acknowledged) {
+            (AppendOutcome::Done, Some(last), _) => {
+                self.acknowledgements.record(self.to, vote, LogIndex(last.index));
+            }
+            (AppendOutcome::Conflict(_), _, Some(denied)) => {
+                self.acknowledgements.record_denial(self.to, denied.index);
+            }
+            _ => {}
+        }
+        Ok(match outcome {
+            AppendOutcome::Done => Ok(last),
+            AppendOutcome::Conflict(hint) => Err(AppendError::Conflict {
+                log_id: rpc.prev_log_id.ok_or_else(|| unexpected(&reply))?,
+                hint: hint
+                    .as_ref()
+                    .map(|log| ConflictHint::new(log.iter().map(convert::log_id).collect())),
+            }),
+            AppendOutcome::HigherVote(vote) => {
+                Err(AppendError::HigherVote(convert::raft_vote(vote)))
+            }
+        })
+    }
+
+    /// Sends appends, several at a time if the member is distant. Returns their replies in order, up to the first failure.
+    fn append_all(
+        &self,
+        requests: impl Stream<Item = Append> + Send + Unpin + 'static,
+    ) -> BoxStream<'_, AppendAnswer> {
+        let send = move |request: Append, is_ahead: bool| async move {
+            let sent = Instant::now();
+            (self.append(&request).await, request, sent, is_ahead)
+        };
+        let state = Some((requests.fuse(), AppendWindow::default(), FuturesOrdered::new()));
+        let replies = stream::unfold(state, move |state| async move {
+            let (mut requests, mut window, mut under_way) = state?;
+            let (mut reply, request, sent, is_ahead) = loop {
+                let opens = window.opens(under_way.len(), Instant::now());
+                let next = async {
+                    // Before openraft builds the request, so that it has all entries until then.
+                    if opens? > Instant::now() {
+                        sleep_until(opens?).await;
+                    }
+                    requests.next().await
+                };
+                tokio::select! {
+                    biased;
+                    Some(answered) = under_way.next() => break answered,
+                    Some(request) = next => {
+                        window.sent(command_bytes(&request), Instant::now());
+                        under_way.push_back(send(request, !under_way.is_empty()));
+                    }
+                    else => return None,
+                }
+            };
+            // It may have overtaken the one before.
+            if is_ahead && matches!(reply, Ok(Err(AppendError::Conflict { .. }))) {
+                reply = self.append(&request).await;
+            }
+            let turn =
+                request.entries.last().and_then(|last| self.pacing.next_turn(last.log_id, sent));
+            window.answered(sent.elapsed(), turn);
+            let next = matches!(reply, Ok(Ok(_))).then_some((requests, window, under_way));
+            Some((reply, next))
+        });
+        replies.boxed()
     }
 
     async fn ask_vote(&self, request: RaftRequest) -> Result<VoteResponse<TypeConfig>, CallError> {
@@ -316,45 +409,10 @@ impl RaftNetworkV2<TypeConfig> for Caller {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> AppendAnswer {
-        let (vote, previous) =
-            (convert::vote(&rpc.vote), rpc.prev_log_id.as_ref().map(convert::position));
-        let acknowledged =
-            previous.filter(|previous| self.acknowledgements.has(self.to, vote, previous.index));
-        let request = RaftRequest::Append {
-            vote,
-            previous,
-            committed: rpc.leader_commit.as_ref().map(convert::position),
-            entries: rpc.entries.iter().map(convert::entry).collect(),
-        };
-        // openraft's own limit for this call is one heartbeat, too short for a large append with
-        // its sync, or for a distant member.
-        let reply = self.call(RPCTypes::AppendEntries, request, self.timings.call).await?;
-        let RaftReply::Append(outcome) = &reply else { return Err(unexpected(&reply)) };
-        let last = commit_coalescing::last(&rpc);
-        match (outcome, last, acknowledged) {
-            (AppendOutcome::Done, Some(last), _) => {
-                self.acknowledgements.record(self.to, vote, LogIndex(last.index));
-            }
-            (AppendOutcome::Conflict(_), _, Some(denied)) => {
-                self.acknowledgements.record_denial(self.to, denied.index);
-            }
-            _ => {}
-        }
-        Ok(match outcome {
-            AppendOutcome::Done => Ok(last),
-            AppendOutcome::Conflict(hint) => Err(AppendError::Conflict {
-                log_id: rpc.prev_log_id.ok_or_else(|| unexpected(&reply))?,
-                hint: hint
-                    .as_ref()
-                    .map(|log| ConflictHint::new(log.iter().map(convert::log_id).collect())),
-            }),
-            AppendOutcome::HigherVote(vote) => {
-                Err(AppendError::HigherVote(convert::raft_vote(vote)))
-            }
-        })
+        self.append(&rpc).await
     }
 
-    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> AppendAnswers<'s>
+    fn stream_append<'s, S>(&'s mut self, input: S, _option: RPCOption) -> AppendAnswers<'s>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -362,20 +420,7 @@ impl RaftNetworkV2<TypeConfig> for Caller {
             self.timings.call = self.timings.heartbeat;
         }
         let requests = commit_coalescing::coalesce(input, self.commit_patience);
-        let replies = stream::unfold(Some((self, requests, option, None)), |state| async move {
-            let (caller, mut requests, option, turn) = state?;
-            // Before openraft builds the request, so that it has all entries until then.
-            if let Some(turn) = turn {
-                sleep_until(turn).await;
-            }
-            let request = requests.next().await?;
-            let (last, sent) = (request.entries.last().map(|entry| entry.log_id), Instant::now());
-            let reply = caller.append_entries(request, option.clone()).await;
-            let turn = last.and_then(|last| caller.pacing.next_turn(last, sent));
-            let next = matches!(reply, Ok(Ok(_))).then_some((caller, requests, option, turn));
-            Some((reply, next))
-        });
-        Box::pin(std::future::ready(Ok(replies.boxed())))
+        Box::pin(std::future::ready(Ok(self.append_all(requests))))
     }
 
     async fn vote(

@@ -5,7 +5,7 @@
 //!
 //! While a batch is being committed, new proposals gather for the next one (as in Nagle's
 //! algorithm). Every batch costs a sync at each member and a message to each member, whatever its
-//! size, and the next batch could not be sent before the member's reply anyway. The next batch is
+//! size, and a near member gets one message at a time anyway. The next batch is
 //! sent while the previous one is applied. A single caller never waits for others.
 //!
 //! The gathered commands share one entry, as far as the group allows it, because each entry has a

@@ -30,6 +30,33 @@ async fn the_slower_clerk_gets_few_messages_and_delays_no_commit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn with_distant_members_eight_callers_commit_in_little_more_than_the_time_of_one() {
+    let mut cluster = Cluster::start(GroupKind::Appointed, &[1, 2, 3]).await;
+    cluster.switch.latency = 10 * MILLISECOND;
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    assert!(cluster.group(1).initialize(ids(&[1, 2, 3])).await.unwrap());
+    cluster.appoint(1).await;
+    let cluster = &cluster;
+    let caller = |number: usize| async move {
+        let mut time = Duration::ZERO;
+        for turn in 0..COMMITS {
+            sleep((1 + (number + turn * turn) % 5) as u32 * MILLISECOND).await;
+            let began = Instant::now();
+            cluster.group(1).propose(command(turn)).await.unwrap();
+            time += began.elapsed();
+        }
+        time
+    };
+    series(cluster).await;
+    let (alone, _) = series(cluster).await;
+    let together: Duration = futures::future::join_all((0..8).map(caller)).await.into_iter().sum();
+    let ratio = together.as_millis() as f64 / 8.0 / alone as f64;
+    println!("{ratio:.2} times {} ms", alone / COMMITS);
+    assert!(ratio <= 1.2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn clerks_that_are_kept_current_follow_each_commit() {
     let cluster = busy().await;
     cluster.group(1).keep_members_current();
