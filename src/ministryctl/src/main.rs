@@ -81,6 +81,14 @@ fn run(cli: Cli) -> Result<(), Failure> {
     // Commands report their own errors; log lines of the libraries are only for debugging.
     logging::init(&LogTarget::Stderr, "off", false)
         .map_err(|error| Failure::new(Kind::Usage, error))?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    // These encrypt and hash file data.
+    if matches!(cli.command, Command::Mirror(..) | Command::Manifest(..) | Command::Snapshot(..)) {
+        runtime = tokio::runtime::Builder::new_multi_thread();
+        runtime.worker_threads(
+            std::thread::available_parallelism().map_or(1, |cores| cores.get().min(16)),
+        );
+    }
+    let runtime = runtime.enable_all().build()?;
     runtime.block_on(commands::run(cli))
 }

@@ -18,6 +18,7 @@ pub const FILES_AT_ONCE: usize = 32;
 /// How often an object is tried that changes while it is read.
 pub const ATTEMPTS: usize = 3;
 
+const HASHED_APART_FROM: u64 = 64 << 10;
 static ZEROS: [u8; 4096] = [0; 4096];
 
 /// Bounds the blocks that concurrent files hold in memory.
@@ -25,11 +26,13 @@ pub struct Buffers(Semaphore);
 
 impl Buffers {
     pub fn new() -> Buffers {
-        Buffers(Semaphore::new(4 * BLOCK_BYTES as usize))
+        let workers = tokio::runtime::Handle::current().metrics().num_workers();
+        Buffers(Semaphore::new(4 * workers * BLOCK_BYTES as usize))
     }
 
+    /// A file reads one block while it writes another.
     pub async fn reserve(&self, size: u64) -> SemaphorePermit<'_> {
-        self.0.acquire_many(size.min(BLOCK_BYTES) as u32).await.expect("it is never closed")
+        self.0.acquire_many(size.min(2 * BLOCK_BYTES) as u32).await.expect("it is never closed")
     }
 }
 
@@ -71,9 +74,17 @@ pub async fn read_block(
         tally.read(extent.end - extent.start);
         parts.push((extent.start, file.read(extent).await?));
     }
+    // In a task, so that blocks are hashed on several cores. That does not pay for a small file.
+    match range.end - range.start >= HASHED_APART_FROM {
+        true => Ok(tokio::spawn(async move { hashed(number, range, parts) }).await?),
+        false => Ok(hashed(number, range, parts)),
+    }
+}
+
+fn hashed(number: u64, range: Range<u64>, parts: Vec<(u64, Bytes)>) -> Option<Block> {
     let mut pages = parts.iter().flat_map(|(_, data)| data.chunks(ZEROS.len()));
     if pages.all(|page| ZEROS.starts_with(page)) {
-        return Ok(None);
+        return None;
     }
     let (mut hash, mut at) = (Context::new(&SHA256), range.start);
     for (offset, data) in parts.iter().chain([&(range.end, Bytes::new())]) {
@@ -84,7 +95,7 @@ pub async fn read_block(
         at = offset + data.len() as u64;
     }
     let hash = hash.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes");
-    Ok(Some(Block { number, hash, extents: parts }))
+    Some(Block { number, hash, extents: parts })
 }
 
 /// An object that is being read.

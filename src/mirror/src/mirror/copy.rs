@@ -170,11 +170,19 @@ impl Copier<'_> {
         }
         if let Some(reading) = reading {
             entry.blocks.clear();
-            while let Some(block) = reading.next_block(&entry.blocks).await? {
+            let mut next = reading.next_block(&entry.blocks).await?;
+            while let Some(block) = next {
                 entry.blocks.insert(block.number, block.hash);
-                if !new.reuse(block.number, &block.hash).await.at(tree, path)? {
-                    new.write(block).await.at(tree, path)?;
-                }
+                let write = async {
+                    if new.reuse(block.number, &block.hash).await? {
+                        Ok(())
+                    } else {
+                        new.write(block).await
+                    }
+                };
+                let (read, written) = futures::join!(reading.next_block(&entry.blocks), write);
+                written.at(tree, path)?;
+                next = read?;
             }
             reading.confirm(&entry.blocks).await?;
         } else {
