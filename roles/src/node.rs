@@ -31,7 +31,7 @@ use ministry_types::government::NodeProfile;
 use ministry_types::kv::Kv;
 use ministry_types::load::NodeLoad;
 use ministry_types::routing::Routing;
-use ministry_types::settings::RecoverySettings;
+use ministry_types::settings::{RecoverySettings, Sizing};
 use ministry_types::{Address, GroupId, MinistryId, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -91,6 +91,8 @@ pub struct Parts {
     pub raft: Settings,
     /// When the cluster gives up on a node or a disk.
     pub recovery: RecoverySettings,
+    /// The depth of the disk, and the size of buffers.
+    pub sizing: Sizing,
     /// Number of inodes of one ministry that clients may cache.
     pub leased_inodes_max: usize,
     /// Whether a busy minister on this node sends clients to its clerks.
@@ -181,6 +183,7 @@ impl Node {
                 threads,
                 recovery: parts.recovery,
                 clock: Arc::clone(&clock),
+                sizing: parts.sizing,
                 departures: Arc::new(move |pg, node| governed.government().departure(pg, node)),
             },
             Arc::new(move |reason: &str| fatal.report(reason)),

@@ -455,6 +455,7 @@ impl World {
             threads: Threads::InPlace,
             raft: Settings { compaction: COMPACTION, ..Settings::simulation(seed) },
             recovery,
+            sizing: Default::default(),
             // So that some ministers evict leases.
             leased_inodes_max: if seed.is_multiple_of(5) {
                 self.few_leases

@@ -92,6 +92,7 @@ async fn start_at(log: &MemoryLog, kv: Arc<dyn Kv>, level: FeatureLevel) -> Node
         threads: Threads::InPlace,
         raft: Settings::simulation(1),
         recovery: RecoverySettings::default(),
+        sizing: Default::default(),
         leased_inodes_max: 64,
         clerk_reads: true,
         disk_sets_weight: true,

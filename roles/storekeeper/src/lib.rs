@@ -71,7 +71,7 @@ use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::{BoxedStream, PeerIdentity};
 use ministry_types::check::{ObjectProbe, StoredObject};
 use ministry_types::government::ClusterMap;
-use ministry_types::settings::RecoverySettings;
+use ministry_types::settings::{RecoverySettings, Sizing};
 use ministry_types::stores::{ScrubFindings, StoreHealth, StoreHistory};
 use ministry_types::{ClientId, Incarnation, NodeId, ObjectId};
 use ministry_wire::admin::{ScrubPart, ScrubReport};
@@ -104,6 +104,8 @@ pub struct Environment {
     pub threads: Threads,
     /// Limits of the disk, of copies and of scrubs.
     pub recovery: RecoverySettings,
+    /// The depth of the disk, and the size of buffers.
+    pub sizing: Sizing,
     /// The wall clock, for the schedule of scrubs.
     pub clock: Arc<dyn Clock>,
     /// When the members that are not in sync have left their groups.
@@ -123,8 +125,16 @@ impl Storekeeper {
         fatal: FatalHook,
     ) -> Storekeeper {
         let clock = Arc::clone(&environment.clock);
-        let local = Local::new(store, environment.threads, environment.recovery, clock, fatal);
-        Storekeeper::with_memory(me, local, map, streams, environment, MemoryBounds::default())
+        let Environment { threads, recovery, sizing, .. } = environment;
+        let local = Local::new(store, (threads, sizing), recovery, clock, fatal);
+        Storekeeper::with_memory(
+            me,
+            local,
+            map,
+            streams,
+            environment,
+            MemoryBounds::scaled(sizing.scale),
+        )
     }
 
     /// Like [`Storekeeper::new`], with other memory limits.

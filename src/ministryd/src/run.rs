@@ -26,6 +26,7 @@ use ministry_telemetry::logging::{self, LogTarget};
 use ministry_telemetry::{process, recorder};
 use ministry_transport::{Renewal, Security, TcpAccept, TcpConnector, resolve};
 use ministry_types::format::FeatureLevel;
+use ministry_types::settings::Sizing;
 use ministry_types::settings::{LogFormat, NodeSettings};
 use ministry_types::text::PathText;
 use ministry_types::{Address, Incarnation, StoresId, Timestamp};
@@ -196,10 +197,11 @@ async fn start(
             settings.listen
         )
     })?;
+    let sizing = sizing(settings, &folder.path);
     let stores = {
         let (folder, fatal) = (Arc::clone(folder), fatal.clone());
         let cache_mib = settings.state_cache_mib;
-        spawn_blocking(move || Stores::open(&folder, state_cache_bytes(cache_mib), fatal))
+        spawn_blocking(move || Stores::open(&folder, state_cache_bytes(cache_mib), sizing, fatal))
             .await
             .context("opening the stores")??
     };
@@ -225,6 +227,7 @@ async fn start(
         threads: Threads::Blocking,
         raft: Settings::new(rand::random()),
         recovery: settings.recovery,
+        sizing,
         leased_inodes_max: settings.leased_inodes_max,
         clerk_reads: settings.clerk_reads,
         disk_sets_weight: settings.storage_weight.is_none(),
@@ -255,6 +258,20 @@ fn state_cache_bytes(setting: u32) -> usize {
     }
 }
 
+fn sizing(settings: &NodeSettings, folder: &Path) -> Sizing {
+    let device = rustix::fs::stat(folder).map_or(0, |of| of.st_dev);
+    let block =
+        format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
+    // A partition has the queue of its disk.
+    let is_rotational = [".", ".."].iter().any(|disk| {
+        std::fs::read(format!("{block}/{disk}/queue/rotational")).is_ok_and(|flag| flag == b"1\n")
+    });
+    let cores =
+        ministry_telemetry::cpu::capacity().cores.min(settings.cpu_budget.unwrap_or(f64::MAX));
+    let memory = ministry_telemetry::memory::limits().iter().map(|of| of.total).min();
+    Sizing::new(settings.disk_depth, is_rotational, cores as usize, memory.unwrap_or(0))
+}
+
 /// The stores on the node's disk.
 struct Stores {
     id: StoresId,
@@ -267,9 +284,14 @@ struct Stores {
 
 impl Stores {
     /// Opens the stores and creates those that do not exist. Blocks.
-    fn open(folder: &DataFolder, cache_bytes: usize, fatal: Fatal) -> anyhow::Result<Stores> {
+    fn open(
+        folder: &DataFolder,
+        cache_bytes: usize,
+        sizing: Sizing,
+        fatal: Fatal,
+    ) -> anyhow::Result<Stores> {
         let log = RocksLog::open(&folder.make_store("log")?, fatal)?;
-        let state = RocksKv::with_cache(&folder.make_store("state")?, cache_bytes)?;
+        let state = RocksKv::with_cache(&folder.make_store("state")?, cache_bytes, sizing.scale)?;
         let process = Incarnation(rand::random());
         let disk = RealDisk::new(&folder.make_store("chunks")?);
         let chunks = ChunkStore::open(Arc::new(disk), ChunkStoreOptions::new(process))?;

@@ -129,7 +129,8 @@ impl Store {
     }
 }
 
-fn options(cache_bytes: usize) -> Options {
+fn options(cache_bytes: usize, scale: usize) -> Options {
+    let buffer_bytes = scale * WRITE_BUFFER_BYTES;
     let mut tables = BlockBasedOptions::default();
     tables.set_block_cache(&Cache::new_lru_cache(cache_bytes.max(CACHE_BYTES)));
     tables.set_cache_index_and_filter_blocks(true);
@@ -150,7 +151,7 @@ fn options(cache_bytes: usize) -> Options {
     options.set_writable_file_max_buffer_size(SYNCED_PART_BYTES);
     options.create_if_missing(true);
     options.set_block_based_table_factory(&tables);
-    options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+    options.set_write_buffer_size(buffer_bytes);
     options.set_max_write_buffer_number(WRITE_BUFFERS);
     // Half of all lookups are for missing keys, such as new names or inode numbers.
     options.set_memtable_prefix_bloom_ratio(0.05);
@@ -158,11 +159,11 @@ fn options(cache_bytes: usize) -> Options {
     options.set_max_open_files((cache_bytes >> 20).clamp(OPEN_FILES.0, OPEN_FILES.1) as i32);
     options.set_paranoid_checks(true);
     options.set_compression_type(DBCompressionType::Lz4);
-    options.set_max_background_jobs(2);
+    options.set_max_background_jobs(scale.max(2) as i32);
     options.set_level_compaction_dynamic_level_bytes(true);
     // Each compaction of the flushed files rewrites the whole level below them, so it must be about as small as they are.
-    options.set_max_bytes_for_level_base(WRITE_BUFFER_BYTES as u64);
-    options.set_target_file_size_base(WRITE_BUFFER_BYTES as u64 / 4);
+    options.set_max_bytes_for_level_base(buffer_bytes as u64);
+    options.set_target_file_size_base(buffer_bytes as u64 / 4);
     options.set_target_file_size_multiplier(2);
     // A migration or a removal deletes long runs of keys. No later write comes there, so their space would stay in use.
     options.add_compact_on_deletion_collector_factory(DELETED_RUN, DELETED_RUN, 0.0);
@@ -173,7 +174,7 @@ fn options(cache_bytes: usize) -> Options {
 }
 
 fn open_read_only(folder: &Path) -> Result<DB, rocksdb::Error> {
-    let mut options = options(CACHE_BYTES);
+    let mut options = options(CACHE_BYTES, 1);
     options.create_if_missing(false);
     DB::open_for_read_only(&options, folder, false)
 }
@@ -181,12 +182,12 @@ fn open_read_only(folder: &Path) -> Result<DB, rocksdb::Error> {
 impl RocksKv {
     /// Opens the state in `folder`, or creates it.
     pub fn open(folder: &Path) -> Result<RocksKv, KvError> {
-        RocksKv::with_cache(folder, CACHE_BYTES)
+        RocksKv::with_cache(folder, CACHE_BYTES, 1)
     }
 
-    /// Like [`RocksKv::open`], with a larger cache.
-    pub fn with_cache(folder: &Path, cache_bytes: usize) -> Result<RocksKv, KvError> {
-        let db = DB::open(&options(cache_bytes), folder).map_err(|error| {
+    /// Like [`RocksKv::open`], with a larger cache. `scale` multiplies the write buffers.
+    pub fn with_cache(folder: &Path, cache_bytes: usize, scale: usize) -> Result<RocksKv, KvError> {
+        let db = DB::open(&options(cache_bytes, scale), folder).map_err(|error| {
             KvError(format!("cannot open the state in {}: {error}", folder.text()))
         })?;
         Ok(RocksKv {

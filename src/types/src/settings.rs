@@ -49,6 +49,11 @@ pub enum SettingsError {
         /// The value of the setting.
         cores: f64,
     },
+    /// The depth of the disk is out of range.
+    #[error(
+        "'disk_depth' is {0}: give a number from 2 to 256, or 0 to choose by the kind of the disk"
+    )]
+    DiskDepth(u16),
     /// The failure domain is too long, or has blanks or control characters.
     #[error(
         "'failure_domain' is '{label}': give at most 255 printable characters without blanks, for \
@@ -226,6 +231,8 @@ pub struct NodeSettings {
     /// Memory for cached blocks of the state; 0: a share of the memory.
     #[serde(deserialize_with = "units::mebibytes")]
     pub state_cache_mib: u32,
+    /// Concurrent reads of file data; 0: by the kind of the disk.
+    pub disk_depth: u16,
     /// Whether a busy minister on this node sends clients to its clerks.
     pub clerk_reads: bool,
     /// Whether the node refuses a data folder that is not on dm-crypt.
@@ -242,6 +249,33 @@ pub struct NodeSettings {
     pub recovery: RecoverySettings,
 }
 
+/// How much work a node has under way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sizing {
+    /// Concurrent reads of file data. One file gets half of them.
+    pub disk_depth: usize,
+    /// Multiplies the buffers and the background jobs of a node on a small machine.
+    pub scale: usize,
+}
+
+impl Default for Sizing {
+    fn default() -> Sizing {
+        Sizing::new(0, true, 1, 0)
+    }
+}
+
+impl Sizing {
+    /// `disk_depth` is the setting. Each step of the scale needs four cores and 8 GiB.
+    pub fn new(disk_depth: u16, is_rotational: bool, cores: usize, memory: u64) -> Sizing {
+        let disk_depth = match disk_depth {
+            0 if is_rotational => 16,
+            0 => 128,
+            given => given.into(),
+        };
+        Sizing { disk_depth, scale: (cores / 4).min((memory >> 33) as usize).clamp(1, 8) }
+    }
+}
+
 impl Default for NodeSettings {
     fn default() -> Self {
         NodeSettings {
@@ -255,6 +289,7 @@ impl Default for NodeSettings {
             storage_weight: None,
             leased_inodes_max: crate::limits::LEASED_INODES_MAX,
             state_cache_mib: 0,
+            disk_depth: 0,
             clerk_reads: true,
             require_encryption: false,
             link_files_every: Seconds(600),
@@ -287,6 +322,9 @@ impl NodeSettings {
         }
         if let Some(cores) = self.cpu_budget.filter(|cores| !(0.01..=1e4).contains(cores)) {
             return Err(SettingsError::CpuBudget { cores });
+        }
+        if !matches!(self.disk_depth, 0 | 2..=256) {
+            return Err(SettingsError::DiskDepth(self.disk_depth));
         }
         let label = &self.failure_domain;
         if label.len() > 255 || label.chars().any(|c| c.is_whitespace() || c.is_control()) {
@@ -346,6 +384,19 @@ mod tests {
         for label in ["rack 1", "rack\n1"] {
             assert!(with(|s| s.failure_domain = label.to_owned()).is_err(), "{label}");
         }
+    }
+
+    #[test]
+    fn a_node_grows_with_the_scarcer_of_cores_and_memory() {
+        let machines = [(2, 512), (32, 4), (32, 16), (32, 256), (256, 2048)];
+        assert_eq!(
+            machines.map(|(cores, gib)| Sizing::new(0, false, cores, gib << 30).scale),
+            [1, 1, 2, 8, 8]
+        );
+        assert_eq!(
+            [0, 1, 2, 256, 257].map(|depth| with(|s| s.disk_depth = depth).is_ok()),
+            [true, false, true, true, false]
+        );
     }
 
     #[test]

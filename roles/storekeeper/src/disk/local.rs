@@ -28,7 +28,7 @@ use ministry_types::check::StoredObject;
 use ministry_types::government::ClusterMap;
 use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
-use ministry_types::settings::RecoverySettings;
+use ministry_types::settings::{RecoverySettings, Sizing};
 use ministry_types::{
     GroupRange, Incarnation, InodeId, ObjectId, TruncateMark, UncertainRegions, mutant,
 };
@@ -44,7 +44,7 @@ use super::permits::Permits;
 /// Called with the reason when the node's disk can no longer be trusted.
 pub type FatalHook = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Concurrent reads and writes. More would not make a disk faster.
+/// Concurrent writes and other calls on a small machine.
 const WORK_THREADS: usize = 16;
 /// Concurrent syncs.
 const SYNC_THREADS: usize = 16;
@@ -78,6 +78,8 @@ pub struct Local {
     store: Arc<ChunkStore>,
     threads: Threads,
     work: Arc<Permits>,
+    /// For the reads of clients, which share the lock of their object.
+    reads: Arc<Permits>,
     syncs: Arc<Permits>,
     /// Held during the scan of a folder, so that those who wait for the index block no threads.
     scanning: tokio::sync::Mutex<()>,
@@ -93,7 +95,7 @@ pub struct Local {
 impl Local {
     pub fn new(
         store: Arc<ChunkStore>,
-        threads: Threads,
+        (threads, sizing): (Threads, Sizing),
         limits: RecoverySettings,
         clock: Arc<dyn Clock>,
         fatal: FatalHook,
@@ -110,7 +112,8 @@ impl Local {
             damage: Arc::new(handover::losses(&store)),
             store,
             threads,
-            work: Permits::new(WORK_THREADS),
+            work: Permits::new(WORK_THREADS * sizing.scale.div_ceil(2)),
+            reads: Permits::with_share(sizing.disk_depth, sizing.disk_depth / 2),
             syncs: Permits::new(SYNC_THREADS),
             scanning: Default::default(),
             health: DiskHealth::new(limits),
@@ -279,7 +282,7 @@ impl Local {
         let (object, truncates) = (request.object(), request.truncates.clone());
         let read =
             move |store: &ChunkStore| store.read(object, offset, length as usize, &truncates);
-        let out = self.run(&self.work, Some(request.inode), read).await?;
+        let out = self.run(&self.reads, Some(request.inode), read).await?;
         assert_eq!(out.data.len(), length as usize, "a read gives as many bytes as were asked for");
         Ok((DataOutcome::Data { checksums: out.checksums }, out.data))
     }
@@ -306,7 +309,7 @@ impl Local {
             let out = store.read_as_is(object, offset, length as usize)?;
             check().map(|()| out)
         };
-        let out = self.run(&self.work, Some(object.inode), read).await?;
+        let out = self.run(&self.reads, Some(object.inode), read).await?;
         Ok((DataOutcome::Data { checksums: out.checksums }, out.data))
     }
 

@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! One inode holds at most [`PER_INODE`] permits, so that some are left for other inodes. A call
+//! One inode holds only a part of the permits, so that some are left for other inodes. A call
 //! that waits for others of the same inode holds no permit.
 
 use std::collections::HashMap;
@@ -15,12 +15,13 @@ use ministry_types::InodeId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Concurrent calls for one inode.
+/// Concurrent calls for one inode, unless they only read.
 pub(super) const PER_INODE: usize = 4;
 
 /// The permits, see the module documentation.
 pub(super) struct Permits {
     count: usize,
+    per_inode: usize,
     all: Arc<Semaphore>,
     inodes: Mutex<HashMap<InodeId, Arc<Semaphore>>>,
 }
@@ -41,8 +42,12 @@ struct OfInode {
 
 impl Permits {
     pub(super) fn new(count: usize) -> Arc<Permits> {
+        Permits::with_share(count, PER_INODE)
+    }
+
+    pub(super) fn with_share(count: usize, per_inode: usize) -> Arc<Permits> {
         let all = Arc::new(Semaphore::new(count));
-        Arc::new(Permits { count, all, inodes: Mutex::default() })
+        Arc::new(Permits { count, per_inode, all, inodes: Mutex::default() })
     }
 
     /// Waits for a permit for a call, which may concern an inode.
@@ -68,7 +73,7 @@ impl Permits {
         let of_inode = {
             let mut inodes = self.inodes.lock();
             let permits =
-                inodes.entry(inode).or_insert_with(|| Arc::new(Semaphore::new(PER_INODE)));
+                inodes.entry(inode).or_insert_with(|| Arc::new(Semaphore::new(self.per_inode)));
             Arc::clone(permits)
         };
         // Created before the wait, so that a cancelled wait removes the entry of the inode too.

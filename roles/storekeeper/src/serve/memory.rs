@@ -48,12 +48,19 @@ pub struct MemoryBounds {
 
 impl Default for MemoryBounds {
     fn default() -> MemoryBounds {
+        MemoryBounds::scaled(1)
+    }
+}
+
+impl MemoryBounds {
+    /// Returns a multiple of the bounds for a small machine.
+    pub fn scaled(scale: usize) -> MemoryBounds {
         MemoryBounds {
-            client_writes: 32 << 20,
-            forwarded_writes: 16 << 20,
-            copies: 16 << 20,
-            reads: 24 << 20,
-            reads_of_connection: 6 << 20,
+            client_writes: scale * (32 << 20),
+            forwarded_writes: scale * (16 << 20),
+            copies: scale * (16 << 20),
+            reads: scale * (24 << 20),
+            reads_of_connection: scale * (6 << 20),
         }
     }
 }

@@ -240,6 +240,7 @@ impl Cluster {
         let knowing = Arc::clone(&president);
         let mut cluster = Cluster {
             environment: Environment {
+                sizing: Default::default(),
                 threads: Threads::Blocking,
                 recovery: Default::default(),
                 clock: Arc::new(FixedClock(Timestamp(0))),
@@ -364,7 +365,7 @@ impl Cluster {
         self.president.register(id, address(id.0[0]), streams.incarnation());
         let environment = self.environment.clone();
         let Environment { threads, recovery, clock, .. } = environment.clone();
-        let local = crate::Local::new(store, threads, recovery, clock, hook);
+        let local = crate::Local::new(store, (threads, environment.sizing), recovery, clock, hook);
         let keeper = Storekeeper::with_memory(id, local, map, streams, environment, self.memory);
         // Every node gets the newest map at once.
         keeper.map_is_current();

@@ -81,6 +81,7 @@ impl Local {
     /// Waits until all calls have ended, and blocks new ones.
     pub async fn close(&self, handover: Handover) {
         self.work.close().await;
+        self.reads.close().await;
         self.syncs.close().await;
         let store = Arc::clone(&self.store);
         let last = move || {

@@ -106,7 +106,7 @@ impl Local {
     ) -> Result<Bytes, DataError> {
         let (marks, length) = (marks.to_vec(), (bytes.end - bytes.start) as usize);
         let read = move |store: &ChunkStore| store.read_under(object, bytes.start, length, &marks);
-        Ok(self.run(&self.work, Some(object.inode), read).await?.data)
+        Ok(self.run(&self.reads, Some(object.inode), read).await?.data)
     }
 
     /// See [`ChunkStore::seek_under`].
