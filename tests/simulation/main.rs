@@ -690,6 +690,16 @@ fn lookups_prefetch_the_idle_files_of_their_directory() {
 }
 
 #[test]
+fn first_reads_and_walks_need_few_queries_and_set_access_times() {
+    play_seeds(Scenario::FirstReads, 3);
+}
+
+#[test]
+fn the_flushes_of_a_stream_overlap_and_survive_a_failover() {
+    play(Scenario::Streams);
+}
+
+#[test]
 fn every_request_outside_a_grant_is_refused() {
     play(Scenario::Grants);
 }

@@ -9,6 +9,7 @@ mod clerks;
 mod clocks;
 mod clones;
 mod coordination;
+mod first_reads;
 mod following;
 mod grants;
 mod group_splits;
@@ -42,6 +43,7 @@ mod slow_read;
 mod snapshots;
 mod spreading;
 mod stray_orders;
+mod streams;
 pub mod suspensions;
 mod transactions;
 mod trash;
@@ -127,6 +129,10 @@ pub enum Scenario {
     ReadLeases,
     /// A client looks up many files, also beside writes and across a failover.
     Prefetch,
+    /// See [`first_reads`].
+    FirstReads,
+    /// See [`streams`].
+    Streams,
     /// Limited clients send every kind of request, and work, while their volume fails over and migrates.
     Grants,
     /// A kernel caches a directory while its lease is recalled or evicted, and while ministers change.
@@ -234,7 +240,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 78] = [
+    const ALL: [Scenario; 80] = [
         Scenario::Generated,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
@@ -261,6 +267,8 @@ impl Scenario {
         Scenario::SlowRead,
         Scenario::ReadLeases,
         Scenario::Prefetch,
+        Scenario::FirstReads,
+        Scenario::Streams,
         Scenario::Grants,
         Scenario::KernelCaches,
         Scenario::SharingCosts,
@@ -344,6 +352,8 @@ impl Scenario {
             Scenario::SlowRead => "slow-read",
             Scenario::ReadLeases => "read-leases",
             Scenario::Prefetch => "prefetch",
+            Scenario::FirstReads => "first-reads",
+            Scenario::Streams => "streams",
             Scenario::Grants => "grants",
             Scenario::KernelCaches => "kernel-caches",
             Scenario::SharingCosts => "sharing-costs",
@@ -445,6 +455,8 @@ impl Scenario {
             Scenario::SlowRead => slow_read::play(run),
             Scenario::ReadLeases => read_leases::play(run),
             Scenario::Prefetch => prefetch::play(run),
+            Scenario::FirstReads => first_reads::play(run),
+            Scenario::Streams => streams::play(run),
             Scenario::Grants => grants::play(run),
             Scenario::KernelCaches => kernel_caches::play(run),
             Scenario::SharingCosts => sharing::costs(run),

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 /// Memory of every request: its task, its caller with groups, its names, its reply.
 const REQUEST_BYTES: usize = 16 << 10;
-/// Memory of a listing in addition to its names: the attributes of the maximum number of entries.
+/// Memory of a listing in addition to its names: the attributes, or the further entries of a later page.
 const LISTING_ATTRIBUTES_BYTES: usize = 256 << 10;
 /// Shortest retry delay: about the time needed to finish the admitted requests.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(20);
@@ -175,7 +175,9 @@ fn change_bytes(operation: &Operation) -> usize {
 /// Returns the maximum size of the reply to a query, in addition to a small file.
 fn answer_bytes(query: &Query) -> usize {
     match query {
-        Query::List { attributes: true, .. } => LISTING_BYTES_MAX + LISTING_ATTRIBUTES_BYTES,
+        Query::List { attributes: true, .. } | Query::List { after: 1.., .. } => {
+            LISTING_BYTES_MAX + LISTING_ATTRIBUTES_BYTES
+        }
         Query::List { .. } => LISTING_BYTES_MAX,
         Query::GetXattr { .. } => XATTR_VALUE_BYTES_MAX,
         Query::ListXattrs { .. } => XATTRS_BYTES_MAX,

@@ -90,6 +90,10 @@ impl Gate<'_> {
                 let check = self.open(of.ministry, of.session).await;
                 refuse(check.and_then(|check| check.inheritance(of)), Response::Inherit)
             }
+            Request::Accesses { request: of } => {
+                let check = self.open(of.ministry, of.session).await;
+                refuse(check.and_then(|check| check.accesses(of)), Response::Accesses)
+            }
             Request::Query { request } => {
                 Some(Response::Query(self.query(context, request.clone()).await.inspect_err(count)))
             }

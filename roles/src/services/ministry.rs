@@ -24,11 +24,12 @@ use ministry_types::{
 use ministry_wire::feed::{WatchReply, WatchRequest};
 use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
-    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage,
-    InheritRequest, JournalReply, JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest,
-    MapUpdate, Ministry, NotPresident, ObjectLeases, OwnReply, OwnRequest, QueryReply,
-    QueryRequest, RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId,
-    RequestId, TenureRequest, WriteRightsReply, WriteRightsRequest,
+    AccessesReply, AccessesRequest, AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest,
+    ClerkRefusal, FsUsage, InheritRequest, JournalReply, JournalRequest, KeepAliveReply,
+    KeepAliveRequest, LeasesRequest, MapUpdate, Ministry, NotPresident, ObjectLeases, OwnReply,
+    OwnRequest, QueryReply, QueryRequest, RecallsReply, RecallsRequest, ReclaimReply,
+    ReclaimRequest, Refusal, ReignId, RequestId, TenureRequest, WriteRightsReply,
+    WriteRightsRequest,
 };
 use ministry_wire::snapshots::{SnapshotAnswer, SnapshotQuery};
 use ministry_wire::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
@@ -311,6 +312,16 @@ impl Ministry for MinistryService {
 
     async fn inherit(self, _: Context, request: InheritRequest) -> Result<Vec<InodeId>, Refusal> {
         Box::pin(self.minister(request.ministry).await?.inherit(request, self.client())).await
+    }
+
+    async fn accesses(
+        self,
+        _: Context,
+        request: AccessesRequest,
+    ) -> Result<AccessesReply, Refusal> {
+        let minister = self.minister(request.ministry).await?;
+        let served = pin!(minister.accesses(request, self.client()));
+        minister.meter().time_pinned(Work::Write, served).await
     }
 
     async fn query(self, _: Context, request: QueryRequest) -> Result<QueryReply, Refusal> {

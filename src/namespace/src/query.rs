@@ -12,7 +12,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ministry_types::kv::{KvError, KvRead};
-use ministry_types::limits::{LISTING_BYTES_MAX, LISTING_ENTRIES_MAX, NAME_BYTES_MAX};
+use ministry_types::limits::{
+    LISTING_BYTES_MAX, LISTING_ENTRIES_MAX, LISTING_NAMES_MAX, NAME_BYTES_MAX,
+};
 use ministry_types::operations::{Answer, Entry, Query};
 use ministry_types::{Caller, FileKind, FsError, InodeId, Layout, MinistryId};
 
@@ -218,7 +220,9 @@ impl Asker<'_> {
         if record.is_removed() {
             return Err(FsError::NotFound.into());
         }
-        let most = LISTING_ENTRIES_MAX.min(usize::try_from(entries_max).unwrap_or(usize::MAX));
+        // Some programs read only the first names.
+        let limit = if attributes || after == 0 { LISTING_ENTRIES_MAX } else { LISTING_NAMES_MAX };
+        let most = limit.min(usize::try_from(entries_max).unwrap_or(usize::MAX));
         let (mut entries, end) = self.entries(inode, after, most.max(1))?;
         if attributes {
             for entry in &mut entries {

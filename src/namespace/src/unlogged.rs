@@ -151,6 +151,33 @@ pub fn access_is_due(of: &Attributes, access: AccessTimes, now: Timestamp) -> bo
     }
 }
 
+impl Namespace {
+    /// Returns the attributes of an inode, and when its `atime` was last set.
+    pub fn atime_change(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+    ) -> Result<Option<(Attributes, Timestamp)>, KvError> {
+        Ok(self
+            .records(state)
+            .inode_here(inode)?
+            .map(|record| (record.attributes, record.atime_until)))
+    }
+
+    /// Returns the key of an inode's record, and its value after a read at `time`.
+    pub fn after_access(
+        &self,
+        inode: InodeId,
+        value: &[u8],
+        time: Timestamp,
+    ) -> Result<(Vec<u8>, Vec<u8>), KvError> {
+        let key = self.keys.inode(inode);
+        let mut record: InodeRecord = read_value(&key, value)?;
+        Unlogged::access(inode, time).lay_over(&mut record);
+        Ok((key, encode(&record)))
+    }
+}
+
 impl Unlogged {
     /// Returns a change of `atime` only.
     pub fn access(inode: InodeId, now: Timestamp) -> Unlogged {

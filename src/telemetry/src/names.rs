@@ -386,6 +386,10 @@ metrics_table! {
         "Reads under a lease on a region, without the minister.";
     "ministry_client_flushes_total" Counter Count Stable []
         "Times that the client began to write the kept data of a file to storage.";
+    "ministry_client_flushes_for_reads_total" Counter Count Stable []
+        "Reads that waited for such a flush, because the client did not have the whole file for itself.";
+    "ministry_client_overlapped_flushes_total" Counter Count Stable []
+        "Flushes of a stream that went to storage before the previous one had ended.";
     "ministry_client_listed_extents_total" Counter Count Stable []
         "Extents of kept data that went to storage together with others, in one request.";
     "ministry_client_synced_writes_total" Counter Count Stable []

@@ -86,6 +86,8 @@ impl FeatureLevel {
 
     /// The next session of a silent client inherits its locks and open files.
     pub const SUSPENSIONS: FeatureLevel = FeatureLevel(3);
+    /// Ministers take access times in batches.
+    pub const ACCESS_BATCHES: FeatureLevel = FeatureLevel(3);
 
     /// Files and directories can be immutable or append-only.
     pub const INODE_FLAGS: FeatureLevel = FeatureLevel(3);

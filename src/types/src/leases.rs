@@ -41,9 +41,10 @@ impl LeasedRecords {
 /// Records that a client wants with the answer to a query about a directory, if they can be leased at once.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prefetch {
-    /// Objects in the directory.
+    /// Objects in the directory. Those of a read come with their inline content, and those of a listing with their trees.
     pub objects: Vec<InodeId>,
-    /// The objects of so many entries of the answer, if that is a listing.
+    /// The objects of so many entries of the answer, if that is a listing, and the files of its trees. For a lookup,
+    /// 1 asks for the inline content of its object.
     pub listed: u32,
     /// The names of the directory from this key on.
     pub names_from: Option<Bytes>,

@@ -245,7 +245,7 @@ pub const UNLOGGED_BYTES_PER_SESSION_MAX: usize = 16 << 20;
 ///
 /// When met: the minister takes the oldest leases of the largest holder back, which asks it again; no error.
 pub const LEASED_INODES_MAX: usize = 1 << 20;
-/// Inodes whose records a client caches for one ministry.
+/// Inodes whose records a client caches for one ministry, with the default size of its cache. A larger one holds more.
 ///
 /// When met: the client gives up the leases that it has not used for the longest time; no error.
 pub const CACHED_INODES_MAX: usize = 1 << 17;
@@ -322,6 +322,10 @@ pub const LOCK_TURN_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// When met: the listing continues in a further reply; no error.
 pub const LISTING_ENTRIES_MAX: usize = 1024;
+/// The same for the later replies to a listing without attributes.
+///
+/// When met: as above.
+pub const LISTING_NAMES_MAX: usize = 4096;
 /// Bytes of names in one reply to a directory listing.
 ///
 /// When met: the listing continues in a further reply; no error.

@@ -570,6 +570,40 @@ pub struct KeepAliveReply {
     pub has_ephemerals: bool,
 }
 
+/// Reads in one [`AccessesRequest`].
+pub const ACCESSES_AT_ONCE: usize = 256;
+
+/// A read that changes an access time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CachedAccess {
+    /// The object.
+    pub inode: InodeId,
+    /// When it was read, by the minister's clock.
+    pub time: Timestamp,
+    /// The later of the atime and the ctime that the client had. An atime that was set since then stays.
+    pub seen: Timestamp,
+}
+
+/// A batch of reads. An empty one asks for the time.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AccessesRequest {
+    /// The ministry.
+    pub ministry: MinistryId,
+    /// The session.
+    pub session: SessionId,
+    /// The reads.
+    pub accesses: Vec<CachedAccess>,
+}
+
+/// The reply to an [`AccessesRequest`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AccessesReply {
+    /// The objects that are done, each with its atime if the read has set it. The others must be sent again.
+    pub done: Vec<(InodeId, Option<Timestamp>)>,
+    /// The minister's clock.
+    pub time: Timestamp,
+}
+
 /// A request for leases that the minister takes back.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RecallsRequest {
@@ -826,4 +860,6 @@ pub trait Ministry {
     async fn outcome(ministry: MinistryId, id: RequestId) -> Result<Option<ChangeResult>, Refusal>;
     /// Returns the files whose locks the session has got. Since wire version 32.
     async fn inherit(request: InheritRequest) -> Result<Vec<InodeId>, Refusal>;
+    /// Sets access times for reads that a cache has answered. Since wire version 32.
+    async fn accesses(request: AccessesRequest) -> Result<AccessesReply, Refusal>;
 }

@@ -15,7 +15,9 @@ use super::trees::assert_same;
 /// The files of sequences are small and short-lived. These are changed through many faults.
 pub fn change_large_file(scene: &Scene, random: &mut SmallRng) -> bool {
     let path = format!("data/large-{}", random.random_range(0..4));
-    let bytes = tree::bytes(random.random(), random.random_range(1..1 << 20));
+    // The flushes of a stream overlap.
+    let most = if random.random_bool(0.2) { 10 << 20 } else { 1 << 20 };
+    let bytes = tree::bytes(random.random(), random.random_range(1..most));
     let offset = random.random_range(0..6 << 20);
     let length = random.random_bool(0.2).then(|| random.random_range(0..6 << 20));
     for top in [scene.local.as_path(), scene.any_mount(random)] {

@@ -56,14 +56,14 @@ pub fn play(run: &mut Run) -> bool {
     is_sound && until_working(run, 0) && recover(run)
 }
 
-fn check(what: &str, found: u64, expected: std::ops::RangeInclusive<u64>) {
+pub fn check(what: &str, found: u64, expected: std::ops::RangeInclusive<u64>) {
     trace::note(format_args!("{what}: {found}"));
     if !expected.contains(&found) {
         trace::breach(format_args!("{what}: {found}, not {expected:?}"));
     }
 }
 
-fn name(number: u64) -> Vec<u8> {
+pub fn name(number: u64) -> Vec<u8> {
     number.to_string().into_bytes()
 }
 

@@ -31,6 +31,13 @@ impl Member {
         if let Some(wanted) = &mut request.prefetch
             && !mutant!("prefetch-ignores-the-grant")
         {
+            // Contents and trees are read without regard to their modes.
+            match request.query {
+                _ if !grant.ids.is_limited() || mutant!("prefetch-ignores-modes") => {}
+                Query::Lookup { .. } => wanted.listed = 0,
+                Query::Read { .. } | Query::List { .. } => wanted.objects.clear(),
+                _ => {}
+            }
             wanted.objects.truncate(LISTING_ENTRIES_MAX);
             wanted.objects.retain(|inode| self.is_granted(by, *inode, Need::See));
             wanted.names_from.take_if(|_| !self.is_granted(by, directory, Need::Read));

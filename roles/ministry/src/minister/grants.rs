@@ -15,8 +15,8 @@ use ministry_types::operations::Outcome;
 use ministry_types::totals::{PARTS_AT_ONCE, TreePart};
 use ministry_types::{ClientId, FsError, InodeId, SessionId, mutant};
 use ministry_wire::minister::{
-    ChangeReply, ChangeRequest, InheritRequest, JournalRequest, QueryRequest, ReclaimReply,
-    ReclaimRequest, Refusal, RequestId,
+    ACCESSES_AT_ONCE, AccessesRequest, ChangeReply, ChangeRequest, InheritRequest, JournalRequest,
+    QueryRequest, ReclaimReply, ReclaimRequest, Refusal, RequestId,
 };
 use ministry_wire::transactions::{TransactionReply, TransactionRequest};
 
@@ -123,6 +123,16 @@ impl GrantCheck {
                 Reach::Unpermitted | Reach::Absent | Reach::Remote | Reach::Frozen => {}
             }
         }
+        Ok(())
+    }
+
+    /// Keeps the reads of objects that the client may read now.
+    pub fn accesses(&self, request: &mut AccessesRequest) -> Result<(), Refusal> {
+        request.accesses.truncate(ACCESSES_AT_ONCE);
+        let mut inodes = Vec::from_iter(request.accesses.iter().map(|access| access.inode));
+        self.retain(&mut inodes, Need::Change)?;
+        self.retain(&mut inodes, Need::Read)?;
+        request.accesses.retain(|access| inodes.contains(&access.inode));
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 //! A [`Minister`] can outlive its reign, so each request checks that it still serves. A request uses
 //! only the epoch and the [`state`] of the reign in which it arrived.
 
+mod access_times;
 mod accession;
 mod admission;
 mod appends;

@@ -2,17 +2,24 @@
 //!
 //! # Invariants
 //!
-//! A prefetch waits for nothing, recalls nothing and logs nothing. It leaves out each inode for which a query would.
+//! A prefetch waits for nothing and logs nothing. It leaves out each inode for which a query would. It recalls only
+//! the own directories that lie ahead of a walk.
 
 use std::collections::BTreeSet;
 
-use ministry_types::leases::LeasedRecords;
-use ministry_types::mutant;
-use ministry_types::operations::Answer;
+use ministry_namespace::Covered;
+use ministry_types::leases::{LeasedRecords, Prefetch};
+use ministry_types::operations::{Answer, Query};
+use ministry_types::{FileKind, InodeId, SessionId, mutant};
 use ministry_wire::minister::QueryRequest;
 
 use super::Minister;
 use super::admission::Lease;
+
+/// Small files in one reply.
+const CONTENTS_MAX: usize = 32;
+/// A directory without a change for this long is idle.
+const IDLE_NANOSECONDS: i64 = 1_000_000_000;
 
 impl Minister {
     /// Reads what a request wants beside its answer. It must be leased together with the records of that answer.
@@ -24,7 +31,18 @@ impl Minister {
         let wanted = request.prefetch.as_ref().filter(|_| self.is_open())?;
         let (leases, session) = (&self.state.leases, request.session);
         let takings = leases.takings();
-        let mut inodes = wanted.inodes(answer);
+        let (mut inodes, mut files, mut directories) =
+            (wanted.inodes(answer), Vec::new(), Vec::new());
+        match (&request.query, answer) {
+            (Query::Read { .. }, _) => files.extend(inodes.iter().take(CONTENTS_MAX)),
+            (Query::Lookup { .. }, Some(Answer::Entry { inode, kind: FileKind::Regular, .. }))
+                if wanted.listed > 0 =>
+            {
+                files.push(*inode)
+            }
+            (Query::List { .. }, _) => directories = self.trees_ahead(session, wanted, &mut inodes),
+            _ => {}
+        }
         if !mutant!("busy-file-is-prefetched") {
             leases.retain_idle(&mut inodes);
             inodes.retain(|inode| self.admits_lease(*inode, Lease::Unwritten));
@@ -33,7 +51,10 @@ impl Minister {
             (self.member.machine.namespace(), request.query.routing_inode());
         let (read, shown) = self.look_at_all(session, |view| {
             namespace.unless_frozen(view, |view| {
-                namespace.prefetch(view, &inodes, directory, wanted.names_from.as_deref())
+                let mut read =
+                    namespace.prefetch(view, &inodes, directory, wanted.names_from.as_deref())?;
+                read.extend(namespace.prefetch_parts(view, &files, &directories)?);
+                Ok(read)
             })
         });
         // A damaged record is reported by the query that needs it.
@@ -43,14 +64,59 @@ impl Minister {
             namespace.lease_of(key).is_some_and(|of| !shown.contains(&of.inode()))
                 || mutant!("unlogged-write-is-prefetched")
         });
-        let inodes = BTreeSet::from_iter(inodes);
+        let inodes = BTreeSet::from_iter([inodes, directories].concat());
         if !leases.own_of_others(session, &inodes).is_empty()
             || leases.taken_since(session, &inodes, takings)
         {
             return None;
         }
-        metrics::counter!("ministry_minister_prefetched_inodes_total")
-            .increment(read.records.len() as u64);
+        metrics::counter!("ministry_minister_prefetched_inodes_total").increment(
+            read.records
+                .iter()
+                .filter(|(key, _)| matches!(namespace.lease_of(key), Some(Covered::Inode(_))))
+                .count() as u64,
+        );
         Some(read)
+    }
+
+    fn is_idle(&self, directory: InodeId) -> bool {
+        let now = self.member.context.clock.now();
+        matches!(self.attributes(directory), Ok(Some(of)) if now.0.saturating_sub(of.ctime.0) >= IDLE_NANOSECONDS)
+    }
+
+    /// Returns the directories of the wanted trees whose names can be leased, and adds their children to `inodes`.
+    fn trees_ahead(
+        &self,
+        session: SessionId,
+        wanted: &Prefetch,
+        inodes: &mut Vec<InodeId>,
+    ) -> Vec<InodeId> {
+        let (leases, namespace, mut free) =
+            (&self.state.leases, self.member.machine.namespace(), Vec::new());
+        let found = self.read(|state| namespace.small_directories(state, &wanted.objects));
+        for (directory, children) in found.unwrap_or_default() {
+            let owner = leases.journaled_by(directory);
+            // No lease shows that the new files of an own directory are its owner's too.
+            if owner.is_none() || mutant!("files-of-an-own-directory-are-prefetched") {
+                let children = children
+                    .into_iter()
+                    .filter(|(_, kind)| wanted.listed > 0 || *kind == FileKind::Directory);
+                inodes.extend(children.map(|(child, _)| child));
+            }
+            match owner {
+                None => free.push(directory),
+                // The walk would recall each of them by itself, but it may skip the deeper ones.
+                Some(owner)
+                    if owner != session
+                        && (wanted.objects.contains(&directory) || self.is_idle(directory)) =>
+                {
+                    leases.recall_journaled(directory)
+                }
+                Some(_) => {}
+            }
+        }
+        inodes.sort_unstable();
+        inodes.dedup();
+        free
     }
 }

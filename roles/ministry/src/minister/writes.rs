@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use ministry_namespace::{Claim, Command, CommandReply};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::operations::{Answer, Operation, Outcome, Query, WriteAt};
+use ministry_types::operations::{Operation, Outcome, WriteAt};
 use ministry_types::{Epoch, InodeId, LogIndex};
 use ministry_wire::minister::{ChangeReply, ChangeRequest, Refusal};
 use tokio::time::{Instant, timeout_at};
@@ -172,20 +172,6 @@ impl Minister {
         let namespace = self.member.machine.namespace();
         let found = self.look(|view| namespace.attributes(view, inode));
         found.map_err(|error| self.member.unreadable(&error))
-    }
-
-    /// Records the access time for a query that counts as an access, if the mount requires it. Returns
-    /// the inode whose access time has changed.
-    pub(super) fn note_access(&self, query: &Query, answer: &Answer) -> Option<InodeId> {
-        let now = self.member.context.clock.now();
-        let read = self
-            .member
-            .due_access(query, answer, now, |inode| self.attributes(inode).ok().flatten())?;
-        // Else the query is repeated after the batch.
-        if self.check_unblocked(&[read]).is_ok() {
-            self.state.unlogged.access(read, now);
-        }
-        Some(read)
     }
 
     /// Returns whether any writes or access times are not logged yet.

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use ministry_namespace::grants::show_xattr;
 use ministry_types::coordination::VIRTUAL_XATTR_PREFIX;
-use ministry_types::limits::LISTING_ENTRIES_MAX;
+use ministry_types::limits::LISTING_NAMES_MAX;
 use ministry_types::operations::{
     Answer, Name, Operation, Outcome, Query, RenameMode, SetAttributes, XattrMode,
 };
@@ -195,7 +195,7 @@ impl Client {
         max: usize,
         attributes: bool,
     ) -> Result<Listing, FsError> {
-        let entries_max = max.clamp(1, LISTING_ENTRIES_MAX) as u32;
+        let entries_max = max.clamp(1, LISTING_NAMES_MAX) as u32;
         let access = self.core.reader.access_rules().directories;
         let query = Query::List { inode: directory, after, entries_max, attributes, access };
         let mut listing = timed("list", |_| self.core.names.list(caller, query)).await?;

@@ -9,6 +9,7 @@ use ministry_types::{Attributes, FsError, InodeId};
 use super::client::Client;
 use crate::cache::outer_cache::OuterCache;
 use crate::cache::read_lease;
+use crate::pending::write_rights::WHOLE_FILE;
 
 /// Whether a client is told before another one changes a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,17 @@ impl Client {
     /// Returns the newest attributes that this client has seen of an open file.
     pub fn known(&self, inode: InodeId) -> Option<Attributes> {
         self.core.sessions.files.open.find(inode)?.known().map(|of| self.shown(of))
+    }
+
+    /// Returns the present size and mode of an open file whose last writes are only in this client. The times and the
+    /// allocation lack those writes.
+    pub fn with_kept_size(&self, inode: InodeId) -> Option<Attributes> {
+        let sessions = &self.core.sessions;
+        let size = sessions
+            .pending
+            .behind
+            .exact_size(inode, || sessions.alone_since(inode, &WHOLE_FILE))?;
+        Some(Attributes { size, ..self.known(inode)? })
     }
 
     /// Returns for how long no other client can change a leased object before [`OuterCache::recall`] has ended, even if

@@ -14,14 +14,14 @@
 //!
 //! Under a lease on regions ([`crate::io::reader`]), only blocks within these are here.
 //!
-//! This client's own changes remove the blocks that they touch, before they reach storage. A read of the
-//! same blocks at the same time adds nothing.
+//! This client's own writes update their blocks ([`changes`]).
 //!
 //! # Failure modes
 //!
 //! When the cache is full, the blocks leave that were not used for the longest time. Blocks that were read together
 //! share one buffer. It counts with its full size until the last of them has left. So does a segment ([`segments`]).
 
+mod changes;
 mod segments;
 
 use std::collections::hash_map::Entry;
@@ -29,12 +29,14 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use ministry_types::limits::CACHED_BYTES_MAX;
 use ministry_types::regions::Regions;
 use ministry_types::{Attributes, InodeId, MinistryId, mutant};
 use parking_lot::{Mutex, MutexGuard};
 
+pub(crate) use self::changes::CacheChange;
+use self::changes::Changes;
 use self::segments::{SEGMENT_BYTES, Segments};
 use super::outer_cache::OuterCache;
 
@@ -45,6 +47,8 @@ const RECENT_CHANGES_MAX: usize = 64;
 /// A cache uses segments if it may grow beyond the first size, and has the second. In a smaller one, a few hot blocks
 /// would keep all of them.
 const SEGMENTS_FROM: (usize, usize) = (2 * CACHED_BYTES_MAX, 4 * SEGMENT_BYTES);
+/// Room for the record and the name of a file.
+const RECORD_BYTES: usize = 1024;
 /// A cache shrinks by so many bytes before it lets others have its lock.
 const SHRINK_STEP: usize = 32 << 20;
 
@@ -70,8 +74,7 @@ pub(crate) struct DataCache {
 #[derive(Debug, Default)]
 struct Inner {
     files: HashMap<InodeId, CachedFile>,
-    /// The blocks of each change of this client that is under way.
-    changing: HashMap<InodeId, Vec<Range<u64>>>,
+    changing: Changes,
     /// The blocks in the order of their last use.
     order: BTreeMap<u64, (InodeId, u64)>,
     /// Source of ids and of the numbers in `order`.
@@ -110,7 +113,7 @@ struct CachedFile {
     ministry: MinistryId,
     /// The truncations that the blocks include.
     truncate_sequence: u64,
-    /// Grows with each change of this client.
+    /// Grows at the end of each change of this client.
     version: u64,
     /// The blocks of the changes that led to this version, the newest first.
     recent: VecDeque<Range<u64>>,
@@ -144,7 +147,7 @@ impl CachedFile {
         self.recent.push_front(blocks);
     }
 
-    /// Returns whether certainly no change of these blocks has begun after that version.
+    /// Returns whether certainly no change of these blocks has ended after that version.
     fn is_unchanged(&self, blocks: &Range<u64>, version: u64) -> bool {
         let count = (self.version - version) as usize;
         count <= self.recent.len()
@@ -191,18 +194,6 @@ pub(crate) struct Fill {
     version: u64,
 }
 
-/// A change of file data by this client. When it is dropped, its blocks can be cached again.
-#[derive(Debug)]
-pub(crate) struct CacheChange {
-    cache: Arc<DataCache>,
-    inode: InodeId,
-    blocks: Range<u64>,
-    /// Id and version of the file, if it was here.
-    file: Option<(u64, u64)>,
-    /// The blocks that were removed. After the change, they are correct again with the new bytes.
-    removed: BTreeMap<u64, Bytes>,
-}
-
 /// Returns the numbers of the blocks that a range touches.
 fn blocks(bytes: &Range<u64>) -> Range<u64> {
     bytes.start / CACHE_BLOCK..bytes.end.div_ceil(CACHE_BLOCK)
@@ -210,21 +201,6 @@ fn blocks(bytes: &Range<u64>) -> Range<u64> {
 
 fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
     one.start < other.end && other.start < one.end
-}
-
-/// Splits written data at the borders of blocks. Copies the parts, because the data may lie in a larger buffer.
-fn parts(offset: u64, data: &Bytes) -> Vec<(u64, Bytes)> {
-    let end = offset + data.len() as u64;
-    if blocks(&(offset..end)).count() <= 1 {
-        return vec![(offset, data.clone())];
-    }
-    let part = |number: u64| {
-        let from = offset.max(number * CACHE_BLOCK);
-        let to = end.min((number + 1) * CACHE_BLOCK);
-        let part = &data[(from - offset) as usize..(to - offset) as usize];
-        (from, Bytes::copy_from_slice(part))
-    };
-    blocks(&(offset..end)).map(part).collect()
 }
 
 /// Joins the parts of a read. A single one is not copied.
@@ -301,7 +277,7 @@ impl Inner {
         bytes: &Range<u64>,
     ) -> Option<Vec<Bytes>> {
         let file = self.files.get_mut(&inode)?;
-        if file.truncate_sequence != truncate_sequence {
+        if file.truncate_sequence != truncate_sequence || self.changing.hide(inode, bytes) {
             return None;
         }
         let mut parts = Vec::new();
@@ -387,12 +363,14 @@ impl Inner {
 }
 
 impl DataCache {
-    /// Returns the configured size of the caches.
-    pub fn size(&self) -> usize {
-        self.inner.lock().size()
+    /// Returns the memory for records. Data leaves with the record of its file, so cached files get room for theirs.
+    pub fn size_for_records(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.size()
+            + (inner.files.len() * RECORD_BYTES).min(inner.bytes.saturating_sub(inner.size()) / 32)
     }
 
-    /// Sets that. A cache that is too large shrinks with the next block.
+    /// Sets the configured size. A cache that is too large shrinks with the next block.
     pub fn set_size(&self, bytes: usize) {
         let mut inner = self.inner.lock();
         inner.size = Some(bytes);
@@ -568,10 +546,6 @@ impl DataCache {
         bytes: &Range<u64>,
     ) -> Option<Fill> {
         let mut inner = self.inner.lock();
-        let mut changing = inner.changing.get(&inode).into_iter().flatten();
-        if changing.any(|changed| overlap(changed, &blocks(bytes))) {
-            return None;
-        }
         let file = inner.files.get_mut(&inode).filter(|file| file.covers(bytes))?;
         let mut outdated = BTreeMap::new();
         if file.truncate_sequence != truncate_sequence {
@@ -618,76 +592,6 @@ impl DataCache {
         }
         let parts = self.segments.lock().pack(data, CACHE_BLOCK as usize);
         parts.into_iter().map(|(part, segment)| (part, Some(segment))).collect()
-    }
-
-    /// Begins a change of these bytes.
-    pub fn begin_change(self: &Arc<DataCache>, inode: InodeId, bytes: Range<u64>) -> CacheChange {
-        let mut inner = self.inner.lock();
-        inner.changing.entry(inode).or_default().push(blocks(&bytes));
-        let (mut here, mut removed) = (None, BTreeMap::new());
-        if let Some(file) = inner.files.get_mut(&inode) {
-            file.note_change(blocks(&bytes));
-            here = Some((file.id, file.version));
-            let touched: BTreeMap<_, _> =
-                file.blocks.extract_if(blocks(&bytes), |_, _| true).collect();
-            for (number, Block { extent, .. }) in &touched {
-                removed.insert(*number, extent.slice(extent.block(*number)));
-            }
-            inner.count_removed(touched.into_values());
-        }
-        CacheChange { cache: Arc::clone(self), inode, blocks: blocks(&bytes), file: here, removed }
-    }
-}
-
-impl CacheChange {
-    /// Adds written bytes to the cache, when storage has them. Does nothing if another change of the file has
-    /// begun since: it can be about other bytes of the same blocks.
-    pub fn written(&mut self, truncate_sequence: u64, offset: u64, data: &Bytes) {
-        let parts = parts(offset, data);
-        let mut inner = self.cache.inner.lock();
-        let Some(file) = inner.files.get_mut(&self.inode) else { return };
-        if Some((file.id, file.version)) != self.file {
-            return;
-        }
-        if file.truncate_sequence != truncate_sequence {
-            if !file.blocks.is_empty() {
-                return;
-            }
-            file.truncate_sequence = truncate_sequence;
-            self.removed.clear();
-        }
-        for (from, new) in parts {
-            let number = from / CACHE_BLOCK;
-            let from = (from - number * CACHE_BLOCK) as usize;
-            let to = from + new.len();
-            let old = self.removed.remove(&number).unwrap_or_default();
-            if from > old.len() {
-                // The bytes before it are not known.
-                continue;
-            }
-            if from == 0 && to >= old.len() {
-                inner.put_written(self.inode, number, new);
-                continue;
-            }
-            let mut patched = BytesMut::with_capacity(old.len().max(to));
-            patched.extend_from_slice(&old[..from]);
-            patched.extend_from_slice(&new);
-            patched.extend_from_slice(old.get(to..).unwrap_or_default());
-            inner.put_written(self.inode, number, patched.freeze());
-        }
-        metrics::gauge!("ministry_client_cached_data_bytes").set(inner.bytes as f64);
-    }
-}
-
-impl Drop for CacheChange {
-    fn drop(&mut self) {
-        let mut inner = self.cache.inner.lock();
-        let changing = inner.changing.entry(self.inode).or_default();
-        let place = changing.iter().position(|blocks| *blocks == self.blocks);
-        changing.swap_remove(place.expect("this change is listed"));
-        if changing.is_empty() {
-            inner.changing.remove(&self.inode);
-        }
     }
 }
 

@@ -62,6 +62,14 @@ struct Inner {
     needed: u64,
 }
 
+pub(crate) struct Announced<'a>(&'a ReadAhead, Range<u64>);
+
+impl Drop for Announced<'_> {
+    fn drop(&mut self) {
+        self.0.end(&self.1);
+    }
+}
+
 /// The start of a fetch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Departure {
@@ -155,6 +163,12 @@ impl ReadAhead {
     /// Returns whether a read continues the last one.
     pub fn is_in_order(&self, offset: u64) -> bool {
         offset > 0 && self.inner.lock().run.end == offset
+    }
+
+    /// Lets concurrent reads wait for bytes that one of them fetches, until the result is dropped.
+    pub fn announce(&self, bytes: Range<u64>) -> Announced<'_> {
+        self.inner.lock().under_way.push(bytes.clone());
+        Announced(self, bytes)
     }
 
     /// Returns whether some of these bytes are being fetched.

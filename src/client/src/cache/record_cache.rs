@@ -24,23 +24,26 @@
 use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_namespace::{Affected, Covered, Namespace, QueryRefusal, access_is_due};
 use ministry_types::kv::{KvError, KvRead, Visit};
 use ministry_types::leases::{LeasedRecords, RecentChanges};
-use ministry_types::limits::CACHED_INODES_MAX;
+use ministry_types::limits::{CACHED_BYTES_MAX, CACHED_INODES_MAX};
 use ministry_types::operations::{AccessTimes, Answer, Operation, Query};
-use ministry_types::{Attributes, Caller, FsError, InodeId, MinistryId, mutant};
+use ministry_types::{Attributes, Caller, FsError, InodeId, MinistryId, Timestamp, mutant};
 use ministry_wire::minister::{CacheState, Leases, ReignId, ReleasedLeases};
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use crate::cache::data_cache::{DataCache, RegionLease};
+use habits::Habits;
 use parts::{Parts, size_of};
-use prefetch::{ListingUse, Misses};
+use prefetch::Misses;
 
+mod habits;
 mod parts;
 mod prefetch;
 
@@ -48,15 +51,19 @@ mod prefetch;
 const WRITTEN_FOR: Duration = Duration::from_secs(1);
 /// A cache of up to this size need not make room for those of other sessions.
 const SPARED_BYTES: usize = 256 << 10;
+/// An answer about one object needs about so many records.
+const RECORDS_OF_AN_ANSWER: usize = 4;
 /// Maximum number of leases that one keep-alive gives up.
 const RELEASES_PER_CALL_MAX: usize = 1 << 15;
+
+type Access = (Attributes, AccessTimes);
 
 /// The cache of one session.
 #[derive(Debug)]
 pub(crate) struct RecordCache {
     rules: Namespace,
     is_on: bool,
-    inner: Mutex<Inner>,
+    inner: RwLock<Inner>,
 }
 
 #[derive(Debug, Default)]
@@ -73,10 +80,10 @@ struct Inner {
     inodes: HashMap<InodeId, Cached>,
     bytes: usize,
     /// Counts the uses of inodes.
-    clock: Cell<u64>,
+    clock: AtomicU64,
     /// Evicted inodes that the minister does not know of, each with the newest grant at that time.
     released: Vec<(InodeId, u64)>,
-    listing_use: ListingUse,
+    habits: Habits,
     /// The data of files with leases.
     data: Arc<DataCache>,
 }
@@ -89,7 +96,9 @@ struct Cached {
     more: Option<Box<More>>,
     bytes: usize,
     /// Value of [`Inner::clock`] at the last use.
-    used: Cell<u64>,
+    used: AtomicU64,
+    /// Records have come with those of many other inodes, and no query has read them.
+    is_unused: AtomicBool,
     /// Changes of this client that are under way. Until they end, the records are not used.
     changes: u32,
     /// When the minister said that other clients change the data of this file at storage.
@@ -130,7 +139,11 @@ impl Cached {
 impl Inner {
     /// Returns how much memory the records may take.
     fn size(&self) -> usize {
-        self.data.size()
+        self.data.size_for_records()
+    }
+
+    fn inodes_max(&self) -> usize {
+        CACHED_INODES_MAX.max(self.size() / (CACHED_BYTES_MAX / CACHED_INODES_MAX))
     }
 
     /// Changes what is cached of an inode, unless that has changed after the moment `since`.
@@ -140,7 +153,7 @@ impl Inner {
         }
         let cached = self.inodes.entry(inode).or_default();
         if cached.changes == 0 {
-            cached.used.set(self.clock.get());
+            *cached.used.get_mut() = *self.clock.get_mut();
             self.bytes -= cached.bytes;
             change(cached);
             self.bytes += cached.bytes;
@@ -158,8 +171,7 @@ impl Inner {
     }
 
     fn tick(&self) -> u64 {
-        self.clock.update(|now| now + 1);
-        self.clock.get()
+        self.clock.fetch_add(1, Relaxed) + 1
     }
 
     /// Ends the use of the lease on an inode, also of one that is under way.
@@ -173,13 +185,14 @@ impl Inner {
     fn evict(&mut self, size: usize) {
         let unused = self.inodes.iter().filter(|(_, cached)| cached.changes == 0);
         let mut unused: Vec<_> =
-            unused.map(|(inode, cached)| (cached.used.get(), *inode)).collect();
+            unused.map(|(inode, cached)| (cached.used.load(Relaxed), *inode)).collect();
         unused.sort_unstable();
-        let known = self.released.len();
+        let (known, inodes_max, mut wasted) = (self.released.len(), self.inodes_max(), 0);
         for (_, inode) in unused {
-            if self.bytes <= size / 4 * 3 && self.inodes.len() <= CACHED_INODES_MAX / 4 * 3 {
+            if self.bytes <= size / 4 * 3 && self.inodes.len() <= inodes_max / 4 * 3 {
                 break;
             }
+            wasted += usize::from(self.inodes[&inode].is_unused.load(Relaxed));
             if mutant!("evicted-file-keeps-its-data") {
                 self.drop_records(inode)
             } else {
@@ -187,9 +200,10 @@ impl Inner {
             }
             self.released.push((inode, self.granted));
         }
+        self.habits.note_eviction(self.released.len() - known, wasted);
         metrics::counter!("ministry_client_evictions_total")
             .increment((self.released.len() - known) as u64);
-        if self.released.len() > CACHED_INODES_MAX {
+        if self.released.len() > inodes_max {
             // The keep-alives do not keep up. The minister recalls these leases when it needs to.
             self.released.clear();
         }
@@ -214,6 +228,7 @@ impl Inner {
         let written: HashSet<InodeId> = written.iter().copied().collect();
         let size = self.size();
         self.tick();
+        let is_prefetch = records.len() > RECORDS_OF_AN_ANSWER;
         for range in ranges {
             if let Some(Covered::Part(inode)) = rules.lease_of(&range.from) {
                 self.update(inode, since, |cached| {
@@ -227,11 +242,12 @@ impl Inner {
                 Covered::Inode(inode) => {
                     cached.written = written.contains(&inode).then(Instant::now);
                     cached.put_inode(&key, value);
+                    *cached.is_unused.get_mut() = is_prefetch;
                 }
                 Covered::Part(_) => cached.change_parts(size, |parts| parts.put(key, value)),
             });
         }
-        if self.inodes.len() > CACHED_INODES_MAX || self.bytes > size {
+        if self.inodes.len() > self.inodes_max() || self.bytes > size {
             self.evict(size);
         }
         metrics::gauge!("ministry_client_cached_inodes").set(self.inodes.len() as f64);
@@ -270,7 +286,8 @@ impl<'a> View<'a> {
     fn cached(&self, key: &[u8]) -> Option<(Covered, &Cached)> {
         let covered = self.rules.lease_of(key)?;
         let cached = self.inner.inodes.get(&covered.inode())?;
-        cached.used.set(self.inner.tick());
+        cached.used.store(self.inner.tick(), Relaxed);
+        cached.is_unused.store(false, Relaxed);
         (self.is_lax || cached.changes == 0).then_some((covered, cached))
     }
 }
@@ -308,7 +325,11 @@ impl RecordCache {
     /// Creates the empty cache of a session. If it is not on, it stays empty.
     pub fn new(ministry: MinistryId, is_on: bool, data: Arc<DataCache>) -> RecordCache {
         let inner = Inner { ministry, number: 1, data, ..Inner::default() };
-        RecordCache { rules: Namespace::new(ministry.0, ministry), is_on, inner: Mutex::new(inner) }
+        RecordCache {
+            rules: Namespace::new(ministry.0, ministry),
+            is_on,
+            inner: RwLock::new(inner),
+        }
     }
 
     /// Returns whether the client caches anything.
@@ -318,36 +339,36 @@ impl RecordCache {
 
     /// Returns the reign whose leases count.
     pub fn reign(&self) -> Option<ReignId> {
-        self.inner.lock().reign
+        self.inner.read().reign
     }
 
     /// Accepts leases of a reign from now on. It knows that this client has none of earlier reigns.
     pub fn begin_reign(&self, reign: ReignId) {
-        self.inner.lock().reign = Some(reign);
+        self.inner.write().reign = Some(reign);
     }
 
     /// Drops everything, before the next minister is told that this client has no leases.
     pub fn end_reign(&self) {
-        let mut inner = self.inner.lock();
+        let mut inner = self.inner.write();
         inner.drop_all();
         (inner.reign, inner.granted) = (None, 0);
     }
 
     /// Drops everything.
     pub fn begin_anew(&self) {
-        self.inner.lock().drop_all();
+        self.inner.write().drop_all();
     }
 
     /// Drops the records about these inodes, because the minister takes the leases back, or because the
     /// client knows that they are outdated.
     pub fn recall(&self, inodes: &[InodeId]) {
-        let mut inner = self.inner.lock();
+        let mut inner = self.inner.write();
         inodes.iter().for_each(|inode| inner.give_up(*inode));
     }
 
     /// Takes evicted leases, to tell the minister. If it is not told, it recalls them without need.
     pub fn take_released(&self) -> ReleasedLeases {
-        let mut inner = self.inner.lock();
+        let mut inner = self.inner.write();
         let count = inner.released.len().min(RELEASES_PER_CALL_MAX);
         ReleasedLeases {
             reign: inner.reign.unwrap_or_default(),
@@ -358,7 +379,7 @@ impl RecordCache {
     /// Allows to cache the data of a file, if there is a lease on it and no other client changes the data.
     /// Returns whether it may be cached.
     pub fn allow_data(&self, inode: InodeId) -> bool {
-        let inner = self.inner.lock();
+        let inner = self.inner.read();
         if !self.is_on || inner.reign.is_none() {
             return false;
         }
@@ -372,38 +393,43 @@ impl RecordCache {
 
     /// Returns whether the record of an inode is cached.
     pub fn has(&self, inode: InodeId) -> bool {
-        self.inner.lock().inodes.get(&inode).is_some_and(|cached| cached.inode.is_some())
+        self.inner.read().inodes.get(&inode).is_some_and(|cached| cached.inode.is_some())
     }
 
     /// Returns whether [`RecordCache::answer`] would use the record of an inode.
     pub fn answers_about(&self, inode: InodeId) -> bool {
-        let inner = self.inner.lock();
+        let inner = self.inner.read();
         let is_usable = |cached: &Cached| cached.inode.is_some() && cached.changes == 0;
         inner.reign.is_some() && inner.inodes.get(&inode).is_some_and(is_usable)
     }
 
+    /// Returns whether a change of an inode by this client is under way.
+    pub fn is_changing(&self, inode: InodeId) -> bool {
+        self.inner.read().inodes.get(&inode).is_some_and(|cached| cached.changes > 0)
+    }
+
     /// Returns the number of cached inodes.
     pub fn inode_count(&self) -> usize {
-        self.inner.lock().inodes.len()
+        self.inner.read().inodes.len()
     }
 
     pub fn ministry(&self) -> MinistryId {
-        self.inner.lock().ministry
+        self.inner.read().ministry
     }
 
     /// Returns the data cache.
     pub fn data(&self) -> Arc<DataCache> {
-        Arc::clone(&self.inner.lock().data)
+        Arc::clone(&self.inner.read().data)
     }
 
     /// Returns whether no lease on an inode was taken back after the moment `since`.
     pub fn is_unchanged(&self, inode: InodeId, since: u64) -> bool {
-        self.inner.lock().changes.is_unchanged(inode, since)
+        self.inner.read().changes.is_unchanged(inode, since)
     }
 
     /// Returns the number of the cache, which changes when it drops everything.
     pub fn number(&self) -> u32 {
-        self.inner.lock().number
+        self.inner.read().number
     }
 
     /// Answers a query, if all records are cached. `is_remote` selects the inodes of other
@@ -414,10 +440,21 @@ impl RecordCache {
         query: &Query,
         is_remote: impl Fn(InodeId) -> bool,
     ) -> Option<Result<Answer, FsError>> {
+        let (answer, access) = self.answer_read(caller, query, is_remote)?;
+        access.is_none_or(|(of, rule)| !access_is_due(&of, rule, of.atime)).then_some(answer)
+    }
+
+    /// As [`RecordCache::answer`], also if an access time is due. The caller must set it.
+    pub fn answer_read(
+        &self,
+        caller: &Caller,
+        query: &Query,
+        is_remote: impl Fn(InodeId) -> bool,
+    ) -> Option<(Result<Answer, FsError>, Option<Access>)> {
         if !self.is_on {
             return None;
         }
-        let inner = self.inner.lock();
+        let inner = self.inner.read();
         inner.reign?;
         if let Query::Read { inode, .. } = query
             && let Some(Cached { written: Some(since), .. }) = inner.inodes.get(inode)
@@ -428,48 +465,56 @@ impl RecordCache {
         }
         let is_remote = &|inode| inode != query.routing_inode() && is_remote(inode);
         let view = View { is_remote, ..View::new(&self.rules, &inner) };
-        let answer = self.rules.query(&view, caller, query);
-        let is_due = matches!(&answer, Ok(Ok(answer)) if self.is_access_due(&view, query, answer));
-        if view.is_incomplete.get() || is_due {
-            return None;
-        }
-        match answer.ok()? {
-            Ok(answer) => Some(Ok(answer)),
-            Err(QueryRefusal::Fs(error)) => Some(Err(error)),
+        let answer = self.rules.query(&view, caller, query).ok()?;
+        let access = answer.as_ref().ok().and_then(|answer| self.access(&view, query, answer));
+        match answer {
+            _ if view.is_incomplete.get() => None,
+            Ok(answer) => Some((Ok(answer), access)),
+            Err(QueryRefusal::Fs(error)) => Some((Err(error), None)),
             Err(QueryRefusal::Elsewhere { .. }) => None,
         }
     }
 
-    /// Returns whether the query changes an access time, which the minister must do. An access time
-    /// that is a day old is updated later, because the cache begins anew from time to time.
-    fn is_access_due(&self, view: &View<'_>, query: &Query, answer: &Answer) -> bool {
-        let is_due = |access, of: &Attributes| access_is_due(of, access, of.atime);
+    /// Returns the object that a query reads, with the rule for its access time.
+    fn access(&self, view: &View<'_>, query: &Query, answer: &Answer) -> Option<Access> {
         match (query, answer) {
             (Query::Get { .. }, Answer::Content { attributes, .. }) => {
-                is_due(AccessTimes::Relative, attributes)
+                Some((attributes.clone(), AccessTimes::Relative))
             }
             (Query::Read { access, .. }, Answer::Content { attributes, .. }) => {
-                is_due(*access, attributes)
+                Some((attributes.clone(), *access))
             }
             (
                 Query::List { inode, after: 0, access, .. } | Query::ReadLink { inode, access },
                 _,
-            ) if *access != AccessTimes::Never => {
-                let attributes = self.rules.attributes(view, *inode).ok().flatten();
-                attributes.is_none_or(|attributes| is_due(*access, &attributes))
-            }
-            _ => false,
+            ) => Some((self.rules.attributes(view, *inode).ok()??, *access)),
+            _ => None,
         }
+    }
+
+    /// Records the access time that the minister has taken from this client. `None`: it has another one.
+    pub fn accessed(&self, inode: InodeId, atime: Option<Timestamp>) {
+        let mut inner = self.inner.write();
+        let record = inner.inodes.get(&inode).and_then(|cached| cached.inode.as_ref()).zip(atime);
+        match record.and_then(|(record, atime)| self.rules.after_access(inode, record, atime).ok())
+        {
+            Some((key, value)) => {
+                let now = inner.changes.now();
+                inner.update(inode, now, |cached| cached.put_inode(&key, Some(value.into())));
+            }
+            None => inner.drop_records(inode),
+        }
+        inner.changes.note(inode);
     }
 
     /// Returns the memory of the records.
     pub fn bytes(&self) -> usize {
-        self.inner.lock().bytes
+        self.inner.read().bytes
     }
 
     /// Gives up this cache's share of the excess, if those of all sessions have `total` bytes, and frees unused memory.
     pub fn trim(&self, total: usize) {
-        let mut inner = self.inner.lock();
+        let mut inner = self.inner.write();
         if total > inner.size() && inner.bytes > SPARED_BYTES {
             let share = inner.bytes as u128 * inner.size() as u128 / total as u128;
             inner.evict(share as usize);
@@ -483,14 +528,14 @@ impl RecordCache {
         if !self.is_on {
             return (None, 0);
         }
-        let inner = self.inner.lock();
+        let inner = self.inner.read();
         (inner.reign.map(|_| inner.number), inner.changes.now())
     }
 
     /// Adds the records of an answer to a question that was sent at the moment `since`.
     pub fn add(&self, reign: ReignId, leases: Option<Leases>, since: u64) {
         let Some(Leases { number, granted, records, written }) = leases else { return };
-        let mut inner = self.inner.lock();
+        let mut inner = self.inner.write();
         if inner.reign == Some(reign) && inner.number == number {
             inner.granted = inner.granted.max(granted);
             inner.add(&self.rules, records, &written, since);
@@ -499,7 +544,7 @@ impl RecordCache {
 
     /// Adds a read lease on regions. `asked`: the result of [`RecordCache::ask`] for its request.
     pub fn add_regions(&self, reign: ReignId, lease: RegionLease, asked: (Option<u32>, u64)) {
-        let (inner, (number, since), of) = (self.inner.lock(), asked, &lease.attributes);
+        let (inner, (number, since), of) = (self.inner.read(), asked, &lease.attributes);
         let is_current = inner.reign == Some(reign) && Some(inner.number) == number;
         // The minister removes a file without a name without taking leases back.
         if is_current
@@ -517,7 +562,7 @@ impl RecordCache {
         if !self.is_on {
             return None;
         }
-        let mut inner = self.inner.lock();
+        let mut inner = self.inner.write();
         // An outdated name does no harm here. The minister takes back the leases on objects that are not
         // known.
         let view = View { is_lax: true, ..View::new(&self.rules, &inner) };
@@ -557,7 +602,7 @@ impl OwnChange<'_> {
     /// Returns the present state of the cache for an attempt: nothing of the suspended inodes is used, whenever it
     /// has arrived.
     pub fn state(&self) -> CacheState {
-        let inner = self.cache.inner.lock();
+        let inner = self.cache.inner.read();
         let (number, granted) = (inner.number, inner.granted);
         let reign = inner.reign.unwrap_or_default();
         CacheState { reign, number, granted, ..self.state.clone() }
@@ -567,7 +612,7 @@ impl OwnChange<'_> {
     pub fn end(mut self, reign: ReignId, is_done: bool, leases: Option<Leases>) {
         self.has_ended = true;
         let (rules, since) = (&self.cache.rules, self.since);
-        let mut inner = self.cache.inner.lock();
+        let mut inner = self.cache.inner.write();
         let inner = &mut *inner;
         let is_current = |number| inner.reign == Some(reign) && inner.number == number;
         let leases = leases.filter(|leases| is_current(leases.number));
@@ -610,7 +655,7 @@ impl Drop for OwnChange<'_> {
         if self.has_ended {
             return;
         }
-        let mut inner = self.cache.inner.lock();
+        let mut inner = self.cache.inner.write();
         for inode in &self.state.suspended {
             inner.end_change(*inode);
             inner.drop_records(*inode);

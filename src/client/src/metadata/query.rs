@@ -43,7 +43,10 @@ impl Metadata {
             }
             // An answer from elsewhere can be about own directories too.
             let current = |mut answer: Result<Answer, FsError>| {
-                answer.iter_mut().for_each(|answer| session.journal.refresh(answer));
+                if let Ok(answer) = &mut answer {
+                    self.sessions.pending.accesses.refresh(answer);
+                    session.journal.refresh(answer);
+                }
                 (session.journal.departures() == departures).then_some(answer)
             };
             if let Some(answer) = self.cached(&session, caller, &query).await {
@@ -116,13 +119,17 @@ impl Metadata {
         let (number, lease) = (session.cache.number(), &session.read_lease);
         let period = lease.period();
         let is_remote = |inode| self.sessions.ministries.is_remote(session.ministry, inode);
-        let mut answer = session.cache.answer(caller, query, is_remote);
-
+        let look = || {
+            let (answer, access) = session.cache.answer_read(caller, query, is_remote)?;
+            access
+                .is_none_or(|(of, rule)| self.sessions.note_access(session, &of, rule))
+                .then_some(answer)
+        };
+        let mut answer = look();
         if answer.is_some() && !lease.has_lasted(period) {
             // Boxed, because the future of each call contains this one.
             let period = Box::pin(lease.await_use()).await;
-            answer =
-                session.cache.answer(caller, query, is_remote).filter(|_| lease.has_lasted(period));
+            answer = look().filter(|_| lease.has_lasted(period));
         }
         // Checked afterwards: the answer was valid at this moment, which lies within the call.
         let is_valid = || self.sessions.is_reliable(session) && session.cache.number() == number;
@@ -143,6 +150,11 @@ impl Metadata {
         Box::pin(async move {
             let ministry = session.ministry;
             let (cache, since) = session.cache.ask();
+            // This client's own change would recall that newer lease, and the cached data with it.
+            let is_of_file = matches!(query, Query::Read { .. } | Query::GetAttributes { .. })
+                && region.is_none();
+            let cache =
+                cache.filter(|_| !is_of_file || !session.cache.is_changing(query.routing_inode()));
             let is_remote = |inode| self.sessions.ministries.is_remote(ministry, inode);
             let prefetch = cache.and_then(|_| session.cache.prefetch(&query, is_remote));
             let request = QueryRequest {

@@ -3,6 +3,7 @@
 //! Nothing here sends a message. A journal and write rights belong to one session and end with it.
 //! [`Pending`] has the rest.
 
+pub(crate) mod accesses;
 pub(crate) mod allowances;
 mod change_times;
 pub mod journal;
@@ -30,6 +31,7 @@ pub(crate) struct Pending {
     pub unlogged: UnloggedWrites,
     pub losses: JournalLosses,
     pub times: ChangeTimes,
+    pub accesses: accesses::Accesses,
     /// Inline files that this client must move out.
     pub young: YoungFiles,
     pub allowances: allowances::Allowances,
@@ -44,6 +46,7 @@ impl Pending {
             losses: JournalLosses::default(),
             times: ChangeTimes::default(),
             young: YoungFiles::default(),
+            accesses: Default::default(),
             allowances: Default::default(),
         }
     }

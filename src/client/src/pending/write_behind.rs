@@ -9,8 +9,8 @@
 //!
 //! No call on any mount sees the file without the kept data. The minister asks this client before it
 //! answers others about the file, and [`crate::sessions`] then writes the data ([`WriteBehind::kept_of`]).
-//! This client's own calls write it first too ([`WriteBehind::settle`]), except for reads of other bytes
-//! ([`WriteBehind::before_read`]). Calls that change the file in another way also keep new data out until they
+//! This client's own calls write it first too ([`WriteBehind::settle`]), except for reads
+//! (`reading`). Calls that change the file in another way also keep new data out until they
 //! end ([`WriteBehind::pause`]).
 //!
 //! `fsync` and `close` return when the data is at storage. `syncing` has the rules for `fsync`.
@@ -23,17 +23,17 @@
 //! contact and another one has changed the file meanwhile, the data is lost, and reported in the same way.
 
 mod extents;
+mod reading;
 mod syncing;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use ministry_transport::trace::{self, Origin, Stage};
 use ministry_types::limits::{BACKLOG_AGE_MAX, UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX};
-use ministry_types::{Attributes, FsError, InodeId, Timestamp};
+use ministry_types::{Attributes, FsError, InodeId, Timestamp, mutant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -44,6 +44,7 @@ use self::syncing::SyncState;
 use crate::files::open_files::FileHandle;
 use crate::files::term::{AloneSince, Term};
 
+pub(crate) use self::reading::Overlay;
 pub(crate) use self::syncing::Unsynced;
 
 /// How long data waits for more.
@@ -52,6 +53,8 @@ const DELAY: Duration = Duration::from_millis(20);
 const ENOUGH_BYTES: usize = 1 << 20;
 /// The same for data in this many places.
 const ENOUGH_PARTS: usize = 256;
+/// A stream is flushed in parts of this size. Their reports take a round trip each.
+const STREAM_BYTES: usize = UNWRITTEN_BYTES_PER_FILE_MAX / 4;
 /// Maximum number of places in one file with data that waits.
 const PARTS_PER_FILE_MAX: usize = 1024;
 /// Files without new data for this long are forgotten.
@@ -71,6 +74,8 @@ pub(crate) struct WriteBehind {
 #[derive(Debug, Default)]
 struct Inner {
     files: BTreeMap<InodeId, Kept>,
+    /// Flushes that the task that writes has not taken yet.
+    begun: Vec<Sending>,
     /// Number of calls that keep new data out, for each file.
     pauses: BTreeMap<InodeId, u32>,
     /// Number of the newest write.
@@ -81,6 +86,8 @@ struct Inner {
 
 #[derive(Debug)]
 struct Kept {
+    /// Differs after each pause.
+    id: u64,
     /// Since when the client has had the file for itself.
     alone: AloneSince,
     /// The newest term in which it has.
@@ -102,37 +109,55 @@ struct Kept {
     /// Numbers of the newest write here and at storage.
     newest: u64,
     written: u64,
-    /// Size of the data that is being written.
-    sending: usize,
-    /// When the oldest of it came.
-    sending_since: Instant,
-    /// Its places.
-    sending_places: Vec<Range<u64>>,
+    /// The data that is being written, the oldest first.
+    flushes: VecDeque<UnderWay>,
     /// A read has not waited for the data.
     was_passed: bool,
     /// Somebody waits for the data.
     is_urgent: bool,
     /// Storage has rejected data. Further writes wait for its answer.
-    has_failed: bool,
+    failure: Option<FsError>,
     sync: SyncState,
 }
 
+#[derive(Debug)]
+struct UnderWay {
+    data: Vec<(u64, Bytes)>,
+    bytes: usize,
+    /// When the oldest of it came.
+    since: Instant,
+    newest: u64,
+}
+
 impl Kept {
+    /// Returns whether a flush can begin. It overlaps earlier ones only in a stream.
+    fn may_flush(&self) -> bool {
+        let Some(last) = self.flushes.back() else { return true };
+        let continues = matches!(&last.data[..], [(offset, part)] if self.data.only_start() == Some(offset + part.len() as u64));
+        continues
+            && self.data.bytes() >= STREAM_BYTES
+            && self.failure.is_none()
+            && !mutant!("flushes-never-overlap")
+    }
+
+    fn begin_flush(&mut self, handle: FileHandle) -> Sending {
+        let bytes = self.data.bytes();
+        let follows = self.flushes.back().map(|last| last.newest);
+        self.is_urgent = false;
+        let (term, ctime, newest) = (self.alone.0, self.ctime, self.newest);
+        let data = self.data.take();
+        self.flushes.push_back(UnderWay { data: data.clone(), bytes, since: self.since, newest });
+        let (origin, is_for_sync) = (self.origin, std::mem::take(&mut self.sync.is_wanted));
+        Sending { handle, origin, term, ctime, data, bytes, newest, is_for_sync, follows }
+    }
+
     /// Returns whether a further write must wait.
     fn is_full(&self, now: Instant) -> bool {
-        let bytes = self.data.bytes() + self.sending;
-        let oldest = if self.sending > 0 { self.sending_since } else { self.since };
+        let bytes = self.data.bytes() + self.flushes.iter().map(|of| of.bytes).sum::<usize>();
+        let oldest = self.flushes.front().map_or(self.since, |of| of.since);
         bytes >= UNWRITTEN_BYTES_PER_FILE_MAX
             || self.data.parts() >= PARTS_PER_FILE_MAX
             || (bytes > 0 && now >= oldest + BACKLOG_AGE_MAX)
-    }
-
-    /// Returns whether the data changes the result of a read of these bytes.
-    fn affects(&self, bytes: &Range<u64>) -> bool {
-        let overlaps = |place: &Range<u64>| place.start < bytes.end && bytes.start < place.end;
-        bytes.end > self.written_size
-            || self.data.overlaps(bytes)
-            || self.sending_places.iter().any(overlaps)
     }
 }
 
@@ -159,6 +184,8 @@ pub(crate) struct Sending {
     newest: u64,
     /// An `fsync` waits for it.
     pub is_for_sync: bool,
+    /// The newest write of a flush that was under way. This one must be reported, and end, after that.
+    pub follows: Option<u64>,
 }
 
 /// The result of writing kept data.
@@ -217,6 +244,7 @@ impl WriteBehind {
         inner.newest += 1;
         let (now, newest) = (Instant::now(), inner.newest);
         inner.files.entry(attributes.inode).or_insert_with(|| Kept {
+            id: newest,
             alone,
             term: alone.0,
             size: attributes.size,
@@ -229,24 +257,22 @@ impl WriteBehind {
             used: now,
             newest,
             written: newest,
-            sending: 0,
-            sending_since: now,
-            sending_places: Vec::new(),
+            flushes: VecDeque::new(),
             was_passed: false,
             is_urgent: false,
-            has_failed: false,
+            failure: None,
             sync: SyncState::new(&attributes.layout, newest),
         });
         // Forgets it when it is idle.
         self.due.notify_one();
     }
 
-    /// Keeps a write, at the end of the file without an offset. `alone`: returns since when the client has the file
-    /// for itself, if it does at this moment.
-    pub fn keep(
+    /// Keeps a write. `place` returns its offset in a file of the present size, or declines it. `alone`: returns since when the
+    /// client has the file for itself, if it does at this moment.
+    pub fn keep_at(
         &self,
         handle: &FileHandle,
-        offset: Option<u64>,
+        place: impl Fn(u64) -> Option<u64>,
         data: &[u8],
         alone: impl Fn() -> Option<AloneSince>,
     ) -> Keeping {
@@ -258,9 +284,10 @@ impl WriteBehind {
         }
         let Some(file) = inner.files.get_mut(&inode) else { return Keeping::No };
         // Checked while this is locked, so that `kept_of` finds the data if others want to use the file.
-        if file.has_failed || alone() != Some(file.alone) {
+        if file.failure.is_some() || alone() != Some(file.alone) {
             return Keeping::No;
         }
+        let Some(offset) = place(file.size) else { return Keeping::No };
         let now = Instant::now();
         if file.is_full(now) || inner.bytes >= UNWRITTEN_BYTES_MAX {
             return Keeping::Full;
@@ -270,14 +297,17 @@ impl WriteBehind {
             self.due.notify_one();
         }
         trace::current().continues_as(file.origin);
-        let offset = offset.unwrap_or(file.size);
         inner.bytes += file.data.insert(offset, data);
         file.size = file.size.max(offset + data.len() as u64);
         inner.newest += 1;
         (file.newest, file.used) = (inner.newest, now);
         file.handle = Some(handle.clone());
         let is_enough = file.data.bytes() >= ENOUGH_BYTES || file.data.parts() >= ENOUGH_PARTS;
-        if is_enough && file.sending == 0 {
+        if is_enough && file.may_flush() {
+            // At once, or a fast writer would fill the whole bound with one flush.
+            if file.data.parts() == 1 && file.data.bytes() >= STREAM_BYTES {
+                inner.begun.push(file.begin_flush(handle.clone()));
+            }
             self.due.notify_one();
         }
         metrics::gauge!("ministry_client_unwritten_bytes").set(inner.bytes as f64);
@@ -351,6 +381,19 @@ impl WriteBehind {
         self.wait_for(inode, |file| file.written >= number).await;
     }
 
+    /// Waits for the flushes before this one. Returns the ctime after them. It shares their timeout, so that an outage
+    /// does not cost one for each. Cancel safe.
+    pub async fn await_turn(&self, sending: &Sending) -> Result<Timestamp, FsError> {
+        let (inode, Some(earlier)) = (sending.handle.inode(), sending.follows) else {
+            return Ok(sending.ctime);
+        };
+        self.until_written(inode, earlier).await;
+        match self.inner.lock().files.get(&inode) {
+            Some(Kept { failure: Some(FsError::TimedOut), .. }) => Err(FsError::TimedOut),
+            file => Ok(file.map_or(sending.ctime, |file| file.ctime)),
+        }
+    }
+
     /// Makes the data of a file due. Returns the number of its newest write, if storage does not have that.
     fn hurry(&self, inode: InodeId, is_for_sync: bool) -> Option<u64> {
         let mut inner = self.is_on.then(|| self.inner.lock())?;
@@ -373,24 +416,6 @@ impl WriteBehind {
             let _waiting = trace::waiting(Stage::WriteBehind);
             progress.await;
         }
-    }
-
-    /// Writes the data of a file if a read of these bytes depends on it. Returns whether this is the first read that
-    /// passes kept data: the minister does not know that the file has changed since its access time.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe.
-    pub async fn before_read(&self, inode: InodeId, bytes: &Range<u64>) -> bool {
-        match self.inner.lock().files.get_mut(&inode).filter(|file| file.written < file.newest) {
-            None => return false,
-            Some(file) if !file.affects(bytes) => {
-                return !std::mem::replace(&mut file.was_passed, true);
-            }
-            Some(_) => {}
-        }
-        self.settle(inode).await;
-        false
     }
 
     /// Writes all data.
@@ -432,11 +457,11 @@ impl WriteBehind {
     pub fn next(&self) -> (Vec<Sending>, Option<Instant>) {
         let mut inner = self.inner.lock();
         let now = Instant::now();
-        let (mut due, mut wake) = (Vec::new(), None::<Instant>);
+        let (mut due, mut wake) = (std::mem::take(&mut inner.begun), None::<Instant>);
         let mut later = |at: Instant| wake = Some(wake.map_or(at, |wake| wake.min(at)));
         inner.files.retain(|_, file| {
             let bytes = file.data.bytes();
-            if file.sending > 0 {
+            if !file.may_flush() {
                 return true;
             }
             let Some(handle) = file.handle.clone().filter(|_| bytes > 0) else {
@@ -448,13 +473,7 @@ impl WriteBehind {
                 later(file.since + DELAY);
                 return true;
             }
-            (file.sending, file.sending_since, file.is_urgent) = (bytes, file.since, false);
-            let (term, ctime, newest) = (file.alone.0, file.ctime, file.newest);
-            let data = file.data.take();
-            let places = data.iter().map(|(offset, part)| *offset..offset + part.len() as u64);
-            file.sending_places = places.collect();
-            let (origin, is_for_sync) = (file.origin, std::mem::take(&mut file.sync.is_wanted));
-            due.push(Sending { handle, origin, term, ctime, data, bytes, newest, is_for_sync });
+            due.push(file.begin_flush(handle));
             true
         });
         (due, wake)
@@ -465,16 +484,17 @@ impl WriteBehind {
         let mut inner = self.inner.lock();
         inner.bytes -= sending.bytes;
         if let Some(file) = inner.files.get_mut(&sending.handle.inode()) {
-            file.sending = 0;
+            file.flushes.retain(|flush| flush.newest != sending.newest);
             let is_synced = result.as_ref().is_ok_and(|sent| sent.is_synced);
-            file.sync.written(&file.sending_places, sending.newest, is_synced);
-            file.sending_places.clear();
+            let places =
+                sending.data.iter().map(|(offset, part)| *offset..offset + part.len() as u64);
+            file.sync.written(&Vec::from_iter(places), sending.newest, is_synced);
             file.written = sending.newest;
             match result {
                 Ok(Sent { attributes, .. }) => {
                     (file.ctime, file.written_size) = (attributes.ctime, attributes.size)
                 }
-                Err(_) => file.has_failed = true,
+                Err(error) => file.failure = Some(*error),
             }
             if file.data.bytes() == 0 {
                 file.handle = None;

@@ -21,6 +21,12 @@ impl CapabilityFetcher {
 }
 
 impl CapabilitySource for CapabilityFetcher {
+    fn near(&self, inode: InodeId) -> Vec<InodeId> {
+        let session =
+            self.0.get().and_then(Weak::upgrade).and_then(|all| all.open_session_of(inode));
+        session.map(|session| session.cache.chunked_near(inode)).unwrap_or_default()
+    }
+
     fn fetch(&self, inode: InodeId) -> BoxFuture<'_, Result<Capability, FsError>> {
         Box::pin(async move {
             let sessions = self.0.get().and_then(Weak::upgrade).ok_or(FsError::TimedOut)?;

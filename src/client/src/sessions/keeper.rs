@@ -19,7 +19,7 @@ use crate::cluster::session_lease::SessionLeases;
 use crate::files::open_files::OpenTable;
 use crate::pending::write_behind::WriteBehind;
 
-/// Lifetime of a cache, so that access times that are a day old are updated.
+/// An access time that is a day old is due. So the client asks for the time this often, or drops its cache if it cannot.
 const CACHED_FOR: Duration = Duration::from_secs(3600);
 /// Maximum number of confirmations in one keep-alive.
 const CONFIRMATIONS_PER_CALL_MAX: usize = 1024;
@@ -72,7 +72,13 @@ impl Keeper {
             if now.saturating_sub(cached_since) >= CACHED_FOR
                 && let Some(session) = self.session.upgrade()
             {
-                session.drain_cache().await;
+                match self.sessions.upgrade().filter(|_| session.batches_accesses()) {
+                    Some(sessions) => {
+                        sessions.pending.accesses.want_clock(self.ministry);
+                        sessions.report_accesses_soon();
+                    }
+                    None => session.drain_cache().await,
+                }
                 cached_since = now;
             }
             // The minister names a bounded number of removed files at a time.

@@ -9,6 +9,7 @@
 //! A session id is used for one session only. If a minister no longer knows the session, the next call
 //! opens a new one with a new id, which inherits what is left (`succession`).
 
+mod access_reports;
 pub(crate) mod batcher;
 mod by_inode;
 pub(crate) mod capabilities;
@@ -252,6 +253,7 @@ impl Sessions {
             for session in self.all() {
                 session.journal.flush().await;
             }
+            self.report_accesses().await;
             for ministry in self.pending.unlogged.ministries() {
                 // Under a new session if the old one has ended.
                 while let Some(session) = self.get(ministry).await {

@@ -9,17 +9,19 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ministry_types::capabilities::Capability;
-use ministry_types::limits::CAPABILITY_LIFETIME;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, CAPABILITY_LIFETIME};
 use ministry_types::shadows::Shadow;
 use ministry_types::{FsError, InodeId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataRequest};
 use ministry_wire::data_needs::DataNeed;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// Age from which a capability is replaced. The rest of its lifetime covers the difference between clocks.
 const RENEWAL_AGE: Duration = Duration::from_secs(CAPABILITY_LIFETIME.as_secs() / 3 * 2);
 
+/// Capabilities that are being fetched before their use.
+const PREFETCHES_MAX: usize = 16;
 /// Files in each of the two generations of the cache.
 const GENERATION_FILES: usize = 8192;
 
@@ -27,6 +29,11 @@ const GENERATION_FILES: usize = 8192;
 pub trait CapabilitySource: std::fmt::Debug + Send + Sync {
     /// Retries until the minister of the file answers.
     fn fetch(&self, inode: InodeId) -> BoxFuture<'_, Result<Capability, FsError>>;
+
+    /// Returns files that programs often read together with this one, the likeliest first.
+    fn near(&self, _inode: InodeId) -> Vec<InodeId> {
+        Vec::new()
+    }
 }
 
 /// Why a request gets no capability.
@@ -46,6 +53,7 @@ type Slot = Arc<tokio::sync::Mutex<Option<(Capability, Instant)>>>;
 pub(super) struct Capabilities {
     source: Arc<dyn CapabilitySource>,
     are_needed: AtomicBool,
+    prefetches: Arc<tokio::sync::Semaphore>,
     /// The files that were used lately, and those before.
     generations: Mutex<[BTreeMap<InodeId, Slot>; 2]>,
 }
@@ -56,7 +64,13 @@ fn newest(marks: &[TruncateMark]) -> u64 {
 
 impl Capabilities {
     pub fn new(source: Arc<dyn CapabilitySource>) -> Capabilities {
-        Capabilities { source, are_needed: AtomicBool::new(false), generations: Mutex::default() }
+        let prefetches = Arc::new(tokio::sync::Semaphore::new(PREFETCHES_MAX));
+        Capabilities {
+            source,
+            prefetches,
+            are_needed: AtomicBool::new(false),
+            generations: Mutex::default(),
+        }
     }
 
     pub fn are_needed(&self) -> bool {
@@ -116,11 +130,37 @@ impl Capabilities {
         {
             return Ok(held.clone());
         }
+        if slot.is_none() && !need.is_write && !mutant!("no-capability-is-prefetched") {
+            self.prefetch(need.inode);
+        }
         let since = Instant::now();
         let capability = self.source.fetch(need.inode).await?;
         metrics::counter!("ministry_client_capabilities_total").increment(1);
         *slot = Some((capability.clone(), since));
         Ok(capability)
+    }
+
+    /// Begins to fetch the capabilities of files near one: four for each that has been needed or fetched there.
+    fn prefetch(&self, inode: InodeId) {
+        let is_known =
+            |file: &InodeId| self.generations.lock().iter().any(|files| files.contains_key(file));
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            self.source.near(inode).into_iter().partition(is_known);
+        for file in unknown.into_iter().take(4 * known.len()) {
+            let Ok(permit) = Arc::clone(&self.prefetches).try_acquire_owned() else { return };
+            let (Ok(mut slot), source) =
+                (self.slot(file).try_lock_owned(), Arc::clone(&self.source))
+            else {
+                continue;
+            };
+            tokio::spawn(async move {
+                let (_permit, since) = (permit, Instant::now());
+                if let Ok(Ok(capability)) = timeout(ATTEMPT_TIMEOUT, source.fetch(file)).await {
+                    metrics::counter!("ministry_client_capabilities_total").increment(1);
+                    *slot = Some((capability, since));
+                }
+            });
+        }
     }
 
     fn slot(&self, inode: InodeId) -> Slot {
@@ -129,5 +169,39 @@ impl Capabilities {
             *older = std::mem::take(recent);
         }
         Arc::clone(recent.entry(inode).or_insert_with(|| older.remove(&inode).unwrap_or_default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ministry_types::capabilities::DataAccess;
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct Distant;
+
+    impl CapabilitySource for Distant {
+        fn fetch(&self, inode: InodeId) -> BoxFuture<'_, Result<Capability, FsError>> {
+            Box::pin(async move {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                let (grant_version, expires, tag) = Default::default();
+                Ok(Capability { inode, access: DataAccess::Write, grant_version, expires, tag })
+            })
+        }
+
+        fn near(&self, inode: InodeId) -> Vec<InodeId> {
+            (0..200).map(InodeId).filter(|other| *other != inode).collect()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_of_many_files_waits_for_few_capabilities() {
+        let (capabilities, began) = (Capabilities::new(Arc::new(Distant)), Instant::now());
+        for inode in (0..200).map(|turn| InodeId(turn * 77 % 200)) {
+            let need = DataNeed { inode, is_write: false, truncates: &mut Vec::new() };
+            assert_eq!(capabilities.get(&need).await.unwrap().inode, inode);
+        }
+        assert!(began.elapsed() <= Duration::from_secs(3), "{:?}", began.elapsed());
     }
 }

@@ -216,6 +216,20 @@ pub enum Answer {
     Volume(crate::volumes::VolumeId),
 }
 
+impl Answer {
+    /// Returns all attributes in it.
+    pub fn attributes_mut(&mut self) -> impl Iterator<Item = &mut Attributes> {
+        let (one, listed): (_, &mut [Entry]) = match self {
+            Answer::Attributes(of)
+            | Answer::Content { attributes: of, .. }
+            | Answer::Entry { attributes: Some(of), .. } => (Some(of), &mut []),
+            Answer::Listing { entries, .. } => (None, entries),
+            _ => (None, &mut []),
+        };
+        one.into_iter().chain(listed.iter_mut().filter_map(|entry| entry.attributes.as_mut()))
+    }
+}
+
 /// The result of a query.
 pub type QueryResult = Result<Answer, FsError>;
 

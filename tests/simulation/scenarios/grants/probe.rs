@@ -19,9 +19,10 @@ use ministry_types::{
 };
 use ministry_wire::feed::WatchRequest;
 use ministry_wire::minister::{
-    AwaitLockRequest, ChangeRequest, JournalRequest, KeepAliveRequest, LeasesRequest,
-    MinistryClient, OwnRequest, QueryReply, QueryRequest, RecallsRequest, ReclaimRequest, Refusal,
-    ReignId, RequestId, TenureRequest, UnloggedWrite, WriteRightsRequest,
+    AccessesRequest, AwaitLockRequest, CachedAccess, ChangeRequest, JournalRequest,
+    KeepAliveRequest, LeasesRequest, MinistryClient, OwnRequest, QueryReply, QueryRequest,
+    RecallsRequest, ReclaimRequest, Refusal, ReignId, RequestId, TenureRequest, UnloggedWrite,
+    WriteRightsRequest,
 };
 use ministry_wire::snapshots::SnapshotQuery;
 use ministry_wire::usage::{QuotaRequest, TotalsRequest};
@@ -246,6 +247,15 @@ impl Probe {
                 let query = SnapshotQuery::List(volume.root());
                 let list = self.ask(call!(snapshot(ministry, query), |reply| reply)).await;
                 list.and_then(|list| list.map(drop).or(Err(FsError::PermissionDenied)))
+            }
+            "Accesses" => {
+                let accesses = vec![CachedAccess {
+                    inode,
+                    time: Default::default(),
+                    seen: Default::default(),
+                }];
+                let request = AccessesRequest { ministry, session, accesses };
+                self.ask(call!(accesses(request))).await
             }
             "Own" => {
                 let request =

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use ministry_namespace::Namespace;
+use ministry_namespace::{Covered, Namespace};
 use ministry_transport::Peers;
 use ministry_types::leases::Prefetch;
-use ministry_types::operations::{AccessTimes, Query};
+use ministry_types::operations::{AccessTimes, Answer, Query};
 use ministry_types::routing::Routing;
 use ministry_types::{Caller, FsError, InodeId};
 use ministry_wire::minister::MinistryRequest;
@@ -103,6 +103,27 @@ impl Sweeper {
         expect("root", root.journal(&[operation("Put", at, at)]).await, DENIED);
         expect("root", root.call("Watch", at).await, Some(DENIED));
         ask(&root, query("Lookup", at), DENIED).await;
+        // Only root may read the file, so no prefetch brings its content.
+        let mut request = root.query_request(
+            Query::Parent { inode: at.file },
+            Some(Prefetch { listed: 1, ..Prefetch::default() }),
+        );
+        request.caller = user;
+        let Ok(Answer::Parent { parent, name }) = root.query(&request).await?.result else {
+            panic!("the file has no name")
+        };
+        request.query = Query::Lookup { parent, name };
+        let namespace = Namespace::new(request.ministry.0, request.ministry);
+        // After a recall, the second query gets the lease.
+        for _ in 0..2 {
+            let mut records =
+                root.query(&request).await?.leases.into_iter().flat_map(|of| of.records.records);
+            expect(
+                "leased content",
+                records.any(|(key, _)| namespace.lease_of(&key) == Some(Covered::Part(at.file))),
+                false,
+            );
+        }
         root.close().await
     }
 

@@ -246,18 +246,23 @@ impl UnloggedTable {
 
     /// Records the access time of an object. Skipped while a change is in progress, because it is
     /// not worth a wait, and if many files were read, because writes need the space. Settling is no change.
-    pub fn access(&self, inode: InodeId, now: Timestamp) {
+    /// Returns whether it is recorded.
+    pub fn access(&self, inode: InodeId, now: Timestamp) -> bool {
         let mut inner = self.inner.lock();
         if inner.is_changing(inode) || inner.unlogged.size() >= ACCESSED_FILES_MAX {
-            return;
+            return false;
         }
         let unlogged = match inner.unlogged.get(&inode) {
+            Some(unlogged) if unlogged.atime.is_some_and(|newer| newer.since > now) => {
+                return false;
+            }
             Some(unlogged) => (**unlogged).clone().read(now),
             None => Unlogged::access(inode, now),
         };
         inner.put(unlogged);
         drop(inner);
         self.dirty.notify_one();
+        true
     }
 
     /// Has the access times settled with the next writes. Until then, no clerk can answer about their inodes.

@@ -42,7 +42,8 @@ fn a_read_adds_nothing_if_the_lease_has_ended_or_this_client_has_written_meanwhi
 
     let reading = cache.begin_fill(FILE, 0, &(0..3)).unwrap();
     let change = cache.begin_change(FILE, 0..1);
-    assert!(cache.begin_fill(FILE, 0, &(0..3)).is_none());
+    fill(&cache, 0, 3, 1);
+    assert_eq!(read(&cache, 0..1), None, "storage may have had either byte");
     drop(change);
     assert_eq!(cache.fill(reading, 0, &data), Some(false), "the lease was held");
     assert_eq!(read(&cache, 0..3), None);
@@ -53,7 +54,7 @@ fn written_bytes_are_cached_with_those_around_them() {
     let cache = cache();
     fill(&cache, 0, 10, 1);
     let mut change = cache.begin_change(FILE, 4..6);
-    assert_eq!(read(&cache, 0..1), None);
+    assert_eq!((read(&cache, 3..4), read(&cache, 3..5)), (Some(vec![1]), None));
     change.written(0, 4, &Bytes::from_static(&[9, 9]));
     drop(change);
     assert_eq!(read(&cache, 2..8), Some(vec![1, 1, 9, 9, 1, 1]));
@@ -77,7 +78,13 @@ fn a_write_restores_no_bytes_that_a_concurrent_one_has_changed() {
     drop(second);
     first.written(0, 0, &Bytes::from_static(&[8, 8]));
     drop(first);
-    assert_eq!(read(&cache, 4..6), None);
+    assert_eq!(read(&cache, 0..6), Some(vec![8, 8, 1, 1, 9, 9]));
+
+    let racing = [(0, cache.begin_change(FILE, 0..2)), (1, cache.begin_change(FILE, 1..3))];
+    for (offset, mut change) in racing.into_iter().rev() {
+        change.written(0, offset, &Bytes::from(vec![offset as u8; 2]));
+    }
+    assert_eq!(read(&cache, 1..2), None);
 }
 
 #[test]
@@ -98,11 +105,12 @@ fn the_blocks_leave_that_were_not_used_for_the_longest_time() {
 fn a_read_adds_its_blocks_while_this_client_changes_others() {
     let cache = cache();
     let (data, elsewhere) = (Bytes::from_static(b"old"), CACHE_BLOCK..CACHE_BLOCK + 1);
-    let _before = cache.begin_change(FILE, elsewhere.clone());
+    let before = cache.begin_change(FILE, elsewhere.clone());
     let reading = cache.begin_fill(FILE, 0, &(0..3)).unwrap();
-    let _meanwhile = cache.begin_change(FILE, elsewhere.clone());
+    let meanwhile = cache.begin_change(FILE, elsewhere.clone());
     assert_eq!(cache.fill(reading, 0, &data), Some(true));
 
+    drop((before, meanwhile));
     drop(cache.begin_change(FILE, 0..1));
     for _ in 0..RECENT_CHANGES_MAX {
         drop(cache.begin_change(FILE, elsewhere.clone()));

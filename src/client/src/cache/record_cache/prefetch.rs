@@ -7,11 +7,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ministry_types::leases::Prefetch;
-use ministry_types::limits::LISTING_ENTRIES_MAX;
+use ministry_types::limits::{INODE_BLOCK, LISTING_ENTRIES_MAX};
 use ministry_types::operations::Query;
-use ministry_types::{FileKind, InodeId, mutant};
+use ministry_types::{Attributes, FileKind, InodeId, Layout, mutant};
+use tokio::time::Instant;
 
-use super::{Inner, RecordCache, View};
+use super::{Cached, Inner, RecordCache, View};
 
 /// Objects that the first miss in a directory brings. Also the growth while lookups follow the order of the listing.
 const FIRST_WINDOW: usize = 8;
@@ -23,8 +24,8 @@ const MISSES_BEFORE_NAMES: u64 = 4;
 const NAMES_PER_MISS: u64 = 256;
 /// Room in the cache that each prefetched name and object needs, so that they do not displace each other.
 const ROOM_BYTES: usize = 512;
-/// Listings that bring attributes, before the next ones show whether programs still want them.
-const LISTINGS_BETWEEN_PROBES: u32 = 32;
+/// Small files that a read brings at most.
+const CONTENTS_MAX: usize = 32;
 
 /// The lookups in one directory that the cache could not answer.
 #[derive(Debug, Default, Clone, Copy)]
@@ -38,62 +39,129 @@ pub(super) struct Misses {
     has_missed_file: bool,
 }
 
-/// Whether programs look up the files that they list.
-#[derive(Debug, Default)]
-pub(super) struct ListingUse {
-    /// Rises by two with each directory in which they do, and falls by one with each plain listing.
-    score: u32,
-    listings_left: u32,
-}
-
-impl ListingUse {
-    fn note_lookups(&mut self) {
-        self.score += 2;
-        if self.score > 2 {
-            (self.score, self.listings_left) = (2, LISTINGS_BETWEEN_PROBES);
-        }
-    }
-
-    /// Records a listing. Returns whether it brings attributes.
-    fn note_listing(&mut self) -> bool {
-        let is_wanted = self.listings_left > 0;
-        match is_wanted {
-            true => self.listings_left -= 1,
-            false => self.score = self.score.saturating_sub(1),
-        }
-        is_wanted
-    }
-}
-
 impl RecordCache {
     /// Records that a query is sent, and returns what it should bring. `is_remote` selects the inodes of other ministries.
     pub fn prefetch(&self, query: &Query, is_remote: impl Fn(InodeId) -> bool) -> Option<Prefetch> {
         if !self.is_on || mutant!("nothing-is-prefetched") {
             return None;
         }
-        match query {
-            Query::List { after: 0, attributes: false, .. } => {
-                let mut inner = self.inner.lock();
+        let inner = &mut *self.inner.write();
+        let has_room = inner.habits.note_miss();
+        let wanted = match query {
+            Query::List { inode, after: 0, attributes: false, .. } => {
                 let listed = SCATTERED_WINDOW.min(inner.size() / ROOM_BYTES) as u32;
-                inner.listing_use.note_listing().then(|| Prefetch { listed, ..Prefetch::default() })
+                let is_large = inner.size() / ROOM_BYTES >= 4 * LISTING_ENTRIES_MAX
+                    && !mutant!("no-tree-is-prefetched");
+                let trees = self
+                    .trees(inner, *inode, is_remote)
+                    .filter(|_| has_room && is_large && inner.habits.note_descent(Instant::now()));
+                let listed = if inner.habits.lookups.note_query() { listed } else { 0 };
+                Prefetch { listed, objects: trees.unwrap_or_default(), names_from: None }
             }
-            Query::Lookup { parent, name } => {
-                let mut inner = self.inner.lock();
-                let directory = inner.inodes.get(parent).filter(|cached| cached.changes == 0)?;
-                let before = directory.more.as_ref()?.misses;
-                let mut misses = before;
-                let wanted = match self.rules.find(&View::new(&self.rules, &inner), *parent, name) {
-                    Ok(found) => self.objects(&inner, *parent, found?.0, &mut misses, is_remote),
-                    Err(_) => self.names(&inner, *parent, &mut misses),
-                };
-                if misses.has_missed_file && !before.has_missed_file {
-                    inner.listing_use.note_lookups();
-                }
-                inner.inodes.get_mut(parent)?.more.as_mut()?.misses = misses;
-                wanted
-            }
-            _ => None,
+            Query::Lookup { parent, name } => Prefetch {
+                listed: inner.habits.reads.note_query().into(),
+                ..self.siblings(inner, (*parent, name), has_room, is_remote).unwrap_or_default()
+            },
+            Query::Read { inode, .. } if !mutant!("no-content-is-prefetched") => Prefetch {
+                objects: self.contents(inner, *inode).filter(|_| has_room)?,
+                ..Prefetch::default()
+            },
+            _ => return None,
+        };
+        (wanted != Prefetch::default()).then_some(wanted)
+    }
+
+    /// Chooses names or objects of the directory of a lookup.
+    fn siblings(
+        &self,
+        inner: &mut Inner,
+        (parent, name): (InodeId, &[u8]),
+        has_room: bool,
+        is_remote: impl Fn(InodeId) -> bool,
+    ) -> Option<Prefetch> {
+        let directory = inner.inodes.get(&parent).filter(|cached| cached.changes == 0)?;
+        let before = directory.more.as_ref()?.misses;
+        let mut misses = before;
+        let wanted = match self.rules.find(&View::new(&self.rules, inner), parent, name) {
+            Ok(found) => self.objects(inner, (parent, found?.0), &mut misses, has_room, is_remote),
+            Err(_) => self.names(inner, parent, &mut misses),
+        };
+        if misses.has_missed_file && !before.has_missed_file {
+            inner.habits.lookups.note_sequel();
         }
+        inner.inodes.get_mut(&parent)?.more.as_mut()?.misses = misses;
+        wanted
+    }
+
+    /// Chooses a listed directory, and the unlisted ones that follow it in its parent. `None`: that was not listed.
+    fn trees(
+        &self,
+        inner: &Inner,
+        directory: InodeId,
+        is_remote: impl Fn(InodeId) -> bool,
+    ) -> Option<Vec<InodeId>> {
+        let is_listed = |inode| {
+            let (first, _) = self.rules.name_keys(inode);
+            inner
+                .inodes
+                .get(&inode)
+                .and_then(Cached::parts)
+                .is_some_and(|parts| parts.known_until(&first) != first)
+        };
+        let view = View::new(&self.rules, inner);
+        let (parent, cookie) = self.rules.place_of(&view, directory).ok()??;
+        let (mut trees, mut visited) = (vec![directory], 0);
+        let visit = |_, inode, kind| {
+            trees.extend(
+                (kind == FileKind::Directory && !is_listed(inode) && !is_remote(inode))
+                    .then_some(inode),
+            );
+            visited += 1;
+            if trees.len() < SCATTERED_WINDOW && visited < LISTING_ENTRIES_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        };
+        // It fails where the known names end.
+        drop(self.rules.visit_children(&view, parent, cookie + 1, visit));
+        (is_listed(parent) && !is_listed(directory)).then_some(trees)
+    }
+
+    /// Chooses small files near one whose content is missing: twice as many as are known there.
+    fn contents(&self, inner: &mut Inner, file: InodeId) -> Option<Vec<InodeId>> {
+        let has_parts =
+            |inner: &Inner, inode| inner.inodes.get(&inode).and_then(Cached::parts).is_some();
+        let is_small = |of: &Attributes| of.layout == Layout::Inline && of.size > 0;
+        self.cached_attributes(inner, file).filter(|of| is_small(of) && !has_parts(inner, file))?;
+        inner.habits.reads.note_sequel();
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            neighbours(file).partition(|inode| has_parts(inner, *inode));
+        let count =
+            2 * known.len() + if inner.habits.reads.is_expected() { FIRST_WINDOW } else { 0 };
+        let small = unknown
+            .into_iter()
+            .filter(|inode| self.cached_attributes(inner, *inode).is_some_and(|of| is_small(&of)));
+        Some(
+            small
+                .take(count.min(CONTENTS_MAX).min(inner.size() / ROOM_BYTES / SCATTERED_WINDOW))
+                .collect(),
+        )
+    }
+
+    /// Returns the cached files in chunks that were created near this one.
+    pub fn chunked_near(&self, file: InodeId) -> Vec<InodeId> {
+        let inner = self.inner.read();
+        neighbours(file)
+            .filter(|inode| {
+                self.cached_attributes(&inner, *inode).is_some_and(|of| of.layout.is_chunked())
+            })
+            .collect()
+    }
+
+    /// This does not count as a use.
+    fn cached_attributes(&self, inner: &Inner, inode: InodeId) -> Option<Attributes> {
+        self.rules.attributes_in(inode, inner.inodes.get(&inode)?.inode.as_ref()?).ok()
     }
 
     /// Chooses the next unknown names.
@@ -114,16 +182,17 @@ impl RecordCache {
     fn objects(
         &self,
         inner: &Inner,
-        directory: InodeId,
-        missed: u64,
+        (directory, missed): (InodeId, u64),
         misses: &mut Misses,
+        has_room: bool,
         is_remote: impl Fn(InodeId) -> bool,
     ) -> Option<Prefetch> {
         if std::mem::replace(&mut misses.last, missed) == missed {
             return None;
         }
         misses.window = match missed == misses.next {
-            true => (misses.window * FIRST_WINDOW).min(LISTING_ENTRIES_MAX),
+            true => (misses.window * FIRST_WINDOW).clamp(1, LISTING_ENTRIES_MAX),
+            false if !has_room => 0,
             false => (misses.window * 2).clamp(FIRST_WINDOW, SCATTERED_WINDOW),
         };
         let window = misses.window.min(inner.size() / ROOM_BYTES);
@@ -144,10 +213,20 @@ impl RecordCache {
                 objects.push(inode);
             }
             visited += 1;
-            if visited > 4 * window { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if visited > 4 * window.max(1) {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         };
         // It fails where the known names end.
         drop(self.rules.visit_children(&View::new(&self.rules, inner), directory, missed, visit));
         (!objects.is_empty()).then(|| Prefetch { objects, ..Prefetch::default() })
     }
+}
+
+/// Returns the other numbers of a file's block, which its directory has reserved, the following ones first.
+fn neighbours(InodeId(file): InodeId) -> impl Iterator<Item = InodeId> {
+    let first = file / INODE_BLOCK * INODE_BLOCK;
+    (file + 1..first + INODE_BLOCK).chain(first..file).map(InodeId)
 }

@@ -172,7 +172,7 @@ impl Model {
         read.records.retain(|(key, _)| is_leased(key));
         read.ranges.retain(|range| is_leased(&range.from));
         self.grants += 1;
-        let number = self.cache.inner.lock().number;
+        let number = self.cache.inner.write().number;
         Some(Leases { number, granted: self.grants, records: read, written: Vec::new() })
     }
 
@@ -263,7 +263,7 @@ fn every_cached_answer_is_that_of_the_minister() {
             }
         }
         assert!(model.hits > STEPS / 10, "{} answers came from the cache", model.hits);
-        let inner = model.cache.inner.lock();
+        let inner = model.cache.inner.write();
         assert!(inner.inodes.values().all(|cached| cached.changes == 0));
         let bytes: usize = inner.inodes.values().map(|cached| cached.bytes).sum();
         assert_eq!(inner.bytes, bytes);
@@ -424,8 +424,8 @@ fn the_caches_of_all_sessions_share_one_size() {
     read.records.iter_mut().for_each(|(_, value)| *value = Some(vec![0; 8 << 10].into()));
     let (leases, cache) = (model.leases(read), &model.cache);
     cache.add(REIGN, leases, cache.ask().1);
-    cache.trim(cache.data().size());
+    cache.trim(cache.data().size_for_records());
     assert_eq!(cache.inode_count(), 100);
-    cache.trim(3 * cache.data().size() / 2);
+    cache.trim(3 * cache.data().size_for_records() / 2);
     assert!((45..=66).contains(&cache.inode_count()), "{} stay", cache.inode_count());
 }

@@ -14,6 +14,7 @@
 //! A read that begins after another client's write has returned sees that write. Bytes beyond the
 //! end of the file are never returned, whatever storage has there.
 
+mod kept;
 mod regions;
 mod seek;
 
@@ -40,6 +41,9 @@ use crate::pending::write_behind::WriteBehind;
 use crate::sessions::Sessions;
 use crate::storage::data_path::DataFailure;
 use crate::storage::file_data::{FileData, Place, as_fs_error};
+
+/// A read at the start of a file of up to this size fetches all of it. More would slow programs that read only headers.
+const WHOLE_FILE_BYTES: u64 = 256 << 10;
 
 /// A read of chunks, with the layout from certain attributes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,22 +104,40 @@ impl Reader {
         offset: u64,
         length: usize,
     ) -> Result<Vec<Bytes>, FsError> {
-        let wanted = offset..offset.saturating_add(length as u64);
-        let has_changed = self.behind.before_read(handle.inode(), &wanted).await;
-        let access = match self.access_rules.lock().files {
-            _ if handle.flags.no_access_time => AccessTimes::Never,
-            AccessTimes::Relative if has_changed => AccessTimes::Always,
-            rule => rule,
+        if !handle.flags.read && !handle.flags.execute {
+            // The kernel refuses such calls itself, with EBADF.
+            return Err(FsError::Invalid);
+        }
+        let wanted = &(offset..offset.saturating_add(length as u64));
+        let read = |deadline| async move {
+            if let Some(parts) = self.read_kept(handle, wanted, deadline).await? {
+                return Ok(parts);
+            }
+            let has_changed = self.behind.before_read(handle.inode(), wanted).await;
+            self.read_current(
+                handle,
+                offset,
+                length as u64,
+                self.access(handle, has_changed),
+                deadline,
+            )
+            .await
         };
-        let read = |deadline| {
-            let read = self.read_current(handle, offset, length as u64, access, deadline);
-            self.locks.guard(handle.locks(), read)
-        };
-        let parts = timed("read", read).await?;
+        let parts =
+            timed("read", |deadline| self.locks.guard(handle.locks(), read(deadline))).await?;
         let length = parts.iter().map(|part| part.len() as u64).sum();
         self.read_ahead(handle, offset..offset + length);
         metrics::counter!("ministry_client_bytes_total", "direction" => "read").increment(length);
         Ok(parts)
+    }
+
+    /// Returns the rule for one read. `has_changed`: the file has a change that the minister does not know.
+    fn access(&self, handle: &FileHandle, has_changed: bool) -> AccessTimes {
+        match self.access_rules.lock().files {
+            _ if handle.flags.no_access_time => AccessTimes::Never,
+            AccessTimes::Relative if has_changed => AccessTimes::Always,
+            rule => rule,
+        }
     }
 
     /// Begins to read what a program that reads in order will need next.
@@ -150,10 +172,6 @@ impl Reader {
         access: AccessTimes,
         deadline: Instant,
     ) -> Result<Vec<Bytes>, FsError> {
-        if !handle.flags.read && !handle.flags.execute {
-            // The kernel refuses such calls itself, with EBADF.
-            return Err(FsError::Invalid);
-        }
         let (inode, caller) = (handle.inode(), &handle.caller);
         if let Some(attributes) =
             self.leased_region(handle, &(offset..offset.saturating_add(length)), access).await
@@ -186,7 +204,7 @@ impl Reader {
                     if !(may_be_cached && self.is_cached(inode, &guess)) =>
                 {
                     let late_data = self.metadata.late_data();
-                    let reading = self.read_part(inode, &guess, deadline);
+                    let reading = self.read_guessed(handle, &guess, may_be_cached, deadline);
                     let (content, bytes) = tokio::join!(biased; contents, reading);
                     is_early = self.metadata.late_data() != late_data;
                     (content?, (!is_early).then_some((guess, bytes)))
@@ -231,6 +249,24 @@ impl Reader {
             }
             guess = Some(wanted);
         }
+    }
+
+    /// Reads beside a query. If only the access time needs that query, the bytes are cached.
+    async fn read_guessed(
+        &self,
+        handle: &FileHandle,
+        guess: &Part,
+        may_be_cached: bool,
+        deadline: Instant,
+    ) -> Result<Bytes, DataFailure> {
+        let has_bytes =
+            |known: &Attributes| part(known, guess.offset, guess.length).as_ref() == Some(guess);
+        if let Some(known) = handle.file().known().filter(|known| may_be_cached && has_bytes(known))
+            && let Some(parts) = self.read_leased(handle, &known, guess, deadline).await
+        {
+            return Ok(joined(parts));
+        }
+        self.read_part(handle.inode(), guess, deadline).await
     }
 
     fn is_cached(&self, inode: InodeId, Part { offset, length, layout }: &Part) -> bool {
@@ -298,9 +334,17 @@ impl Reader {
             return None;
         }
         let start = range.start / CACHE_BLOCK * CACHE_BLOCK;
-        let end = range.end.next_multiple_of(CACHE_BLOCK).min(attributes.size);
+        let is_whole = range.start == 0
+            && attributes.size <= WHOLE_FILE_BYTES
+            && self.data_cache.allows_all(inode);
+        let end = if is_whole {
+            attributes.size
+        } else {
+            range.end.next_multiple_of(CACHE_BLOCK).min(attributes.size)
+        };
         let part = Part { offset: start, length: end - start, layout: wanted.layout.clone() };
         let fill = self.data_cache.begin_fill(inode, sequence, &(start..end))?;
+        let _announced = ahead.announce(start..end);
         let bytes = self.read_part(inode, &part, deadline).await.ok()?;
         let was_leased = self.data_cache.fill(fill, start, &bytes).is_some();
         let from = (range.start - start) as usize;

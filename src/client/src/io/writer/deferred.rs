@@ -17,8 +17,11 @@ use crate::files::open_files::FileHandle;
 use crate::pending::journal::Here;
 use crate::pending::tenures::Pass;
 use crate::pending::write_behind::{Keeping, WriteBehind};
-use crate::pending::write_rights::needed;
+use crate::pending::write_rights::{WHOLE_FILE, needed};
 use crate::sessions::Sessions;
+
+/// Writing more zeros takes longer than reserving their space.
+const KEPT_GROWTH_MAX: u64 = 256 << 10;
 
 /// Decides whether a write may be deferred, and requests the rights that allow it.
 pub(super) struct DeferredWriter {
@@ -105,15 +108,45 @@ impl DeferredWriter {
         offset: Option<u64>,
         data: &[u8],
     ) -> Result<bool, FsError> {
+        self.keep_at(
+            handle,
+            needed(offset, data.len() as u64),
+            |size| Some(offset.unwrap_or(size)),
+            data,
+        )
+        .await
+    }
+
+    /// Keeps zeros, if the file ends where they begin. A disk image grows in many such steps.
+    pub async fn keep_growth(
+        &self,
+        handle: &FileHandle,
+        bytes: &Range<u64>,
+    ) -> Result<bool, FsError> {
+        if bytes.end - bytes.start > KEPT_GROWTH_MAX {
+            return Ok(false);
+        }
+        let zeros = vec![0; (bytes.end - bytes.start) as usize];
+        self.keep_at(handle, WHOLE_FILE, |size| (size == bytes.start).then_some(size), &zeros).await
+    }
+
+    /// `bytes`: what the client must have for itself.
+    async fn keep_at(
+        &self,
+        handle: &FileHandle,
+        bytes: Range<u64>,
+        place: impl Fn(u64) -> Option<u64> + Copy,
+        data: &[u8],
+    ) -> Result<bool, FsError> {
         let inode = handle.inode();
         if !self.may_keep(handle) {
             return Ok(false);
         }
-        let (began, bytes) = (Instant::now(), needed(offset, data.len() as u64));
+        let began = Instant::now();
         loop {
             let Some(term) = self.sessions.term(inode) else { return Ok(false) };
             let alone = || self.sessions.alone_since(inode, &bytes);
-            match self.behind.keep(handle, offset, data, alone) {
+            match self.behind.keep_at(handle, place, data, alone) {
                 Keeping::Done => handle.file().note_kept(),
                 Keeping::Full if began.elapsed() < OPERATION_TIMEOUT => {
                     self.behind.written().await;

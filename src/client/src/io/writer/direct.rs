@@ -256,6 +256,9 @@ impl DirectWriter {
             let operation = Operation::SetAttributes { inode, set: set.clone() };
             match self.metadata.change(caller, operation).await {
                 Ok(Outcome::Attributes(attributes)) => {
+                    if set.atime.is_some() {
+                        self.sessions.pending.accesses.cancel(inode);
+                    }
                     return Ok(self.metadata.learned(attributes));
                 }
                 Ok(Outcome::NotInline { .. }) => {

@@ -13,17 +13,18 @@
 //! extents that it concerns.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use futures::{StreamExt, stream};
-use ministry_types::limits::LIST_EXTENTS_MAX;
+use futures::{FutureExt, StreamExt, stream};
+use ministry_types::limits::{LIST_EXTENTS_MAX, UNWRITTEN_BYTES_PER_FILE_MAX};
 use ministry_types::{Attributes, FsError, Layout, Timestamp, mutant};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::chunk_change::{ChunkChange, Chunks, Growth, Reported};
+use super::chunk_change::{Allocated, ChunkChange, Chunks, Growth, Reported};
 use super::direct::{DirectWriter, Write};
 use super::route::{FlushRoute, WRITES_AT_ONCE};
 use crate::files::lock_book::LockScope;
@@ -36,6 +37,9 @@ use crate::storage::file_data::{Place, as_fs_error};
 
 /// Number of extents of one file that are written at the same time. A new master compares each of them.
 const EXTENTS_AT_ONCE: usize = 4 * LIST_EXTENTS_MAX;
+
+/// How long stored data waits for earlier flushes. These may wait for the minister, and that for the end of this change.
+const TURN_WAIT: Duration = Duration::from_secs(1);
 
 /// Data with its offset in the file.
 type Part = (u64, Bytes);
@@ -66,6 +70,48 @@ impl Flush<'_> {
             },
         };
         Ok(Sent { attributes: Attributes { ctime: *self.ctime.lock(), ..written }, is_synced })
+    }
+
+    /// Writes the next part of a stream to storage, while earlier flushes are under way. Returns when these have ended.
+    /// `None`: it must be written in the usual way, also if storage has some of it.
+    pub async fn store_early(&self) -> Option<(ChunkChange<'_>, Allocated)> {
+        let (Sending { handle, data: parts, follows, .. }, sessions) =
+            (self.sending, &self.metadata.sessions);
+        let part @ (offset, data) = follows.and(parts.first())?;
+        sessions
+            .alone_since(handle.inode(), &range(part))
+            .filter(|(term, _)| *term == self.term)?;
+        // A purge looks only so far behind the reported data.
+        let known = handle
+            .file()
+            .known()
+            .filter(|known| *offset <= known.size + UNWRITTEN_BYTES_PER_FILE_MAX as u64)?;
+        let change = self.begin(known, parts).now_or_never()?.ok()??;
+        let allocated = timeout_at(self.deadline, change.write(*offset, data)).await.ok()?.ok()?;
+        timeout(TURN_WAIT, sessions.pending.behind.await_turn(self.sending)).await.ok()?.ok()?;
+        Some((change, allocated))
+    }
+
+    /// Reports that part. `None`: as above.
+    pub async fn report_stored(
+        &self,
+        (change, allocated): (ChunkChange<'_>, Allocated),
+    ) -> Option<Sent> {
+        let (handle, part) = (&self.sending.handle, self.sending.data.first()?);
+        let (bytes, size) =
+            (range(part), handle.file().known().filter(|_| self.is_in_term())?.size);
+        let growth = if bytes.end > size { Growth::From(size) } else { Growth::None };
+        let reported = change
+            .report_with(&handle.file().reports(), &handle.caller, bytes, allocated, growth)
+            .await;
+        let Ok(Reported::Accepted(attributes)) = reported else { return None };
+        change.finish([(part.0, &part.1)]);
+        metrics::counter!("ministry_client_overlapped_flushes_total").increment(1);
+        self.note_own_change(&attributes);
+        Some(Sent {
+            attributes: Attributes { ctime: *self.ctime.lock(), ..attributes },
+            is_synced: false,
+        })
     }
 
     /// Writes ascending parts, at least one. Returns the attributes after one of them, with the final size.

@@ -3,10 +3,11 @@
 use std::sync::{Arc, Weak};
 
 use ministry_transport::trace;
+use ministry_types::limits::OPERATION_TIMEOUT;
 use ministry_types::{FsError, Timestamp};
 use ministry_wire::minister::Ownership;
 use parking_lot::Mutex;
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::chunk_change::Chunks;
@@ -77,17 +78,28 @@ impl Flusher {
 
     /// Writes kept data. If the term of this client ends, goes on unless others have changed the file.
     async fn write_kept(&self, sending: &Sending) -> Result<Sent, FsError> {
+        let (file, ctime) = (sending.handle.file(), &Mutex::new(sending.ctime));
+        let Flusher { metadata, chunks, direct, .. } = self;
+        let flush =
+            |term, deadline| Flush { metadata, chunks, direct, sending, term, ctime, deadline };
+        let early = flush(sending.term, Instant::now() + OPERATION_TIMEOUT);
+        // Replies of storage can overtake each other, and these keep the newest allocation.
+        let _reports = sending.follows.map(|_| file.reports());
+        let stored = early.store_early().await;
+        let newest = self.behind.await_turn(sending).await?;
+        *ctime.lock() = newest;
         let write = async |deadline| {
-            let file = sending.handle.file();
             let _locked = file.write_lock.whole().await;
-            let (mut term, ctime) = (sending.term, Mutex::new(sending.ctime));
+            if let Some(stored) = stored
+                && let Some(sent) = early.report_stored(stored).await
+            {
+                return Ok(sent);
+            }
+            let mut term = sending.term;
             loop {
                 let newest = *ctime.lock();
                 term = self.same_file(&sending.handle, term, newest).await?;
-                let Flusher { metadata, chunks, direct, .. } = self;
-                let flush =
-                    Flush { metadata, chunks, direct, sending, term, ctime: &ctime, deadline };
-                let written = flush.run().await;
+                let written = flush(term, deadline).run().await;
                 if written.is_ok() || self.sessions.is_in_term(file.inode, term) {
                     return written;
                 }

@@ -327,6 +327,13 @@ impl Writer {
         let (caller, locks) = (&handle.caller, handle.locks());
         let size = if keep_size { 0 } else { bytes.end };
         let _charge = self.metadata.charge_size(handle.inode(), size).await?;
+        // A plain allocation must have its space when it returns.
+        if !keep_size
+            && change == SpaceChange::Zero
+            && self.deferred.keep_growth(handle, &bytes).await?
+        {
+            return Ok(());
+        }
         let work = async |deadline| {
             let _turn = handle.file().write_lock.whole().await;
             let change = Change { caller, bytes, change, keep_size, locks, deadline };

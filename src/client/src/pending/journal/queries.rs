@@ -2,7 +2,7 @@
 
 use ministry_namespace::{QueryRefusal, access_is_due};
 use ministry_types::operations::{AccessTimes, Answer, Operation, Query};
-use ministry_types::{Attributes, Caller, FsError, InodeId, mutant};
+use ministry_types::{Caller, FsError, InodeId, mutant};
 
 use super::{Here, Inner, Journal};
 
@@ -114,21 +114,12 @@ impl Journal {
         if inner.here.is_empty() {
             return;
         }
-        let refresh = |of: &mut Attributes| {
+        for of in answer.attributes_mut() {
             if inner.here.contains(&of.inode)
                 && let Ok(Some(newest)) = self.rules.attributes(&inner.copy, of.inode)
             {
                 *of = newest;
             }
-        };
-        match answer {
-            Answer::Attributes(of)
-            | Answer::Content { attributes: of, .. }
-            | Answer::Entry { attributes: Some(of), .. } => refresh(of),
-            Answer::Listing { entries, .. } => {
-                entries.iter_mut().filter_map(|entry| entry.attributes.as_mut()).for_each(refresh);
-            }
-            _ => {}
         }
     }
 }

@@ -27,10 +27,17 @@ impl Extents {
         self.parts.len()
     }
 
-    /// Returns whether an extent has any of these bytes.
-    pub fn overlaps(&self, bytes: &Range<u64>) -> bool {
-        let last = self.parts.range(..bytes.end).next_back();
-        last.is_some_and(|(start, part)| end(*start, part) > bytes.start)
+    /// Returns the offset of the extent, if there is exactly one.
+    pub fn only_start(&self) -> Option<u64> {
+        self.parts.keys().next().copied().filter(|_| self.parts.len() == 1)
+    }
+
+    /// Returns the extents that have any of these bytes.
+    pub fn touching(&self, bytes: &Range<u64>) -> impl Iterator<Item = (u64, &[u8])> {
+        let before = self.parts.range(..bytes.end).rev();
+        before
+            .take_while(|(start, part)| end(**start, part) > bytes.start)
+            .map(|(start, part)| (*start, &part[..]))
     }
 
     /// Adds written bytes. Returns by how much the size grows.

@@ -104,7 +104,7 @@ impl WriteBehind {
     pub fn unsynced(&self, inode: InodeId, alone: AloneSince) -> Option<Unsynced> {
         let inner = self.inner.lock();
         let file =
-            inner.files.get(&inode).filter(|file| file.alone == alone && !file.has_failed)?;
+            inner.files.get(&inode).filter(|file| file.alone == alone && file.failure.is_none())?;
         let chunks = file.sync.is_complete.then(|| file.sync.chunks.keys().copied().collect());
         Some(Unsynced { id: file.sync.id, written: file.written, size: file.written_size, chunks })
     }

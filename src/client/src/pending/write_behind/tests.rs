@@ -2,6 +2,8 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use ministry_types::{Caller, FileKind, Layout, SessionId};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 
 use super::*;
 use crate::files::open_files::{OpenFlags, OpenTable};
@@ -41,6 +43,18 @@ fn handle() -> FileHandle {
         opened,
         caller: Caller::root(),
         flags: OpenFlags::READ_WRITE,
+    }
+}
+
+impl WriteBehind {
+    fn keep(
+        &self,
+        handle: &FileHandle,
+        offset: Option<u64>,
+        data: &[u8],
+        alone: impl Fn() -> Option<AloneSince>,
+    ) -> Keeping {
+        self.keep_at(handle, |size| Some(offset.unwrap_or(size)), data, alone)
     }
 }
 
@@ -105,9 +119,9 @@ async fn the_data_of_a_file_is_bounded_and_an_idle_file_is_forgotten() {
     while keep() == Keeping::Done {}
     assert_eq!(keep(), Keeping::Full);
     assert_eq!(behind.inner.lock().bytes, UNWRITTEN_BYTES_PER_FILE_MAX);
-    let sending = due(&behind).pop().unwrap();
+    let flushes = due(&behind);
     assert_eq!(keep(), Keeping::Full, "storage does not have it yet");
-    behind.sent(&sending, &Err(FsError::NoSpace));
+    flushes.iter().for_each(|sending| behind.sent(sending, &Err(FsError::NoSpace)));
     assert_eq!(keep(), Keeping::No, "the next write gets the answer of storage");
     assert_eq!(behind.inner.lock().bytes, 0);
     tokio::time::advance(IDLE_AFTER).await;
@@ -186,4 +200,57 @@ async fn no_write_is_kept_while_another_has_waited_for_100_ms() {
     assert_eq!(keep(), Keeping::Done);
     tokio::time::advance(Duration::from_millis(99)).await;
     assert_eq!(keep(), Keeping::Full, "the second write has not been sent");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_gets_kept_data_over_stored_data_until_the_file_changes_otherwise() {
+    let (mut random, handle, alone) = (SmallRng::seed_from_u64(1), handle(), || Some(ALONE));
+    for _ in 0..500 {
+        let (behind, mut file) = (WriteBehind::new(true), vec![9; 30]);
+        behind.begin(ALONE, || Some(attributes(30)));
+        for value in 1..7 {
+            let (from, length) = (random.random_range(0..50), random.random_range(1..12));
+            file.resize(file.len().max(from + length), 0);
+            file[from..from + length].fill(value);
+            assert_eq!(
+                behind.keep(&handle, Some(from as u64), &vec![value; length], alone),
+                Keeping::Done
+            );
+            if value == 3 {
+                tokio::time::advance(DELAY).await;
+                assert_eq!(due(&behind).len(), 1);
+            }
+        }
+        let (from, length) = (random.random_range(0..65), random.random_range(0..30));
+        let overlay = behind.overlay(FILE, &(from..from + length), alone).unwrap();
+        assert!(
+            behind.has_lasted(FILE, &overlay, alone) && !behind.has_lasted(FILE, &overlay, || None)
+        );
+        behind.inner.lock().remove(FILE);
+        behind.begin(ALONE, || Some(attributes(30)));
+        assert!(!behind.has_lasted(FILE, &overlay, alone));
+        let stored = overlay.stored.clone().map(|_| Bytes::from_static(&[9])).collect();
+        assert_eq!(
+            overlay.over(stored).concat(),
+            Vec::from_iter(file.into_iter().skip(from as usize).take(length as usize))
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_flushes_of_a_stream_overlap_within_the_bound_and_take_turns() {
+    let (behind, handle) = (WriteBehind::new(true), handle());
+    behind.begin(ALONE, || Some(attributes(0)));
+    while behind.keep(&handle, None, &vec![1; ENOUGH_BYTES], || Some(ALONE)) == Keeping::Done {}
+    let flushes = due(&behind);
+    assert_eq!(flushes.len(), 4);
+    let mut first = sent(ENOUGH_BYTES as u64);
+    first.attributes.ctime = Timestamp(9);
+    behind.sent(&flushes[0], &Ok(first));
+    assert_eq!(
+        [1, 2].map(|number| behind.await_turn(&flushes[number]).now_or_never()),
+        [Some(Ok(Timestamp(9))), None]
+    );
+    behind.sent(&flushes[1], &Err(FsError::TimedOut));
+    assert_eq!(behind.await_turn(&flushes[2]).await, Err(FsError::TimedOut));
 }

@@ -20,11 +20,12 @@ use ministry_types::{
 use ministry_wire::feed::{WatchReply, WatchRequest};
 use ministry_wire::map_update::MapHistory;
 use ministry_wire::minister::{
-    AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest, ClerkRefusal, FsUsage,
-    InheritRequest, JournalReply, JournalRequest, KeepAliveReply, KeepAliveRequest, LeasesRequest,
-    MapUpdate, Ministry, NotPresident, ObjectLeases, OwnReply, OwnRequest, Ownership, QueryReply,
-    QueryRequest, RecallsReply, RecallsRequest, ReclaimReply, ReclaimRequest, Refusal, ReignId,
-    RequestId, TenureRequest, UnloggedMark, WriteRightsReply, WriteRightsRequest,
+    AccessesReply, AccessesRequest, AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest,
+    ClerkRefusal, FsUsage, InheritRequest, JournalReply, JournalRequest, KeepAliveReply,
+    KeepAliveRequest, LeasesRequest, MapUpdate, Ministry, NotPresident, ObjectLeases, OwnReply,
+    OwnRequest, Ownership, QueryReply, QueryRequest, RecallsReply, RecallsRequest, ReclaimReply,
+    ReclaimRequest, Refusal, ReignId, RequestId, TenureRequest, UnloggedMark, WriteRightsReply,
+    WriteRightsRequest,
 };
 use ministry_wire::snapshots::{SnapshotAnswer, SnapshotQuery};
 use ministry_wire::usage::{QuotaReply, QuotaRequest, RoomReply, TotalsRequest};
@@ -570,6 +571,10 @@ impl Ministry for Node {
         _: RequestId,
     ) -> Result<Option<ChangeResult>, Refusal> {
         Err(Refusal::UnknownSession)
+    }
+
+    async fn accesses(self, _: Context, _: AccessesRequest) -> Result<AccessesReply, Refusal> {
+        Err(Refusal::Unknown)
     }
 
     async fn inherit(self, _: Context, _: InheritRequest) -> Result<Vec<InodeId>, Refusal> {
