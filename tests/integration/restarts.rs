@@ -72,6 +72,17 @@ fn a_crash_breaks_only_the_files_that_it_may_have_harmed() {
 }
 
 #[test]
+fn a_snapshot_whose_names_the_kernel_has_cached_can_be_listed_after_a_crash() {
+    let script = r#"
+        cd "$A"; mkdir -p deep/er; touch deep/er/file; "$CTL" snapshot create :/ one
+        test -d .snapshots/one/deep/er
+        old=$(worker); kill -KILL "$old"
+        until test "$(worker)" != "$old"; do sleep 0.1; done
+        test "$(ls .snapshots/one/deep/er)" = file"#;
+    shell("", script);
+}
+
+#[test]
 fn an_upgrade_keeps_ephemeral_files_and_snapshots_or_leaves_the_old_program() {
     let script = r#"
         fails_with 'not the mount point' "$CTL" mount --upgrade .

@@ -10,7 +10,7 @@ use crate::calls::missing;
 
 /// Mount options that choose no other directory, credentials, file or address.
 const OPTIONS: &str = "ro rw cache cache_size kernel_cache dirsync sync async exec noexec nosuid nodev relatime noatime \
-    strictatime diratime nodiratime snapshot slow max_background read_ahead io readdirplus noreaddirplus";
+    strictatime diratime nodiratime snapshot slow max_background read_ahead threads io readdirplus noreaddirplus";
 
 pub struct Capability {
     pub options: Vec<String>,

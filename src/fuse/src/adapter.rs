@@ -39,10 +39,6 @@ use crate::snapshot_nodes::SnapshotNodes;
 use crate::special_files::SpecialFiles;
 use crate::view::View;
 
-/// Maximum number of entries that are requested with attributes: about what fits into the largest
-/// buffer of `getdents`. More would be useless, because they cannot be kept for the next request.
-const ENTRIES_WITH_ATTRIBUTES: usize = 192;
-
 /// Reply to an open request.
 #[derive(Debug)]
 pub(crate) struct Opened {
@@ -549,30 +545,21 @@ impl Adapter {
 
     /// Returns the page of names for the kernel's offset, and requests the next ones ahead.
     async fn next_page(&self, directory: &OpenDirectory, offset: u64) -> Result<Page, Failure> {
-        let after = directory::list_after(offset);
-        let question = Question::of(self, directory, after);
+        let (view, inode) = (self.view, directory.inode);
         let ask = |after| {
-            let question = Question { after, ..question.clone() };
-            async move { question.ask(limits::LISTING_ENTRIES_MAX, false).await }
+            let (client, opener) = (self.client.clone(), directory.opener.clone());
+            async move {
+                let listing =
+                    client.list(&opener, inode, after, limits::LISTING_NAMES_MAX, false).await?;
+                Ok(Page {
+                    after,
+                    entries: listing.entries.into(),
+                    end: listing.end,
+                    parent: view.parent(inode, listing.parent),
+                })
+            }
         };
-        directory.position.next_page(after, ask).await
-    }
-
-    /// Returns one page with attributes, and the attributes of the directory and its parent. Leaves
-    /// out entries that were removed meanwhile.
-    pub(crate) async fn list_with_attributes(
-        &self,
-        number: Number,
-        offset: u64,
-    ) -> Result<(Page, Attributes, Attributes), Failure> {
-        let directory = self.directories.get(number)?;
-        let question = Question::of(self, &directory, directory::list_after(offset));
-        let mut page = question.ask(ENTRIES_WITH_ATTRIBUTES, true).await?;
-        let opener = &directory.opener;
-        page.entries.retain(|entry| entry.attributes.is_some());
-        let own = self.client.getattr(opener, directory.inode).await?;
-        let parent = self.client.getattr(opener, page.parent).await?;
-        Ok((page, own, parent))
+        directory.position.next_page(directory::list_after(offset), ask).await
     }
 }
 
@@ -584,39 +571,6 @@ async fn undoes_write(open: &OpenFile, who: Requester) -> bool {
     }
     let is_in_write = move || caller_thread::is_not_truncating(who.thread());
     tokio::task::spawn_blocking(is_in_write).await.unwrap_or(false)
-}
-
-/// A query for one page of a directory.
-#[derive(Debug, Clone)]
-struct Question {
-    client: Client,
-    view: View,
-    opener: Caller,
-    inode: InodeId,
-    after: u64,
-}
-
-impl Question {
-    fn of(adapter: &Adapter, directory: &OpenDirectory, after: u64) -> Question {
-        Question {
-            client: adapter.client.clone(),
-            view: adapter.view,
-            opener: directory.opener.clone(),
-            inode: directory.inode,
-            after,
-        }
-    }
-
-    async fn ask(&self, entries_max: usize, attributes: bool) -> Result<Page, Failure> {
-        let Question { client, view, opener, inode, after } = self;
-        let listing = client.list(opener, *inode, *after, entries_max, attributes).await?;
-        Ok(Page {
-            after: *after,
-            entries: listing.entries.into(),
-            end: listing.end,
-            parent: view.parent(*inode, listing.parent),
-        })
-    }
 }
 
 fn open_flags(opening: Opening) -> OpenFlags {

@@ -9,8 +9,10 @@
 //! pending. That applies to processes outside of our PID namespace, and to those of other users
 //! under a strict `ptrace_scope`.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::fs::File;
-use std::io::Read;
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 /// Room for the usual status of a thread.
@@ -113,17 +115,43 @@ pub(crate) fn is_killed(thread: u32) -> bool {
     pending.is_some_and(|mask| mask & (1 << (libc::SIGKILL - 1)) != 0)
 }
 
+const OPEN_STATUS_MAX: usize = 8;
+
+thread_local! {
+    /// The status files of the last callers.
+    static OPEN_STATUS: RefCell<VecDeque<(u32, File)>> = RefCell::default();
+}
+
+/// Each read from the start makes the text anew, from memory.
+fn read_status(file: &File) -> Option<Vec<u8>> {
+    let mut text = vec![0; STATUS_BYTES];
+    loop {
+        let length = file.read_at(&mut text, 0).ok()?;
+        if length < text.len() {
+            text.truncate(length);
+            return Some(text);
+        }
+        text.resize(4 * length, 0);
+    }
+}
+
 /// The text of `/proc/<thread>/status`. Empty if it cannot be read.
 pub(crate) struct Status(pub(crate) Vec<u8>);
 
 impl Status {
     pub(crate) fn of(thread: u32) -> Status {
-        // `/proc` is served from memory: this does not block.
-        let mut text = Vec::with_capacity(STATUS_BYTES);
-        // Through `take`, the file is not asked for its size, which is 0.
-        let read = File::open(format!("/proc/{thread}/status"))
-            .and_then(|file| file.take(u64::MAX).read_to_end(&mut text));
-        Status(read.map(|_| text).unwrap_or_default())
+        OPEN_STATUS.with_borrow_mut(|open| {
+            let kept = open.iter().position(|(of, _)| *of == thread).and_then(|at| open.remove(at));
+            let read = |file: File| Some((read_status(&file)?, file));
+            // The file of a thread that has ended fails, also if another one has its number.
+            let found = kept
+                .and_then(|(_, file)| read(file))
+                .or_else(|| read(File::open(format!("/proc/{thread}/status")).ok()?));
+            let Some((text, file)) = found else { return Status(Vec::new()) };
+            open.truncate(OPEN_STATUS_MAX - 1);
+            open.push_front((thread, file));
+            Status(text)
+        })
     }
 
     /// Returns the decimal numbers of a line.

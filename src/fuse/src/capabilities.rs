@@ -18,10 +18,10 @@
 //!   (`FUSE_EXPORT_SUPPORT`). It then looks up `.` in the inode.
 //! * Locks (`FUSE_POSIX_LOCKS`, `FUSE_FLOCK_LOCKS`): the ministry keeps them instead of the kernel,
 //!   because they hold across all mounts.
-//! * `readdirplus` only on request: with timeouts of 0, the kernel fetches all attributes again.
 //! * `FUSE_POSIX_ACL` only where the kernel is to check permissions. It implies `default_permissions`.
 //!
-//! Not selected: `O_TRUNC` as part of the open (the kernel sends a `setattr` after it).
+//! Not selected: `O_TRUNC` as part of the open (the kernel sends a `setattr` after it), and `readdirplus` (with
+//! timeouts of 0, the kernel fetches all attributes again).
 
 use std::io;
 
@@ -40,8 +40,7 @@ const FUSE_HAS_SYNCFS: InitFlags = InitFlags::from_bits_retain(1 << 44);
 pub(crate) struct Tuning {
     /// Maximum number of concurrent read-aheads and write-backs.
     pub(crate) max_background: u16,
-    /// Listings with attributes.
-    pub(crate) readdirplus: bool,
+    pub(crate) threads: usize,
     pub(crate) io: IoMode,
     pub(crate) permissions: Permissions,
 }
@@ -66,9 +65,6 @@ fn wanted(tuning: &Tuning) -> InitFlags {
         matches!(tuning.permissions, Permissions::Kernel | Permissions::Idmap),
     );
     flags.set(InitFlags::FUSE_ALLOW_IDMAP, tuning.permissions == Permissions::Idmap);
-    if tuning.readdirplus {
-        flags |= InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_READDIRPLUS_AUTO;
-    }
     flags
 }
 
@@ -129,7 +125,7 @@ mod tests {
     fn nothing_that_would_hide_the_changes_of_other_clients_is_chosen() {
         let flags = wanted(&Tuning {
             max_background: 64,
-            readdirplus: true,
+            threads: 2,
             io: IoMode::Auto,
             permissions: Permissions::Minister,
         });
@@ -147,7 +143,7 @@ mod tests {
     fn umask_and_lists_are_left_to_the_minister_and_handles_are_found_again() {
         let flags = wanted(&Tuning {
             max_background: 64,
-            readdirplus: true,
+            threads: 2,
             io: IoMode::Auto,
             permissions: Permissions::Minister,
         });
@@ -159,21 +155,10 @@ mod tests {
     fn the_kernel_keeps_no_locks_to_itself() {
         let flags = wanted(&Tuning {
             max_background: 64,
-            readdirplus: true,
+            threads: 2,
             io: IoMode::Auto,
             permissions: Permissions::Minister,
         });
         assert!(flags.contains(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS));
-    }
-
-    #[test]
-    fn listings_with_attributes_are_asked_for_only_where_wanted() {
-        let flags = wanted(&Tuning {
-            max_background: 64,
-            readdirplus: false,
-            io: IoMode::Auto,
-            permissions: Permissions::Minister,
-        });
-        assert!(!flags.contains(InitFlags::FUSE_DO_READDIRPLUS));
     }
 }

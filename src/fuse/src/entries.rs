@@ -22,13 +22,13 @@ use crate::snapshots::Shown;
 /// The result of a lookup.
 enum Looked<F> {
     Live(F),
-    Snapshot(Shown, Arc<Adapter>),
+    Snapshot((Option<Shown>, Duration), Arc<Adapter>),
 }
 
 impl MinistryFilesystem {
     pub(crate) fn serve_stat<R: Refuse>(
         &self,
-        req: &Request,
+        (req, needs_times): (&Request, bool),
         ino: INodeNo,
         reply: R,
         answer: fn(R, Duration, FileAttr),
@@ -45,7 +45,11 @@ impl MinistryFilesystem {
             });
         }
         let work = move |adapter: Arc<Adapter>| async move {
-            let attributes = adapter.attributes(who, inode, walk).await?;
+            let attributes =
+                match (!needs_times).then(|| adapter.client.with_kept_size(inode)).flatten() {
+                    Some(attributes) => attributes,
+                    None => adapter.attributes(who, inode, walk).await?,
+                };
             adapter.pages.revalidate(inode).await;
             Ok((adapter, attributes))
         };
@@ -63,7 +67,7 @@ impl MinistryFilesystem {
             let found = match adapter.snapshots.find(parent) {
                 Some(node) => {
                     return Ok(Looked::Snapshot(
-                        adapter.look_up_node(who, &node, name.as_bytes()).await?,
+                        adapter.look_up_name(who, &node, name.as_bytes()).await?,
                         adapter,
                     ));
                 }
@@ -71,7 +75,7 @@ impl MinistryFilesystem {
             };
             if found == Err(FsError::NotFound) && name == SNAPSHOTS_DIRECTORY {
                 return Ok(Looked::Snapshot(
-                    adapter.look_up_node(who, &Node::Directory(parent), b".").await?,
+                    adapter.look_up_name(who, &Node::Directory(parent), b".").await?,
                     adapter,
                 ));
             }

@@ -19,28 +19,27 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo,
-    IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier,
-    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
+    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags,
+    INodeNo, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags,
+    PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
     ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx,
     ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
 use ministry_client::{NewMode, NewObject};
 use ministry_types::coordination::REPLACE_XATTR;
 use ministry_types::locks::{HeldLock, LockKind, LockRange};
-use ministry_types::operations::Entry;
 use ministry_types::{Caller, Capabilities, FileKind, FsError, InodeId, limits};
 
 use crate::adapter::{Adapter, WriteRequest};
 use crate::caller_thread;
 use crate::capabilities;
 use crate::convert::{self, SetFields, XattrReply};
-use crate::directory::{COOKIE_DOT, COOKIE_DOT_DOT, fill};
 use crate::failure::Failure;
 use crate::inode_flags;
 use crate::ioctl::SYNC_MOUNT;
 use crate::locks::{self, Asked};
 use crate::service::{GENERATION, MinistryFilesystem, TIME_TO_LIVE};
+use crate::snapshot_nodes::Node;
 use crate::syncs::SYNCFS;
 
 impl MinistryFilesystem {
@@ -92,8 +91,11 @@ impl Filesystem for MinistryFilesystem {
         self.gate.pass();
     }
 
-    fn getattr(&self, req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
-        self.serve_stat(req, ino, reply, |reply, timeout, shown| reply.attr(&timeout, &shown));
+    fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
+        // No `stat` names its descriptor. `lseek`, reads and writes do, and need only the size and the mode.
+        self.serve_stat((req, fh.is_none()), ino, reply, |reply, timeout, shown| {
+            reply.attr(&timeout, &shown)
+        });
     }
 
     /// The kernel sends this instead of `getattr` if a program wants the birth time.
@@ -106,7 +108,7 @@ impl Filesystem for MinistryFilesystem {
         _mask: StatxMask,
         reply: ReplyStatx,
     ) {
-        self.serve_stat(req, ino, reply, |reply, timeout, shown| {
+        self.serve_stat((req, true), ino, reply, |reply, timeout, shown| {
             let mut extended = StatxAttr::from(shown);
             extended.btime = Some(shown.crtime);
             reply.statx(&timeout, &extended);
@@ -480,6 +482,10 @@ impl Filesystem for MinistryFilesystem {
     }
 
     fn opendir(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        // The kernel looks the path up again after this error, but not after that of a listing.
+        if self.adapter.snapshots.is_lost(self.inode(ino)) {
+            return reply.error(Errno::ESTALE);
+        }
         let call = self.opening_call("opendir", req, ino, flags);
         let walk = self.adapter.path_walks.end(req.pid());
         let (who, inode) = (self.who(req, call.inode), self.inode(ino));
@@ -495,9 +501,11 @@ impl Filesystem for MinistryFilesystem {
             adapter.sync_before_open(call, flags).await?;
             adapter.open_directory(caller, inode)
         };
-        self.serve(call, reply, work, |reply, number| {
-            reply.opened(number, fuser::FopenFlags::empty());
-        });
+        let caching = match self.node(ino) {
+            Some(Node::Object(..)) => FopenFlags::FOPEN_CACHE_DIR | FopenFlags::FOPEN_KEEP_CACHE,
+            _ => FopenFlags::empty(),
+        };
+        self.serve(call, reply, work, move |reply, number| reply.opened(number, caching));
     }
 
     fn readdir(
@@ -509,71 +517,10 @@ impl Filesystem for MinistryFilesystem {
         reply: ReplyDirectory,
     ) {
         if let Some(node) = self.node(ino) {
-            return self.list_node(
-                (req, ino, node),
-                offset,
-                false,
-                reply,
-                (
-                    |reply, cookie, name, of, _| reply.add(of.ino, cookie, of.kind, name),
-                    ReplyDirectory::ok,
-                ),
-            );
+            return self.list_node((req, ino, node), offset, reply);
         }
         let call = self.call("readdir", req, ino);
         self.serve_listing(call, fh, offset, reply);
-    }
-
-    fn readdirplus(
-        &self,
-        req: &Request,
-        ino: INodeNo,
-        fh: FileHandle,
-        offset: u64,
-        reply: ReplyDirectoryPlus,
-    ) {
-        if let Some(node) = self.node(ino) {
-            return self.list_node(
-                (req, ino, node),
-                offset,
-                true,
-                reply,
-                (
-                    |reply, cookie, name, of, generation| {
-                        reply.add(of.ino, cookie, name, &TIME_TO_LIVE, of, generation)
-                    },
-                    ReplyDirectoryPlus::ok,
-                ),
-            );
-        }
-        let call = self.call("readdirplus", req, ino);
-        let work = move |adapter: Arc<Adapter>| async move {
-            adapter.list_with_attributes(fh, offset).await
-        };
-        let adapter = Arc::clone(&self.adapter);
-        self.serve(call, reply, work, move |mut reply, (mut page, own, parent)| {
-            let directory = own.inode;
-            let mut put = |_, cookie, name: &[u8], entry: Option<&Entry>| {
-                let attributes = match (cookie, entry) {
-                    (COOKIE_DOT, _) => Some(&own),
-                    (COOKIE_DOT_DOT, _) => Some(&parent),
-                    (_, entry) => entry.and_then(|entry| entry.attributes.as_ref()),
-                };
-                // The adapter has removed entries without attributes.
-                let Some(attributes) = attributes else { return false };
-                let view = adapter.view_for(call.user, attributes);
-                let (shown, name) = (view.attributes(attributes), OsStr::from_bytes(name));
-                let is_full = reply.add(shown.ino, cookie, name, &TIME_TO_LIVE, &shown, GENERATION);
-                // The kernel does not count `.` and `..`.
-                if !is_full && entry.is_some() {
-                    adapter.known_inodes.replied(attributes);
-                    adapter.known_directories.replied(ino, name, attributes);
-                }
-                is_full
-            };
-            fill(offset, directory, &mut page, &mut put);
-            reply.ok();
-        });
     }
 
     fn releasedir(

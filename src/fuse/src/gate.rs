@@ -18,9 +18,6 @@ use crate::failure::{Failure, MountFailure};
 use crate::interrupts::{Interruptible, Interrupts};
 use crate::locks::Asked;
 
-/// Number of threads that read requests. Two are enough, because they only pass requests to the
-/// runtime. More would slow down a single caller.
-pub(crate) const THREADS: usize = 2;
 pub(crate) const POLL: Duration = Duration::from_millis(1);
 
 /// Requests for locks, by the kernel's ids for them.
@@ -30,6 +27,8 @@ pub(crate) type LockWaits = BTreeMap<u64, Asked>;
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     pub(crate) interrupts: Interrupts,
+    /// Number of threads that read requests.
+    pub(crate) threads: usize,
     is_open: AtomicBool,
     has_ended: AtomicBool,
     parked: Mutex<usize>,
@@ -49,6 +48,10 @@ impl Drop for Running {
 }
 
 impl Gate {
+    pub(crate) fn new(threads: usize) -> Gate {
+        Gate { threads, ..Gate::default() }
+    }
+
     pub(crate) fn enter(self: &Arc<Self>) -> Running {
         self.tasks.fetch_add(1, Ordering::AcqRel);
         Running(Arc::clone(self))
@@ -75,7 +78,7 @@ impl Gate {
     }
 
     pub(crate) fn are_all_parked(&self) -> bool {
-        *self.parked.lock() == THREADS
+        *self.parked.lock() == self.threads
     }
 
     /// Returns when each request that was read is answered or withdrawn. Cancel safe.

@@ -50,7 +50,6 @@ pub(crate) fn is_killable(operation: &str) -> bool {
             | "open"
             | "opendir"
             | "readdir"
-            | "readdirplus"
             | "read"
             | "lseek"
             | "getlk"

@@ -93,8 +93,8 @@ pub struct MountOptions {
     pub max_background: u16,
     /// Read-ahead of the kernel, in KiB. Its own limit for FUSE is 128, too little for a network.
     pub read_ahead_kib: u32,
-    /// Whether listings contain attributes. Only useful with leases: see the module `capabilities`.
-    pub readdirplus: bool,
+    /// Number of threads that read requests, and answer those that need not wait.
+    pub threads: usize,
     /// Who checks permissions.
     pub permissions: Permissions,
     /// Use of the page cache.
@@ -127,7 +127,8 @@ impl MountOptions {
             name: "ministry:/".to_owned(),
             max_background: 128,
             read_ahead_kib: 1024,
-            readdirplus: false,
+            threads: std::thread::available_parallelism()
+                .map_or(2, |cores| (cores.get() / 2).clamp(2, 16)),
             permissions: Permissions::Auto,
             io: IoMode::Auto,
             kernel_cache: KernelCache::default(),

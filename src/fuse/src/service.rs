@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use fuser::{
     Errno, FileHandle, Generation, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
-    ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
+    ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx,
+    ReplyWrite, ReplyXattr, Request,
 };
 use ministry_client::trace;
 use ministry_types::operations::Entry;
@@ -116,7 +116,6 @@ refuse!(
     ReplyCreate,
     ReplyData,
     ReplyDirectory,
-    ReplyDirectoryPlus,
     ReplyEmpty,
     ReplyEntry,
     ReplyIoctl,
@@ -176,7 +175,13 @@ impl MinistryFilesystem {
         observer: Arc<Observer>,
         tuning: Tuning,
     ) -> Self {
-        MinistryFilesystem { adapter, runtime, observer, tuning, gate: Arc::default() }
+        MinistryFilesystem {
+            adapter,
+            runtime,
+            observer,
+            tuning,
+            gate: Arc::new(Gate::new(tuning.threads)),
+        }
     }
 
     /// Returns the inode for a number of the kernel.

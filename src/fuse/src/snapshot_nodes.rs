@@ -37,12 +37,19 @@ pub(crate) struct SnapshotNodes {
     mounted: Option<SnapshotView>,
     /// Each with the number of its lookups.
     known: Mutex<HashMap<InodeId, (Node, u64)>>,
+    /// Whether everybody may search a directory, by the number of its snapshot.
+    pub(crate) public: Mutex<HashMap<(u64, InodeId), bool>>,
     pub(crate) files: Handles<SnapshotFile>,
 }
 
 impl SnapshotNodes {
     pub(crate) fn new(mounted: Option<SnapshotView>, shared: &Arc<SharedState>) -> SnapshotNodes {
-        SnapshotNodes { mounted, known: Mutex::default(), files: Handles::new(shared) }
+        SnapshotNodes {
+            mounted,
+            known: Mutex::default(),
+            public: Mutex::default(),
+            files: Handles::new(shared),
+        }
     }
 
     pub(crate) fn export(&self) -> CarriedNodes {
@@ -76,6 +83,11 @@ impl SnapshotNodes {
             None if number.0 >> SLOT_SHIFT == 0 => None,
             None => self.known.lock().get(&number).map(|(node, _)| node.clone()),
         }
+    }
+
+    /// Returns whether only a process that has crashed knew this object.
+    pub(crate) fn is_lost(&self, number: InodeId) -> bool {
+        number.0 >> SLOT_SHIFT != 0 && self.find(number).is_none()
     }
 
     pub(crate) fn number(&self, node: &Node) -> INodeNo {

@@ -1,32 +1,54 @@
 //! Shows snapshots below `.snapshots` at the root of each volume, or as a whole mount.
 //!
-//! Nothing in a snapshot changes, so the kernel keeps its attributes and pages. It keeps no names, because each caller needs
-//! the permission to search.
+//! Nothing in a snapshot changes, so the kernel keeps its names, listings, attributes and pages.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use fuser::{FileAttr, FileHandle, FopenFlags, Generation, INodeNo, ReplyEntry, Request};
+use fuser::{
+    FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, ReplyDirectory, ReplyEntry,
+    Request,
+};
 use ministry_client::OpenFlags;
 use ministry_types::InodeId;
-use ministry_types::{Attributes, FsError};
+use ministry_types::{Attributes, Caller, FsError};
 
 use crate::adapter::{Adapter, Opened};
 use crate::convert;
 use crate::directory::{COOKIE_DOT, COOKIE_DOT_DOT, list_after};
 use crate::failure::Failure;
-use crate::requester::Requester;
-use crate::service::{MinistryFilesystem, Refuse, TIME_TO_LIVE};
+use crate::requester::{Requester, Trust};
+use crate::service::{MinistryFilesystem, TIME_TO_LIVE};
 use crate::shared_state::{HandleKind, HandleRecord};
 use crate::snapshot_nodes::Node;
 
-/// For how long the kernel keeps attributes, so also those of a deleted snapshot.
-const ATTRIBUTES_FOR: Duration = Duration::from_secs(60);
+/// For how long the kernel keeps names and attributes, so also those of a deleted snapshot.
+const KEPT_FOR: Duration = Duration::from_secs(60);
 /// About as many entries as the kernel's buffer takes.
 const PAGE_ENTRIES: u32 = 128;
+/// Number of directories whose permissions are remembered.
+const JUDGED_MAX: usize = 1 << 16;
+/// The number 0 makes a negative entry.
+const ABSENT: FileAttr = FileAttr {
+    ino: INodeNo(0),
+    size: 0,
+    blocks: 0,
+    atime: UNIX_EPOCH,
+    mtime: UNIX_EPOCH,
+    ctime: UNIX_EPOCH,
+    crtime: UNIX_EPOCH,
+    kind: FileType::RegularFile,
+    perm: 0,
+    nlink: 0,
+    uid: 0,
+    gid: 0,
+    rdev: 0,
+    blksize: 0,
+    flags: 0,
+};
 
 /// An object, as the kernel gets it.
 pub(crate) struct Shown {
@@ -35,9 +57,6 @@ pub(crate) struct Shown {
     pub(crate) timeout: Duration,
 }
 
-/// Adds an entry with this cookie to a reply. Returns whether that is full.
-type Add<R> = fn(&mut R, u64, &OsStr, &FileAttr, Generation) -> bool;
-
 impl Adapter {
     fn show_node(&self, who: Requester, node: Node, of: &Attributes) -> Shown {
         let attributes = FileAttr {
@@ -45,7 +64,7 @@ impl Adapter {
             ..self.view_for(who.uid(), of).attributes(of)
         };
         let is_fixed = matches!(node, Node::Object(..)) && !self.has_common_owner(of);
-        Shown { node, attributes, timeout: if is_fixed { ATTRIBUTES_FOR } else { TIME_TO_LIVE } }
+        Shown { node, attributes, timeout: if is_fixed { KEPT_FOR } else { TIME_TO_LIVE } }
     }
 
     pub(crate) async fn look_up_node(
@@ -59,17 +78,65 @@ impl Adapter {
         Ok(self.show_node(who, node, &attributes))
     }
 
+    /// Answers a lookup, with the timeout of the name. `None`: the kernel may cache that it is absent.
+    pub(crate) async fn look_up_name(
+        &self,
+        who: Requester,
+        parent: &Node,
+        name: &[u8],
+    ) -> Result<(Option<Shown>, Duration), FsError> {
+        let (found, keeps) = tokio::join!(
+            self.look_up_node(who, parent, name),
+            Box::pin(self.may_keep_names(parent))
+        );
+        match found {
+            _ if !keeps || matches!(name, b"." | b"..") => Ok((Some(found?), TIME_TO_LIVE)),
+            Err(FsError::NotFound) => Ok((None, KEPT_FOR)),
+            found => Ok((Some(found?), KEPT_FOR)),
+        }
+    }
+
+    /// Unless the kernel checks permissions, it lets everybody walk through a cached name.
+    async fn may_keep_names(&self, directory: &Node) -> bool {
+        let Node::Object(view, inode) = directory else { return false };
+        let key = (view.snapshot().id.0, *inode);
+        if self.trust == Trust::Full {
+            return true;
+        } else if let Some(is_public) = self.snapshots.public.lock().get(&key) {
+            return *is_public;
+        }
+        let root = Caller::root();
+        let (of, acl) = tokio::join!(
+            view.getattr(&root, *inode),
+            view.getxattr(&root, *inode, b"system.posix_acl_access")
+        );
+        if of.is_err() || acl.as_ref().is_err_and(|error| *error != FsError::NoAttribute) {
+            return false;
+        }
+        let is_public =
+            of.is_ok_and(|of| of.permissions & 0o111 == 0o111) && acl == Err(FsError::NoAttribute);
+        let mut known = self.snapshots.public.lock();
+        if known.len() >= JUDGED_MAX {
+            known.clear();
+        }
+        known.insert(key, is_public);
+        is_public
+    }
+
     pub(crate) fn reply_node(
         &self,
         reply: ReplyEntry,
-        Shown { node, mut attributes, timeout }: Shown,
+        (found, name_timeout): (Option<Shown>, Duration),
     ) {
+        let Some(Shown { node, mut attributes, timeout }) = found else {
+            return reply.entry(&name_timeout, &ABSENT, Generation(0));
+        };
         if attributes.ino.0 == self.view.root.0 {
             attributes.ino = INodeNo::ROOT;
         }
         let generation = node.generation();
         self.snapshots.replied(node);
-        reply.entry_with_ttls(&timeout, &TIME_TO_LIVE, &attributes, generation);
+        reply.entry_with_ttls(&timeout, &name_timeout, &attributes, generation);
     }
 
     pub(crate) async fn open_node(
@@ -83,7 +150,7 @@ impl Adapter {
         let record = HandleRecord::new(HandleKind::SnapshotFile, shown, &caller, None);
         let number =
             self.snapshots.files.insert(view.open(&caller, inode, flags).await?, &record)?;
-        Ok(Opened { number, flags: FopenFlags::FOPEN_KEEP_CACHE })
+        Ok(Opened { number, flags: FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH })
     }
 
     pub(crate) async fn read_node(
@@ -140,14 +207,12 @@ impl MinistryFilesystem {
         self.adapter.snapshots.find(self.inode(number))
     }
 
-    /// Lists a directory. `counts`: the kernel takes the entries for lookups.
-    pub(crate) fn list_node<R: Refuse>(
+    /// Lists a directory.
+    pub(crate) fn list_node(
         &self,
         (req, ino, node): (&Request, INodeNo, Node),
         offset: u64,
-        counts: bool,
-        reply: R,
-        (add, end): (Add<R>, fn(R)),
+        reply: ReplyDirectory,
     ) {
         let who = self.who(req, self.inode(ino));
         let work = move |adapter: Arc<Adapter>| async move {
@@ -167,31 +232,20 @@ impl MinistryFilesystem {
                         .map(|of| (entry.cookie, entry.name, adapter.show_node(who, node, &of))),
                 );
             }
-            Ok((adapter, rows))
+            Ok(rows)
         };
-        self.serve(
-            self.call("readdir", req, ino),
-            reply,
-            work,
-            move |mut reply, (adapter, rows)| {
-                for (cookie, name, shown) in
-                    rows.into_iter().filter(|(cookie, ..)| *cookie > offset)
-                {
-                    if add(
-                        &mut reply,
-                        cookie,
-                        OsStr::from_bytes(&name),
-                        &shown.attributes,
-                        shown.node.generation(),
-                    ) {
-                        break;
-                    }
-                    if counts && cookie > COOKIE_DOT_DOT {
-                        adapter.snapshots.replied(shown.node);
-                    }
+        self.serve(self.call("readdir", req, ino), reply, work, move |mut reply, rows| {
+            for (cookie, name, shown) in rows.into_iter().filter(|(cookie, ..)| *cookie > offset) {
+                if reply.add(
+                    shown.attributes.ino,
+                    cookie,
+                    shown.attributes.kind,
+                    OsStr::from_bytes(&name),
+                ) {
+                    break;
                 }
-                end(reply);
-            },
-        );
+            }
+            reply.ok();
+        });
     }
 }

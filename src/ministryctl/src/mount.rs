@@ -67,7 +67,7 @@ Options for -o (see docs/operations/mount.md):
   slow=1s                 log calls that take this long, with what they waited for
   trace                   log every call with an id, here and on the nodes
   log=FILE, log_format=json, metrics=HOST:PORT, name=NAME, nonempty
-  max_background=N, read_ahead=KIB, readdirplus
+  max_background=N, read_ahead=KIB, threads=N
 Options for mount(8) and systemd (defaults, noauto, nofail, _netdev, user, x-…) are ignored.
 
 Examples:

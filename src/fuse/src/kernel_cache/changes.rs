@@ -94,7 +94,7 @@ impl KernelTimeouts {
 
     /// Prepares a change of the mode or the owner.
     pub(crate) async fn before_setattr(&self, inode: InodeId, mode: Option<u32>, uid: Option<u32>) {
-        if !self.is_on() {
+        if !self.is_on() || self.checks_search {
             return;
         }
         let gives_away = self.sole_user.zip(uid).is_some_and(|(user, owner)| user != owner);
@@ -111,7 +111,10 @@ impl KernelTimeouts {
     pub(crate) async fn before_setxattr(&self, inode: InodeId, name: &[u8], value: &[u8]) {
         // After a header of 4 bytes, each entry of 8 has its permissions in the third.
         let mut permissions = value.iter().skip(6).step_by(8);
-        if name == b"system.posix_acl_access" && permissions.any(|bits| bits & 1 == 0) {
+        if name == b"system.posix_acl_access"
+            && permissions.any(|bits| bits & 1 == 0)
+            && !self.checks_search
+        {
             self.outwait_names(inode).await;
         }
     }

@@ -42,6 +42,8 @@ pub(crate) struct KernelTimeouts {
     root: InodeId,
     /// The only user who can access the mount.
     sole_user: Option<u32>,
+    /// The kernel checks the permission to search, also for a cached name.
+    checks_search: bool,
     client: Client,
     pages: Arc<Pages>,
     runtime: Handle,
@@ -76,12 +78,14 @@ impl KernelTimeouts {
         client: &Client,
         pages: &Arc<Pages>,
         options: &MountOptions,
+        checks_search: bool,
         runtime: &Handle,
     ) -> Arc<KernelTimeouts> {
         let timeouts = Arc::new_cyclic(|this| KernelTimeouts {
             this: this.clone(),
             level: options.kernel_cache,
             root: options.root,
+            checks_search,
             sole_user: (!options.allow_other).then(|| rustix::process::getuid().as_raw()),
             client: client.clone(),
             pages: Arc::clone(pages),
@@ -121,8 +125,9 @@ impl KernelTimeouts {
     pub(crate) fn names_ticket(&self, directory: InodeId) -> Option<Ticket> {
         let since = self.is_on().then(|| self.table.lock().changes.now())?;
         let (of, until) = self.lease(directory)?;
-        // The kernel lets everybody walk through a cached name.
-        let is_open = (self.sole_user == Some(of.uid) && of.permissions & 0o100 != 0)
+        // Otherwise it lets everybody walk through a cached name.
+        let is_open = self.checks_search
+            || (self.sole_user == Some(of.uid) && of.permissions & 0o100 != 0)
             || (of.permissions & 0o111 == 0o111 && self.client.lacks_acl(directory));
         is_open.then_some(Ticket { since, until })
     }

@@ -10,7 +10,7 @@ use fuser::{Config, Filesystem, Session, SessionACL};
 use ministry_types::locks::LockKind;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
-use crate::gate::{Gate, LockWaits, POLL, THREADS};
+use crate::gate::{Gate, LockWaits, POLL};
 use crate::locks::Asked;
 
 const FUSE_FORGET: u32 = 2;
@@ -37,6 +37,7 @@ impl Replay {
         filesystem: F,
         init: &[u8],
         acl: SessionACL,
+        threads: usize,
     ) -> io::Result<(Replay, Session<F>, Vec<u8>)> {
         let (socket, theirs) = rustix::net::socketpair(
             AddressFamily::UNIX,
@@ -46,7 +47,7 @@ impl Replay {
         )?;
         rustix::io::write(&socket, init)?;
         let (number, mut config) = (theirs.as_raw_fd(), Config::default());
-        (config.acl, config.n_threads) = (acl, Some(THREADS));
+        (config.acl, config.n_threads) = (acl, Some(threads));
         let (session, reply) =
             (Session::from_fd(filesystem, theirs, acl, config)?, read_init(&socket)?);
         Ok((Replay { socket, number }, session, reply))
@@ -66,7 +67,7 @@ impl Replay {
             )?;
         }
         // These have neither an effect nor a reply.
-        (0..THREADS).try_for_each(|_| self.send(FUSE_FORGET, [2, 1], 0, &[0; 8]))?;
+        (0..gate.threads).try_for_each(|_| self.send(FUSE_FORGET, [2, 1], 0, &[0; 8]))?;
         while !gate.are_all_parked() {
             std::thread::sleep(POLL);
         }

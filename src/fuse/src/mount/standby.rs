@@ -124,15 +124,15 @@ impl Standby {
         connection: Connection,
         setup: &Setup,
     ) -> io::Result<(Standby, Vec<u8>)> {
-        let MountOptions { max_background, readdirplus, io, .. } = *options;
-        let tuning = Tuning { max_background, readdirplus, io, permissions: setup.permissions };
+        let MountOptions { max_background, threads, io, .. } = *options;
+        let tuning = Tuning { max_background, threads, io, permissions: setup.permissions };
         let trust = match setup.permissions {
             Permissions::Auto | Permissions::Minister => Trust::None,
             _ if client.maps_ids() => Trust::Limited([None; 2]),
             _ => Trust::Full,
         };
         let pages = Pages::new(&client, runtime, options.kernel_cache, &options.mount_point);
-        let timeouts = KernelTimeouts::new(&client, &pages, options, runtime);
+        let timeouts = KernelTimeouts::new(&client, &pages, options, trust == Trust::Full, runtime);
         let snapshot = setup.snapshot.clone().map(|snapshot| client.view_of(snapshot));
         let shared = Arc::new(SharedState::map(&connection.shared)?);
         let adapter = Arc::new(Adapter::new(
@@ -149,7 +149,7 @@ impl Standby {
             MinistryFilesystem::new(Arc::clone(&adapter), runtime.clone(), observer, tuning);
         let (gate, queue) = (Arc::clone(&filesystem.gate), connection.source());
         let acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
-        let (replay, session, reply) = Replay::begin(filesystem, &setup.init, acl)?;
+        let (replay, session, reply) = Replay::begin(filesystem, &setup.init, acl, threads)?;
         adapter.pages.connect(Kernel { notifier: session.notifier(), device: queue.try_clone()? });
         adapter.known_directories.kernel.get_or_init(|| session.notifier());
         adapter.timeouts.connect(session.notifier());

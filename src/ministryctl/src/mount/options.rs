@@ -27,7 +27,7 @@ use crate::mount::usage;
 const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev nodev relatime \
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
     timeout= log= log_format= trace slow= metrics= cache= cache_size= kernel_cache= io= \
-    max_background= read_ahead= readdirplus noreaddirplus nonempty remount allow_suid allow_dev snapshot= \
+    max_background= read_ahead= threads= readdirplus noreaddirplus nonempty remount allow_suid allow_dev snapshot= \
     permissions=";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.
@@ -149,8 +149,8 @@ pub struct Options {
     pub max_background: Option<u16>,
     /// `read_ahead=`.
     pub read_ahead_kib: Option<u32>,
-    /// `readdirplus`.
-    pub readdirplus: bool,
+    /// `threads=`.
+    pub threads: Option<usize>,
     /// `nonempty`.
     pub non_empty: bool,
     /// `remount`.
@@ -229,14 +229,14 @@ impl Options {
             "sync" => self.sync = true,
             "async" => self.sync = false,
             "dirsync" => self.sync_directories = true,
-            "readdirplus" => self.readdirplus = true,
-            "noreaddirplus" => self.readdirplus = false,
+            // Releases have had these, and they make no program faster.
+            "readdirplus" | "noreaddirplus" => {}
             "trace" => self.trace = true,
             "nonempty" => self.non_empty = true,
             "remount" => self.remount = true,
             "uid" | "gid" | "subdir" | "name" | "credentials" | "timeout" | "log" | "metrics"
             | "log_format" | "slow" | "cache" | "cache_size" | "max_background" | "read_ahead"
-            | "kernel_cache" | "io" | "snapshot" | "permissions" => {
+            | "threads" | "kernel_cache" | "io" | "snapshot" | "permissions" => {
                 return Err(usage(format!("the option '{name}' needs a value: {name}=…")));
             }
             _ => return Ok(false),
@@ -304,6 +304,11 @@ impl Options {
                 }
                 self.max_background = Some(most);
             }
+            "threads" => {
+                let count = value.parse().ok().filter(|count| (2..=64).contains(count));
+                self.threads =
+                    Some(count.ok_or_else(|| wrong(name, value, "give a number from 2 to 64"))?);
+            }
             "read_ahead" => {
                 self.read_ahead_kib =
                     Some(units::size_in(value, KIB).map_err(|why| wrong(name, value, &why))?)
@@ -332,7 +337,7 @@ impl Options {
             name,
             max_background: self.max_background.unwrap_or(plain.max_background),
             read_ahead_kib: self.read_ahead_kib.unwrap_or(plain.read_ahead_kib),
-            readdirplus: self.readdirplus,
+            threads: self.threads.unwrap_or(plain.threads),
             io: self.io,
             permissions: self.permissions,
             kernel_cache: self.kernel_cache,
@@ -466,6 +471,8 @@ mod tests {
             "subdir=/a/../b",
             "io=fast",
             "max_background=0",
+            "threads=1",
+            "threads=65",
             "max_background=65536",
             "read_ahead=1X",
             "timeout=5",
