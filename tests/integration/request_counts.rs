@@ -57,7 +57,8 @@ fn a_file_of_100_kb_is_fetched_once_for_small_reads_in_two_passes() {
         sleep 3
         for file in * *; do dd if="$file" of=/dev/null bs=8k status=none; done
         misses=$(count 'client_data_cache_total.*miss')
-        test "$misses" -eq 20"#;
+        test "$misses" -eq 20
+        test "$(count 'client_data_cache_total.*hit')" -ge $((2 * 20 * 13 - misses))"#;
     check("", script);
 }
 
