@@ -95,4 +95,5 @@ tar_prepare() {
     find . -type f -exec cat {} + >/dev/null
 }
 tar_run() { tar -df "$LOCAL/tree.tar" -C first; }
-tar_check() { tar -df "$LOCAL/tree.tar" -C third; }
+# On bindfs, the unpacked files can have other times.
+tar_check() { diff -r "$LOCAL/tree" third; }
