@@ -104,6 +104,10 @@ impl Process {
         if self.child.try_wait().ok().flatten().is_some() {
             return;
         }
+        if signal == libc::SIGKILL && self.id() != self.top_id() {
+            // A worker outlives its holder by a moment, in which it could end its sessions in order.
+            self.signal(libc::SIGSTOP);
+        }
         let id =
             if matches!(signal, libc::SIGSTOP | libc::SIGCONT) { self.id() } else { self.top_id() };
         // SAFETY: no memory is involved, and the number belongs to our child or its worker.
