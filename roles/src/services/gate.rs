@@ -183,6 +183,10 @@ impl Gate<'_> {
                 let caller = allow(self.issued.grant.ids.admits(&of.caller));
                 refuse(caller.and(self.check_volume(of.volume)), Response::Watch)
             }
+            Request::WatchAuthors { request: of } => {
+                let caller = allow(self.issued.grant.ids.admits(&of.caller));
+                refuse(caller.and(self.check_volume(of.volume)), Response::WatchAuthors)
+            }
             Request::AwaitLock { request: of } => {
                 let check = self.open(of.ministry, of.session).await;
                 let mut inodes =

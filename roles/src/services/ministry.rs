@@ -21,7 +21,7 @@ use ministry_types::trash::TrashChange;
 use ministry_types::{
     ClientId, Epoch, FsError, InodeId, MapVersion, MinistryId, NodeId, SessionId, mutant,
 };
-use ministry_wire::feed::{WatchReply, WatchRequest};
+use ministry_wire::feed::{AuthoredReply, WatchReply, WatchRequest};
 use ministry_wire::hello::Subject;
 use ministry_wire::minister::{
     AccessesReply, AccessesRequest, AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest,
@@ -447,6 +447,14 @@ impl Ministry for MinistryService {
         directory: InodeId,
     ) -> Result<Result<ministry_types::volumes::VolumeId, FsError>, Refusal> {
         Box::pin(self.minister(ministry).await?.begin_watch(directory)).await
+    }
+
+    async fn watch_authors(
+        self,
+        context: Context,
+        request: WatchRequest,
+    ) -> Result<AuthoredReply, Refusal> {
+        self.watch(context, request).await.map(Into::into)
     }
 
     async fn watch(self, _: Context, request: WatchRequest) -> Result<WatchReply, Refusal> {

@@ -340,7 +340,11 @@ impl Adapter {
         open.check_place(status.append && !flags.contains(WriteFlags::FUSE_WRITE_CACHE))?;
         let kills = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = match (kills, open.file.may_have_set_ids()) {
-            (false, _) => Caller::root(),
+            // The kernel names no user for pages, but the change feed needs one.
+            (false, _) if flags.contains(WriteFlags::FUSE_WRITE_CACHE) => {
+                open.file.opener().clone().with_capabilities(Capabilities::ALL)
+            }
+            (false, _) => writer.caller_without_groups().with_capabilities(Capabilities::ALL),
             (true, true) => writer.own_caller().with_capabilities(Capabilities::NONE),
             // The groups only matter for those bits, and must be read from `/proc`.
             (true, false) => writer.caller_without_groups().with_capabilities(Capabilities::NONE),

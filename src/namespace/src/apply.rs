@@ -29,7 +29,7 @@ use crate::lock_table::{Holder, Wanted};
 use crate::overlay::Overlay;
 use crate::ranges::Span;
 use crate::records::{
-    DirectoryRecord, Fault, InodeRecord, RangeRecord, ReignRecord, Remote, Ruled, Work,
+    Authorship, DirectoryRecord, Fault, InodeRecord, RangeRecord, ReignRecord, Remote, Ruled, Work,
     read_number, read_value,
 };
 use crate::rename::Target;
@@ -99,8 +99,12 @@ impl Namespace {
         if command.epoch() != current {
             return Ok(CommandReply::StaleReign { current });
         }
-        if let Command::Settle { unlogged, then, .. } = command {
-            self.settle(state, unlogged)?;
+        if let Command::Settle { unlogged, then, .. } | Command::SettleBy { unlogged, then, .. } =
+            command
+        {
+            let users =
+                if let Command::SettleBy { users, .. } = command { &users[..] } else { &[] };
+            self.settle(state, unlogged, users)?;
             return match then {
                 Some(command) => self.dispatch(state, command),
                 None => Ok(CommandReply::Done),
@@ -123,18 +127,18 @@ impl Namespace {
             self.check_level(*level)?;
         }
         if let Command::Journal { session, slot, sequence, steps, .. } = command {
-            return self.at_level(state, FeatureLevel::BASELINE, |state| {
-                self.journal(state, current, (*session, *slot, *sequence), steps, None)
+            return self.at_level(state, FeatureLevel::BASELINE, |rules, state| {
+                rules.journal(state, current, (*session, *slot, *sequence), steps, None)
             });
         }
         if let Command::JournalAt { level, request, steps, .. } = command {
-            return self.at_level(state, *level, |state| {
-                self.journal(state, current, *request, steps, None)
+            return self.at_level(state, *level, |rules, state| {
+                rules.journal(state, current, *request, steps, None)
             });
         }
         if let Command::JournalReceived { level, request, steps, time, .. } = command {
-            return self.at_level(state, *level, |state| {
-                self.journal(state, current, *request, steps, Some(*time))
+            return self.at_level(state, *level, |rules, state| {
+                rules.journal(state, current, *request, steps, Some(*time))
             });
         }
         if let Command::Suspension {
@@ -151,8 +155,8 @@ impl Namespace {
                 return Ok(CommandReply::UnknownSession);
             }
             let suspension = self.records(state).suspension(*session)?;
-            let reply = self.at_level(state, *level, |state| {
-                self.repeat_all(
+            let reply = self.at_level(state, *level, |rules, state| {
+                rules.repeat_all(
                     state,
                     current,
                     (*session, slot.0, slot.1),
@@ -166,8 +170,10 @@ impl Namespace {
                 .map(|_| reply);
         }
         if let Command::WriteAgain { caller, stamp, operation, session, .. } = command {
-            let again =
-                self.attempt(state, caller, *stamp, |work| work.write_again(*session, operation))?;
+            let again = self.attempt(state, caller, *stamp, |work| {
+                work.authorship = Authorship::Caller(*session);
+                work.write_again(*session, operation)
+            })?;
             return Ok(match again {
                 Ok(()) => CommandReply::Done,
                 Err(Refused::Fs(error)) => CommandReply::Change(Err(error)),
@@ -216,11 +222,12 @@ impl Namespace {
             rules: self.rules,
             number: None,
             received: None,
+            authorship: Authorship::Cluster,
             remote: Remote::default(),
         };
         let settled = settle(carry_out(&mut work))?;
         if settled.is_ok() {
-            work.post_events()?;
+            work.post_events(self.hidden_level)?;
             let changes = work.state.into_changes();
             state.take(changes);
         }
@@ -281,6 +288,7 @@ impl Namespace {
             });
         }
         let attempt = self.attempt(state, change.caller, change.stamp, |work| {
+            work.authorship = Authorship::of(session, change.operation);
             let outcome = match change.has_room {
                 true => work.carry_out(session, change.operation)?,
                 false => work.carry_out_without_room(session, change.operation)?,
@@ -317,6 +325,7 @@ impl Work<'_> {
             Command::Reign { .. }
             | Command::Change { .. }
             | Command::Settle { .. }
+            | Command::SettleBy { .. }
             | Command::WithoutRoom { .. }
             | Command::Traced { .. }
             | Command::WriteAgain { .. }

@@ -364,6 +364,17 @@ pub enum Command {
         /// The step.
         step: SuspensionStep,
     },
+    /// As [`Command::Settle`], with the authors of the events. From [`FeatureLevel::AUTHORS`] on.
+    SettleBy {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The unlogged changes.
+        unlogged: Vec<Unlogged>,
+        /// For each of them, the session and the user id of those who have written.
+        users: Vec<Vec<(SessionId, u32)>>,
+        /// The command that had to wait.
+        then: Option<Box<Command>>,
+    },
 }
 
 impl Command {
@@ -436,6 +447,7 @@ impl Command {
             | Command::GiveAway { epoch, .. }
             | Command::Adopt { epoch, .. }
             | Command::Settle { epoch, .. }
+            | Command::SettleBy { epoch, .. }
             | Command::WriteAgain { epoch, .. }
             | Command::Fence { epoch, .. }
             | Command::WithoutRoom { epoch, .. }
@@ -470,7 +482,7 @@ impl Command {
             Command::Journal { steps, .. }
             | Command::JournalAt { steps, .. }
             | Command::JournalReceived { steps, .. } => Some(steps.last()?.time),
-            Command::Settle { then, .. } => then.as_ref()?.time(),
+            Command::Settle { then, .. } | Command::SettleBy { then, .. } => then.as_ref()?.time(),
             _ => None,
         }
     }

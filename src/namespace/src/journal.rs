@@ -34,7 +34,8 @@ use crate::data::is_large_inline;
 use crate::keys::{self, Kind};
 use crate::overlay::Overlay;
 use crate::records::{
-    DentryRecord, InodeRecord, RangeRecord, Records, Ruled, SessionRecord, Work, read_value,
+    Authorship, DentryRecord, InodeRecord, RangeRecord, Records, Ruled, SessionRecord, Work,
+    read_value,
 };
 use crate::sessions::Turn;
 use crate::staging::stored_layout;
@@ -195,6 +196,7 @@ impl Namespace {
             let repeated = self.versioning(state, |state| {
                 self.attempt(state, &step.caller, stamp, |work| {
                     work.received = received;
+                    work.authorship = Authorship::Caller(session);
                     work.repeat(session, step)
                 })
             })?;

@@ -145,6 +145,7 @@ impl Reader<'_> {
 
     fn unlogged(&mut self) -> Result<Unlogged, DecodeError> {
         Ok(Unlogged {
+            users: Default::default(),
             inode: self.take()?,
             written: self.option(Self::written)?,
             atime: self.take()?,

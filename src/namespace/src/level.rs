@@ -37,14 +37,14 @@ impl Namespace {
         &self,
         state: &mut Overlay<'_>,
         level: FeatureLevel,
-        work: impl FnOnce(&mut Overlay<'_>) -> Result<T, KvError>,
+        work: impl FnOnce(&Namespace, &mut Overlay<'_>) -> Result<T, KvError>,
     ) -> Result<T, KvError> {
         let own = self.level(state)?;
         if own <= level || mutant!("old-journal-gets-new-rules") {
-            return work(state);
+            return work(self, state);
         }
         self.put_level(state, level);
-        let result = work(state);
+        let result = work(&Namespace { hidden_level: Some(own), ..*self }, state);
         self.put_level(state, own);
         result
     }

@@ -124,6 +124,8 @@ pub struct Namespace {
     rules: Rules,
     /// The highest feature level that it applies.
     max_level: FeatureLevel,
+    /// The level of the ministry, while the state shows the lower one of a session.
+    hidden_level: Option<FeatureLevel>,
 }
 
 impl Namespace {
@@ -134,6 +136,7 @@ impl Namespace {
             ministry,
             max_level: FeatureLevel::SUPPORTED,
             rules: Rules::Current,
+            hidden_level: None,
         }
     }
 

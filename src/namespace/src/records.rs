@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use ministry_types::kv::{KvError, KvRead};
-use ministry_types::operations::{ChangeResult, Name};
+use ministry_types::operations::{ChangeResult, Name, Operation};
 use ministry_types::{
     Attributes, Caller, ClientId, Epoch, FileKind, FsError, InodeId, MinistryId, NodeId, SessionId,
     Timestamp,
@@ -396,8 +396,25 @@ pub(crate) struct Work<'a> {
     pub(crate) number: Option<InodeId>,
     /// When the minister has got the journal with this change, if the log says so.
     pub(crate) received: Option<Timestamp>,
+    pub(crate) authorship: Authorship,
     pub(crate) remote: Remote,
     pub(crate) rules: Rules,
+}
+
+/// Whom the events of a change name.
+pub(crate) enum Authorship {
+    /// Nobody, because the cluster acts by itself.
+    Cluster,
+    /// The caller, in this session.
+    Caller(SessionId),
+    /// Each of these users, in their sessions.
+    Users(Vec<(SessionId, u32)>),
+}
+
+impl Authorship {
+    pub(crate) fn of(session: SessionId, operation: &Operation) -> Authorship {
+        if operation.is_sessionless() { Authorship::Cluster } else { Authorship::Caller(session) }
+    }
 }
 
 /// What a transaction knows of other ministries. Empty for all other changes.

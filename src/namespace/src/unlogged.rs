@@ -51,7 +51,9 @@ use crate::keys::Kind;
 use crate::legacy_rules::Rules;
 use crate::overlay::Overlay;
 use crate::permissions;
-use crate::records::{Fault, InodeRecord, Records, Remote, Ruled, Work, read_number, read_value};
+use crate::records::{
+    Authorship, Fault, InodeRecord, Records, Remote, Ruled, Work, read_number, read_value,
+};
 use crate::sessions::Turn;
 
 /// The unlogged changes of one file.
@@ -67,6 +69,10 @@ pub struct Unlogged {
     pub writers: Vec<SessionId>,
     /// The newest write of each replay slot.
     pub answered: Vec<Answered>,
+    /// The session and the id of each user who has written, with the time of their newest write. Only
+    /// [`crate::Command::SettleBy`] logs the users.
+    #[serde(skip)]
+    pub users: BTreeMap<(SessionId, u32), Timestamp>,
 }
 
 /// A change of `atime`.
@@ -119,6 +125,10 @@ pub struct Answered {
 
 /// The result of trying a write without the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is only returned, and mostly as the large variant"
+)]
 pub enum UnloggedResult {
     /// The write changed nothing. Contains its reply.
     Answer(ChangeResult),
@@ -182,7 +192,8 @@ impl Unlogged {
     /// Returns a change of `atime` only.
     pub fn access(inode: InodeId, now: Timestamp) -> Unlogged {
         let (writers, answered) = (Vec::new(), Vec::new());
-        Unlogged { inode, written: None, atime: None, writers, answered }.read(now)
+        Unlogged { inode, written: None, atime: None, writers, answered, users: BTreeMap::new() }
+            .read(now)
     }
 
     /// Adds a read at `now`.
@@ -198,7 +209,7 @@ impl Unlogged {
             let content = written.content.as_ref().map_or(0, Bytes::len);
             content + written.allocations.len() * 16 + 64
         });
-        written + self.writers.len() * 16 + self.answered.len() * 40 + 64
+        written + self.writers.len() * 16 + (self.answered.len() + self.users.len()) * 40 + 64
     }
 
     /// Returns what is still unlogged after the state includes `logged`, an earlier version of these
@@ -220,6 +231,7 @@ impl Unlogged {
             }
         }
         later.answered.retain(|answered| !logged.answered.contains(answered));
+        later.users.retain(|_, newest| Some(*newest) > logged.newest());
         let answered = &later.answered;
         later.writers.retain(|writer| answered.iter().any(|answered| answered.session == *writer));
         Some(later)
@@ -546,6 +558,7 @@ impl Namespace {
             epoch,
             number: None,
             received: None,
+            authorship: Authorship::Cluster,
             rules: self.rules,
             remote: Remote::default(),
         };
@@ -632,9 +645,11 @@ impl Namespace {
             atime: before.and_then(|before| before.atime),
             writers: before.map_or_else(Vec::new, |before| before.writers.clone()),
             answered: before.map_or_else(Vec::new, |before| before.answered.clone()),
+            users: before.map_or_else(BTreeMap::new, |before| before.users.clone()),
         };
         let session = write.session;
         unlogged.note_writer(session);
+        unlogged.users.insert((session, write.caller.uid), record.newest_write);
         if let Some(ReplayNumber { slot, sequence }) = write.number {
             unlogged.note(Answered { session, slot, sequence, offset });
         }
@@ -646,12 +661,15 @@ impl Namespace {
         &self,
         state: &mut Overlay<'_>,
         unlogged: &[Unlogged],
+        users: &[Vec<(SessionId, u32)>],
     ) -> Result<(), KvError> {
         // In an attempt, for the events. The times are in the records, and nothing is rejected.
         let (root, stamp) = (Caller::root(), ChangeStamp { time: Timestamp(0), epoch: Epoch(0) });
-        for one in unlogged {
-            let _settled = self
-                .attempt(state, &root, stamp, |work| Ok(self.settle_one(&mut work.state, one)?))?;
+        for (at, one) in unlogged.iter().enumerate() {
+            let _settled = self.attempt(state, &root, stamp, |work| {
+                work.authorship = Authorship::Users(users.get(at).cloned().unwrap_or_default());
+                Ok(self.settle_one(&mut work.state, one)?)
+            })?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::operations::Name;
 use crate::volumes::VolumeId;
-use crate::{FileKind, InodeId, MinistryId, Timestamp};
+use crate::{ClientId, FileKind, InodeId, MinistryId, Timestamp};
 
 /// What has happened at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -43,6 +43,23 @@ impl EventKind {
     }
 }
 
+/// Who has made a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Author {
+    /// The identity in the certificate of the mount or program. `None`: its session had ended when the change was logged.
+    pub client: Option<ClientId>,
+    /// The user for whom that client has acted.
+    pub uid: u32,
+}
+
+impl Author {
+    #[doc(hidden)]
+    pub fn new(client: Option<ClientId>, uid: u32) -> Author {
+        Author { client, uid }
+    }
+}
+
 /// A change, as a watch delivers it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -61,6 +78,10 @@ pub struct WatchEvent {
     pub parent: InodeId,
     /// The time of the change.
     pub time: Timestamp,
+    /// Who has made it. `None`: the cluster itself, or the change is from below feature level 3.
+    // It is sent beside the event, whose encoding is released.
+    #[serde(skip)]
+    pub author: Option<Author>,
 }
 
 impl WatchEvent {
@@ -152,7 +173,7 @@ impl Change {
         let (&Change { kind, inode, file_kind, time, .. }, below) = (self, &self.path[..depth]);
         let path = Vec::from_iter(below.iter().rev().map(|of| &of.name[..])).join(&b'/');
         let parent = below.first().map_or(inode, |last| last.directory);
-        WatchEvent { id, kind, path, inode, file_kind, parent, time }
+        WatchEvent { id, kind, path, inode, file_kind, parent, time, author: None }
     }
 }
 
@@ -165,13 +186,37 @@ pub enum FeedEntry {
     Gone(InodeId, Vec<Component>),
     /// Events are missing for the watches of these volumes; `None`: for all.
     Gap(Gap, Option<Vec<VolumeId>>),
+    /// A change with its author, from [`crate::format::FeatureLevel::AUTHORS`] on.
+    Authored(Change, Author),
 }
 
 impl FeedEntry {
+    /// Returns the entry for a change.
+    pub fn of(change: Change, author: Option<Author>) -> FeedEntry {
+        match author {
+            Some(author) => FeedEntry::Authored(change, author),
+            None => FeedEntry::Change(change),
+        }
+    }
+
+    /// Returns its change, if it is one.
+    pub fn change(&self) -> Option<&Change> {
+        match self {
+            FeedEntry::Change(change) | FeedEntry::Authored(change, _) => Some(change),
+            FeedEntry::Gone(..) | FeedEntry::Gap(..) => None,
+        }
+    }
+
+    /// Returns who has made its change, if that is known.
+    pub fn author(&self) -> Option<Author> {
+        if let FeedEntry::Authored(_, author) = self { Some(*author) } else { None }
+    }
+
     /// Returns an upper bound of its encoded size.
     pub fn bytes(&self) -> usize {
         40 + match self {
             FeedEntry::Change(Change { path, .. }) | FeedEntry::Gone(_, path) => path_bytes(path),
+            FeedEntry::Authored(change, _) => size_of::<Author>() + path_bytes(&change.path),
             FeedEntry::Gap(_, volumes) => 10 * volumes.as_ref().map_or(0, Vec::len),
         }
     }

@@ -95,6 +95,9 @@ impl FeatureLevel {
     /// Volumes can have snapshots.
     pub const SNAPSHOTS: FeatureLevel = FeatureLevel(3);
 
+    /// The events of the change feed name their client and user.
+    pub const AUTHORS: FeatureLevel = FeatureLevel(3);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

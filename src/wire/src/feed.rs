@@ -1,6 +1,6 @@
 //! The messages of watches. They need no session, and each can be repeated.
 
-use ministry_types::feed::{Gap, Reach, WatchEvent};
+use ministry_types::feed::{Author, Gap, Reach, WatchEvent};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{Caller, InodeId};
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,24 @@ pub struct WatchReply {
     pub next: u64,
     /// Why the watch cannot pass that position.
     pub end: Option<WatchEnd>,
+}
+
+/// A [`WatchReply`] with the author of each event.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AuthoredReply(WatchReply, Vec<Option<Author>>);
+
+impl From<WatchReply> for AuthoredReply {
+    fn from(reply: WatchReply) -> AuthoredReply {
+        let authors = reply.events.iter().map(|event| event.author).collect();
+        AuthoredReply(reply, authors)
+    }
+}
+
+impl From<AuthoredReply> for WatchReply {
+    fn from(AuthoredReply(mut reply, authors): AuthoredReply) -> WatchReply {
+        reply.events.iter_mut().zip(authors).for_each(|(event, author)| event.author = author);
+        reply
+    }
 }
 
 /// Why a watch ends.

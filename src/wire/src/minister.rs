@@ -25,7 +25,7 @@ use ministry_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::feed::{WatchReply, WatchRequest};
+use crate::feed::{AuthoredReply, WatchReply, WatchRequest};
 pub use crate::map_update::MapUpdate;
 use crate::migration::MigrationNotice;
 use crate::snapshots::{SnapshotAnswer, SnapshotQuery};
@@ -862,4 +862,6 @@ pub trait Ministry {
     async fn inherit(request: InheritRequest) -> Result<Vec<InodeId>, Refusal>;
     /// Sets access times for reads that a cache has answered. Since wire version 32.
     async fn accesses(request: AccessesRequest) -> Result<AccessesReply, Refusal>;
+    /// As `watch`, with the authors of the events. Since wire version 32.
+    async fn watch_authors(request: WatchRequest) -> Result<AuthoredReply, Refusal>;
 }

@@ -89,6 +89,8 @@ pub struct Model {
     pub trash: Vec<Removed>,
     /// What each name has led to, as far as the feed has not told it yet.
     pub untold: BTreeMap<Place, VecDeque<Option<InodeId>>>,
+    /// The mount and the user that the feed must name for the first name of each new object.
+    pub creators: BTreeMap<(Place, InodeId), (usize, u32)>,
     /// All fencing tokens, with their directories.
     pub tokens: BTreeMap<u64, InodeId>,
 }

@@ -244,6 +244,7 @@ impl Stage<'_> {
     pub fn add(&mut self, who: Actor, at: Place, inode: InodeId, object: Object) {
         trace::note(format_args!("{}: it is inode {inode}, mode {:o}", self.action, object.mode));
         self.model.create(who.mount, at, inode, object);
+        self.model.creators.insert((at, inode), (who.mount, who.user.uid));
         self.touch(inode);
     }
 

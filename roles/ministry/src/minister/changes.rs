@@ -195,11 +195,9 @@ impl Minister {
         }
         let command = match &begun.unlogged {
             None => change,
-            Some(unlogged) => Command::Settle {
-                epoch: self.epoch,
-                unlogged: vec![(**unlogged).clone()],
-                then: Some(Box::new(change)),
-            },
+            Some(unlogged) => {
+                self.settling(self.epoch, vec![(**unlogged).clone()], Some(Box::new(change)))?
+            }
         };
         let (index, reply) = self.member.command(&command).await?;
         begun.logged();

@@ -155,8 +155,9 @@ impl Minister {
             Vec::from_iter(objects.into_iter().map(|inode| self.state.unlogged.begin(Some(inode))));
         let unlogged = begun.iter().filter_map(|of| of.unlogged.as_deref().cloned()).collect();
         let then = Some(Box::new(Command::Suspension { epoch, session, step }));
+        let command = self.settling(epoch, unlogged, then)?;
         change.begin_logging();
-        let reply = self.member.command(&Command::Settle { epoch, unlogged, then }).await;
+        let reply = self.member.command(&command).await;
         change.end_logging(&reply);
         let (index, CommandReply::Change(Ok(Outcome::Journaled { done, error }))) = reply? else {
             return Err(Refusal::Unknown);

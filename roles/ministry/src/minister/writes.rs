@@ -11,7 +11,8 @@
 
 use std::time::Duration;
 
-use ministry_namespace::{Claim, Command, CommandReply};
+use ministry_namespace::{Claim, Command, CommandReply, Unlogged};
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::operations::{Operation, Outcome, WriteAt};
 use ministry_types::{Epoch, InodeId, LogIndex};
@@ -210,11 +211,26 @@ impl Minister {
             }
             // If there are none, everything is logged already.
             if !unlogged.is_empty() {
-                self.member.command(&Command::Settle { epoch, unlogged, then: None }).await?;
+                self.member.command(&self.settling(epoch, unlogged, None)?).await?;
             }
             begun.into_iter().for_each(super::state::unlogged::Begun::logged);
         }
         Ok(())
+    }
+
+    /// Returns the command that logs unlogged changes. It names their users if a feed may need them.
+    pub(super) fn settling(
+        &self,
+        epoch: Epoch,
+        unlogged: Vec<Unlogged>,
+        then: Option<Box<Command>>,
+    ) -> Result<Command, Refusal> {
+        let has_feed = self.member.machine.volumes.borrow().iter().any(|of| of.settings.has_feed());
+        if !has_feed || self.level()? < FeatureLevel::AUTHORS {
+            return Ok(Command::Settle { epoch, unlogged, then });
+        }
+        let users = unlogged.iter().map(|of| of.users.keys().copied().collect()).collect();
+        Ok(Command::SettleBy { epoch, unlogged, users, then })
     }
 
     /// Logs a command for a file, after the file's unlogged changes.
@@ -226,8 +242,7 @@ impl Minister {
         let begun = self.state.unlogged.begin(Some(inode));
         let unlogged = begun.unlogged.iter().map(|unlogged| (**unlogged).clone()).collect();
         let then = Some(Box::new(then));
-        let (_, reply) =
-            self.member.command(&Command::Settle { epoch: self.epoch, unlogged, then }).await?;
+        let (_, reply) = self.member.command(&self.settling(self.epoch, unlogged, then)?).await?;
         begun.logged();
         Ok(reply)
     }

@@ -287,6 +287,12 @@ impl WriteBehind {
         if file.failure.is_some() || alone() != Some(file.alone) {
             return Keeping::No;
         }
+        // A flush has one caller, whom the change feed names.
+        if file.data.bytes() > 0
+            && file.handle.as_ref().is_some_and(|last| last.caller.uid != handle.caller.uid)
+        {
+            return Keeping::No;
+        }
         let Some(offset) = place(file.size) else { return Keeping::No };
         let now = Instant::now();
         if file.is_full(now) || inner.bytes >= UNWRITTEN_BYTES_MAX {

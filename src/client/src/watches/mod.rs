@@ -9,9 +9,10 @@ use std::sync::Arc;
 pub use cursor::Cursor;
 pub use error::WatchError;
 use ministry_types::feed::{Reach, WatchEvent};
+use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::volumes::VolumeId;
 use ministry_types::{Caller, FsError, InodeId, MinistryId};
-use ministry_wire::feed::{WatchEnd, WatchRequest};
+use ministry_wire::feed::{WatchEnd, WatchReply, WatchRequest};
 
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
@@ -100,19 +101,34 @@ impl FeedReader {
         let reply = loop {
             let caller = self.ministries.grant().ids.caller(&self.request.caller).into_owned();
             let request = WatchRequest { caller, waits, ..self.request.clone() };
-            let attempt = self.ministries.attempt(MinistryId::ROOT, |client, context| async move {
-                client.watch(context, request).await
-            });
-            if let Some(reply) = self.settle(attempt.await, &mut backoff).await? {
+            if let Some(reply) = self.settle(self.poll(request).await, &mut backoff).await? {
                 break reply;
             }
         };
         (self.request.from, self.events) = (Some(reply.next), reply.events.into());
+        for author in self.events.iter_mut().filter_map(|event| event.author.as_mut()) {
+            author.uid = self.ministries.grant().ids.local_uid(author.uid);
+        }
         self.end = reply.end.map(|end| match end {
             WatchEnd::Removed => WatchError::Removed,
             WatchEnd::Gap(gap) => WatchError::Gap(gap),
         });
         Ok(())
+    }
+
+    async fn poll(&self, request: WatchRequest) -> Attempt<WatchReply> {
+        let (ministries, root, copy) = (&self.ministries, MinistryId::ROOT, request.clone());
+        let attempt =
+            ministries.attempt_since(WIRE_VERSION_OF_LEVEL_3, root, |client, context| async move {
+                Ok(client.watch_authors(context, copy).await?.map(WatchReply::from))
+            });
+        match attempt.await {
+            Attempt::NotDone(Refused::Denied(FsError::NotSupported)) => {}
+            attempt => return attempt,
+        }
+        ministries
+            .attempt(root, |client, context| async move { client.watch(context, request).await })
+            .await
     }
 
     /// Returns the reply of an attempt, or waits until the next one is due.

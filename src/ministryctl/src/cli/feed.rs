@@ -28,11 +28,14 @@ pub struct FeedArgs {
     /// Leave out the changes inside subdirectories.
     #[arg(long)]
     pub shallow: bool,
+    /// Show the user and the client of each change, as --json always does.
+    #[arg(long)]
+    pub who: bool,
     /// Resume at the position in FILE if it exists, and keep it up to date.
     #[arg(long, value_name = "FILE")]
     pub cursor: Option<PathBuf>,
     /// Run PROGRAM for each event, which it finds in the variables MINISTRY_EVENT_ID, _KIND, _PATH, _NAME,
-    /// _TYPE and _INODE.
+    /// _TYPE, _INODE, _UID and _CLIENT.
     #[arg(long, value_name = "PROGRAM")]
     pub exec: Option<PathBuf>,
     /// End after N events. 0 only takes a cursor.

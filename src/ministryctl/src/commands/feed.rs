@@ -25,6 +25,7 @@ use crate::cli::feed::FeedArgs;
 use crate::failure::{Failure, Kind};
 use anchor::Anchor;
 use delivery::Delivery;
+pub use delivery::describe;
 
 /// Interval at which the cursor is stored without events, so that the changes of others do not make it too old.
 const IDLE_STORE: Duration = Duration::from_secs(10);
@@ -40,7 +41,13 @@ pub async fn run(global: &Global, args: &FeedArgs) -> Result<(), Failure> {
     let connection = connection::connect(global, &args.identity).await?;
     let begun = timeout(global.timeout(), async {
         let inside = argument.resolve(&connection.client, &connection.caller).await?;
-        check_cursor(global, args, &connection, &inside).await?;
+        if let Some(file) = &args.cursor
+            && lies_in(global, &connection, file, &inside).await
+        {
+            let text =
+                "--cursor: give a file outside the watched path, or each event causes another";
+            return Err(Failure::text(Kind::Usage, text));
+        }
         begin(&connection, args, &inside, stored.as_ref())
             .await
             .map_err(|error| explain(args, &error))
@@ -53,7 +60,12 @@ pub async fn run(global: &Global, args: &FeedArgs) -> Result<(), Failure> {
     if parent.is_some() {
         directory.pop();
     }
-    let delivery = Delivery { directory, program: args.exec.as_deref(), json: global.json };
+    let delivery = Delivery {
+        directory,
+        program: args.exec.as_deref(),
+        json: global.json,
+        shows_authors: args.who,
+    };
     let anchor = parent.map(|directory| Anchor { global, args, directory });
     Follower { args, watch, anchor, stored }.follow(&delivery).await
 }
@@ -69,24 +81,18 @@ fn check_program(args: &FeedArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn check_cursor(
+/// Returns whether a local path leads through a mount into the watched tree.
+pub async fn lies_in(
     global: &Global,
-    args: &FeedArgs,
     connection: &Connection,
+    file: &Path,
     watched: &Path,
-) -> Result<(), Failure> {
-    let Some(file) = &args.cursor else { return Ok(()) };
+) -> bool {
     let file = Argument::new(file, false, Last::Link, global.timeout()).await;
-    let Some(file) = file.ok().filter(Argument::is_mounted) else { return Ok(()) };
-    if file
-        .resolve(&connection.client, &connection.caller)
+    let Some(file) = file.ok().filter(Argument::is_mounted) else { return false };
+    file.resolve(&connection.client, &connection.caller)
         .await
         .is_ok_and(|at| at.starts_with(watched))
-    {
-        let text = "--cursor: give a file outside the watched path, or each event causes another";
-        return Err(Failure::text(Kind::Usage, text));
-    }
-    Ok(())
 }
 
 /// Also returns the parent if it watches the last name of the path, and not a directory.

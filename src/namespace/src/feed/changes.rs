@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ministry_types::feed::{Change, Component, EventKind, FeedEntry};
+use ministry_types::feed::{Author, Change, Component, EventKind, FeedEntry};
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::KvError;
 use ministry_types::operations::Name;
 use ministry_types::{FileKind, InodeId, Timestamp, mutant};
@@ -10,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::ChangeSet;
 use crate::keys::{Keys, Kind, Watched};
-use crate::records::{DentryRecord, InodeRecord, Records, Work};
+use crate::records::{Authorship, DentryRecord, InodeRecord, Records, SessionRecord, Work};
 
 /// An entry for the outbox, without its path. It is about one inode, whose owner posts it.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 enum Note {
     /// An entry of the directory has changed.
     Entry { kind: EventKind, name: Name, inode: InodeId, file_kind: FileKind, time: Timestamp },
@@ -21,6 +22,8 @@ enum Note {
     Inode(EventKind),
     /// The directory was removed.
     Gone,
+    /// One of the others with its author, from [`FeatureLevel::AUTHORS`] on.
+    By(Author, Box<Note>),
 }
 
 /// The state before and after a rule.
@@ -31,19 +34,19 @@ struct Versions<'a> {
 }
 
 impl Work<'_> {
-    /// Posts the events of the changes made so far.
-    pub(crate) fn post_events(&mut self) -> Result<(), KvError> {
+    /// Posts the events of the changes made so far. `level`: that of the ministry, if the state shows another.
+    pub(crate) fn post_events(&mut self, level: Option<FeatureLevel>) -> Result<(), KvError> {
         if self.remote.is_copy || !self.records().uses_volumes()? {
             return Ok(());
         }
-        for (inode, note) in self.notes()? {
+        for (inode, note) in self.with_authors(self.notes()?, level)? {
             if self.remote.inodes.contains(&inode) {
                 let key = self.keys.shipped_events(inode);
                 let mut notes: Vec<Note> = self.records().read(&key)?.unwrap_or_default();
                 notes.push(note);
                 self.write(key, &notes);
             } else {
-                self.post_note(inode, note)?;
+                self.post_note(inode, note, None)?;
             }
         }
         Ok(())
@@ -60,10 +63,41 @@ impl Work<'_> {
             let notes: Vec<Note> = self.records().read(&key)?.unwrap_or_default();
             self.state.delete(key);
             if !mutant!("participant-posts-no-events") {
-                notes.into_iter().try_for_each(|note| self.post_note(inode, note))?;
+                notes.into_iter().try_for_each(|note| self.post_note(inode, note, None))?;
             }
         }
         Ok(())
+    }
+
+    /// Returns each note once for each author, if any are known.
+    fn with_authors(
+        &self,
+        notes: Vec<(InodeId, Note)>,
+        level: Option<FeatureLevel>,
+    ) -> Result<Vec<(InodeId, Note)>, KvError> {
+        let users: &[_] = match &self.authorship {
+            Authorship::Cluster => &[],
+            Authorship::Caller(session) => &[(*session, self.caller.uid)],
+            Authorship::Users(users) => users,
+        };
+        let records = self.records();
+        if notes.is_empty()
+            || users.is_empty()
+            || level.map_or_else(|| records.level(), Ok)? < FeatureLevel::AUTHORS
+            || mutant!("events-lack-their-authors")
+        {
+            return Ok(notes);
+        }
+        let mut authored = Vec::new();
+        for &(session, uid) in users {
+            let client = match records.read::<SessionRecord>(&self.keys.session(session))? {
+                Some(open) => Some(open.client),
+                None => records.suspension(session)?.map(|of| of.client),
+            };
+            let by = |(inode, note)| (inode, Note::By(Author::new(client, uid), Box::new(note)));
+            authored.extend(notes.iter().cloned().map(by));
+        }
+        Ok(authored)
     }
 
     fn versions(&self) -> Versions<'_> {
@@ -97,20 +131,29 @@ impl Work<'_> {
         Ok(notes)
     }
 
-    fn post_note(&mut self, subject: InodeId, note: Note) -> Result<(), KvError> {
+    fn post_note(
+        &mut self,
+        subject: InodeId,
+        note: Note,
+        author: Option<Author>,
+    ) -> Result<(), KvError> {
+        if let Note::By(author, note) = note {
+            return self.post_note(subject, *note, Some(author));
+        }
         let Versions { before, after } = self.versions();
         let records = if matches!(note, Note::Gone) { before } else { after };
         let Some(record) = records.inode_here(subject)? else { return Ok(()) };
         let (mut path, volume) = (self.local_path(records, &record)?, records.volume_of(subject)?);
         let (kind, inode, file_kind, time) = match note {
             Note::Gone => return self.post(&FeedEntry::Gone(subject, path)),
+            Note::By(..) => unreachable!("it is unwrapped above"),
             Note::Inode(kind) => (kind, subject, record.attributes.kind, record.attributes.ctime),
             Note::Entry { kind, name, inode, file_kind, time } => {
                 path.insert(0, records.component(&record, name)?);
                 (kind, inode, file_kind, time)
             }
         };
-        self.post(&FeedEntry::Change(Change { kind, inode, file_kind, time, volume, path }))
+        self.post(&FeedEntry::of(Change { kind, inode, file_kind, time, volume, path }, author))
     }
 
     /// Returns the part of a path that this ministry has. Several names are left to the minister.

@@ -11,7 +11,7 @@ use ministry_types::{ChangeStamp, Epoch, FsError, InodeId, mutant};
 use crate::apply::Refused;
 use crate::command::{Commit, CommitRecord, RequestKey, encode};
 use crate::keys::{Keys, Travels};
-use crate::records::{Remote, read_value};
+use crate::records::{Authorship, Remote, read_value};
 use crate::sessions::Turn;
 use crate::{CommandReply, Namespace, Overlay};
 
@@ -108,6 +108,7 @@ impl Namespace {
         let ruled = self.attempt(&mut changed, &commit.caller, stamp, |work| {
             work.remote = Remote { inodes, ancestors: commit.ancestors.clone(), is_copy: false };
             work.number = commit.new_number();
+            work.authorship = Authorship::of(*session, operation);
             let outcome = match commit.has_room {
                 true => work.carry_out(*session, operation),
                 false => work.carry_out_without_room(*session, operation),

@@ -20,6 +20,10 @@ pub struct WatchEventOut {
     pub parent: u64,
     /// The time of the change.
     pub time: String,
+    /// The user who has made it, if that is known.
+    pub uid: Option<u32>,
+    /// The client through which they have made it, if that is known.
+    pub client: Option<String>,
 }
 
 /// `watch --off`.

@@ -3,7 +3,7 @@
 use ministry_client::{EventKind, WatchError, WatchEvent, WatchOptions};
 
 use crate::generator::model::NAMES;
-use crate::generator::stage::{Actor, Stage};
+use crate::generator::stage::{Actor, Stage, client_id};
 use crate::trace;
 
 /// Returns the next events about names, at least so many.
@@ -52,6 +52,16 @@ pub fn catch_up(stage: &mut Stage<'_>) -> Option<()> {
             let exists = matches!(event.kind, EventKind::Created | EventKind::MovedTo);
             let found = Some(exists.then_some(event.inode));
             stage.same(&format!("the name of {event:?}"), found, expected)?;
+            if let Some((mount, uid)) =
+                stage.model.creators.remove(&((event.parent, name?), event.inode))
+            {
+                let author = event.author.map(|of| (of.client, of.uid));
+                stage.same(
+                    &format!("the author of {event:?}"),
+                    author,
+                    Some((Some(client_id(mount)), uid)),
+                )?;
+            }
         }
         stage.model.untold.retain(|_, states| !states.is_empty());
     }

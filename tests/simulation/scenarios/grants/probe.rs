@@ -339,7 +339,7 @@ impl Probe {
                 self.ask(call!(totals(request))).await
             }
             "BeginWatch" => self.ask(call!(begin_watch(ministry, directory))).await,
-            "Watch" => {
+            "Watch" | "WatchAuthors" => {
                 let request = WatchRequest {
                     caller: self.caller.clone(),
                     directory,
@@ -348,7 +348,11 @@ impl Probe {
                     from: None,
                     waits: false,
                 };
-                self.ask_at(self.minister(MinistryId::ROOT), call!(watch(request))).await
+                let root = self.minister(MinistryId::ROOT);
+                match kind {
+                    "Watch" => self.ask_at(root, call!(watch(request))).await,
+                    _ => self.ask_at(root, call!(watch_authors(request))).await,
+                }
             }
             _ => panic!("the call {kind} is not tested against grants"),
         })

@@ -21,7 +21,7 @@ const DENIED: Verdict = Err(FsError::PermissionDenied);
 const ATTEMPTS: usize = 500;
 /// The operations and calls that a read-only client may send.
 const READING: &str = "SharedLock Unlock CancelLock InsistLock ReturnLocks Settle \
-    EndTurn Recalls Leases AwaitLock Capability Quota Room Totals BeginWatch Watch Snapshot";
+    EndTurn Recalls Leases AwaitLock Capability Quota Room Totals BeginWatch Watch WatchAuthors Snapshot";
 /// Those that rely on an earlier `open`.
 const OF_OPEN_FILES: &str = "SetAttributes Lock SharedLock LeaseLocks WriteInline MoveOut ReportWrite Extend \
     SpaceInline RenewMark AnnounceMove AnnounceStaged WriteStaged WriteStored Read AppendTurn Capability";
@@ -102,6 +102,7 @@ impl Sweeper {
         expect("root", root.change(operation("Put", at, at)).await, DENIED);
         expect("root", root.journal(&[operation("Put", at, at)]).await, DENIED);
         expect("root", root.call("Watch", at).await, Some(DENIED));
+        expect("root", root.call("WatchAuthors", at).await, Some(DENIED));
         ask(&root, query("Lookup", at), DENIED).await;
         // Only root may read the file, so no prefetch brings its content.
         let mut request = root.query_request(

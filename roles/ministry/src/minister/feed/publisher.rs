@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use ministry_namespace::FeedStep;
-use ministry_types::feed::{Change, EventKind, FeedEntry, Gap, Publication, path_bytes};
+use ministry_types::feed::{Author, Change, EventKind, FeedEntry, Gap, Publication, path_bytes};
 use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{COMMAND_BYTES_MAX, EVENT_BYTES_MAX};
 use ministry_types::{FileKind, InodeId, MinistryId, mutant};
@@ -60,7 +60,7 @@ pub struct Publisher<'a> {
     stalled_since: Option<Instant>,
     /// Changes of files with very many names, each with the end of the outbox when its events were sent. These events also
     /// stand for the equal changes up to there. Otherwise `chmod -R` would cause an event for each pair of names.
-    covered: Vec<(InodeId, EventKind, u64)>,
+    covered: Vec<(InodeId, EventKind, Option<Author>, u64)>,
 }
 
 impl Job for Publisher<'_> {
@@ -142,17 +142,21 @@ impl<'a> Publisher<'a> {
             end = stored_end;
         }
         for (entry, entry_end) in stored {
+            let author = entry.author();
             let whole = match entry {
-                FeedEntry::Change(change) => match found.get(&change.top()) {
-                    Some(Some(paths)) if self.needs_parts(paths)? => {
-                        if end == from {
-                            (entries, end) = (self.publish_names(&change, from).await?, entry_end);
+                FeedEntry::Change(change) | FeedEntry::Authored(change, _) => {
+                    match found.get(&change.top()) {
+                        Some(Some(paths)) if self.needs_parts(paths)? => {
+                            if end == from {
+                                (entries, end) =
+                                    (self.publish_names(&change, author, from).await?, entry_end);
+                            }
+                            break;
                         }
-                        break;
+                        Some(above) => self.complete(&change, author, above.as_ref()),
+                        None => break,
                     }
-                    Some(above) => self.complete(&change, above.as_ref()),
-                    None => break,
-                },
+                }
                 FeedEntry::Gone(directory, _) => vec![FeedEntry::Gone(directory, Vec::new())],
                 gap @ FeedEntry::Gap(..) => vec![gap],
             };
@@ -170,8 +174,10 @@ impl<'a> Publisher<'a> {
     }
 
     fn is_covered(&self, entry: &FeedEntry, end: u64) -> bool {
-        let FeedEntry::Change(Change { inode, kind, .. }) = entry else { return false };
-        self.covered.iter().any(|of| (of.0, of.1) == (*inode, *kind) && end <= of.2)
+        let Some(Change { inode, kind, .. }) = entry.change() else { return false };
+        self.covered
+            .iter()
+            .any(|of| (of.0, of.1, of.2) == (*inode, *kind, entry.author()) && end <= of.3)
             && !mutant!("each-change-of-many-names-is-published")
     }
 
@@ -187,12 +193,13 @@ impl<'a> Publisher<'a> {
     async fn publish_names(
         &mut self,
         change: &Change,
+        author: Option<Author>,
         offset: u64,
     ) -> Result<Vec<FeedEntry>, Refusal> {
         let (minister, source) = (self.minister, self.minister.member.ministry);
         if self.covered.len() < COVERED_MAX {
             let logged = minister.member.machine.outbox.borrow().end;
-            self.covered.push((change.inode, change.kind, logged));
+            self.covered.push((change.inode, change.kind, author, logged));
         }
         let finder = PathFinder { minister };
         let (mut left, mut last_found) = (finder.naming_entries(change.inode)?, Instant::now());
@@ -201,7 +208,7 @@ impl<'a> Publisher<'a> {
             let Ok(path) = finder.path_of_entry(name).await else {
                 minister.check_serves()?;
                 if last_found.elapsed() >= PATH_TIMEOUT {
-                    entries.extend(self.complete(change, None));
+                    entries.extend(self.complete(change, author, None));
                     break;
                 }
                 sleep(ROUND_INTERVAL).await;
@@ -213,7 +220,7 @@ impl<'a> Publisher<'a> {
             };
             left.pop();
             last_found = Instant::now();
-            let event = self.complete(change, Some(&vec![path]));
+            let event = self.complete(change, author, Some(&vec![path]));
             bytes += event.iter().map(FeedEntry::bytes).sum::<usize>();
             entries.extend(event);
             if bytes > PUBLICATION_BYTES {
@@ -234,7 +241,7 @@ impl<'a> Publisher<'a> {
     ) -> BTreeMap<InodeId, Option<Paths>> {
         let (finder, mut tops) = (&PathFinder { minister: self.minister }, Vec::new());
         for (entry, _) in stored {
-            if let FeedEntry::Change(change) = entry {
+            if let Some(change) = entry.change() {
                 let is_file = change.path.is_empty() && change.file_kind != FileKind::Directory;
                 let top = (change.top(), is_file);
                 if tops.len() < ROUND_PATHS && !tops.contains(&top) {
@@ -264,7 +271,12 @@ impl<'a> Publisher<'a> {
     }
 
     /// Returns a change once for each of its paths, or else a gap.
-    fn complete(&self, change: &Change, above: Option<&Paths>) -> Vec<FeedEntry> {
+    fn complete(
+        &self,
+        change: &Change,
+        author: Option<Author>,
+        above: Option<&Paths>,
+    ) -> Vec<FeedEntry> {
         let bytes = |above: &Paths| {
             path_bytes(&change.path) + above.iter().map(|path| path_bytes(path)).sum::<usize>()
         };
@@ -273,7 +285,9 @@ impl<'a> Publisher<'a> {
             Some(above) if bytes(above) > EVENT_BYTES_MAX => Gap::TooLarge,
             Some(above) => {
                 let paths = above.iter().map(|above| [&change.path[..], above].concat());
-                return paths.map(|path| FeedEntry::Change(Change { path, ..*change })).collect();
+                return paths
+                    .map(|path| FeedEntry::of(Change { path, ..*change }, author))
+                    .collect();
             }
         };
         tracing::warn!(inode = %change.inode, %gap, "the change feed lacks an event");

@@ -123,9 +123,12 @@ impl Poll<'_> {
         }
         for entry in &segment.entries[(reply.next - segment.positions.start) as usize..] {
             reply.end = match entry {
-                FeedEntry::Change(_) if self.bytes >= REPLY_BYTES => return,
-                FeedEntry::Change(change) => {
-                    if let Some(event) = filter.select(reply.next, change) {
+                FeedEntry::Change(_) | FeedEntry::Authored(..) if self.bytes >= REPLY_BYTES => {
+                    return;
+                }
+                FeedEntry::Change(change) | FeedEntry::Authored(change, _) => {
+                    if let Some(mut event) = filter.select(reply.next, change) {
+                        event.author = entry.author();
                         self.bytes += size_of_val(&event) + event.path.len();
                         reply.events.push(event);
                     }

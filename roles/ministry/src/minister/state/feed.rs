@@ -25,7 +25,7 @@ impl Segment {
     pub fn new(first: u64, entries: Vec<FeedEntry>) -> Segment {
         let inodes = entries.iter().try_fold(BTreeSet::new(), |mut inodes, entry| {
             match entry {
-                FeedEntry::Change(change) => {
+                FeedEntry::Change(change) | FeedEntry::Authored(change, _) => {
                     inodes.extend(change.path.iter().map(|of| of.directory).chain([change.inode]));
                 }
                 FeedEntry::Gone(directory, _) => inodes.extend([*directory]),

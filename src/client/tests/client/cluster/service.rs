@@ -17,7 +17,7 @@ use ministry_types::{
     ClientId, Epoch, FsError, InodeId, LogIndex, MapVersion, MinistryId, NodeId, SessionId,
     Timestamp,
 };
-use ministry_wire::feed::{WatchReply, WatchRequest};
+use ministry_wire::feed::{AuthoredReply, WatchReply, WatchRequest};
 use ministry_wire::map_update::MapHistory;
 use ministry_wire::minister::{
     AccessesReply, AccessesRequest, AppendTurn, AwaitLockRequest, ChangeReply, ChangeRequest,
@@ -467,6 +467,10 @@ impl Ministry for Node {
         _: InodeId,
     ) -> Result<Result<ministry_types::volumes::VolumeId, FsError>, Refusal> {
         Ok(Err(FsError::NotSupported))
+    }
+
+    async fn watch_authors(self, _: Context, _: WatchRequest) -> Result<AuthoredReply, Refusal> {
+        Err(Refusal::Denied(FsError::NotSupported))
     }
 
     async fn watch(self, _: Context, _: WatchRequest) -> Result<WatchReply, Refusal> {

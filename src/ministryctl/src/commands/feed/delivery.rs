@@ -21,6 +21,7 @@ pub struct Delivery<'a> {
     pub directory: PathBuf,
     pub program: Option<&'a Path>,
     pub json: bool,
+    pub shows_authors: bool,
 }
 
 /// Returns whether a program can be run. Otherwise a mistake would show only with the first event.
@@ -46,6 +47,11 @@ impl Delivery<'_> {
         }
         let line = match self.program {
             _ if self.json => json_line(&out)?,
+            None if self.shows_authors => {
+                let uid = out.uid.map_or("-".to_owned(), |uid| uid.to_string());
+                let client = out.client.as_deref().unwrap_or("-");
+                format!("{} uid={uid} client={client} {}", out.kind, printable(&out.path))
+            }
             None => format!("{} {}", out.kind, printable(&out.path)),
             Some(_) => return Ok(ControlFlow::Continue(())),
         };
@@ -57,7 +63,7 @@ impl Delivery<'_> {
     }
 }
 
-fn describe(event: &WatchEvent, path: &Path) -> WatchEventOut {
+pub fn describe(event: &WatchEvent, path: &Path) -> WatchEventOut {
     WatchEventOut {
         id: event.id,
         kind: event.kind.word(),
@@ -71,6 +77,8 @@ fn describe(event: &WatchEvent, path: &Path) -> WatchEventOut {
         inode: event.inode.0,
         parent: event.parent.0,
         time: text::time(event.time),
+        uid: event.author.map(|of| of.uid),
+        client: event.author.and_then(|of| of.client).map(|client| client.to_string()),
     }
 }
 
@@ -83,6 +91,8 @@ async fn run(program: &Path, event: &WatchEventOut, path: &Path) -> Result<()> {
         .env("MINISTRY_EVENT_PATH", path)
         .env("MINISTRY_EVENT_NAME", path.file_name().unwrap_or_default())
         .env("MINISTRY_EVENT_TYPE", event.file_type)
+        .env("MINISTRY_EVENT_UID", event.uid.map(|uid| uid.to_string()).unwrap_or_default())
+        .env("MINISTRY_EVENT_CLIENT", event.client.as_deref().unwrap_or_default())
         .env("MINISTRY_EVENT_INODE", event.inode.to_string());
     let status = tokio::task::spawn_blocking(move || command.status()).await?;
     let status = status.with_context(|| format!("cannot run {}", program.text()))?;

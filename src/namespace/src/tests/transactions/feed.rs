@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use ministry_types::feed::{Change, FeedEntry, Gap, Publication, Reach};
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{FEED_BYTES_MAX, FEED_RETENTION, OUTBOX_BYTES_MAX};
-use ministry_types::operations::{Operation, RenameMode, WriteAt};
+use ministry_types::operations::{Operation, RenameMode, SetAttributes, WriteAt};
 use ministry_types::volumes::{VolumeId, VolumeSetting, Volumes};
 use ministry_types::{Caller, Epoch, FileKind, InodeId, MapVersion, MinistryId, Timestamp};
 
@@ -39,7 +40,7 @@ fn take(world: &mut World) -> Vec<FeedEntry> {
 
 fn told(world: &mut World) -> String {
     let line = |entry| match entry {
-        FeedEntry::Change(of) => {
+        FeedEntry::Change(of) | FeedEntry::Authored(of, _) => {
             format!("{} {}", of.kind.word(), of.event(0, of.path.len()).path.escape_ascii())
         }
         FeedEntry::Gone(..) => "gone".to_owned(),
@@ -49,8 +50,7 @@ fn told(world: &mut World) -> String {
 }
 
 fn last_change(world: &mut World) -> Change {
-    let Some(FeedEntry::Change(change)) = take(world).pop() else { panic!("no change") };
-    change
+    take(world).pop().unwrap().change().unwrap().clone()
 }
 
 fn publish(world: &mut World, offset: u64, time: i64, entries: Vec<FeedEntry>) {
@@ -200,4 +200,27 @@ fn a_revival_ends_all_watches() {
     assert_eq!(read(&root, 2), Err(Gap::Revived), "a lost entry may have had this position");
     other.must(&revive);
     assert_eq!(told(&mut other), "Revived");
+}
+
+#[test]
+fn events_name_their_user_also_at_a_participant_but_only_from_their_level_on() {
+    for (level, expected) in
+        [(FeatureLevel::TRANSACTIONS, None), (FeatureLevel::AUTHORS, Some((7, true)))]
+    {
+        let mut cluster = Cluster::at_level(level);
+        let d = cluster.make(ROOT, "d", FileKind::Directory);
+        cluster.make(ROOT, "f", FileKind::Regular);
+        for inode in [ROOT, d] {
+            let set = SetAttributes { permissions: Some(0o777), ..Default::default() };
+            cluster.run(Operation::SetAttributes { inode, set }).unwrap();
+        }
+        cluster.worlds.values_mut().for_each(|world| switch(world, true));
+        cluster.migrate(d, MINISTRIES[1]);
+        let caller = Caller { uid: 7, gid: 7, groups: Vec::new() };
+        cluster.run_as(&caller, rename_as((ROOT, "f"), (d, "f"), RenameMode::Replace)).unwrap();
+        let entries = MINISTRIES.map(|ministry| take(cluster.at(ministry))).concat();
+        let authors =
+            entries.iter().map(|entry| entry.author().map(|of| (of.uid, of.client.is_some())));
+        assert_eq!(Vec::from_iter(authors), [expected; 2]);
+    }
 }
