@@ -88,6 +88,7 @@ pub use storage::{data_path, file_data};
 pub use {data_path as data, whole_file as whole};
 
 pub use api::conditional::ConditionalError;
+pub use api::edit_session::{EditSession, Published};
 pub use api::ephemeral::EphemeralFile;
 pub use api::held_leases::{HeldLease, HeldLeases, LeaseCounts};
 pub use api::outer_cache::Coverage;
@@ -112,7 +113,7 @@ pub use watches::{Cursor, WatchError};
 pub use ministry_transport::{BoxedStream, Connector, Identity, Role, Security, TcpConnector};
 pub use ministry_types::address::{Address, InvalidAddress};
 pub use ministry_types::coordination::Version;
-pub use ministry_types::feed::{EventKind, Gap, WatchEvent};
+pub use ministry_types::feed::{Author, EventKind, Gap, WatchEvent};
 pub use ministry_types::government::{
     ClusterMap, Divergence, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
 };

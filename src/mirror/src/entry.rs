@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ministry_types::limits::{MIRROR_DEPTH_MAX, MIRROR_PATH_BYTES_MAX, NAME_BYTES_MAX};
 use ministry_types::{FileKind, Timestamp};
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 /// The folder at the top of a target in which a mirror keeps its state. It is no part of the tree.
@@ -23,6 +24,15 @@ pub type Hash = [u8; 32];
 
 /// The hashes of a file by block number. Blocks of zeros are left out, so that holes make no difference.
 pub type Blocks = BTreeMap<u64, Hash>;
+
+pub fn sha256(bytes: &[u8]) -> Hash {
+    digest(&SHA256, bytes).as_ref().try_into().expect("a SHA-256 has 32 bytes")
+}
+
+/// Returns one hash for the whole content of a file.
+pub fn content_hash(size: u64, blocks: &Blocks) -> Hash {
+    sha256(&postcard::to_stdvec(&(size, blocks)).expect("plain data"))
+}
 
 /// Identifies an object within its tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -75,6 +85,12 @@ impl Stat {
         self.is_directory()
             && self.id.device != 0
             && !ministry_types::mutant!("mirror-always-crosses-mounts")
+    }
+
+    /// Returns whether this is the same object, and no ordinary write lies between the two.
+    pub(crate) fn is_unwritten_since(&self, earlier: &Stat) -> bool {
+        (self.id, self.kind, self.size, self.mtime)
+            == (earlier.id, earlier.kind, earlier.size, earlier.mtime)
     }
 
     /// Recognizes an object that two trees reach in different ways, as a mount and a client do.

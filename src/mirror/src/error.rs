@@ -77,6 +77,12 @@ pub enum Error {
     /// The changes of the source cannot be followed.
     #[error("cannot follow the source: {0}")]
     Feed(io::Error),
+    /// A manifest or its content fails a check that a signature requires.
+    #[error("{0}")]
+    Untrusted(String),
+    /// A folder cannot be used as a stash: its name, and the reason.
+    #[error("{0} {1}")]
+    Stash(String, String),
 }
 
 impl Error {

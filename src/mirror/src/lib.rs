@@ -1,7 +1,8 @@
-//! Manifests and mirrors. Both are ordinary clients, so nodes keep nothing for them.
+//! Manifests, mirrors and stashes. All are ordinary clients, so nodes keep nothing for them.
 //!
 //! A [`Tree`] is a local folder or a directory of a cluster. [`manifest`] describes a tree in a file, and compares such
-//! descriptions. A [`Mirror`] makes one tree equal to another. `docs/design/mirror.md` gives the reasons.
+//! descriptions. A [`Mirror`] makes one tree equal to another. `docs/design/mirror.md` gives the reasons. A [`stash`] syncs
+//! two trees both ways.
 //!
 //! # Invariants
 //!
@@ -9,12 +10,20 @@
 //! [`std::path::Path`], so a directory is directly followed by its content.
 
 mod content;
+mod draft;
+pub mod edit;
 mod entry;
 mod error;
+mod index;
 pub mod manifest;
 mod mirror;
+mod new_file;
 mod path_list;
 mod restore;
+mod scope;
+pub mod signing;
+pub mod stash;
+mod state_files;
 mod tally;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! A compact list of names or paths, because a directory can have millions.
 
 use std::ffi::CStr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::entry::{as_bytes, as_path};
 
@@ -36,6 +36,15 @@ impl PathList {
         let start = *self.starts.get(self.taken)?;
         self.taken += 1;
         Some(as_path(at(&self.bytes, start)))
+    }
+
+    /// Removes and returns up to so many of the first paths.
+    pub(crate) fn take(&mut self, count: usize) -> Vec<PathBuf> {
+        std::iter::from_fn(|| self.pop().map(Path::to_owned)).take(count).collect()
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Path> {
+        self.starts[self.taken..].iter().map(|start| as_path(at(&self.bytes, *start)))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Mirrors between local folders, with `rsync` as the judge.
 
+mod by_content;
 mod hazards;
 mod previews;
 

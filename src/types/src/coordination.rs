@@ -42,6 +42,12 @@ impl Version {
         Version { inode, ctime, mtime }
     }
 
+    /// Returns the version of an object with these times.
+    #[doc(hidden)]
+    pub fn new(inode: InodeId, ctime: Timestamp, mtime: Timestamp) -> Version {
+        Version { inode, ctime, mtime }
+    }
+
     /// Returns a version that no object has.
     #[doc(hidden)]
     pub fn removed(inode: InodeId) -> Version {

@@ -114,6 +114,18 @@ pub fn quoted(path: &str) -> String {
     format!("$'{escaped}'")
 }
 
+/// Inserts a short text before the extension of a file's name. Shortens a name that would become too long.
+pub fn with_infix(name: &[u8], infix: &str) -> Vec<u8> {
+    const EXTENSION_BYTES_MAX: usize = 16;
+    let dot = name.iter().rposition(|byte| *byte == b'.');
+    let dot = dot.filter(|at| *at > 0 && name.len() - at <= EXTENSION_BYTES_MAX);
+    let (stem, extension) = name.split_at(dot.unwrap_or(name.len()));
+    let room = crate::limits::NAME_BYTES_MAX - infix.len() - extension.len();
+    let end =
+        str::from_utf8(stem).map_or(room.min(stem.len()), |stem| stem.floor_char_boundary(room));
+    [&stem[..end], infix.as_bytes(), extension].concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 pub mod client;
 pub(crate) mod conditional;
 mod data_cache;
+pub(crate) mod edit_session;
 pub(crate) mod ephemeral;
 mod flags;
 mod grant;

@@ -34,7 +34,30 @@ pub enum Line {
     /// The last line, with the hash of all others.
     End {
         sha256: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        signed: Option<Signed>,
     },
+}
+
+/// The signature of a [`Seal`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Signed {
+    pub serial: u64,
+    pub ed25519: String,
+}
+
+/// What the signature of a manifest vouches for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seal {
+    /// Larger in each later manifest.
+    pub serial: u64,
+    pub sha256: String,
+}
+
+impl Seal {
+    pub fn message(&self) -> String {
+        format!("ministry manifest {} {}", self.serial, self.sha256)
+    }
 }
 
 #[derive(Serialize, Deserialize)]

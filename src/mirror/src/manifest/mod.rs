@@ -9,5 +9,6 @@ mod tests;
 mod writer;
 
 pub use compare::{Difference, diff, verify};
+pub(crate) use format::Seal;
 pub use reader::{Manifest, Reader};
-pub use scan::create;
+pub use scan::{create, create_signed};

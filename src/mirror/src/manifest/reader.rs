@@ -10,9 +10,11 @@ use ministry_types::limits::{FILE_BYTES_MAX, MANIFEST_LINE_BYTES_MAX};
 use ministry_types::text::PathText;
 use ring::digest::{Context, SHA256};
 
-use super::format::{Line, VERSION};
+use super::format::{Line, Seal, VERSION};
 use crate::entry::{BLOCK_BYTES, Entry, STATE_FOLDER, names, parent, top};
 use crate::error::{Error, Result};
+use crate::index::scratch_folder;
+use crate::signing::PublicKey;
 
 /// Length of the reason in an error, which can quote a line.
 const REASON_LETTERS: usize = 200;
@@ -28,30 +30,63 @@ pub struct Manifest {
     pub entries: u64,
     /// The number of paths that could not be read when it was made.
     pub omitted: u64,
+    signed: Option<(Seal, String)>,
+    /// The seal, if its signature was verified.
+    pub(crate) trusted: Option<Seal>,
 }
 
 impl Manifest {
     /// Reads the whole file once, so that nothing acts on a part of a damaged one. Blocks.
     pub fn open(path: &Path) -> Result<Manifest> {
-        let name = path.text();
-        let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
-        let file = file.and_then(|file| match file.metadata()?.is_file() {
-            true => Ok(file),
-            false => Err(io::Error::other("a manifest must be a regular file")),
+        Manifest::check(path.text(), open_regular(path))
+    }
+
+    /// As [`Manifest::open`], but fails unless this key has signed it. Works on a copy, which nobody can change later.
+    pub fn open_trusted(path: &Path, key: &PublicKey) -> Result<Manifest> {
+        let copy = open_regular(path).and_then(|mut file| {
+            let mut copy = tempfile::tempfile_in(scratch_folder())?;
+            io::copy(&mut file, &mut copy).map(|_| copy)
         });
+        let mut manifest = Manifest::check(path.text(), copy)?;
+        let why = match &manifest.signed {
+            Some((seal, signature)) if key.verifies(&seal.message(), signature) => {
+                manifest.trusted = Some(seal.clone());
+                return Ok(manifest);
+            }
+            Some(_) => "has a wrong signature: it was changed, or signed with another key",
+            None => "is not signed",
+        };
+        Err(Error::Untrusted(format!("the manifest {} {why}", manifest.name)))
+    }
+
+    fn check(name: String, file: io::Result<File>) -> Result<Manifest> {
         let file = file.map_err(|error| Error::File(name.clone(), error))?;
         let (mut reader, mut entries) = (Reader::new(&name, Box::new(Cursor(&file, 0)))?, 0);
         while reader.next_entry()?.is_some() {
             entries += 1;
         }
-        let (source, omitted) = (reader.source.clone(), reader.omitted);
+        let (source, omitted, signed) =
+            (reader.source.clone(), reader.omitted, reader.signed.take());
         drop(reader);
-        Ok(Manifest { name, file, source, entries, omitted })
+        Ok(Manifest { name, file, source, entries, omitted, signed, trusted: None })
+    }
+
+    /// Returns its serial number, if its signature was verified.
+    pub fn serial(&self) -> Option<u64> {
+        self.trusted.as_ref().map(|seal| seal.serial)
     }
 
     /// Begins to read the entries.
     pub fn read(&self) -> Result<Reader<'_>> {
         Reader::new(&self.name, Box::new(Cursor(&self.file, 0)))
+    }
+}
+
+fn open_regular(path: &Path) -> io::Result<File> {
+    let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+    match file.metadata()?.is_file() {
+        true => Ok(file),
+        false => Err(io::Error::other("a manifest must be a regular file")),
     }
 }
 
@@ -76,13 +111,24 @@ pub struct Reader<'a> {
     last: Option<(PathBuf, PathBuf)>,
     source: String,
     omitted: u64,
+    /// What the last line claims, with its signature.
+    signed: Option<(Seal, String)>,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(name: &'a str, input: Box<dyn Read + Send + 'a>) -> Result<Reader<'a>> {
         let (input, hash, source) = (BufReader::new(input), Context::new(&SHA256), String::new());
-        let mut reader =
-            Reader { name, input, hash, number: 0, ahead: None, last: None, source, omitted: 0 };
+        let mut reader = Reader {
+            name,
+            input,
+            hash,
+            number: 0,
+            ahead: None,
+            last: None,
+            source,
+            omitted: 0,
+            signed: None,
+        };
         reader.advance()?;
         match reader.ahead.take() {
             Some(Line::Manifest { version: VERSION, source, .. }) => reader.source = source,
@@ -154,7 +200,10 @@ impl<'a> Reader<'a> {
         }
         let line = serde_json::from_slice(&text)
             .map_err(|error| self.damaged(&error.to_string().replace(" at line 1 ", " at ")))?;
-        if let Line::End { sha256 } = &line {
+        if let Line::End { sha256, signed } = &line {
+            self.signed = signed
+                .clone()
+                .map(|of| (Seal { serial: of.serial, sha256: sha256.clone() }, of.ed25519));
             if *sha256 != HEXLOWER.encode(self.hash.clone().finish().as_ref()) {
                 return Err(self.damaged("the checksum does not match the lines before"));
             }

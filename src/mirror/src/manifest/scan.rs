@@ -12,6 +12,7 @@ use super::writer::Writer;
 use crate::content::{ATTEMPTS, Buffers, FILES_AT_ONCE, Reading};
 use crate::entry::{Entry, top};
 use crate::error::{Error, Result};
+use crate::signing::SigningKey;
 use crate::tally::Tally;
 use crate::trees::Tree;
 use crate::walk::Walk;
@@ -24,6 +25,17 @@ const BATCH: usize = 256;
 pub async fn create(
     tree: &dyn Tree,
     previous: Option<&Manifest>,
+    out: &mut (dyn Write + Send),
+    tally: &Tally,
+) -> Result<()> {
+    create_signed(tree, previous, None, out, tally).await
+}
+
+/// As [`create`]. `signer`: a key, and a serial number that exceeds those of all earlier manifests of the tree.
+pub async fn create_signed(
+    tree: &dyn Tree,
+    previous: Option<&Manifest>,
+    signer: Option<(&SigningKey, u64)>,
     out: &mut (dyn Write + Send),
     tally: &Tally,
 ) -> Result<()> {
@@ -49,7 +61,7 @@ pub async fn create(
     if !mutant!("manifest-of-a-vanished-tree-is-sealed") {
         tree.ensure_present().await?;
     }
-    writer.end(omitted).map_err(failed)
+    writer.end(omitted, signer).map_err(failed)
 }
 
 pub enum Found {

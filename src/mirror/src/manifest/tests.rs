@@ -48,7 +48,7 @@ fn write(entries: &[Entry]) -> Vec<u8> {
     let mut text = Vec::new();
     let mut writer = Writer::begin(&mut text, "source").unwrap();
     assert!(entries.iter().all(|entry| writer.entry(entry).unwrap()));
-    writer.end(0).unwrap();
+    writer.end(0, None).unwrap();
     text
 }
 

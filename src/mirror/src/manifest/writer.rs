@@ -7,8 +7,9 @@ use ministry_types::limits::MANIFEST_LINE_BYTES_MAX;
 use ministry_types::text::printable_json;
 use ring::digest::{Context, SHA256};
 
-use super::format::{EntryLine, Line, VERSION};
+use super::format::{EntryLine, Line, Seal, Signed, VERSION};
 use crate::entry::Entry;
+use crate::signing::SigningKey;
 
 pub struct Writer<'a> {
     out: BufWriter<&'a mut (dyn Write + Send)>,
@@ -39,11 +40,16 @@ impl<'a> Writer<'a> {
         Ok(true)
     }
 
-    pub fn end(mut self, omitted: u64) -> io::Result<()> {
+    pub fn end(mut self, omitted: u64, signer: Option<(&SigningKey, u64)>) -> io::Result<()> {
         if omitted > 0 {
             self.line(&Line::Omitted { count: omitted })?;
         }
-        self.line(&Line::End { sha256: HEXLOWER.encode(self.hash.clone().finish().as_ref()) })?;
+        let sha256 = HEXLOWER.encode(self.hash.clone().finish().as_ref());
+        let signed = signer.map(|(key, serial)| {
+            let seal = Seal { serial, sha256: sha256.clone() };
+            Signed { serial, ed25519: key.sign(&seal.message()) }
+        });
+        self.line(&Line::End { sha256, signed })?;
         self.out.flush()
     }
 

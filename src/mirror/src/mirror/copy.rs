@@ -1,18 +1,23 @@
 //! Prepares the copy of one object, under temporary names.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ministry_types::FileKind;
+use ministry_types::{FileKind, mutant};
+use parking_lot::Mutex;
 
-use super::index::Record;
 use super::source::{Fetcher, Source};
+use super::staging;
 use super::target::{Adjusted, Target};
-use crate::content::{Block, Buffers, Reading, block_range, extents};
+use super::twins::Twins;
+use crate::content::{Block, Buffers, Reading};
 use crate::entry::{Blocks, Entry, Hash, Stat};
 use crate::error::{Locate, Result};
+use crate::index::{Key, Record};
+use crate::new_file::{Basis, NewFile};
 use crate::tally::Tally;
-use crate::trees::{File, New, Open};
+use crate::trees::{New, Open};
 
 /// An object other than a directory that may differ from its copy.
 pub struct Job {
@@ -20,6 +25,8 @@ pub struct Job {
     /// Its names in this batch.
     pub names: Vec<Name>,
     pub adjusted: Adjusted,
+    /// It waits for a file of its batch that probably has the same content, and is then prepared again.
+    pub is_repeat: bool,
 }
 
 pub struct Name {
@@ -37,15 +44,26 @@ struct Old {
 }
 
 pub struct Copier<'a> {
-    pub source: &'a Source,
-    pub target: &'a Target<'a>,
-    pub tally: &'a Tally,
-    pub buffers: Buffers,
+    source: &'a Source,
+    target: &'a Target<'a>,
+    tally: &'a Tally,
+    buffers: Buffers,
     /// Equal attributes do not count as equal content.
-    pub checksum: bool,
+    checksum: bool,
+    /// The first block of each new file.
+    begun: Mutex<BTreeSet<Hash>>,
 }
 
-impl Copier<'_> {
+impl<'a> Copier<'a> {
+    pub fn new(
+        source: &'a Source,
+        target: &'a Target<'a>,
+        tally: &'a Tally,
+        checksum: bool,
+    ) -> Self {
+        Copier { source, target, tally, buffers: Buffers::new(), checksum, begun: Mutex::default() }
+    }
+
     /// Completes the job's entry, and creates its temporary names. After an error, none is left.
     pub async fn prepare(&self, job: &mut Job) -> Result<()> {
         let _buffer = self.buffers.reserve(job.entry.stat.size).await;
@@ -86,6 +104,16 @@ impl Copier<'_> {
             let now = Entry::bare(path.clone(), found);
             old = self.target.index.get(path)?.map(|record| Old { now, record });
         }
+        let first = match &reading {
+            Some(reading) => reading.next_block(&Blocks::new()).await?,
+            None => None,
+        };
+        let start =
+            first.as_ref().map(|of| (&of.number, &of.hash)).or(job.entry.blocks.first_key_value());
+        if !job.is_repeat && start.is_some_and(|(number, hash)| self.is_repeat(*number, hash)) {
+            job.is_repeat = true;
+            return Ok(());
+        }
         let temporary = &job.names[0].temporary.insert(self.target.temporary(path)).clone();
         let new = match job.entry.stat.kind {
             FileKind::Regular => None,
@@ -94,7 +122,10 @@ impl Copier<'_> {
         };
         match new {
             Some(new) => self.target.tree.create(temporary, new).await.at(tree, path)?,
-            None => self.build(temporary, &mut job.entry, reading.as_ref(), old).await?,
+            None => {
+                self.build(temporary, &mut job.entry, reading.as_ref().map(|of| (of, first)), old)
+                    .await?
+            }
         }
         job.adjusted = self.target.adjust(temporary, &job.entry).await.at(tree, path)?;
         self.link(temporary, None, &mut job.names[1..]).await.at(tree, path)
@@ -154,85 +185,46 @@ impl Copier<'_> {
         Ok(())
     }
 
+    /// Returns whether another file of this batch begins with the same block, and the target has none yet.
+    fn is_repeat(&self, number: u64, hash: &Hash) -> bool {
+        !self.checksum
+            && !self.begun.lock().insert(*hash)
+            && self.target.index.with_key(Key::Block(number, hash)).next().is_none()
+            && !mutant!("mirror-sends-equal-files-of-a-batch")
+    }
+
+    /// `live`: the file of the source with its first block, unless a manifest describes it.
     async fn build(
         &self,
         temporary: &Path,
         entry: &mut Entry,
-        reading: Option<&Reading<'_>>,
+        live: Option<(&Reading<'_>, Option<Block>)>,
         old: Option<Old>,
     ) -> Result<()> {
-        let (tree, path, tally) = (self.target.tree.name(), &entry.path, self.tally);
-        let file = self.target.tree.open(temporary, Open::Create).await.at(tree, path)?;
-        let mut new = NewFile { file, size: entry.stat.size, end: 0, basis: None, tally };
-        if let Some(old) = old.filter(|old| !self.checksum && old.now.stat == old.record.copy) {
-            let file = self.target.tree.open(&old.now.path, Open::Read).await;
-            new.basis = file.ok().map(|file| (file, old.record.blocks));
-        }
-        if let Some(reading) = reading {
-            entry.blocks.clear();
-            let mut next = reading.next_block(&entry.blocks).await?;
-            while let Some(block) = next {
-                entry.blocks.insert(block.number, block.hash);
-                let write = async {
-                    if new.reuse(block.number, &block.hash).await? {
-                        Ok(())
-                    } else {
-                        new.write(block).await
-                    }
-                };
-                let (read, written) = futures::join!(reading.next_block(&entry.blocks), write);
-                written.at(tree, path)?;
-                next = read?;
-            }
-            reading.confirm(&entry.blocks).await?;
-        } else {
-            let mut fetcher = Fetcher::new(self.source, entry);
-            for (number, hash) in &entry.blocks {
-                if !new.reuse(*number, hash).await.at(tree, path)? {
-                    new.write(fetcher.fetch(*number, tally).await?).await.at(tree, path)?;
+        let (tree, path, mut basis) = (self.target.tree, &entry.path, None);
+        if self.source.seal().is_some() {
+            let staged = staging::path(entry);
+            if let Some(stat) = tree.stat(&staged).await? {
+                match tree.rename(&staged, temporary).await {
+                    Ok(()) => return Ok(()),
+                    // The file belongs into another volume or mount.
+                    Err(_) => basis = Basis::open(tree, &staged, stat, entry.blocks.clone()).await,
                 }
             }
         }
-        new.finish().await.at(tree, path)
-    }
-}
-
-/// A file that is written block by block.
-struct NewFile<'a> {
-    file: Box<dyn File>,
-    size: u64,
-    end: u64,
-    /// The version before, with its hashes.
-    basis: Option<(Box<dyn File>, Blocks)>,
-    tally: &'a Tally,
-}
-
-impl NewFile<'_> {
-    /// Takes a block from the version before, if that has it.
-    async fn reuse(&mut self, number: u64, hash: &Hash) -> io::Result<bool> {
-        let basis = self.basis.as_ref().filter(|(_, blocks)| blocks.get(&number) == Some(hash));
-        let Some((basis, _)) = basis else { return Ok(false) };
-        for extent in extents(&**basis, block_range(number, self.size)).await? {
-            self.tally.reused(extent.end - extent.start);
-            self.end = extent.end;
-            self.file.copy(&**basis, extent).await?;
+        let file = tree.open(temporary, Open::Create).await.at(tree.name(), path)?;
+        let mut new = NewFile::new(file, (tree.name(), path), entry.stat.size, self.tally);
+        new.bases.extend(basis);
+        if !self.checksum {
+            if let Some(Old { now, record }) = old.filter(|old| old.now.stat == old.record.copy) {
+                new.bases.extend(Basis::open(tree, &now.path, now.stat, record.blocks).await);
+            }
+            new.finder = Some(Box::new(Twins::new(self.target.contents())));
         }
-        Ok(true)
-    }
-
-    async fn write(&mut self, block: Block) -> io::Result<()> {
-        for (offset, data) in block.extents {
-            self.tally.sent(data.len() as u64);
-            self.end = offset + data.len() as u64;
-            self.file.write(offset, data).await?;
+        match live {
+            Some((reading, first)) => entry.blocks = new.fill(reading, first).await?,
+            None => Fetcher::new(self.source, entry).fill(&mut new, self.tally).await?,
         }
-        Ok(())
-    }
-
-    async fn finish(self) -> io::Result<()> {
-        if self.end < self.size {
-            self.file.resize(self.size).await?;
-        }
-        self.file.flush().await
+        new.finish().await.map(drop)
     }
 }

@@ -13,11 +13,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::known::Known;
-use super::pass::{Leftovers, Scope};
+use super::pass::Leftovers;
 use super::run::{Mirror, Run};
 use crate::entry::{Id, top};
 use crate::error::{Error, Result};
 use crate::path_list::PathList;
+use crate::scope::Scope;
 use crate::tally::Summary;
 use crate::trees::{Change, File, Tree};
 
@@ -202,7 +203,7 @@ impl<'r, 'a> Follower<'r, 'a> {
             (&self.run.target.index, Scope::default(), BTreeSet::<Id>::new());
         for change in changes {
             match change.map_err(Error::Feed)? {
-                Change::Unknown => scope = Scope::whole(),
+                Change::Unknown | Change::Undone => scope = Scope::whole(),
                 Change::Object(id) => drop(objects.insert(id)),
                 Change::Name(directory, name) => {
                     for copy in index.copies(directory) {

@@ -5,11 +5,11 @@
 
 use std::path::Path;
 
-use super::index::Index;
 use super::known::Known;
 use super::target::Contents;
 use crate::entry::{Stat, parent, top};
 use crate::error::{Error, Locate, Result};
+use crate::index::Index;
 use crate::trees::Tree;
 
 /// Earlier releases did not mark mount points. Their records show those that lie directly in the file system of the top.

@@ -11,16 +11,17 @@ use futures::{FutureExt, StreamExt, stream};
 
 use super::case::Claims;
 use super::copy::{Copier, Job, Name};
-use super::index::Record;
 use super::mounts;
 use super::other_disks::DiskGuard;
 use super::removal::{Remover, refuse_source};
 use super::source::Source;
 use super::target::{Adjusted, Target, is_reserved, is_temporary};
-use crate::content::{Buffers, FILES_AT_ONCE, Reading};
-use crate::entry::{Entry, Id, STATE_FOLDER, Stat, parent, top};
+use crate::content::{FILES_AT_ONCE, Reading};
+use crate::entry::{Entry, Id, Stat, parent, top};
 use crate::error::{Error, Locate, Result};
+use crate::index::Record;
 use crate::path_list::PathList;
+use crate::scope::Scope;
 use crate::tally::Tally;
 use crate::trees::{New, Tree};
 use crate::walk::Walk;
@@ -28,41 +29,6 @@ use crate::walk::Walk;
 /// The size of a batch, which is the work that an interruption loses.
 const BATCH_ENTRIES: usize = if cfg!(test) { 8 } else { 512 };
 const BATCH_BYTES: u64 = 256 << 20;
-/// Number of paths in a scope above which the whole tree takes their place.
-const SCOPE_PATHS: usize = 1 << 17;
-
-/// The paths to look at, with all directories above them. `true`: with everything below.
-#[derive(Debug, Default)]
-pub struct Scope(BTreeMap<PathBuf, bool>);
-
-impl Scope {
-    pub fn whole() -> Scope {
-        Scope([(PathBuf::new(), true)].into())
-    }
-
-    pub fn add(&mut self, path: &Path, is_deep: bool) {
-        if self.0.len() >= SCOPE_PATHS {
-            *self = Scope::whole();
-        }
-        if !self.is_whole() && !path.starts_with(STATE_FOLDER) {
-            for at in path.ancestors() {
-                *self.0.entry(at.to_owned()).or_default() |= is_deep && at == path;
-            }
-        }
-    }
-
-    pub fn merge(&mut self, other: Scope) {
-        other.0.iter().for_each(|(path, is_deep)| self.add(path, *is_deep));
-    }
-
-    pub fn is_whole(&self) -> bool {
-        self.0.get(top()) == Some(&true)
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
 
 /// What passes leave to do.
 #[derive(Default)]
@@ -150,7 +116,7 @@ impl<'p, 'a> Pass<'p, 'a> {
 
     async fn scan(&mut self, live: &dyn Tree, scope: Scope) -> Result<()> {
         let mut covered = None;
-        for (path, is_deep) in scope.0 {
+        for (path, is_deep) in scope.into_paths() {
             if covered.as_ref().is_some_and(|above| path.starts_with(above)) {
                 continue;
             }
@@ -322,7 +288,10 @@ impl<'p, 'a> Pass<'p, 'a> {
         let Batch { files, directories, .. } = take(&mut self.batch);
         let jobs = self.plan(files).boxed().await?;
         let jobs = self.prepare(jobs).boxed().await?;
+        let (repeats, jobs) = jobs.into_iter().partition(|job| job.is_repeat);
         let mut changed = self.publish(jobs).boxed().await?;
+        let repeats = self.prepare(repeats).boxed().await?;
+        changed.extend(self.publish(repeats).boxed().await?);
         for directory in directories {
             match self.finish(&directory).boxed().await {
                 Ok(has_changed) => changed.extend(has_changed.then_some(directory.path)),
@@ -364,7 +333,12 @@ impl<'p, 'a> Pass<'p, 'a> {
                         positions.clear();
                     }
                     let position = *positions.entry(entry.stat.id).or_insert_with(|| {
-                        jobs.push(Job { entry, names: Vec::new(), adjusted: Adjusted::default() });
+                        jobs.push(Job {
+                            entry,
+                            names: Vec::new(),
+                            adjusted: Adjusted::default(),
+                            is_repeat: false,
+                        });
                         jobs.len() - 1
                     });
                     jobs[position].names.push(Name { path, found, temporary: None });
@@ -378,8 +352,7 @@ impl<'p, 'a> Pass<'p, 'a> {
     /// Returns the jobs that have succeeded.
     async fn prepare(&mut self, jobs: Vec<Job>) -> Result<Vec<Job>> {
         let Pass { source, tally, checksum, .. } = *self;
-        let copier =
-            &Copier { source, target: self.target, tally, buffers: Buffers::new(), checksum };
+        let copier = &Copier::new(source, self.target, tally, checksum);
         let prepare = |mut job: Job| async move { (copier.prepare(&mut job).await, job) }.boxed();
         let mut results = stream::iter(jobs).map(prepare).buffer_unordered(FILES_AT_ONCE).boxed();
         let (mut prepared, mut failures) = (Vec::new(), Vec::new());

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use ministry_types::mutant;
 
-use super::index::Index;
 use super::options::Options;
 use super::other_disks::{DiskGuard, is_lost_and_found};
 use super::removal::{Remover, refuse_source};
@@ -13,6 +12,7 @@ use super::source::Source;
 use super::target::{self, Contents, is_reserved, is_temporary};
 use crate::entry::{Entry, Id, Stat, top};
 use crate::error::{Error, Result};
+use crate::index::{Index, Key};
 use crate::manifest::Difference;
 use crate::path_list::PathList;
 use crate::tally::Tally;
@@ -32,7 +32,7 @@ pub async fn preview(
 ) -> Result<()> {
     let (index, target_top) = match target {
         Some(tree) => (target::inspect(source, tree, options).await?, tree.stat(top()).await?),
-        None => (Index::new()?, None),
+        None => (Index::new(Key::of_copy)?, None),
     };
     let mut preview = Preview {
         options,

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use super::index::Record;
 use super::known::Known;
 use super::other_disks::{DiskGuard, is_lost_and_found};
 use super::source::Source;
@@ -10,6 +9,7 @@ use super::target::{Contents, Target, is_reserved, is_temporary};
 use super::{case, mounts};
 use crate::entry::{Entry, Id, Stat, parent, top};
 use crate::error::{Error, Locate, Result};
+use crate::index::Record;
 use crate::path_list::PathList;
 use crate::tally::Tally;
 use crate::trees::Setting;

@@ -9,14 +9,17 @@ use futures::FutureExt;
 use super::known::Known;
 use super::mounts;
 use super::options::Options;
-use super::pass::{Leftovers, Pass, Scope};
+use super::pass::{Leftovers, Pass};
 use super::removal::Remover;
+use super::signed;
 use super::source::Source;
+use super::staging::{self, Staging};
 use super::target::{self, Target};
 use crate::content::ATTEMPTS;
 use crate::entry::top;
 use crate::error::Result;
 use crate::path_list::PathList;
+use crate::scope::Scope;
 use crate::tally::{Summary, Tally};
 use crate::trees::{File, Tree};
 
@@ -108,6 +111,14 @@ impl<'a> Run<'a> {
     pub async fn open(mirror: &'a Mirror, marker: &'a dyn File) -> Result<Run<'a>> {
         let Mirror { source, target, options, tally } = mirror;
         let target = Target::open(source, &**target, marker, options).await?;
+        if let Some((manifest, seal)) = source.manifest.as_ref().zip(source.seal()) {
+            let staging =
+                Staging { source, target: target.contents(), tally, checksum: options.checksum };
+            if !ministry_types::mutant!("mirror-applies-before-it-has-verified") {
+                staging.run(manifest).boxed().await?;
+            }
+            signed::record(seal, target.tree).await?;
+        }
         Ok(Run { mirror, target, remover: options.remover(source, tally) })
     }
 
@@ -123,6 +134,9 @@ impl<'a> Run<'a> {
             self.remove(surplus, mounts::is_empty(live, top()).await?).await?;
         }
         let mut left = self.copy(Scope::whole()).await?;
+        if self.mirror.source.seal().is_some() {
+            staging::clear(self.target.tree).await?;
+        }
         if left.failed.is_empty() && manifest.as_ref().is_none_or(|of| of.omitted == 0) {
             let is_empty = self.mirror.source.was_empty(tally).await?;
             self.remove(take(&mut left.surplus), is_empty).await?;

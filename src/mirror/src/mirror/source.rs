@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use crate::content::{Block, read_block};
 use crate::entry::Entry;
 use crate::error::{Error, Locate, Result};
-use crate::manifest::Manifest;
+use crate::manifest::{Manifest, Seal};
+use crate::new_file::NewFile;
 use crate::tally::Tally;
 use crate::trees::{File, Open, Tree};
 
@@ -60,6 +61,11 @@ impl Source {
         })
     }
 
+    /// Returns the seal of a manifest whose signature was verified.
+    pub(super) fn seal(&self) -> Option<&Seal> {
+        self.manifest.as_ref()?.trusted.as_ref()
+    }
+
     pub(super) fn origin(&self) -> &str {
         self.manifest.as_ref().map_or_else(|| &self.trees[0].identity().origin, |of| &of.source)
     }
@@ -78,7 +84,17 @@ impl<'a> Fetcher<'a> {
         Fetcher { source, entry, turn: source.turn.fetch_add(1, Relaxed), file: None }
     }
 
-    pub async fn fetch(&mut self, number: u64, tally: &Tally) -> Result<Block> {
+    /// Gives a new file all blocks, and fetches only those that its own tree lacks.
+    pub async fn fill(mut self, new: &mut NewFile<'_>, tally: &Tally) -> Result<()> {
+        for (number, hash) in &self.entry.blocks {
+            if !new.reuse(*number, hash).await? {
+                new.write(self.fetch(*number, tally).await?).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn fetch(&mut self, number: u64, tally: &Tally) -> Result<Block> {
         let (Source { trees, is_down, .. }, mut reasons) = (self.source, Vec::new());
         for _ in trees {
             let (tree, is_down) =

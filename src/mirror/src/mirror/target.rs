@@ -7,22 +7,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ministry_types::mutant;
 
 use super::attributes::{describe, settings, unsafe_bits};
-use super::index::Index;
 use super::options::Options;
+use super::signed;
 use super::source::Source;
 use crate::entry::{BLOCK_BYTES, Entry, STATE_FOLDER, Stat, as_bytes, as_path, parent, top};
 use crate::error::{Error, Locate, Result, is_absent, located};
-use crate::trees::{File, New, Open, Setting, Tree};
+use crate::index::{Index, Key};
+use crate::state_files::{self, StoredIndex, ensure_directory, open_or_create, recreate};
+use crate::trees::{File, Open, Setting, Tree};
 
 /// Names the source, and carries the lock.
 const MARKER: &str = ".ministry-mirror/source";
 /// The marker's first line, with the format of the state.
 const FORMAT: &str = "ministry mirror 1\n";
 const INDEX: &str = ".ministry-mirror/index";
-const NEW_INDEX: &str = ".ministry-mirror/index.new";
 /// Names a local source and, after a zero byte, the mount point of its file system.
 const MOUNT: &str = ".ministry-mirror/mount";
-const NEW_MOUNT: &str = ".ministry-mirror/mount.new";
 /// Each run creates it anew.
 const PROBE: &str = ".ministry-mirror/run";
 /// Shows whether the target ignores case.
@@ -35,29 +35,6 @@ const TEMPORARY: &str = ".ministry-mirror-";
 pub async fn create_target(source: &Source, parent: &dyn Tree, name: &Path) -> Result<()> {
     source.ensure_outside(parent)?;
     ensure_directory(parent, name).await
-}
-
-async fn ensure_directory(tree: &dyn Tree, path: &Path) -> Result<()> {
-    match tree.create(path, New::Directory).await {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        other => other.at(tree.name(), path),
-    }
-}
-
-async fn open_or_create(tree: &dyn Tree, path: &str) -> io::Result<Box<dyn File>> {
-    match tree.open(path.as_ref(), Open::Create).await {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            tree.open(path.as_ref(), Open::Write).await
-        }
-        other => other,
-    }
-}
-
-async fn recreate(tree: &dyn Tree, path: &str) -> io::Result<Box<dyn File>> {
-    match tree.remove(path.as_ref()).await {
-        Err(error) if !is_absent(&error) => Err(error),
-        _ => tree.open(path.as_ref(), Open::Create).await,
-    }
 }
 
 /// Explains a failure within the state folder.
@@ -106,24 +83,13 @@ pub async fn inspect(source: &Source, tree: &dyn Tree, options: &Options) -> Res
         let marker = tree.open(MARKER.as_ref(), Open::Read).await.map_err(failed)?;
         is_marked(tree, &*marker, source.origin(), options.adopt).await?;
         check_mount(source, tree, options).await?;
+        signed::check(source, tree).await?;
     }
     if tree.stat(INDEX.as_ref()).await?.is_none() {
-        return Index::new();
+        return Index::new(Key::of_copy);
     }
     let stored = tree.open(INDEX.as_ref(), Open::Read).await.map_err(failed)?;
-    Ok(load_index(tree, &*stored).await?.0)
-}
-
-/// Also returns the size of the file, which may end with a damaged record.
-async fn load_index(tree: &dyn Tree, stored: &dyn File) -> Result<(Index, u64)> {
-    let (failed, mut index) = (state_error(tree), Index::new()?);
-    let size = stored.stat().await.map_err(failed)?.size;
-    while index.end() < size {
-        let part = index.end()..size.min(index.end() + BLOCK_BYTES);
-        index.append(&stored.read(part).await.map_err(failed)?)?;
-    }
-    index.replay().await?;
-    Ok((index, size))
+    Ok(StoredIndex::load(tree, INDEX, stored, Key::of_copy).await?.1)
 }
 
 /// Locks a target, and returns its marker. Creates nothing in a foreign one.
@@ -195,8 +161,7 @@ pub struct Target<'a> {
     pub ignores_case: bool,
     pub has_links: bool,
     marker: &'a dyn File,
-    stored: Box<dyn File>,
-    stored_bytes: u64,
+    stored: StoredIndex<'a>,
     temporaries: AtomicU64,
 }
 
@@ -218,16 +183,14 @@ impl<'a> Target<'a> {
         if tree.stat(STATE_FOLDER.as_ref()).await?.is_none_or(|folder| folder.uid != probe.uid) {
             return Err(foreign_state(tree));
         }
+        signed::check(source, tree).await?;
         mark(tree, marker, source.origin(), options.adopt).await?;
         if let Some(record) = check_mount(source, tree, options).await? {
-            record_mount(tree, record).await.map_err(failed)?;
+            state_files::replace(tree, MOUNT, record).await.map_err(failed)?;
         }
         let stored = open_or_create(tree, INDEX).await.map_err(failed)?;
-        let (index, size) = load_index(tree, &*stored).await?;
-        let stored_bytes = index.end();
-        if stored_bytes < size {
-            stored.resize(stored_bytes).await.map_err(failed)?;
-        }
+        let (mut stored, index) = StoredIndex::load(tree, INDEX, stored, Key::of_copy).await?;
+        stored.trim(&index).await?;
         Ok(Target {
             tree,
             index,
@@ -236,7 +199,6 @@ impl<'a> Target<'a> {
             has_links,
             marker,
             stored,
-            stored_bytes,
             temporaries: 0.into(),
         })
     }
@@ -304,27 +266,13 @@ impl<'a> Target<'a> {
 
     /// Stores the new records, and syncs them with the objects that they describe.
     pub async fn save(&mut self, mut changed: Vec<PathBuf>) -> Result<()> {
-        if self.stored_bytes == self.index.end() {
+        if self.stored.has_all_of(&self.index) {
             return Ok(());
         }
         self.check_lock().await?;
-        let (failed, is_new) = (state_error(self.tree), self.index.compact().await?);
-        if is_new {
-            self.stored = recreate(self.tree, NEW_INDEX).await.map_err(failed)?;
-            self.stored_bytes = 0;
-        }
-        while self.stored_bytes < self.index.end() {
-            let end = self.index.end().min(self.stored_bytes + BLOCK_BYTES);
-            let part = self.index.read(self.stored_bytes..end)?;
-            self.stored.write(self.stored_bytes, part.into()).await.map_err(failed)?;
-            self.stored_bytes = end;
-        }
-        changed.push(if is_new { NEW_INDEX } else { INDEX }.into());
-        self.sync(&changed).await?;
-        if is_new {
-            self.tree.rename(NEW_INDEX.as_ref(), INDEX.as_ref()).await.map_err(failed)?;
-        }
-        Ok(())
+        let stored = self.stored.store(&mut self.index).await;
+        changed.push(INDEX.into());
+        self.sync(&changed).await.and(stored)
     }
 }
 
@@ -338,9 +286,7 @@ async fn check_mount(
         return Ok(None);
     };
     let (failed, origin) = (state_error(tree), format!("{}\0", source.origin()));
-    if let Some(Stat { size, .. }) = tree.stat(MOUNT.as_ref()).await? {
-        let file = tree.open(MOUNT.as_ref(), Open::Read).await.map_err(failed)?;
-        let found = file.read(0..size.min(BLOCK_BYTES)).await.map_err(failed)?;
+    if let Some(found) = state_files::read(tree, MOUNT).await.map_err(failed)? {
         let is_guarded = !options.forgets_unmounted && !mutant!("mirror-forgets-its-own-mount");
         match found.strip_prefix(origin.as_bytes()).map(as_path) {
             Some(before) if before == now => return Ok(None),
@@ -351,15 +297,6 @@ async fn check_mount(
         }
     }
     Ok(Some([origin.as_bytes(), as_bytes(now)].concat()))
-}
-
-async fn record_mount(tree: &dyn Tree, record: Vec<u8>) -> io::Result<()> {
-    let file = recreate(tree, NEW_MOUNT).await?;
-    file.write(0, record.into()).await?;
-    file.flush().await?;
-    tree.sync(&[NEW_MOUNT.into()]).await?;
-    tree.rename(NEW_MOUNT.as_ref(), MOUNT.as_ref()).await?;
-    tree.sync(&[STATE_FOLDER.into()]).await
 }
 
 fn marker_text(origin: &str) -> String {

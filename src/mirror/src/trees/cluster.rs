@@ -1,5 +1,7 @@
 //! A directory of a cluster. Paths are resolved for each call, which the client's cache answers.
 
+mod guarded;
+
 use std::any::Any;
 use std::io;
 use std::ops::Range;
@@ -9,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use ministry_client::{
-    Attributes, Caller, Client, EventKind, FileHandle, FileKind, FsError, InodeId, LockKind,
+    Attributes, Caller, Client, EventKind, FileHandle, FileKind, FsError, Gap, InodeId, LockKind,
     LockMode, LockOwner, LockRange, LockRequest, NewObject, OpenFlags, RenameMode, SetAttributes,
     SetTime, WaitFor, Watch, WatchError, WatchEvent, WatchOptions, XattrMode,
 };
@@ -20,7 +22,7 @@ use ministry_types::text::PathText;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::tree::{Call, Change, Changes, File, Identity, New, Open, Setting, Tree};
+use super::tree::{Call, Change, Changes, File, Guard, Identity, New, Open, Setting, Tree};
 use crate::entry::{Entry, Id, Stat, as_bytes, as_path, names, parent};
 use crate::error::is_absent;
 use crate::path_list::PathList;
@@ -142,6 +144,16 @@ impl ClusterTree {
         })
     }
 
+    /// Returns its client, and in whose name that acts.
+    pub fn client(&self) -> (&Client, &Caller) {
+        (&self.top.client, &self.top.caller)
+    }
+
+    /// Returns the inode of its top.
+    pub fn inode(&self) -> InodeId {
+        self.top.inode
+    }
+
     /// Returns its path without symbolic links.
     pub fn real_path(&self) -> &Path {
         &self.real
@@ -223,9 +235,9 @@ impl Top {
 
     async fn next_change(self, mut watch: Watch) -> io::Result<Option<(Change, (Top, Watch))>> {
         let change = match watch.next().await {
-            Err(WatchError::Gap(_)) => {
+            Err(WatchError::Gap(gap)) => {
                 watch = self.watch().await?;
-                Change::Unknown
+                if gap == Gap::Revived { Change::Undone } else { Change::Unknown }
             }
             event => change_of(
                 &event.map_err(feed_error)?,
@@ -356,6 +368,7 @@ impl Tree for ClusterTree {
     fn create<'a>(&'a self, path: &'a Path, new: New) -> Call<'a, ()> {
         let new = match new {
             New::Directory => NewObject::directory(0o700),
+            New::DirectoryWith(mode) => NewObject::directory(mode),
             New::Symlink(target) => NewObject::symlink(target),
             New::Node(kind, device) => NewObject { kind, device, ..NewObject::file(0o600) },
         };
@@ -398,6 +411,31 @@ impl Tree for ClusterTree {
                 _ => client.unlink(caller, directory, name).await,
             }
         })
+    }
+
+    fn rename_if<'a>(&'a self, from: &'a Path, to: &'a Path, guard: Guard) -> Call<'a, bool> {
+        call(self.top.rename_if(from, to, guard))
+    }
+
+    fn remove_if<'a>(&'a self, path: &'a Path, seen: Stat) -> Call<'a, bool> {
+        call(self.top.remove_if(path, seen))
+    }
+
+    fn draft<'a>(&'a self, path: &'a Path) -> Call<'a, Box<dyn File>> {
+        call(self.top.draft(path))
+    }
+
+    fn reveal<'a>(
+        &'a self,
+        file: &'a dyn File,
+        path: &'a Path,
+        replaces: Option<Id>,
+    ) -> Call<'a, ()> {
+        call(self.top.reveal(file, path, replaces))
+    }
+
+    fn is_in_use<'a>(&'a self, path: &'a Path) -> Call<'a, bool> {
+        call(self.top.is_in_use(self.real.join(path)))
     }
 
     fn sync<'a>(&'a self, _: &'a [PathBuf]) -> Call<'a, ()> {

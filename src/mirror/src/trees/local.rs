@@ -19,7 +19,7 @@ use rustix::io::Errno;
 
 use super::inotify::Watcher;
 use super::local_file::{LocalFile, blocking, stat_of};
-use super::tree::{Call, Changes, File, Identity, New, Open, Setting, Tree};
+use super::tree::{Call, Changes, File, Guard, Identity, New, Open, Setting, Tree};
 use crate::entry::{Entry, MOUNT_ROOT, Stat, as_path, names, parent};
 use crate::error::is_absent;
 use crate::path_list::PathList;
@@ -241,6 +241,7 @@ impl Top {
         let (directory, name) = self.place(path)?;
         Ok(match new {
             New::Directory => sys::mkdirat(directory, name, Mode::RWXU),
+            New::DirectoryWith(mode) => sys::mkdirat(directory, name, Mode::from_raw_mode(mode)),
             New::Symlink(target) => sys::symlinkat(target, directory, name),
             New::Node(kind, rdev) => {
                 let kind = sys::FileType::from_raw_mode(kind.mode_bits());
@@ -367,6 +368,32 @@ impl Tree for LocalTree {
             match sys::unlinkat(&directory, name, AtFlags::empty()) {
                 Err(Errno::ISDIR) => Ok(sys::unlinkat(&directory, name, AtFlags::REMOVEDIR)?),
                 other => Ok(other?),
+            }
+        })
+    }
+
+    fn rename_if<'a>(&'a self, from: &'a Path, to: &'a Path, guard: Guard) -> Call<'a, bool> {
+        let to = to.to_owned();
+        self.call(from, move |top, from| {
+            let flags = match guard {
+                Guard::Vacant => sys::RenameFlags::NOREPLACE,
+                Guard::Exchange => sys::RenameFlags::EXCHANGE,
+                Guard::Unchanged(_) => return Err(Errno::OPNOTSUPP.into()),
+            };
+            let (from, to) = (top.place(from)?, top.place(&to)?);
+            match sys::renameat_with(from.0, from.1, to.0, to.1, flags) {
+                Err(Errno::EXIST) => Ok(false),
+                renamed => Ok(renamed.map(|()| true)?),
+            }
+        })
+    }
+
+    fn remove_if<'a>(&'a self, path: &'a Path, _: Stat) -> Call<'a, bool> {
+        self.call(path, |top, path| {
+            let (directory, name) = top.place(path)?;
+            match sys::unlinkat(&directory, name, AtFlags::REMOVEDIR) {
+                Err(Errno::NOTEMPTY | Errno::EXIST) => Ok(false),
+                removed => Ok(removed.map(|()| true)?),
             }
         })
     }

@@ -10,4 +10,4 @@ mod tree;
 pub use cluster::ClusterTree;
 pub use local::LocalTree;
 pub use snapshot::SnapshotTree;
-pub use tree::{Call, Change, Changes, File, Identity, New, Open, Setting, Tree};
+pub use tree::{Call, Change, Changes, File, Guard, Identity, New, Open, Setting, Tree};

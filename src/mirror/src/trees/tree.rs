@@ -30,6 +30,8 @@ pub enum Change {
     Object(Id),
     /// Changes were lost.
     Unknown,
+    /// As [`Change::Unknown`], and the tree may be back in an earlier state.
+    Undone,
 }
 
 /// Which tree this is.
@@ -60,16 +62,30 @@ pub enum Open {
     Create,
 }
 
-/// A new object other than a regular file. Only its owner may use it.
+/// A new object other than a regular file. Without a mode, only its owner may use it.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum New {
     /// A directory.
     Directory,
+    /// A directory that has at most this mode.
+    DirectoryWith(u32),
     /// A symbolic link with its target.
     Symlink(Vec<u8>),
     /// A FIFO, a socket, or a device with its number.
     Node(FileKind, u64),
+}
+
+/// What a rename that must lose nothing requires of the new name.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Guard {
+    /// It is unused.
+    Vacant,
+    /// Its object has these attributes, and is replaced. Only a cluster can do this.
+    Unchanged(Stat),
+    /// It exists, and its object gets the old name.
+    Exchange,
 }
 
 /// One change of attributes.
@@ -114,6 +130,31 @@ pub trait Tree: Send + Sync {
     fn sync<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, ()>;
     /// Reports changes from now on, at least in each directory that is listed afterwards.
     fn watch(&self) -> Call<'_, Changes>;
+
+    /// Renames an object. Returns `false` if the new name is in use or has changed, against the guard.
+    fn rename_if<'a>(&'a self, _from: &'a Path, _to: &'a Path, _: Guard) -> Call<'a, bool> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
+
+    /// Removes a directory if it is empty. A cluster also removes a file if it is as `seen`. Returns whether it did.
+    fn remove_if<'a>(&'a self, _: &'a Path, _seen: Stat) -> Call<'a, bool> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
+
+    /// Creates a regular file that gets this path at the latest with [`Tree::reveal`].
+    fn draft<'a>(&'a self, path: &'a Path) -> Call<'a, Box<dyn File>> {
+        self.open(path, Open::Create)
+    }
+
+    /// Completes a draft. In a cluster, it inherits the attributes of the file that it is to replace.
+    fn reveal<'a>(&'a self, _: &'a dyn File, _: &'a Path, _replaces: Option<Id>) -> Call<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Returns whether a program is known to have a lock on a file, or to be writing to it.
+    fn is_in_use<'a>(&'a self, _: &'a Path) -> Call<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
 
     /// Returns whether the path by which the tree was opened still leads to its top.
     fn is_in_place(&self) -> Call<'_, bool> {

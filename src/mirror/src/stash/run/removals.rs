@@ -1,0 +1,187 @@
+//! Removals come last in a pass, and wait if there are suspiciously many.
+
+use std::io;
+use std::mem::take;
+use std::path::Path;
+use std::time::Duration;
+
+use ministry_types::mutant;
+use tokio::time::Instant;
+
+use super::{BATCH_ENTRIES, Lookout, Run};
+use crate::entry::top;
+use crate::error::{Error, Locate, Result};
+use crate::path_list::PathList;
+use crate::scope::Scope;
+use crate::stash::decide::{Action, Side};
+use crate::stash::sides::View;
+
+/// So many removals are never too many, unless a side is empty.
+const FEW: u64 = 100;
+/// Removals count together until none has been made for this time. A follower sees `rm -r` in parts.
+const SERIES_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub struct Removals {
+    files: PathList,
+    /// Each comes before those in it.
+    directories: PathList,
+    /// The number of recent removals, and the time of the last.
+    series: Option<(u64, Instant)>,
+    held: u64,
+    /// What was moved to a path that has failed in this round.
+    spared: Scope,
+    /// A side was empty, or removals were held before. Then none is usual.
+    pub is_wary: bool,
+}
+
+impl Removals {
+    pub fn add(&mut self, path: &Path, is_directory: bool) {
+        if is_directory { &mut self.directories } else { &mut self.files }.push(path);
+    }
+
+    /// Files that come and go, as in a build, are no mass removal.
+    pub fn note_creation(&mut self) {
+        self.series = self.series.map(|(count, last)| (count.saturating_sub(1), last));
+    }
+
+    /// Returns the number of removals that were held.
+    pub fn end_round(&mut self) -> u64 {
+        self.is_wary &= self.held > 0;
+        self.spared = Scope::default();
+        take(&mut self.held)
+    }
+
+    pub fn ensure_unspared(&self, path: &Path) -> io::Result<()> {
+        match self.spared.covers(path) {
+            true => Err(io::Error::other(
+                "it stays, because it seems to have moved to a path that has failed",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Decides on `count` of the recorded files.
+    fn admit(
+        &mut self,
+        count: u64,
+        files: impl Fn() -> u64,
+        limit: Option<u64>,
+        now: Instant,
+    ) -> bool {
+        let recent =
+            self.series.filter(|(_, last)| now - *last < SERIES_PAUSE).map_or(0, |of| of.0);
+        let all = recent + count;
+        let is_usual = || !self.is_wary && (all <= FEW || all * 10 <= files() + recent);
+        match self.held == 0 && limit.map_or_else(is_usual, |limit| all <= limit) {
+            true => self.series = Some((all, now)),
+            false => self.held += count,
+        }
+        self.held == 0
+    }
+}
+
+impl Run<'_> {
+    /// Passes on the result of a copy. If that of a moved object has failed, its old names must stay.
+    pub(super) fn sparing_old_names<T>(
+        &self,
+        view: &View,
+        to: Side,
+        copied: Result<T>,
+    ) -> Result<T> {
+        if let (Err(Error::Io(..)), Some(new)) = (&copied, view.stats[to.other()]) {
+            for old in self.sides.base.paths_of(to.other(), new.id)?.iter() {
+                // With another time, it is rather a new file that has got a free inode number. Its room must be freed.
+                if new.is_directory()
+                    || self
+                        .sides
+                        .base
+                        .get(old)?
+                        .is_some_and(|of| new.is_unwritten_since(&of.sides()[to.other()]))
+                {
+                    self.removals.lock().spared.add(old, true);
+                }
+            }
+        }
+        copied
+    }
+
+    pub(super) async fn has_empty_side(&self) -> Result<bool> {
+        for tree in Side::BOTH.map(|side| self.sides.tree(side)) {
+            let names = tree.list(top()).await.at(tree.name(), top())?;
+            if names.iter().all(|name| self.sides.options.excludes.ignores(name)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    pub(super) async fn remove_all(&mut self, lookout: &mut dyn Lookout) -> Result<()> {
+        let removals = self.removals.get_mut();
+        let (mut files, directories) = (take(&mut removals.files), take(&mut removals.directories));
+        if files.is_empty() && directories.is_empty() {
+            return Ok(());
+        }
+        let places = lookout.new_places(&self.sides, !directories.is_empty()).await?;
+        if places.is_whole() {
+            self.agenda.get_mut().report.recount();
+        }
+        self.scan(places).await?;
+        // What has vanished only now belongs to a later round.
+        let removals = self.removals.get_mut();
+        (removals.files, removals.directories) = Default::default();
+        if !self.may_remove(&files).await? {
+            files
+                .iter()
+                .chain(directories.iter())
+                .for_each(|path| self.agenda.get_mut().waiting.add(path, true));
+            return Ok(());
+        }
+        while !files.is_empty() {
+            self.ensure_in_place().await?;
+            self.sync_files(files.take(BATCH_ENTRIES), true).await?;
+        }
+        for path in directories.iter().rev() {
+            self.tolerate(path, self.remove_directory(path).await)?;
+        }
+        Ok(())
+    }
+
+    async fn may_remove(&mut self, files: &PathList) -> Result<bool> {
+        // A file that was renamed meanwhile has no record here.
+        let count = files
+            .iter()
+            .map(|path| Ok(u64::from(self.sides.base.get(path)?.is_some())))
+            .sum::<Result<u64>>()?;
+        if count == 0 {
+            return Ok(true);
+        }
+        self.ensure_in_place().await?;
+        self.removals.get_mut().is_wary |= self.has_empty_side().await?;
+        let limit = self.sides.options.max_delete;
+        Ok(self.removals.get_mut().admit(count, || self.sides.base.files(), limit, Instant::now()))
+    }
+
+    async fn remove_directory(&self, path: &Path) -> Result<()> {
+        let view = self.sides.look(path).await?;
+        let side = match view.action {
+            Action::Remove(side) if view.is_directory(side) && self.may_change(side) => side,
+            Action::Record { .. } => return Ok(()),
+            Action::Forget => return self.sides.base.set(path, None),
+            _ => return Err(Error::Changed(path.to_owned())),
+        };
+        let (tree, seen) = (self.sides.tree(side), view.stats[side].expect("it is a directory"));
+        if mutant!("stash-removes-recursively") {
+            crate::state_files::empty_directory(tree, path).await?;
+        }
+        let is_removed = tree.remove_if(path, seen).await.at_live(tree.name(), path)?;
+        // The other side may have a file here.
+        match (is_removed, view.stats[side.other()].is_some()) {
+            (false, false) => return Ok(()),
+            (false, true) => return self.resolve_conflict(path).await,
+            (true, true) => self.agenda.lock().revisit(path),
+            (true, false) => {}
+        }
+        self.sides.base.set(path, None)
+    }
+}
