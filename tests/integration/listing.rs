@@ -32,7 +32,7 @@ fn entries() -> usize {
     size("MINISTRY_ENTRIES", 15_000, 1_000_000) as usize
 }
 
-async fn connect(cluster: &Cluster) -> Client {
+pub async fn connect(cluster: &Cluster) -> Client {
     let identity = Identity::load(&cluster.new_client("library"), Role::Client).unwrap();
     let addresses = (0..cluster.nodes()).map(|node| cluster.ports().node(node).parse().unwrap());
     let config = ClientConfig {

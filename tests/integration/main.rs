@@ -5,6 +5,7 @@
 
 mod acls;
 mod addresses;
+mod audit;
 mod authentication;
 mod bad_disk;
 mod bad_nodes;
@@ -21,6 +22,7 @@ mod content;
 mod coordination;
 mod damage;
 mod diverged;
+mod edits;
 mod encryption;
 mod escaping;
 mod exerciser;
@@ -65,6 +67,8 @@ mod scripts;
 mod scrub;
 mod snapshots;
 mod space;
+mod stashes;
+mod story;
 mod tracing;
 mod trash;
 mod tutorial;

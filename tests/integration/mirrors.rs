@@ -212,3 +212,18 @@ fn a_tree_is_recognized_through_mounts_and_links() {
     }
     assert!(follower.stop(MINUTE).is_some_and(|status| status.success()));
 }
+
+#[test]
+fn a_copied_tree_stays_off_the_wire_and_a_signed_one_cannot_be_rolled_back() {
+    let cluster = Cluster::with(Plan { nodes: 3, network: true, ..Plan::default() });
+    let text = r#"
+        wire() { awk '/bridge0:/ { print $2 + $10 }' /proc/self/net/dev; }
+        is_cheap() { local before=$(wire); "$@"; local cost=$(($(wire) - before)); echo "$cost bytes"; ((cost > 0)); ((cost < (48 << 20) / 100)); }
+        sign() { ministryctl manifest create :/t -o "$1" --sign key; }
+        apply() { ministryctl mirror :/t copy --trust key.pub --manifest "$1"; }
+        mkdir -p s/a; for n in {1..12}; do head -c 4M /dev/urandom > s/a/$n; done
+        ministryctl key create key; ministryctl mirror s :/t; sign 1; apply 1
+        cp -r s/a s/b; is_cheap ministryctl mirror s :/t; sign 2; is_cheap apply 2; same s/b copy/b
+        fails_with 'is older' apply 1; ministryctl manifest verify 2 copy --trust key.pub"#;
+    println!("{}", crate::story::story(&cluster, text).ok());
+}

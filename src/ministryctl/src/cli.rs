@@ -1,5 +1,6 @@
 //! The command line of `ministryctl`.
 
+pub mod audit;
 pub mod balance;
 pub mod check;
 pub mod feed;
@@ -15,6 +16,7 @@ mod network;
 mod node;
 pub mod revive;
 pub mod snapshot;
+pub mod stash;
 pub mod trash;
 pub mod usage;
 pub mod volume;
@@ -47,7 +49,7 @@ Examples:
   ministryctl help mount                    the options of a command
 
 Exit codes: 0 success, 1 failed, 2 usage error, 3 no node or no president answers,
-4 credentials rejected, 5 timeout or unknown outcome.";
+4 credentials rejected, 5 timeout or unknown outcome, 6 conflict of an edit.";
 
 /// Command-line administration tool of Ministry, a distributed POSIX file system.
 #[derive(Debug, Parser)]
@@ -130,6 +132,17 @@ pub enum Command {
     /// Describe a tree with hashes, and compare trees by that.
     #[command(subcommand)]
     Manifest(mirror::ManifestCommand),
+    /// Keep a local folder that works offline, and syncs both ways with a directory.
+    #[command(subcommand)]
+    Stash(stash::StashCommand),
+    /// Run a command on a private copy of a file, and publish the result whole.
+    Edit(stash::EditArgs),
+    /// Record who has changed what, in a log that shows any later change of itself.
+    #[command(subcommand)]
+    Audit(audit::AuditCommand),
+    /// Make the keys that sign manifests and audit logs.
+    #[command(subcommand)]
+    Key(audit::KeyCommand),
     /// Keep removed files for a time, and restore them.
     #[command(subcommand)]
     Trash(trash::TrashCommand),

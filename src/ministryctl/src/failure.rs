@@ -18,6 +18,8 @@ pub enum Kind {
     Credentials = 4,
     /// The outcome is unknown, or the command timed out.
     Unknown = 5,
+    /// Somebody else has changed the file of an `edit`.
+    Conflict = 6,
 }
 
 impl Kind {
@@ -28,6 +30,7 @@ impl Kind {
             Kind::Unreachable => "unreachable",
             Kind::Credentials => "credentials",
             Kind::Unknown => "unknown",
+            Kind::Conflict => "conflict",
         }
     }
 }

@@ -10,6 +10,7 @@
 //! kind. With `--json`, that line is a JSON document. Standard output contains only the answer.
 
 mod access;
+mod audit_log;
 mod cli;
 mod commands;
 mod credentials;
@@ -83,7 +84,14 @@ fn run(cli: Cli) -> Result<(), Failure> {
         .map_err(|error| Failure::new(Kind::Usage, error))?;
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     // These encrypt and hash file data.
-    if matches!(cli.command, Command::Mirror(..) | Command::Manifest(..) | Command::Snapshot(..)) {
+    if matches!(
+        cli.command,
+        Command::Mirror(..)
+            | Command::Manifest(..)
+            | Command::Snapshot(..)
+            | Command::Stash(..)
+            | Command::Edit(..)
+    ) {
         runtime = tokio::runtime::Builder::new_multi_thread();
         runtime.worker_threads(
             std::thread::available_parallelism().map_or(1, |cores| cores.get().min(16)),

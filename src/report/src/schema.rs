@@ -4,6 +4,7 @@
 //! [`SCHEMA`] and a note in the changelog. Ids are complete lower-case hexadecimal numbers, times
 //! RFC 3339 in UTC, sizes bytes. An absent value is `null`, never missing.
 
+mod audit;
 mod check;
 mod feed;
 mod grants;
@@ -12,6 +13,7 @@ mod migration;
 mod mirror;
 mod revival;
 mod snapshots;
+mod stash;
 mod trash;
 mod upgrade;
 mod usage;
@@ -20,6 +22,7 @@ mod volumes;
 use ministry_types::text::printable_json;
 use serde::Serialize;
 
+pub use audit::{AuditOut, KeyOut};
 pub use check::{CheckOut, DamageKindOut, DamageOut};
 pub use feed::{FeedOffOut, WatchEventOut};
 pub use grants::{GrantOut, GrantsOut};
@@ -31,6 +34,7 @@ pub use snapshots::{
     HistoryOut, KeptOut, RestoredOut, ScheduleOut, SnapshotChangeOut, SnapshotOut,
     SnapshotSpaceOut, SnapshotsOut, VersionOut,
 };
+pub use stash::{EditOut, ForgottenOut, PathsOut, RemarkOut, StashStatusOut, StashSyncOut};
 pub use trash::{TrashEntryOut, TrashFailureOut, TrashOut, TrashPolicyOut};
 pub use upgrade::{MinistryLevelOut, MountLevelOut, NodeLevelOut, UpgradeOut, UpgradeState};
 pub use usage::{QuotaOut, QuotasOut, TotalsOut};

@@ -6,6 +6,7 @@
 
 mod faults;
 mod footprint;
+mod offline;
 mod operator;
 mod scene;
 mod services;
@@ -55,6 +56,8 @@ const LANES: &[Lane] = &[
             ("trash restore", 2, services::restore),
             ("trash purge", 1, services::purge),
             ("mirror", 1, services::mirror),
+            ("stash", 1, offline::stash),
+            ("audited edit", 1, offline::edit),
             ("quota", 1, services::fill_quota),
             ("mount upgrade", 1, services::upgrade_mount),
             ("snapshot", 1, snapshots::take),

@@ -7,7 +7,10 @@ use super::Cli;
 /// The tasks with their commands, in the order in which a new operator meets them.
 const GROUPS: [(&str, &[&str]); 8] = [
     ("set up a cluster", &["network", "invite", "client", "operator", "monitoring"]),
-    ("use the file system", &["mount", "umount", "sync", "du", "rm", "watch", "hold"]),
+    (
+        "use the file system",
+        &["mount", "umount", "sync", "du", "rm", "watch", "hold", "stash", "edit"],
+    ),
     (
         "manage directories and backups",
         &["volume", "quota", "trash", "snapshot", "mirror", "manifest"],
@@ -15,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("see the cluster", &["status", "doctor", "events", "roles", "ministries", "pools", "pgs"]),
     ("find a cause", &["top", "profile", "where", "leases", "why"]),
     ("change the cluster", &["node", "upgrade", "pool", "ministry", "balance"]),
-    ("verify the data", &["check", "scrub"]),
+    ("verify the data", &["check", "scrub", "audit", "key"]),
     ("recover from a disaster", &["revive", "rescue"]),
 ];
 

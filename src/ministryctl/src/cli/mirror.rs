@@ -47,6 +47,10 @@ pub struct MirrorArgs {
     /// Copy what this manifest describes, and verify each block against it.
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
+    /// Require that this key has signed the manifest, and that it is not older than the last one. Nothing changes
+    /// until all new content is verified.
+    #[arg(long, value_name = "PUBLIC_KEY", requires = "manifest")]
+    pub trust: Option<PathBuf>,
     /// Another tree with files of the manifest; can be repeated.
     #[arg(long, value_name = "TREE", requires = "manifest")]
     pub from: Vec<PathBuf>,
@@ -93,6 +97,9 @@ pub enum ManifestCommand {
         /// An earlier manifest of this tree, so that only changed files are read.
         #[arg(long, value_name = "FILE")]
         previous: Option<PathBuf>,
+        /// Sign it with this private key, from 'ministryctl key create'.
+        #[arg(long, value_name = "KEY")]
+        sign: Option<PathBuf>,
     },
     /// List the differences between two manifests. Exits with 1 if there are any.
     #[command(after_help = "Example:\n  ministryctl manifest diff monday.jsonl tuesday.jsonl")]
@@ -107,6 +114,9 @@ pub enum ManifestCommand {
     Verify {
         /// The manifest.
         manifest: PathBuf,
+        /// Require that this key has signed it.
+        #[arg(long, value_name = "PUBLIC_KEY")]
+        trust: Option<PathBuf>,
         #[command(flatten)]
         tree: TreeArgs,
     },

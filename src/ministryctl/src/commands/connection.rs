@@ -37,8 +37,14 @@ pub async fn connect_with(
         Some(folder) => (folder.clone(), Role::Client),
         None => (admin_folder(global.admin.as_deref())?, Role::Operator),
     };
-    let Credentials { identity, addresses, .. } =
-        Credentials::load(&folder, role, &global.address)?;
+    let Credentials { identity, addresses, .. } = Credentials::load(&folder, role, &global.address)
+        .map_err(|failure| match role {
+            Role::Operator => Failure::text(
+                failure.kind,
+                format!("{:#}; or use the credentials of a client, as --help says", failure.error),
+            ),
+            _ => failure,
+        })?;
     let security =
         Security::tls(identity).map_err(|error| Failure::new(Kind::Credentials, error))?;
     let security = Arc::new(security);

@@ -3,9 +3,11 @@
 use std::fs::File;
 use std::io::{self, Seek};
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, anyhow};
 use ministry_mirror::manifest::{self, Difference, Manifest};
+use ministry_mirror::signing::{PublicKey, SigningKey};
 use ministry_mirror::{Tally, Tree};
 use ministry_report::text::{bytes, counted};
 use ministry_types::text::PathText;
@@ -38,18 +40,21 @@ async fn dispatch(
         }
     };
     let (entries, omitted) = match command {
-        ManifestCommand::Create { tree, output, previous } => {
+        ManifestCommand::Create { tree, output, previous, sign } => {
+            let key = sign.as_deref().map(SigningKey::load).transpose()?;
+            let signer =
+                key.as_ref().map(|key| (key, next_serial(key, previous.iter().chain([output]))));
             let previous = previous.as_deref().map(Manifest::open).transpose()?;
             let tree = trees.source(&tree.tree, tree.identity.as_deref()).await?;
-            return create(global, &*tree, previous.as_ref(), output).await;
+            return create(global, &*tree, previous.as_ref(), signer, output).await;
         }
         ManifestCommand::Diff { old, new } => {
             let (old, new) = (Manifest::open(old)?, Manifest::open(new)?);
             manifest::diff(&old, &new, &mut report)?;
             (new.entries, old.omitted.max(new.omitted))
         }
-        ManifestCommand::Verify { manifest, tree } => {
-            let (manifest, tally) = (Manifest::open(manifest)?, Tally::default());
+        ManifestCommand::Verify { manifest, trust, tree } => {
+            let (manifest, tally) = (open(manifest, trust.as_deref())?, Tally::default());
             let tree = trees.source(&tree.tree, tree.identity.as_deref()).await?;
             let work = manifest::verify(&manifest, &*tree, &tally, &mut report);
             attend(&tally, Box::pin(work)).await?.ok_or_else(interrupted)?;
@@ -66,10 +71,28 @@ async fn dispatch(
     }
 }
 
+/// Opens a manifest. `trust`: the file with the key that must have signed it.
+pub fn open(path: &Path, trust: Option<&Path>) -> ministry_mirror::Result<Manifest> {
+    match trust {
+        Some(key) => Manifest::open_trusted(path, &PublicKey::load(key)?),
+        None => Manifest::open(path),
+    }
+}
+
+/// Returns the time in microseconds. If the clock is behind the earlier manifests, it counts on from those.
+fn next_serial(key: &SigningKey, earlier: impl Iterator<Item = impl AsRef<Path>>) -> u64 {
+    let serials = earlier
+        .filter_map(|path| Manifest::open_trusted(path.as_ref(), &key.public()).ok()?.serial());
+    serials.fold(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64, |next, used| {
+        next.max(used + 1)
+    })
+}
+
 async fn create(
     global: &Global,
     tree: &dyn Tree,
     previous: Option<&Manifest>,
+    signer: Option<(&SigningKey, u64)>,
     output: &Path,
 ) -> Result<(), Failure> {
     let failed = || format!("cannot write {}", output.text());
@@ -81,7 +104,7 @@ async fn create(
     // Without a name, it neither appears in the tree nor outlasts a kill.
     let (mut draft, tally) =
         (tempfile::tempfile_in(folder).with_context(failed)?, Tally::default());
-    let work = manifest::create(tree, previous, &mut draft, &tally);
+    let work = manifest::create_signed(tree, previous, signer, &mut draft, &tally);
     attend(&tally, Box::pin(work)).await?.ok_or_else(interrupted)?;
     publish(draft, folder, output).with_context(failed)?;
     let out = summarize(&tally.take());

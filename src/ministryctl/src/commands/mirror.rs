@@ -52,14 +52,26 @@ pub async fn run(global: &Global, args: &MirrorArgs) -> Result<(), Failure> {
         result = mirror(global, args, &mut trees).await;
     }
     trees.close().await;
-    result
+    result.map_err(|failure| {
+        match failure.error.downcast_ref::<Error>().filter(|error| error.is_full()) {
+            Some(error) => Failure::text(
+                Kind::Failed,
+                format!("{error}; --delete-before frees the space of removed files first"),
+            ),
+            None => failure,
+        }
+    })
 }
 
 async fn mirror(global: &Global, args: &MirrorArgs, trees: &mut Trees<'_>) -> Result<(), Failure> {
     if args.snapshots {
         return Box::pin(snapshots::mirror(global, args, trees)).await;
     }
-    let manifest = args.manifest.as_deref().map(Manifest::open).transpose()?;
+    let manifest = args
+        .manifest
+        .as_deref()
+        .map(|path| super::manifest::open(path, args.trust.as_deref()))
+        .transpose()?;
     let omitted = manifest.as_ref().map_or(0, |manifest| manifest.omitted);
     let source = source(args, manifest, trees).await?;
     if args.dry_run {

@@ -1,11 +1,13 @@
 //! The subcommands, one file each, and their dispatch.
 
 mod argument;
+mod audit;
 mod balance;
 mod check;
 mod clerks;
 mod connection;
 mod du;
+mod edit;
 mod events;
 mod feed;
 mod generate;
@@ -14,6 +16,7 @@ mod hold;
 mod introduce;
 mod invite;
 mod join;
+mod key;
 mod leases;
 mod manifest;
 mod migration;
@@ -37,6 +40,7 @@ mod revoke;
 mod scrub;
 mod snapshot;
 mod spread;
+mod stash;
 mod sync;
 mod target;
 mod top;
@@ -109,6 +113,10 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Watch(args) => feed::run(&global, &args).await,
         Command::Mirror(args) => Box::pin(mirror::run(&global, &args)).await,
         Command::Manifest(command) => Box::pin(manifest::run(&global, &command)).await,
+        Command::Stash(command) => Box::pin(stash::run(&global, &command)).await,
+        Command::Edit(args) => Box::pin(edit::run(&global, &args)).await,
+        Command::Audit(command) => Box::pin(audit::run(&global, &command)).await,
+        Command::Key(command) => key::run(&global, &command),
         Command::Pools | Command::Pool(PoolCommand::List) => pool::list(&global).await,
         Command::Pool(PoolCommand::Set(args)) => pool::set(&global, &args).await,
         Command::Pgs(args) => overview::pgs(&global, &args).await,

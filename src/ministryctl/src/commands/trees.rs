@@ -1,4 +1,4 @@
-//! What `manifest` and `mirror` share: opening trees, progress, and the summary.
+//! What `manifest`, `mirror`, `stash` and `edit` share: opening trees, progress, and the summary.
 
 use std::ffi::OsStr;
 use std::io;
@@ -39,6 +39,25 @@ pub struct Trees<'a> {
 struct Location {
     cluster: Option<(Client, Caller, String)>,
     path: PathBuf,
+}
+
+/// A path in a cluster. It need not exist.
+pub struct Remote {
+    pub client: Client,
+    pub caller: Caller,
+    cluster: String,
+    pub path: PathBuf,
+}
+
+impl Remote {
+    /// Opens any directory of that cluster.
+    pub async fn open(&self, path: &Path) -> Result<ClusterTree, Error> {
+        let tree =
+            ClusterTree::new(self.client.clone(), self.caller.clone(), &self.cluster, path).await;
+        tree.map_err(|error| {
+            Error::Io(format!("{}:{}", self.cluster, path.text()), PathBuf::new(), error)
+        })
+    }
 }
 
 impl Location {
@@ -102,6 +121,24 @@ impl<'a> Trees<'a> {
         let (client, caller, name) = cluster.ok_or_else(local)?;
         let tree = ClusterTree::new(client.clone(), caller.clone(), &name, &path).await;
         Ok((tree.map_err(cannot_open(argument))?, client, caller))
+    }
+
+    /// Connects to the cluster of an argument of the form `CLUSTER:/PATH`, to change it.
+    pub async fn connect(
+        &mut self,
+        argument: &Path,
+        identity: Option<&Path>,
+    ) -> Result<Remote, Failure> {
+        let local = || {
+            Failure::text(
+                Kind::Usage,
+                format!("{}: write CLUSTER:/PATH or :/PATH", argument.text()),
+            )
+        };
+        in_cluster(argument).ok_or_else(local)?;
+        let Location { cluster, path } = self.locate(argument, identity, Caching::Full).await?;
+        let (client, caller, cluster) = cluster.ok_or_else(local)?;
+        Ok(Remote { client, caller, cluster, path })
     }
 
     /// Creates the last directory of the path if it is missing.
@@ -180,12 +217,6 @@ fn cannot_open(argument: &Path) -> impl FnOnce(io::Error) -> Failure {
 pub fn explain(error: Error) -> Failure {
     let kind = match error {
         _ if error.is_outage() => Kind::Unreachable,
-        _ if error.is_full() => {
-            return Failure::text(
-                Kind::Failed,
-                format!("{error}; --delete-before frees the space of removed files first"),
-            );
-        }
         Error::Overlap => Kind::Usage,
         _ => Kind::Failed,
     };

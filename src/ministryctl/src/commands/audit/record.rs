@@ -1,0 +1,227 @@
+//! `audit record`: appends the change feed to a log. The cursor is in the log, so no event is repeated or skipped.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::anyhow;
+use futures::stream::{self, LocalBoxStream, StreamExt};
+use ministry_client::{
+    Caching, FileKind, FsError, InodeId, Timestamp, Watch, WatchError, WatchEvent, WatchOptions,
+};
+use ministry_mirror::signing::SigningKey;
+use ministry_report::schema::json_line;
+use ministry_report::text;
+use ministry_types::text::PathText;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::orders;
+use crate::audit_log::{Chain, Header, Position, Record, Writer};
+use crate::cli::Global;
+use crate::cli::audit::RecordArgs;
+use crate::commands::argument::{self, Argument, Last};
+use crate::commands::connection::{Connection, connect_with};
+use crate::commands::{feed, print_text, target};
+use crate::failure::{Failure, Kind};
+
+/// Lines wait for their checkpoint for this time, or until they have this size.
+const BATCH_TIME: Duration = Duration::from_secs(1);
+const BATCH_BYTES: usize = 1 << 20;
+/// The interval of checkpoints without events, so that the changes of others do not make the cursor too old.
+const IDLE_TIME: Duration = Duration::from_mins(1);
+
+/// `audit record`. `visit` sees the old lines while they are verified.
+pub async fn run(
+    global: &Global,
+    args: &RecordArgs,
+    visit: &mut dyn FnMut(&Chain),
+) -> Result<(), Failure> {
+    let key = args.sign.as_deref().map(SigningKey::load).transpose()?;
+    let argument = Argument::new(&args.path, args.fs_path, Last::Target, global.timeout()).await?;
+    // Without caches, nobody waits for this program when it is killed.
+    let connection = connect_with(global, &args.identity, Caching::None).await?;
+    let record = async {
+        let (path, directory) = locate(global, args, &argument, &connection).await?;
+        let cluster = connection.client.map().borrow().cluster.to_string();
+        let header = Header::new(
+            cluster,
+            path.text(),
+            args.identity.identity.is_none(),
+            key.as_ref().map(SigningKey::public),
+        );
+        let log = Writer::open(&args.log, header, key, visit)?;
+        let position = log.chain.position.clone();
+        Recorder { global, args, connection: &connection, path, directory, log, position }
+            .run()
+            .await
+    };
+    let result = Box::pin(record).await;
+    let _or_it_expires = tokio::time::timeout(global.timeout(), connection.client.shutdown()).await;
+    result
+}
+
+async fn locate(
+    global: &Global,
+    args: &RecordArgs,
+    argument: &Argument,
+    connection: &Connection,
+) -> Result<(PathBuf, InodeId), Failure> {
+    let Connection { client, caller, .. } = connection;
+    let path = argument.resolve(client, caller).await?;
+    let found = client.resolve(caller, path.as_os_str().as_bytes()).await;
+    let found =
+        found.map_err(|error| argument::explain(args.path.as_os_str().as_bytes(), error))?;
+    target::check_directory(&args.path, &found)?;
+    if feed::lies_in(global, connection, &args.log, &path).await {
+        return Err(Failure::text(
+            Kind::Usage,
+            "give a log outside the recorded path, or each event causes another",
+        ));
+    }
+    Ok((path, found.inode))
+}
+
+/// Reports each change of the directory that a path leads to. The feed says nothing about the names above a watch.
+fn moves(
+    Connection { client, caller, .. }: &Connection,
+    path: PathBuf,
+    first: InodeId,
+) -> LocalBoxStream<'_, Option<InodeId>> {
+    let next = move |(path, last): (PathBuf, _)| async move {
+        loop {
+            sleep(BATCH_TIME).await;
+            let now = match client.resolve(caller, path.as_os_str().as_bytes()).await {
+                Ok(found) if found.kind == FileKind::Directory => Some(found.inode),
+                Ok(_) | Err(FsError::NotFound | FsError::NotDirectory) => None,
+                Err(_) => last,
+            };
+            if now != last {
+                return Some((now, (path, now)));
+            }
+        }
+    };
+    stream::unfold((path, Some(first)), next).boxed_local()
+}
+
+struct Recorder<'a> {
+    global: &'a Global,
+    args: &'a RecordArgs,
+    connection: &'a Connection,
+    path: PathBuf,
+    directory: InodeId,
+    log: Writer,
+    /// Where the next checkpoint is.
+    position: Position,
+}
+
+impl Recorder<'_> {
+    async fn run(&mut self) -> Result<(), Failure> {
+        let mut watch = self.watch().await?;
+        self.commit(&watch)?;
+        let (mut terminate, mut interrupt) =
+            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let mut orders = match self.args.identity.identity {
+            None => orders::follow(self.global, self.position.order),
+            Some(_) => stream::pending().boxed_local(),
+        };
+        let mut moves = moves(self.connection, self.path.clone(), self.directory);
+        let (mut last_event, mut last_commit) = (Instant::now(), Instant::now());
+        let ended = loop {
+            let due = last_commit + if self.log.batch_bytes() > 0 { BATCH_TIME } else { IDLE_TIME };
+            if Instant::now() >= due || self.log.batch_bytes() >= BATCH_BYTES {
+                self.commit(&watch)?;
+                last_commit = Instant::now();
+                continue;
+            }
+            tokio::select! {
+                biased;
+                _ = terminate.recv() => break Ok(()),
+                _ = interrupt.recv() => break Ok(()),
+                Some(found) = orders.next() => match found {
+                    Ok((records, last)) => {
+                        records.into_iter().for_each(|record| self.log.add(record));
+                        self.position.order = last;
+                    }
+                    Err(failure) => break Err(failure),
+                },
+                Some(now) = moves.next() => match now {
+                    None => self.add_gap("the directory has left its path, which its events still show"),
+                    Some(directory) => {
+                        self.commit(&watch)?;
+                        self.directory = directory;
+                        watch = self.watch().await?;
+                    }
+                },
+                event = watch.next() => {
+                    last_event = Instant::now();
+                    match event {
+                        Ok(event) => self.add(&event)?,
+                        Err(WatchError::Gap(_)) => {
+                            self.commit(&watch)?;
+                            watch = self.watch().await?;
+                        }
+                        Err(error) => break Err(self.explain(&error)),
+                    }
+                }
+                () = sleep_until(due) => {}
+                () = sleep_until(last_event + self.args.wait.unwrap_or_default()), if self.args.wait.is_some() => break Ok(()),
+            }
+        };
+        self.commit(&watch).and(ended)
+    }
+
+    /// Begins a watch at the last checkpoint. If that is impossible, it notes a gap, and begins at the present.
+    async fn watch(&mut self) -> Result<Watch, Failure> {
+        let (Connection { client, caller, .. }, mut cursor) =
+            (self.connection, self.position.cursor.parse().ok());
+        loop {
+            let options =
+                cursor.clone().into_iter().fold(WatchOptions::tree(), WatchOptions::after);
+            let reason = match client.watch(caller, self.directory, options).await {
+                Err(WatchError::Gap(gap)) => gap.to_string(),
+                Err(WatchError::ForeignCursor) => "another directory has taken the path".to_owned(),
+                Err(WatchError::Fs(FsError::TimedOut)) if self.args.wait.is_none() => continue,
+                begun => return begun.map_err(|error| self.explain(&error)),
+            };
+            self.add_gap(&reason);
+            cursor = None;
+        }
+    }
+
+    fn add_gap(&mut self, reason: &str) {
+        eprintln!("ministryctl: the log has a gap, because {reason}");
+        self.log.add(Record::Gap { of: "events".into(), reason: reason.into() });
+    }
+
+    fn add(&mut self, event: &WatchEvent) -> Result<(), Failure> {
+        let path: PathBuf = self.path.join(OsStr::from_bytes(&event.path)).components().collect();
+        self.log.add(Record::Event(serde_json::to_value(feed::describe(event, &path))?));
+        Ok(())
+    }
+
+    /// Writes a checkpoint if there is anything new, and prints its hash.
+    fn commit(&mut self, watch: &Watch) -> Result<(), Failure> {
+        self.position.cursor = watch.cursor().to_string();
+        if self.log.batch_bytes() == 0 && self.position == self.log.chain.position {
+            return Ok(());
+        }
+        let now = Timestamp(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as i64);
+        self.log.commit(text::time(now), self.position.clone())?;
+        let out = &self.log.chain.summary;
+        print_text(&match self.global.json {
+            true => json_line(out)? + "\n",
+            false => format!("line {} has the hash {}\n", out.lines, out.last_hash),
+        })
+    }
+
+    fn explain(&self, error: &WatchError) -> Failure {
+        match error {
+            WatchError::Fs(error) => {
+                argument::explain(self.args.path.as_os_str().as_bytes(), *error)
+            }
+            other => anyhow!("{}: {other}", self.args.path.text()).into(),
+        }
+    }
+}

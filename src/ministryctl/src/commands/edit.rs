@@ -1,0 +1,161 @@
+//! `edit`: runs a command on a private copy of a file. It has no session meanwhile, so nobody waits for it.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow};
+use ministry_client::FsError;
+use ministry_mirror::edit::Checkout;
+use ministry_mirror::{ClusterTree, Tally};
+use ministry_report::schema::EditOut;
+use ministry_types::text::{PathText, printable};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::argument::{self, Argument, Last};
+use super::print;
+use super::trees::{Remote, Trees, attend, explain, in_cluster, interrupted};
+use crate::cli::Global;
+use crate::cli::stash::EditArgs;
+use crate::failure::{Failure, Kind};
+
+/// `edit`.
+pub async fn run(global: &Global, args: &EditArgs) -> Result<(), Failure> {
+    let (cluster, argument) = match in_cluster(&args.file) {
+        Some((cluster, path)) => {
+            (cluster, Argument::new(&path, true, Last::Target, global.timeout()).await?)
+        }
+        None => (
+            "",
+            Argument::new(&args.file, args.fs_path, Last::Target, global.timeout())
+                .await?
+                .unless_local(args.fs_path)?,
+        ),
+    };
+    let edit = Edit {
+        global,
+        args,
+        root: format!("{cluster}:/").into(),
+        argument,
+        tally: Tally::default(),
+    };
+    let checkout =
+        edit.connected(async |tree, name| Checkout::begin(tree, name, &edit.tally).await).await?;
+    let ended = run_command(&args.command, &checkout.path()).await;
+    let has_changed = checkout.has_changed(&edit.tally).await.map_err(explain);
+    let is_worth_keeping = !matches!(has_changed, Ok(false)) && checkout.path().exists();
+    let outcome = match ended.and(has_changed) {
+        Ok(true) => edit.publish(&checkout).await.map(|()| "published"),
+        other => other.map(|_| "unchanged"),
+    };
+    let mut out = EditOut { file: args.file.text(), outcome: "failed", copy: None };
+    let failure = match outcome {
+        Ok(outcome) => {
+            return print(global, &EditOut { outcome, ..out }, |out| {
+                format!("{}: {outcome}\n", printable(&out.file))
+            });
+        }
+        Err(failure) => failure,
+    };
+    if failure.kind == Kind::Conflict {
+        out.outcome = "conflict";
+    }
+    if is_worth_keeping {
+        out.copy = Some(checkout.keep().await.text());
+    }
+    print(global, &out, |_| String::new())?;
+    let kept = out.copy.map(|copy| format!("; your version is kept in {copy}")).unwrap_or_default();
+    Err(Failure::text(failure.kind, format!("{:#}{kept}", failure.error)))
+}
+
+struct Edit<'a> {
+    global: &'a Global,
+    args: &'a EditArgs,
+    /// `CLUSTER:/`.
+    root: PathBuf,
+    argument: Argument,
+    tally: Tally,
+}
+
+impl Edit<'_> {
+    /// Calls `work` with the directory and the name of the file.
+    async fn connected<T>(
+        &self,
+        work: impl AsyncFnOnce(&ClusterTree, &Path) -> ministry_mirror::Result<T>,
+    ) -> Result<T, Failure> {
+        let mut trees = Trees::new(self.global);
+        let attempt = async {
+            let remote = trees.connect(&self.root, self.args.identity.identity.as_deref()).await?;
+            let path = self.argument.resolve(&remote.client, &remote.caller).await?;
+            let root = || Failure::text(Kind::Usage, "that is the root: give the path of a file");
+            let (directory, name) = path.parent().zip(path.file_name()).ok_or_else(root)?;
+            let tree = remote.open(directory).await.map_err(explain)?;
+            for written in [directory, &path] {
+                require_write(&remote, written).await?;
+            }
+            self.tally.take();
+            attend(&self.tally, Box::pin(work(&tree, name.as_ref()))).await?.ok_or_else(interrupted)
+        };
+        let result = Box::pin(attempt).await;
+        trees.close().await;
+        result
+    }
+
+    async fn publish(&self, checkout: &Checkout) -> Result<(), Failure> {
+        let file = self.args.file.text();
+        match self.connected(async |tree, _| Ok(checkout.publish(tree, &self.tally).await)).await? {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Failure::text(
+                Kind::Conflict,
+                format!("conflict: somebody else has changed {file} meanwhile"),
+            )),
+            Err(error) if error.is_outage() => {
+                Err(Failure::text(Kind::Unknown, format!("{error}, so {file} may be old or new")))
+            }
+            Err(error) => Err(explain(error)),
+        }
+    }
+}
+
+/// Lets a missing permission show before the user has done any work.
+async fn require_write(Remote { client, caller, .. }: &Remote, path: &Path) -> Result<(), Failure> {
+    let path = path.as_os_str().as_bytes();
+    let allowed = match client.resolve(caller, path).await {
+        _ if client.is_read_only() => Err(FsError::ReadOnly),
+        Ok(found) => client.access(caller, found.inode, libc::W_OK as u32).await,
+        Err(FsError::NotFound | FsError::Stale) => Ok(()),
+        Err(error) => Err(error),
+    };
+    allowed.or_else(|error| {
+        if error == FsError::Stale { Ok(()) } else { Err(argument::explain(path, error)) }
+    })
+}
+
+async fn run_command(words: &[OsString], copy: &Path) -> Result<(), Failure> {
+    let (program, arguments) = words.split_first().expect("the parser requires it");
+    let mut command = Command::new(program);
+    command.args(arguments.iter().map(|word| if word == "{}" { copy.as_os_str() } else { word }));
+    command
+        .args(arguments.iter().all(|word| word != "{}").then_some(copy))
+        .env("MINISTRY_FILE", copy);
+    // The terminal sends an interrupt to the command too, which decides what it means.
+    let (_interrupt, mut terminate) =
+        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let name = Path::new(program).text();
+    let mut child = command.spawn().with_context(|| format!("cannot run {name}"))?;
+    tokio::select! {
+        biased;
+        _ = terminate.recv() => {}
+        status = child.wait() => return match status? {
+            status if status.success() => Ok(()),
+            status => Err(anyhow!("{name} has failed ({status}), so nothing was published").into()),
+        },
+    }
+    if let Some(id) = child.id().and_then(|id| Pid::from_raw(id as i32)) {
+        let _unless_it_has_ended = kill_process(id, Signal::TERM);
+    }
+    child.wait().await?;
+    Err(anyhow!("terminated, so nothing was published").into())
+}
