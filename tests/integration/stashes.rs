@@ -31,6 +31,11 @@ const RULES: &str = r#"
     fails sync; grep late m/t/g.conflict-*; rm s/g.conflict-*
     echo waits > s/g; exec 3< m/t/g; flock 3; fails_with 'has locked it' sync; exec 3<&-; sync; same s m/t
 
+    mkdir m/t/team; setfacl -dm u:9:rwx,o::- m/t/team; echo secret > m/t/own; chmod 600 m/t/own; setfacl -m u:9:rw m/t/own; sync
+    cp s/own s/copy; echo more >> s/own; mkdir s/team/d; touch s/team/f; sync; says '0 pulled, 0 pushed' sync
+    is "$(stat -c %a m/t/{own,copy,team/d,team/f} | xargs)" '660 600 770 660'
+    chmod g+r s/own; sync; is "$(getfacl -cn m/t/own | xargs)" 'user::rw- user:9:rw- group::r-- mask::rw- other::---'
+
     touch s/x.aux; mkfifo s/fifo; echo moved >> s/.ministry-stash/exclude; rm -r s/moved
     says 'skipped  fifo' sync; [ ! -e m/t/x.aux ]; rm s/{x.aux,fifo} s/.ministry-stash/exclude; sync; is "$(< s/moved/f)" edit
     ministryctl quota set :/t --bytes 8M; head -c 4M /dev/urandom > s/huge; echo fits > s/small

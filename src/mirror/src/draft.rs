@@ -86,10 +86,23 @@ impl Transfer<'_> {
             to.create(temporary, New::Symlink(target.clone())).await.at_live(to.name(), path)?;
         } else {
             blocks = self.copy_content(&reading).await?;
-            settings.push(Setting::Mode(self.mode));
+            let is_new = self.old.is_none() && self.model.is_none();
+            settings.push(if is_new {
+                Setting::FirstMode(self.mode)
+            } else {
+                Setting::Mode(self.mode)
+            });
         }
         to.set(temporary, settings).await.at_live(to.name(), path)?;
-        let stat = to.stat(temporary).await?.ok_or_else(changed)?;
+        let stat = match to.stat(temporary).await? {
+            Some(stat) => stat,
+            // Only `stat` hides such files.
+            None if to.describe(temporary).await.is_ok() => {
+                return Err(std::io::Error::other("its directory holds only ephemeral files"))
+                    .at(to.name(), path);
+            }
+            None => return Err(changed()),
+        };
         Ok(Draft {
             temporary: temporary.clone(),
             stat,

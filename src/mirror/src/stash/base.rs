@@ -1,6 +1,7 @@
 //! The base: both sides of each path, as they were when they were last equal.
 //!
-//! It is an [`Index`] whose source is the cluster. That also has a note for each kept file, under the path of that file.
+//! It is an [`Index`] whose source is the cluster. That also has a note for each kept file, under the path of that file,
+//! and an *intent* for each copy that is being published.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -10,7 +11,7 @@ use ministry_types::mutant;
 use parking_lot::Mutex;
 
 use super::decide::{Side, synced_mode};
-use super::names::{INDEX, STATE};
+use super::names::{INDEX, KEPT, STATE};
 use crate::entry::{Blocks, Id, Stat, as_bytes, parent, top};
 use crate::error::{Locate, Result};
 use crate::index::{Index, Key, Record};
@@ -21,9 +22,17 @@ use crate::trees::{Open, Tree};
 const FILES: Key<'static> = Key::Class("files");
 const NOTES: Key<'static> = Key::Class("notes");
 
+const INTENTS: Key<'static> = Key::Class("intents");
+/// What precedes the path of an intent, for each side.
+const INTENT_PREFIXES: [&str; 2] = [".ministry-stash/pull", ".ministry-stash/push"];
+
+fn intent_path(side: Side, path: &Path) -> PathBuf {
+    Path::new(INTENT_PREFIXES[side]).join(path)
+}
+
 fn keys<'a>(path: &'a Path, record: &'a Record) -> Vec<Key<'a>> {
     if path.starts_with(STATE) {
-        return vec![NOTES];
+        return vec![if path.starts_with(KEPT) { NOTES } else { INTENTS }];
     }
     let mut keys = vec![Key::Source(record.source.id), Key::Copy(record.copy.id)];
     keys.extend(path.parent().map(|above| Key::Parent(as_bytes(above))));
@@ -122,11 +131,39 @@ impl<'a> Base<'a> {
                 self.set(child, None)?;
             }
         }
+        for side in Side::BOTH {
+            self.take_intent(side, path)?;
+        }
         if record.is_none() && self.get(path)?.is_none() {
             return Ok(());
         }
         self.touch(path);
         self.index.lock().set(path, record)
+    }
+
+    /// Notes the record that a path will have when a copy has got its name on this side.
+    pub fn intend(&self, side: Side, path: &Path, record: Record) -> Result<()> {
+        self.touch(path);
+        self.index.lock().set(&intent_path(side, path), Some(record))
+    }
+
+    fn take_intent(&self, side: Side, path: &Path) -> Result<Option<Record>> {
+        let Some(record) = self.get(&intent_path(side, path))? else { return Ok(None) };
+        self.touch(path);
+        self.index.lock().set(&intent_path(side, path), None).map(|()| Some(record))
+    }
+
+    /// Removes and returns the intents that no record has followed.
+    pub fn take_intents(&self) -> Result<Vec<(Side, PathBuf, Record)>> {
+        let (stored, mut all) = (self.paths(INTENTS)?, Vec::new());
+        for side in Side::BOTH {
+            for path in stored.iter().filter_map(|of| of.strip_prefix(INTENT_PREFIXES[side]).ok()) {
+                all.extend(
+                    self.take_intent(side, path)?.map(|record| (side, path.to_owned(), record)),
+                );
+            }
+        }
+        Ok(all)
     }
 
     /// Moves the records at and below a path.

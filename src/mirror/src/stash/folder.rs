@@ -275,7 +275,7 @@ impl Folder {
         }
         let mut stash = self.offline()?;
         stash.options.pull_only |= cluster.client().0.is_read_only();
-        Ok((Stash { cluster: Some(Arc::new(cluster)), ..stash }, doubt))
+        Ok((Stash { cluster: Some(Arc::new(cluster.with_plain_modes())), ..stash }, doubt))
     }
 
     /// Returns what [`Folder::note_sync`] has stored.

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ministry_types::mutant;
+use ministry_types::{FileKind, mutant};
 
 use super::decide::Side;
 use super::names::KEPT;
@@ -17,7 +17,7 @@ use crate::entry::{Stat, parent};
 use crate::error::{Error, Locate, Result};
 use crate::index::Record;
 use crate::state_files::ensure_directory;
-use crate::trees::{Guard, New, Tree};
+use crate::trees::{Guard, New, Setting, Tree};
 use crate::walk::Walk;
 
 /// A shelf stays for this time whatever its size, because programs may still have its files open.
@@ -114,7 +114,12 @@ impl Kept<'_> {
             Ok(_) | Err(Error::Changed(_)) => {}
             Err(error) => return Err(error),
         }
-        let copy = self.sides.set_aside(place, &self.way_back(place).await?).await?;
+        let path = self.way_back(place).await?;
+        if path != origin(place) && now.kind != FileKind::Symlink {
+            // Its own directory may have kept others out.
+            tree.set(place, vec![Setting::Mode(now.mode & 0o700)]).await.at(tree.name(), place)?;
+        }
+        let copy = self.sides.set_aside(place, &path).await?;
         base.set(place, None).map(|()| Some(copy))
     }
 

@@ -84,6 +84,16 @@ impl Excludes {
             .map(Excludes)
     }
 
+    /// Returns whether the rename of a directory could take a path below it out of a pattern.
+    pub(super) fn would_uncover(&self, old: &Path, new: &Path) -> bool {
+        self.0.iter().map(Pattern::as_str).any(|text| {
+            let mut starts = text.match_indices('/').flat_map(|(at, _)| Pattern::new(&text[..at]));
+            starts.any(|start| {
+                start.matches(&old.to_string_lossy()) && !start.matches(&new.to_string_lossy())
+            })
+        })
+    }
+
     /// Returns whether a path is left alone, although its directory syncs.
     pub(super) fn ignores(&self, path: &Path) -> bool {
         let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };

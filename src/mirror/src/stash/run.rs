@@ -131,6 +131,7 @@ impl<'a> Run<'a> {
             tally,
             buffers: Buffers::new(),
         };
+        sides.recover().await?;
         let agenda = Mutex::new(Agenda { is_base_dropped: is_dropped, ..Agenda::default() });
         let mut removals = Removals::default();
         removals.is_wary = options.has_held_removals;
@@ -143,6 +144,7 @@ impl<'a> Run<'a> {
 
     pub async fn drop_base(&mut self) -> Result<()> {
         self.agenda.get_mut().is_base_dropped = true;
+        self.sides.base.take_intents()?;
         self.sides.base.set(top(), None)?;
         self.sides.save().await
     }

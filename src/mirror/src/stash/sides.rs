@@ -74,6 +74,25 @@ impl<'a> Sides<'a> {
         self.base.save(self.local, self.cluster).await
     }
 
+    /// Records the copies that an interrupted run has published. A further edit of their originals would otherwise conflict
+    /// with them.
+    pub async fn recover(&self) -> Result<()> {
+        for (side, path, record) in self.base.take_intents()? {
+            let (copy, now) = (
+                record.sides()[side],
+                self.stat_all(side, std::slice::from_ref(&path)).await?.remove(0),
+            );
+            // Only a cluster never reuses an inode number.
+            let is_copy = |now: Stat| {
+                now.is_unwritten_since(&copy) || (side == Side::Cluster && now.id == copy.id)
+            };
+            if now.ok().flatten().is_some_and(is_copy) && !mutant!("stash-drops-its-intents") {
+                self.base.set(&path, Some(record))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the attributes of one side at each path.
     pub async fn stat_all(
         &self,

@@ -142,6 +142,25 @@ async fn no_version_is_lost_and_the_trees_end_equal() {
     }
 }
 
+#[tokio::test]
+async fn one_writer_gets_no_conflict_however_its_syncs_are_interrupted() {
+    for seed in 0..20 {
+        let world = Arc::new(Mutex::new(World::new(seed)));
+        let (stash, writer) = (stash(&world, 0), if seed % 2 == 0 { 0 } else { CLUSTER });
+        for faults in [0.01; 8].into_iter().chain([0.0]) {
+            {
+                let world = &mut *world.lock();
+                (world.rates, world.is_dead) = ([0.0, faults], [false; 2]);
+                world.apply("save", writer, "a".as_ref());
+                world.apply("write", writer, "b/c".as_ref());
+            }
+            assert!(stash.sync().await.is_ok() || faults > 0.0);
+        }
+        let [local, _, cluster] = world.lock().disks.each_ref().map(|disk| disk.visible());
+        assert!(local == cluster && local.len() == 3, "seed {seed}: {local:?} {cluster:?}");
+    }
+}
+
 #[test]
 fn a_conflict_copy_keeps_its_extension_and_fits_into_a_name() {
     let copy =
@@ -161,5 +180,8 @@ fn a_pattern_is_a_name_or_a_path_from_the_top() {
     let ignores = |path: &str| excludes.ignores(path.as_ref());
     assert_eq!(["a.aux", ".x/y/.b.aux", "build", "x/cache", "doc/a.pdf"].map(ignores), [true; 5]);
     assert_eq!(["a.aux2", "x/build", "# note", "doc/x/a.pdf", "mycache"].map(ignores), [false; 5]);
+    let moves = [("doc", "x"), ("x", "y")]
+        .map(|(old, new)| excludes.would_uncover(old.as_ref(), new.as_ref()));
+    assert_eq!(moves, [true, false]);
     assert!(Excludes::parse("[a").is_err() && Excludes::parse("!a").is_err());
 }

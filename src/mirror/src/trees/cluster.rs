@@ -1,6 +1,7 @@
 //! A directory of a cluster. Paths are resolved for each call, which the client's cache answers.
 
 mod guarded;
+mod modes;
 
 use std::any::Any;
 use std::io;
@@ -48,11 +49,11 @@ struct Top {
     client: Client,
     caller: Caller,
     inode: InodeId,
+    has_plain_modes: bool,
 }
 
 struct ClusterFile {
-    client: Client,
-    caller: Caller,
+    top: Top,
     handle: FileHandle,
 }
 
@@ -128,7 +129,7 @@ impl ClusterTree {
         }
         let id = client.map().borrow().cluster.to_string();
         let (mut ancestry, mut at) = (vec![(id.clone(), found.inode.0)], found.inode);
-        let top = Top { client, caller, inode: found.inode };
+        let top = Top { client, caller, inode: found.inode, has_plain_modes: false };
         while at != top.client.root() && ancestry.len() <= MIRROR_DEPTH_MAX {
             at = top.lookup(at, b"..").await.map_err(os_error)?.inode;
             ancestry.push((id.clone(), at.0));
@@ -142,6 +143,12 @@ impl ClusterTree {
             path: path.to_owned(),
             top,
         })
+    }
+
+    /// Shows and takes the modes that are safe for copies without ACLs.
+    pub(crate) fn with_plain_modes(mut self) -> ClusterTree {
+        self.top.has_plain_modes = true;
+        self
     }
 
     /// Returns its client, and in whose name that acts.
@@ -210,7 +217,7 @@ impl Top {
         Ok(found)
     }
 
-    async fn set(&self, inode: InodeId, setting: Setting) -> Result<(), FsError> {
+    async fn set(&self, path: &Path, inode: InodeId, setting: Setting) -> Result<(), FsError> {
         let (Top { client, caller, .. }, mut set) = (self, SetAttributes::default());
         match setting {
             Setting::Xattr(name, Some(value)) => {
@@ -220,6 +227,13 @@ impl Top {
             }
             Setting::Xattr(name, None) => return client.removexattr(caller, inode, &name).await,
             Setting::Owner(uid, gid) => (set.uid, set.gid) = (Some(uid), Some(gid)),
+            Setting::FirstMode(mode) => {
+                set.permissions =
+                    Some(self.first_mode(self.inode(parent(path)).await?, mode).await?)
+            }
+            Setting::Mode(mode) if self.has_plain_modes => {
+                set.permissions = Some(self.prepare_mode(inode, mode).await?)
+            }
             Setting::Mode(mode) => set.permissions = Some(mode),
             Setting::Mtime(time) => set.mtime = Some(SetTime::At(time)),
         }
@@ -274,7 +288,7 @@ impl Tree for ClusterTree {
     }
 
     fn is_in_place(&self) -> Call<'_, bool> {
-        let Top { client, caller, inode } = &self.top;
+        let Top { client, caller, inode, .. } = &self.top;
         Box::pin(async move {
             match follow_links(client, caller, &self.path).await {
                 Err(error) if is_absent(&error) => Ok(false),
@@ -297,7 +311,7 @@ impl Tree for ClusterTree {
                     Ok(removed) if removed.kind == FileKind::Directory && removed.links == 0 => {
                         Ok(None)
                     }
-                    Ok(found) => Ok(Some(stat_of(&found))),
+                    Ok(found) => self.top.stat(&found).await.map(Some).map_err(os_error),
                     Err(FsError::NotFound | FsError::NotDirectory | FsError::Stale) => Ok(None),
                     Err(FsError::TimedOut) => return Err(FsError::TimedOut),
                     Err(error) => Err(os_error(error)),
@@ -311,7 +325,7 @@ impl Tree for ClusterTree {
         let Top { client, caller, .. } = &self.top;
         call(async move {
             let found = self.top.find(path).await?;
-            let mut entry = Entry::bare(path.to_owned(), stat_of(&found));
+            let mut entry = Entry::bare(path.to_owned(), self.top.stat(&found).await?);
             if found.kind == FileKind::Symlink {
                 entry.target = client.readlink(caller, found.inode).await?;
             }
@@ -348,20 +362,20 @@ impl Tree for ClusterTree {
     }
 
     fn open<'a>(&'a self, path: &'a Path, how: Open) -> Call<'a, Box<dyn File>> {
-        let Top { client, caller, .. } = self.top.clone();
+        let Top { client, caller, .. } = &self.top;
         let flags = if how == Open::Read { OpenFlags::READ } else { OpenFlags::READ_WRITE };
         call(async move {
             let (directory, name) = self.top.place(path).await?;
             let handle = if how == Open::Create {
-                client.create_and_open(&caller, directory, name, 0o600, flags, true).await?.1
+                client.create_and_open(caller, directory, name, 0o600, flags, true).await?.1
             } else {
                 let found = self.top.lookup(directory, name).await?;
                 if found.kind != FileKind::Regular {
                     return Err(FsError::Stale);
                 }
-                client.open(&caller, found.inode, flags).await?
+                client.open(caller, found.inode, flags).await?
             };
-            Ok(Box::new(ClusterFile { client, caller, handle }) as Box<dyn File>)
+            Ok(Box::new(ClusterFile { top: self.top.clone(), handle }) as Box<dyn File>)
         })
     }
 
@@ -382,7 +396,7 @@ impl Tree for ClusterTree {
         call(async move {
             let inode = self.top.inode(path).await?;
             for setting in settings {
-                self.top.set(inode, setting).await?;
+                self.top.set(path, inode, setting).await?;
             }
             Ok(())
         })
@@ -452,7 +466,7 @@ impl Tree for ClusterTree {
 
 impl ClusterFile {
     async fn attributes(&self) -> Result<Attributes, FsError> {
-        self.client.getattr(&self.caller, self.handle.inode()).await
+        self.top.client.getattr(&self.top.caller, self.handle.inode()).await
     }
 
     fn lock_owner(&self) -> LockOwner {
@@ -462,7 +476,7 @@ impl ClusterFile {
 
 impl File for ClusterFile {
     fn stat(&self) -> Call<'_, Stat> {
-        call(async { Ok(stat_of(&self.attributes().await?)) })
+        call(async { self.top.stat(&self.attributes().await?).await })
     }
 
     fn data(&self, offset: u64) -> Call<'_, Option<Range<u64>>> {
@@ -471,10 +485,10 @@ impl File for ClusterFile {
             if allocated_bytes >= size {
                 return Ok((offset < size).then_some(offset..size));
             }
-            let Some(start) = self.client.seek(&self.handle, offset, false).await? else {
+            let Some(start) = self.top.client.seek(&self.handle, offset, false).await? else {
                 return Ok(None);
             };
-            Ok(self.client.seek(&self.handle, start, true).await?.map(|end| start..end))
+            Ok(self.top.client.seek(&self.handle, start, true).await?.map(|end| start..end))
         })
     }
 
@@ -482,13 +496,13 @@ impl File for ClusterFile {
         let length = (range.end - range.start) as usize;
         Box::pin(async move {
             let data =
-                self.client.read(&self.handle, range.start, length).await.map_err(os_error)?;
+                self.top.client.read(&self.handle, range.start, length).await.map_err(os_error)?;
             if data.len() == length { Ok(data) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
         })
     }
 
     fn write(&self, offset: u64, data: Bytes) -> Call<'_, ()> {
-        call(self.client.write(&self.handle, offset, data).map_ok(drop))
+        call(self.top.client.write(&self.handle, offset, data).map_ok(drop))
     }
 
     fn copy<'a>(&'a self, from: &'a dyn File, range: Range<u64>) -> Call<'a, ()> {
@@ -496,7 +510,11 @@ impl File for ClusterFile {
         call(async move {
             let (from, mut at) = (&from.ok_or(FsError::Invalid)?.handle, range.start);
             while at < range.end {
-                match self.client.copy_range((from, at), (&self.handle, at), range.end - at).await?
+                match self
+                    .top
+                    .client
+                    .copy_range((from, at), (&self.handle, at), range.end - at)
+                    .await?
                 {
                     0 => return Err(FsError::Stale),
                     copied => at += copied,
@@ -508,11 +526,11 @@ impl File for ClusterFile {
 
     fn resize(&self, size: u64) -> Call<'_, ()> {
         let set = SetAttributes { size: Some(size), size_by_handle: true, ..Default::default() };
-        call(self.client.setattr_by(&self.caller, &self.handle, set).map_ok(drop))
+        call(self.top.client.setattr_by(&self.top.caller, &self.handle, set).map_ok(drop))
     }
 
     fn flush(&self) -> Call<'_, ()> {
-        call(self.client.flush(&self.handle))
+        call(self.top.client.flush(&self.handle))
     }
 
     fn try_lock(&self) -> Call<'_, bool> {
@@ -528,7 +546,12 @@ impl File for ClusterFile {
         call(async move {
             let began = Instant::now();
             loop {
-                match self.client.lock(&self.caller, &request, &CancellationToken::new()).await {
+                match self
+                    .top
+                    .client
+                    .lock(&self.top.caller, &request, &CancellationToken::new())
+                    .await
+                {
                     Err(FsError::Locked) if began.elapsed() < LOCK_PATIENCE => {
                         sleep(LOCK_PAUSE).await
                     }
@@ -541,6 +564,6 @@ impl File for ClusterFile {
 
     fn unlock(&self) -> Call<'_, ()> {
         let (inode, owner) = (self.handle.inode(), self.lock_owner());
-        call(self.client.unlock(&self.caller, inode, owner, LockRange::WHOLE))
+        call(self.top.client.unlock(&self.top.caller, inode, owner, LockRange::WHOLE))
     }
 }

@@ -262,7 +262,9 @@ impl Top {
                 sys::setxattr(&link, name, &value, sys::XattrFlags::empty())
             }
             Setting::Xattr(name, None) => sys::removexattr(&link, name),
-            Setting::Mode(mode) => sys::chmod(&link, Mode::from_raw_mode(mode)),
+            Setting::Mode(mode) | Setting::FirstMode(mode) => {
+                sys::chmod(&link, Mode::from_raw_mode(mode))
+            }
             Setting::Mtime(time) => {
                 let (tv_sec, tv_nsec) = (time.seconds(), time.nanoseconds().into());
                 let times = sys::Timestamps {

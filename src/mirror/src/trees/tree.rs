@@ -100,6 +100,8 @@ pub enum Setting {
     Mode(u32),
     /// The time of the last change of content.
     Mtime(Timestamp),
+    /// The permissions of a new object. In a cluster, the default ACL of its directory adapts them.
+    FirstMode(u32),
 }
 
 /// A directory with everything below it. No call follows a symbolic link, or accepts a path that leaves the tree.

@@ -63,7 +63,15 @@ impl Run<'_> {
             created => created.at_live(tree.name(), path)?,
         }
         self.agenda.lock().has_progress = true;
-        self.record_directory(path, mode).await
+        let stat = async || {
+            tree.stat(path)
+                .await?
+                .filter(Stat::is_directory)
+                .ok_or_else(|| Error::Changed(path.to_owned()))
+        };
+        let first = Setting::FirstMode(stat().await?.mode & SET_GID | mode);
+        tree.set(path, vec![first]).await.at_live(tree.name(), path)?;
+        self.record_directory(path, synced_mode(&stat().await?)).await
     }
 
     /// Gives the directories of both sides a mode, and records them.

@@ -176,6 +176,10 @@ impl Run<'_> {
             // Nor may the new file pass for the one that this side has removed.
             self.sides.base.mark_changed(path, step.side)?;
         }
+        if let Some(Draft { stat, original, .. }) = &step.draft {
+            let sides = step.side.pair(Stat { mode: original.stat.mode, ..*stat }, original.stat);
+            self.sides.base.intend(step.side, path, Record::of(sides, original.blocks.clone()))?;
+        }
         Ok(Some(step))
     }
 

@@ -24,6 +24,7 @@ impl Run<'_> {
             };
             let was = record.sides();
             if now[from].is_some()
+                || (to == Side::Local && self.sides.options.excludes.would_uncover(old, path))
                 || !record.matches(from.pair(Some(was[from]), now[to]))
                 || (new.kind, synced_mode(&new)) != (was[from].kind, synced_mode(&was[from]))
                 || !self.is_same(from, [old, path], &record, new).await?

@@ -67,6 +67,7 @@ impl Run<'_> {
     }
 
     async fn scan_directory(&mut self, directory: &Path, found: &mut Found) -> Result<()> {
+        let renamed = self.agenda.get_mut().report.renamed;
         let lists = async {
             let Some(sides) = Box::pin(self.enter(directory)).await? else { return Ok(None) };
             let list = async |side: Side| match [Some(self.sides.local), self.sides.cluster][side] {
@@ -78,6 +79,10 @@ impl Run<'_> {
             Ok(Some([local, cluster, self.sides.base.children(directory)?]))
         };
         let Some(lists) = self.tolerate(directory, lists.await)?.flatten() else { return Ok(()) };
+        if self.agenda.get_mut().report.renamed > renamed {
+            // Without its records, all below this directory would be merged after an interruption.
+            self.sides.save().await?;
+        }
         let (mut names, known) = (merged(directory, lists).peekable(), found.directories.len());
         while names.peek().is_some() {
             self.sort_out(names.by_ref().take(STATS_AT_ONCE).collect(), found).await?;

@@ -170,7 +170,7 @@ impl Tree for MemoryTree {
             let stat = &mut disk.change(disk.inode(path)?).stat;
             for setting in settings {
                 match setting {
-                    Setting::Mode(mode) => stat.mode = mode,
+                    Setting::Mode(mode) | Setting::FirstMode(mode) => stat.mode = mode,
                     Setting::Mtime(time) => stat.mtime = time,
                     _ => unreachable!(),
                 }

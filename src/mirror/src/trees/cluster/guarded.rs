@@ -64,10 +64,10 @@ impl Top {
 
     /// The file has no name, so an interrupted upload leaves nothing behind.
     pub(super) async fn draft(&self, path: &Path) -> Result<Box<dyn File>, FsError> {
-        let (Top { client, caller, .. }, (directory, _)) = (self.clone(), self.place(path).await?);
+        let (Top { client, caller, .. }, (directory, _)) = (self, self.place(path).await?);
         let (_, handle) =
-            client.create_unnamed(&caller, directory, 0o600, OpenFlags::READ_WRITE).await?;
-        Ok(Box::new(ClusterFile { client, caller, handle }))
+            client.create_unnamed(caller, directory, 0o600, OpenFlags::READ_WRITE).await?;
+        Ok(Box::new(ClusterFile { top: self.clone(), handle }))
     }
 
     pub(super) async fn reveal(
@@ -77,7 +77,7 @@ impl Top {
         replaces: Option<Id>,
     ) -> Result<(), FsError> {
         let file = (file as &dyn Any).downcast_ref::<ClusterFile>().ok_or(FsError::Invalid)?;
-        let ClusterFile { client, caller, handle } = file;
+        let ClusterFile { top: Top { client, caller, .. }, handle } = file;
         // The temporary name would otherwise last as long as that sync.
         if file.attributes().await?.size > BLOCK_BYTES {
             client.fsync(handle, false).await?;

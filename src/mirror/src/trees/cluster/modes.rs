@@ -1,0 +1,83 @@
+//! Modes for copies that have no ACLs.
+//!
+//! With an ACL, the group bits of a mode are its mask. A copy with that mode alone would give the group all that any named
+//! user has. So a *plain* mode has the rights of the group itself there.
+
+use ministry_client::{Attributes, FileKind, FsError, InodeId, XattrMode};
+
+use super::{Top, stat_of};
+use crate::entry::Stat;
+
+const ACCESS: &[u8] = b"system.posix_acl_access";
+const DEFAULT: &[u8] = b"system.posix_acl_default";
+/// The tags of entries.
+const GROUP: u8 = 0x04;
+const MASK: u8 = 0x10;
+const OTHER: u8 = 0x20;
+
+/// The value of the attribute: a version, and entries of a tag, the rights and an id.
+struct Acl(Vec<u8>);
+
+impl Acl {
+    fn position(&self, tag: u8) -> Option<usize> {
+        (4..self.0.len().saturating_sub(7))
+            .step_by(8)
+            .find(|at| self.0[*at] == tag)
+            .map(|at| at + 2)
+    }
+
+    fn rights(&self, tag: u8) -> Option<u32> {
+        self.position(tag).map(|at| self.0[at].into())
+    }
+}
+
+fn group_of(mode: u32) -> u32 {
+    mode >> 3 & 0o7
+}
+
+fn with_group(mode: u32, rights: u32) -> u32 {
+    mode & !0o070 | rights << 3
+}
+
+impl Top {
+    async fn acl(&self, inode: InodeId, name: &[u8]) -> Result<Option<Acl>, FsError> {
+        match Box::pin(self.client.getxattr(&self.caller, inode, name)).await {
+            Err(FsError::NoAttribute | FsError::Stale) => Ok(None),
+            value => Ok(Some(Acl(value?.into()))),
+        }
+    }
+
+    pub(super) async fn stat(&self, of: &Attributes) -> Result<Stat, FsError> {
+        let mut stat = stat_of(of);
+        if self.has_plain_modes
+            && group_of(stat.mode) != 0
+            && of.kind != FileKind::Symlink
+            && let Some(acl) = self.acl(of.inode, ACCESS).await?
+        {
+            stat.mode = with_group(stat.mode, group_of(stat.mode) & acl.rights(GROUP).unwrap_or(0));
+        }
+        Ok(stat)
+    }
+
+    /// Prepares an object for a plain mode, and returns the mode to set. The mask changes as the rights of the group do.
+    pub(super) async fn prepare_mode(&self, inode: InodeId, plain: u32) -> Result<u32, FsError> {
+        let Some(mut acl) = self.acl(inode, ACCESS).await? else { return Ok(plain) };
+        let Some((at, mask)) = acl.position(GROUP).zip(acl.rights(MASK)) else { return Ok(plain) };
+        let (has, wants) = (u32::from(acl.0[at]) & mask, group_of(plain));
+        if wants & !has != 0 {
+            acl.0[at] |= wants as u8;
+            self.client
+                .setxattr(&self.caller, inode, ACCESS, acl.0.into(), XattrMode::Either)
+                .await?;
+        }
+        Ok(with_group(plain, if wants == 0 && has != 0 { 0 } else { mask & !has | wants }))
+    }
+
+    /// Returns the mode for a new object. A default ACL takes the place of the umask, unless the object is private.
+    pub(super) async fn first_mode(&self, directory: InodeId, plain: u32) -> Result<u32, FsError> {
+        let Some(acl) = self.acl(directory, DEFAULT).await? else { return Ok(plain) };
+        let mask =
+            acl.rights(MASK).or(acl.rights(GROUP)).filter(|_| group_of(plain) != 0).unwrap_or(0);
+        Ok(with_group(plain, mask & plain >> 6) & (!0o7 | acl.rights(OTHER).unwrap_or(0)))
+    }
+}
