@@ -42,7 +42,8 @@ const CHECKS: &str = r#"
     fails_with 'is the log of /t' ministryctl audit record :/ log --sign key
     fails_with outside ministryctl audit record :/t m/t/log
     mkdir m/w; ministryctl audit record :/w moved > hashes & soon [ -s hashes ]
-    mv m/w m/away; mkdir m/w; soon grep 'another directory' moved; touch m/w/new; soon grep /w/new moved; kill $!; wait $!
+    mv m/w m/away; mkdir m/w; soon grep 'another directory' moved; touch m/w/new; soon grep /w/new moved
+    rm -r m/w; soon grep "was removed" moved; kill $!; wait $!
     truncate -s -9 log before; fails_with 'is torn' record --sign key; fails_with 'is torn' verify log; cmp log before
 "#;
 

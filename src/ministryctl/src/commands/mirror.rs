@@ -3,7 +3,7 @@
 mod snapshots;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use ministry_fuse::mount_table;
 use ministry_mirror::manifest::{Difference, Manifest};
@@ -23,6 +23,8 @@ use crate::cli::Global;
 use crate::cli::mirror::MirrorArgs;
 use crate::failure::{Failure, Kind};
 
+/// How far the clock of a manifest's signer may be ahead.
+const CLOCK_SKEW_MAX: Duration = Duration::from_hours(24);
 /// Time for the second of two renames that swap a source.
 const SWAP_TIME: Duration = Duration::from_secs(1);
 
@@ -72,6 +74,11 @@ async fn mirror(global: &Global, args: &MirrorArgs, trees: &mut Trees<'_>) -> Re
         .as_deref()
         .map(|path| super::manifest::open(path, args.trust.as_deref()))
         .transpose()?;
+    let latest = (UNIX_EPOCH.elapsed().unwrap_or_default() + CLOCK_SKEW_MAX).as_micros() as u64;
+    if manifest.as_ref().and_then(Manifest::serial).is_some_and(|serial| serial > latest) {
+        let text = "the manifest is signed in the future, and would shut out all later ones: check the clocks here and at the signer";
+        return Err(Failure::text(Kind::Failed, text));
+    }
     let omitted = manifest.as_ref().map_or(0, |manifest| manifest.omitted);
     let source = source(args, manifest, trees).await?;
     if args.dry_run {

@@ -84,10 +84,10 @@ async fn locate(
 }
 
 /// Reports each change of the directory that a path leads to. The feed says nothing about the names above a watch.
-fn moves(
+fn moves_of(
     Connection { client, caller, .. }: &Connection,
     path: PathBuf,
-    first: InodeId,
+    first: Option<InodeId>,
 ) -> LocalBoxStream<'_, Option<InodeId>> {
     let next = move |(path, last): (PathBuf, _)| async move {
         loop {
@@ -102,7 +102,7 @@ fn moves(
             }
         }
     };
-    stream::unfold((path, Some(first)), next).boxed_local()
+    stream::unfold((path, first), next).boxed_local()
 }
 
 struct Recorder<'a> {
@@ -126,7 +126,8 @@ impl Recorder<'_> {
             None => orders::follow(self.global, self.position.order),
             Some(_) => stream::pending().boxed_local(),
         };
-        let mut moves = moves(self.connection, self.path.clone(), self.directory);
+        let mut moves = moves_of(self.connection, self.path.clone(), Some(self.directory));
+        let mut is_removed = false;
         let (mut last_event, mut last_commit) = (Instant::now(), Instant::now());
         let ended = loop {
             let due = last_commit + if self.log.batch_bytes() > 0 { BATCH_TIME } else { IDLE_TIME };
@@ -150,14 +151,22 @@ impl Recorder<'_> {
                     None => self.add_gap("the directory has left its path, which its events still show"),
                     Some(directory) => {
                         self.commit(&watch)?;
-                        self.directory = directory;
+                        if is_removed {
+                            // It may be back from the trash, but its old watch has ended.
+                            self.position.cursor.clear();
+                        }
+                        (self.directory, is_removed) = (directory, false);
                         watch = self.watch().await?;
                     }
                 },
-                event = watch.next() => {
+                event = watch.next(), if !is_removed => {
                     last_event = Instant::now();
                     match event {
                         Ok(event) => self.add(&event)?,
+                        Err(WatchError::Removed) => {
+                            (is_removed, moves) = (true, moves_of(self.connection, self.path.clone(), None));
+                            self.add_gap("the directory was removed");
+                        }
                         Err(WatchError::Gap(_)) => {
                             self.commit(&watch)?;
                             watch = self.watch().await?;
@@ -181,6 +190,9 @@ impl Recorder<'_> {
                 cursor.clone().into_iter().fold(WatchOptions::tree(), WatchOptions::after);
             let reason = match client.watch(caller, self.directory, options).await {
                 Err(WatchError::Gap(gap)) => gap.to_string(),
+                Err(WatchError::Removed) if cursor.is_some() => {
+                    "the directory was removed".to_owned()
+                }
                 Err(WatchError::ForeignCursor) => "another directory has taken the path".to_owned(),
                 Err(WatchError::Fs(FsError::TimedOut)) if self.args.wait.is_none() => continue,
                 begun => return begun.map_err(|error| self.explain(&error)),
