@@ -34,9 +34,14 @@ pub enum Line {
     /// The last line, with the hash of all others.
     End {
         sha256: String,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        signed: Option<Signed>,
     },
+}
+
+/// [`Line::End`] of a signed manifest. Readers that know no signatures take it for that.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SignedLine {
+    End { sha256: String, signed: Signed },
 }
 
 /// The signature of a [`Seal`].

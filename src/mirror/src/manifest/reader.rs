@@ -10,7 +10,7 @@ use ministry_types::limits::{FILE_BYTES_MAX, MANIFEST_LINE_BYTES_MAX};
 use ministry_types::text::PathText;
 use ring::digest::{Context, SHA256};
 
-use super::format::{Line, Seal, VERSION};
+use super::format::{Line, Seal, SignedLine, VERSION};
 use crate::entry::{BLOCK_BYTES, Entry, STATE_FOLDER, names, parent, top};
 use crate::error::{Error, Result};
 use crate::index::scratch_folder;
@@ -200,10 +200,10 @@ impl<'a> Reader<'a> {
         }
         let line = serde_json::from_slice(&text)
             .map_err(|error| self.damaged(&error.to_string().replace(" at line 1 ", " at ")))?;
-        if let Line::End { sha256, signed } = &line {
-            self.signed = signed
-                .clone()
-                .map(|of| (Seal { serial: of.serial, sha256: sha256.clone() }, of.ed25519));
+        if let Line::End { sha256 } = &line {
+            if let Ok(SignedLine::End { sha256, signed }) = serde_json::from_slice(&text) {
+                self.signed = Some((Seal { serial: signed.serial, sha256 }, signed.ed25519));
+            }
             if *sha256 != HEXLOWER.encode(self.hash.clone().finish().as_ref()) {
                 return Err(self.damaged("the checksum does not match the lines before"));
             }

@@ -6,8 +6,9 @@ use data_encoding::HEXLOWER;
 use ministry_types::limits::MANIFEST_LINE_BYTES_MAX;
 use ministry_types::text::printable_json;
 use ring::digest::{Context, SHA256};
+use serde::Serialize;
 
-use super::format::{EntryLine, Line, Seal, Signed, VERSION};
+use super::format::{EntryLine, Line, Seal, Signed, SignedLine, VERSION};
 use crate::entry::Entry;
 use crate::signing::SigningKey;
 
@@ -49,11 +50,14 @@ impl<'a> Writer<'a> {
             let seal = Seal { serial, sha256: sha256.clone() };
             Signed { serial, ed25519: key.sign(&seal.message()) }
         });
-        self.line(&Line::End { sha256, signed })?;
+        match signed {
+            Some(signed) => self.line(&SignedLine::End { sha256, signed })?,
+            None => self.line(&Line::End { sha256 })?,
+        }
         self.out.flush()
     }
 
-    fn line(&mut self, line: &Line) -> io::Result<()> {
+    fn line(&mut self, line: &impl Serialize) -> io::Result<()> {
         self.write(&text_of(line)?)
     }
 
@@ -63,6 +67,6 @@ impl<'a> Writer<'a> {
     }
 }
 
-fn text_of(line: &Line) -> io::Result<String> {
+fn text_of(line: &impl Serialize) -> io::Result<String> {
     Ok(printable_json(&serde_json::to_string(line)?) + "\n")
 }
