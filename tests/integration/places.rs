@@ -137,9 +137,10 @@ fn the_lines_under_share_it_in_the_readme_work() {
                 "in_background 'touch \"$A/team/inbox/$RANDOM\"; [ -e import.ran ]' {line}\n"
             ),
             ["mirror", _] => format!("in_background '[ -e backup/team/file ]' {line}\n"),
+            ["audit", _] => format!("in_background 'grep -s checkpoint team.audit' {line}\n"),
             ["trash", "restore"] => format!("rm \"$A/team/file\"; {line}\n"),
             _ => format!("{line}\n"),
         };
     }
-    shell(&cluster, &(script + "ls import.ran scheduler.ran backup/team/file")).ok();
+    shell(&cluster, &(script + "ls import.ran scheduler.ran backup/team/file paper/file")).ok();
 }
