@@ -47,6 +47,22 @@ const RULES: &str = r#"
     grep -r waits p/.ministry-stash/kept; ministryctl stash forget p; [ ! -e p/.ministry-stash ]
 "#;
 
+/// None of these renames can be repeated in the cluster.
+const UPLOADS: &str = r#"
+    sync() { ministryctl stash sync n; }
+    rights() { getfacl -np "m/n/$1" | tail -n +2; }
+    mkdir -p m/n/{d,volume,removed}; echo 1 | tee m/n/{log,edited,far,gone,d/f,removed/f}; ministryctl quota set :/n/volume --bytes 1M
+    chgrp -R 8 m/n/*; chmod -R o= m/n/*; chmod g+s m/n/d; setfacl -Rm u:9:rX m/n/*; setfacl -dm u:7:rx m/n/d
+    ministryctl stash create :/n n --no-trash; file=$(rights log) directory=$(rights d)
+
+    mv n/d n/d.old; mkdir n/d; mv n/log n/log.1; echo 2 > n/log; mv n/edited n/moved; echo 2 >> n/moved; mv n/far n/volume/
+    rm -r m/n/removed; echo 2 >> n/removed/f; rm n/gone; echo unrelated > n/new; sync; same n m/n
+    is "$(rights d.old)" "$directory"
+    for name in d.old/f log.1 moved volume/far; do is "$name $(rights $name)" "$name $file"; done
+    is "$(stat -c %g m/n/{removed,removed/f,new} | xargs)" '8 8 0'
+    mv n/moved n/volume/; head -c 2M /dev/urandom >> n/volume/moved; fails_with 'seems to have moved' sync; [ -e m/n/moved ]
+"#;
+
 const GUARDS: &str = r#"
     sync() { ministryctl stash sync u "$@"; }
     mkdir -p m/t/u/many; touch m/t/u/many/{1..101} m/t/u/{a,b}; ministryctl stash create :/t/u u
@@ -71,6 +87,7 @@ fn a_stash_follows_its_rules_and_its_guards_remove_nothing() {
     let cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     story(&cluster, RULES).ok();
     story(&cluster, GUARDS).ok();
+    story(&cluster, UPLOADS).ok();
 }
 
 /// Each edit adds a line, so a version is lost if its last line is. The mount replaces its files conditionally, because a

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use ministry_types::{FileKind, mutant};
 
 use crate::content::Reading;
-use crate::entry::{BLOCK_BYTES, Blocks, Entry, Id, Stat, sha256};
+use crate::entry::{BLOCK_BYTES, Blocks, Entry, Stat, sha256};
 use crate::error::{Error, Locate, Result};
 use crate::new_file::{Basis, NewFile};
 use crate::tally::Tally;
@@ -48,7 +48,7 @@ pub struct Transfer<'a> {
     /// The version that the copy is to replace. Its blocks are not sent again.
     pub old: Option<&'a Hashed>,
     /// The file whose group and ACL the copy gets, if it replaces none.
-    pub model: Option<Id>,
+    pub model: Option<Stat>,
     pub mode: u32,
     pub temporary: PathBuf,
     pub tally: &'a Tally,
@@ -86,11 +86,10 @@ impl Transfer<'_> {
             to.create(temporary, New::Symlink(target.clone())).await.at_live(to.name(), path)?;
         } else {
             blocks = self.copy_content(&reading).await?;
-            let is_new = self.old.is_none() && self.model.is_none();
-            settings.push(if is_new {
-                Setting::FirstMode(self.mode)
-            } else {
-                Setting::Mode(self.mode)
+            settings.push(match (self.old, self.model) {
+                (Some(_), _) => Setting::Mode(self.mode),
+                (None, Some(model)) => Setting::ModeLike(self.mode, model),
+                (None, None) => Setting::FirstMode(self.mode),
             });
         }
         to.set(temporary, settings).await.at_live(to.name(), path)?;
@@ -113,8 +112,7 @@ impl Transfer<'_> {
     async fn copy_content(&self, reading: &Reading<'_>) -> Result<Blocks> {
         let Transfer { to, path, ref temporary, .. } = *self;
         // A file with a name is cheaper in a cluster, which matters for many small ones.
-        let is_hidden =
-            self.old.is_some() || self.model.is_some() || reading.entry.stat.size > BLOCK_BYTES;
+        let is_hidden = self.old.is_some() || reading.entry.stat.size > BLOCK_BYTES;
         let file = if is_hidden { to.draft(temporary) } else { to.open(temporary, Open::Create) };
         let file = file.await.at_live(to.name(), path)?;
         let mut new = NewFile::new(file, (to.name(), path), reading.entry.stat.size, self.tally);
@@ -125,7 +123,7 @@ impl Transfer<'_> {
         let blocks = new.fill(reading, reading.next_block(&Blocks::new()).await?).await?;
         let file = new.finish().await?;
         if is_hidden {
-            to.reveal(&*file, temporary, old.map(|old| old.stat.id).or(self.model))
+            to.reveal(&*file, temporary, old.map(|old| old.stat.id))
                 .await
                 .at_live(to.name(), path)?;
         }

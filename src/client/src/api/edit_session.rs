@@ -16,6 +16,7 @@ const ATTEMPTS: usize = 8;
 /// The mask of `access` for writing.
 const WRITE: u32 = 2;
 const ACL: &[u8] = b"system.posix_acl_access";
+const DEFAULT_ACL: &[u8] = b"system.posix_acl_default";
 
 /// A private copy of a file. It has no name, so nothing stays of it if it is dropped or its program dies.
 #[derive(Debug)]
@@ -116,7 +117,7 @@ impl Client {
         self.inherit_attributes(caller, inode, copy.inode()).await.map(|()| copy)
     }
 
-    /// Gives a new file the group, mode, ACL and extended attributes of the one that it is to replace, and for root also
+    /// Gives a new object the group, mode, ACLs and extended attributes of the one that it is to replace, and for root also
     /// the owner. Fails if the caller neither owns the old file nor may write to it.
     #[doc(hidden)]
     pub async fn inherit_attributes(
@@ -140,11 +141,14 @@ impl Client {
                 changed?;
             }
         }
-        if self.listxattr(caller, new).await?.iter().any(|name| name == ACL) {
-            self.removexattr(caller, new, ACL).await?;
+        let is_acl = |name: &[u8]| name == ACL || name == DEFAULT_ACL;
+        for name in self.listxattr(caller, new).await? {
+            if is_acl(&name) {
+                self.removexattr(caller, new, &name).await?;
+            }
         }
         let mut names = self.listxattr(caller, old).await?;
-        names.retain(|name| name.starts_with(b"user.") || name == ACL);
+        names.retain(|name| name.starts_with(b"user.") || is_acl(name));
         // An ACL can take the right to write, which the other attributes need.
         names.sort_by_key(|name| name == ACL);
         for name in names {

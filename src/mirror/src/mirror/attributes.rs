@@ -17,7 +17,9 @@ pub fn describe(setting: &Setting) -> String {
     match setting {
         Setting::Owner(..) => "owner".to_owned(),
         Setting::Xattr(name, _) => format!("attribute {}", from_bytes(name)),
-        Setting::Mode(_) | Setting::FirstMode(_) => "permissions".to_owned(),
+        Setting::Mode(_) | Setting::FirstMode(_) | Setting::ModeLike(..) => {
+            "permissions".to_owned()
+        }
         Setting::Mtime(_) => "time".to_owned(),
     }
 }

@@ -231,6 +231,11 @@ impl Top {
                 set.permissions =
                     Some(self.first_mode(self.inode(parent(path)).await?, mode).await?)
             }
+            Setting::ModeLike(mode, model) => {
+                let directory = self.inode(parent(path)).await?;
+                set.permissions =
+                    Some(Box::pin(self.mode_like(model, directory, inode, mode)).await?)
+            }
             Setting::Mode(mode) if self.has_plain_modes => {
                 set.permissions = Some(self.prepare_mode(inode, mode).await?)
             }

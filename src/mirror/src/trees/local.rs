@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 use ministry_types::coordination::{EPHEMERAL_XATTR, ID_XATTR};
 use ministry_types::limits::XATTR_VALUE_BYTES_MAX;
 use ministry_types::text::PathText;
-use ministry_types::{FileKind, mutant};
+use ministry_types::{FileKind, Timestamp, mutant};
 use parking_lot::Mutex;
 use rustix::fs::{self as sys, AtFlags, Gid, Mode, OFlags, ResolveFlags, Timespec, Uid};
 use rustix::io::Errno;
@@ -98,6 +98,11 @@ fn holds_ephemerals(directory: &fs::File) -> io::Result<bool> {
     }
 }
 
+fn birth(of: &fs::Metadata) -> Option<Timestamp> {
+    let since = of.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    (!since.is_zero()).then_some(Timestamp(since.as_nanos() as _))
+}
+
 fn is_mount_root(from: impl AsFd, path: &Path) -> bool {
     let found = sys::statx(from, path, AtFlags::EMPTY_PATH, sys::StatxFlags::empty());
     found.is_ok_and(|of| of.stx_attributes.contains(sys::StatxAttributes::MOUNT_ROOT))
@@ -153,9 +158,7 @@ impl Top {
     fn fingerprint(&self, path: &Path) -> io::Result<Option<Vec<u64>>> {
         let directory = self.find(path)?;
         let (of, disk) = (directory.metadata()?, sys::fstatvfs(&directory)?.f_fsid);
-        let birth = of.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        let birth = birth.filter(|birth| !birth.is_zero());
-        Ok(birth.map(|birth| vec![of.dev(), of.ino(), disk, birth.as_nanos() as u64]))
+        Ok(birth(&of).map(|birth| vec![of.dev(), of.ino(), disk, birth.0 as u64]))
     }
 
     /// Finds no ephemeral file. `ordinary` is the last directory that had none.
@@ -262,7 +265,7 @@ impl Top {
                 sys::setxattr(&link, name, &value, sys::XattrFlags::empty())
             }
             Setting::Xattr(name, None) => sys::removexattr(&link, name),
-            Setting::Mode(mode) | Setting::FirstMode(mode) => {
+            Setting::Mode(mode) | Setting::FirstMode(mode) | Setting::ModeLike(mode, _) => {
                 sys::chmod(&link, Mode::from_raw_mode(mode))
             }
             Setting::Mtime(time) => {
@@ -326,6 +329,10 @@ impl Tree for LocalTree {
 
     fn fingerprint<'a>(&'a self, path: &'a Path) -> Call<'a, Option<Vec<u64>>> {
         self.call(path, Top::fingerprint)
+    }
+
+    fn birth<'a>(&'a self, path: &'a Path) -> Call<'a, Option<Timestamp>> {
+        self.call(path, |top, path| Ok(birth(&top.find(path)?.metadata()?)))
     }
 
     fn describe<'a>(&'a self, path: &'a Path) -> Call<'a, Entry> {

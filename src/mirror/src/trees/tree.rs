@@ -102,6 +102,8 @@ pub enum Setting {
     Mtime(Timestamp),
     /// The permissions of a new object. In a cluster, the default ACL of its directory adapts them.
     FirstMode(u32),
+    /// The same for an object that stands for another one. In a cluster, it gets the group and the ACLs of that.
+    ModeLike(u32, Stat),
 }
 
 /// A directory with everything below it. No call follows a symbolic link, or accepts a path that leaves the tree.
@@ -165,6 +167,11 @@ pub trait Tree: Send + Sync {
 
     /// Returns what tells the directory at a mount point from that of any other disk, if the file system has such a thing.
     fn fingerprint<'a>(&'a self, _path: &'a Path) -> Call<'a, Option<Vec<u64>>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Returns when an object was created, if the file system knows.
+    fn birth<'a>(&'a self, _: &'a Path) -> Call<'a, Option<Timestamp>> {
         Box::pin(async { Ok(None) })
     }
 

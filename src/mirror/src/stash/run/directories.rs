@@ -42,11 +42,12 @@ impl Run<'_> {
             Action::Record { mode, .. } => {
                 self.tolerate(path, self.record_directory(path, mode).await)?;
             }
-            Action::Copy { to, mode } => {
+            Action::Copy { to, .. } => {
                 if !self.ensure_parents(to, path).await? {
                     return Ok(None);
                 } else if !self.follow_rename(path, &view, to).await? {
-                    self.sparing_old_names(&view, to, self.create_directory(to, path, mode).await)?;
+                    let created = self.copy_directory(to, path).await;
+                    self.sparing_old_names(path, &view, to, created).await?;
                 }
                 return Ok(Some([true; 2]));
             }
@@ -54,8 +55,13 @@ impl Run<'_> {
         Ok(is_open.then_some(present))
     }
 
-    async fn create_directory(&self, side: Side, path: &Path, mode: u32) -> Result<()> {
-        let tree = self.sides.tree(side);
+    async fn copy_directory(&self, side: Side, path: &Path) -> Result<()> {
+        let stat = async |side| {
+            let found = self.sides.tree(side).stat(path).await?;
+            found.filter(Stat::is_directory).ok_or_else(|| Error::Changed(path.to_owned()))
+        };
+        let (tree, original) = (self.sides.tree(side), stat(side.other()).await?);
+        let (mode, model) = (synced_mode(&original), self.model(side, path, original).await?);
         match tree.create(path, New::DirectoryWith(mode)).await {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 return Err(Error::Changed(path.to_owned()));
@@ -63,15 +69,12 @@ impl Run<'_> {
             created => created.at_live(tree.name(), path)?,
         }
         self.agenda.lock().has_progress = true;
-        let stat = async || {
-            tree.stat(path)
-                .await?
-                .filter(Stat::is_directory)
-                .ok_or_else(|| Error::Changed(path.to_owned()))
+        let first = match model {
+            Some(model) => Setting::ModeLike(model.mode & SET_GID | mode, model),
+            None => Setting::FirstMode(stat(side).await?.mode & SET_GID | mode),
         };
-        let first = Setting::FirstMode(stat().await?.mode & SET_GID | mode);
         tree.set(path, vec![first]).await.at_live(tree.name(), path)?;
-        self.record_directory(path, synced_mode(&stat().await?)).await
+        self.record_directory(path, synced_mode(&stat(side).await?)).await
     }
 
     /// Gives the directories of both sides a mode, and records them.
@@ -103,10 +106,7 @@ impl Run<'_> {
             }
         }
         for above in missing.into_iter().rev() {
-            let original =
-                self.sides.tree(side.other()).stat(above).await?.filter(Stat::is_directory);
-            let original = original.ok_or_else(|| Error::Changed(path.to_owned()))?;
-            self.create_directory(side, above, synced_mode(&original)).await?;
+            self.copy_directory(side, above).await?;
         }
         Ok(true)
     }

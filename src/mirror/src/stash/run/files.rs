@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use ministry_types::{FileKind, Timestamp};
+use ministry_types::Timestamp;
 
 use super::Run;
 use crate::content::FILES_AT_ONCE;
@@ -14,7 +14,7 @@ use crate::entry::{Stat, parent};
 use crate::error::{Error, Locate, Result};
 use crate::index::Record;
 use crate::stash::decide::{Action, Side, synced_mode};
-use crate::stash::names::{DRAFTS, conflict_origin, temporary_prefix};
+use crate::stash::names::{DRAFTS, temporary_prefix};
 use crate::stash::sides::View;
 use crate::trees::Setting;
 
@@ -96,7 +96,8 @@ impl Run<'_> {
             Action::Conflict => self.resolve_conflict(path).await?,
             Action::Record { mode, mtime } => self.record_equal(path, &view, mode, mtime).await?,
             Action::Copy { to, mode } => {
-                return self.sparing_old_names(&view, to, self.build(path, &view, to, mode).await);
+                let built = self.build(path, &view, to, mode).await;
+                return self.sparing_old_names(path, &view, to, built).await;
             }
         }
         Ok(None)
@@ -112,17 +113,7 @@ impl Run<'_> {
         {
             return Ok(None);
         }
-        // Without the ACL of its original, a conflict copy could be open to more users.
-        let model = match conflict_origin(path).filter(|_| side == Side::Cluster) {
-            Some(origin) => self
-                .sides
-                .tree(side)
-                .stat(&origin)
-                .await
-                .or_else(|error| if error.is_outage() { Err(error) } else { Ok(None) })?,
-            None => None,
-        };
-        let model = model.filter(|of| of.kind == FileKind::Regular).map(|of| of.id);
+        let model = if old.is_none() { self.model(side, path, seen).await? } else { None };
         let _buffer = self.sides.buffers.reserve(seen.size).await;
         let (from, to, temporary) =
             (self.sides.tree(side.other()), self.sides.tree(side), self.temporary(side, path));

@@ -83,23 +83,21 @@ impl Removals {
 
 impl Run<'_> {
     /// Passes on the result of a copy. If that of a moved object has failed, its old names must stay.
-    pub(super) fn sparing_old_names<T>(
+    pub(super) async fn sparing_old_names<T>(
         &self,
+        path: &Path,
         view: &View,
         to: Side,
         copied: Result<T>,
     ) -> Result<T> {
         if let (Err(Error::Io(..)), Some(new)) = (&copied, view.stats[to.other()]) {
-            for old in self.sides.base.paths_of(to.other(), new.id)?.iter() {
-                // With another time, it is rather a new file that has got a free inode number. Its room must be freed.
+            for (old, record) in self.former_names(to.other(), new)? {
+                // A new file that has only got a free inode number may need the room of the old one.
                 if new.is_directory()
-                    || self
-                        .sides
-                        .base
-                        .get(old)?
-                        .is_some_and(|of| new.is_unwritten_since(&of.sides()[to.other()]))
+                    || new.is_unwritten_since(&record.sides()[to.other()])
+                    || self.is_born_before(to.other(), path, &record).await
                 {
-                    self.removals.lock().spared.add(old, true);
+                    self.removals.lock().spared.add(&old, true);
                 }
             }
         }

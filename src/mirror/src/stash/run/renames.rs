@@ -1,12 +1,13 @@
 //! Repeats a rename of one side on the other. That saves the transfer, and keeps the attributes that do not sync.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::Run;
 use crate::entry::Stat;
 use crate::error::{Locate, Result};
 use crate::index::Record;
 use crate::stash::decide::{Side, synced_mode};
+use crate::stash::names::conflict_origin;
 use crate::stash::sides::View;
 use crate::trees::Guard;
 
@@ -49,6 +50,51 @@ impl Run<'_> {
                 .map(|()| true);
         }
         Ok(false)
+    }
+
+    /// Returns the records that have the inode number and the kind of an object.
+    pub(super) fn former_names(&self, side: Side, new: Stat) -> Result<Vec<(PathBuf, Record)>> {
+        let (base, mut all) = (&self.sides.base, Vec::new());
+        for old in base.paths_of(side, new.id)?.iter().take(TRIES) {
+            let record = base.get(old)?.filter(|record| record.copy.kind == new.kind);
+            all.extend(record.map(|record| (old.to_owned(), record)));
+        }
+        Ok(all)
+    }
+
+    /// Returns whether the object at a path is known to be the one that had its inode number in a record.
+    pub(super) async fn is_born_before(&self, side: Side, path: &Path, record: &Record) -> bool {
+        side == Side::Cluster
+            || self
+                .sides
+                .local
+                .birth(path)
+                .await
+                .ok()
+                .flatten()
+                .is_some_and(|at| at <= record.copy.ctime)
+    }
+
+    /// Returns the object of the cluster that a new upload stands for, although no rename could be repeated. Without its
+    /// group and ACL, the upload could be open to other users.
+    pub(super) async fn model(&self, to: Side, path: &Path, new: Stat) -> Result<Option<Stat>> {
+        if to == Side::Local {
+            return Ok(None);
+        }
+        let (mut origin, mut record) = (conflict_origin(path), self.sides.base.get(path)?);
+        for (old, former) in self.former_names(Side::Local, new)? {
+            if self.is_born_before(Side::Local, path, &former).await {
+                (origin, record) = (Some(old), Some(former));
+                break;
+            }
+        }
+        let present = match origin {
+            Some(origin) => self.sides.tree(to).stat(&origin).await,
+            None => Ok(None),
+        };
+        let present =
+            present.or_else(|error| if error.is_outage() { Err(error) } else { Ok(None) })?;
+        Ok(present.into_iter().chain(record.map(|of| of.source)).find(|of| of.kind == new.kind))
     }
 
     /// Local inode numbers are reused. So a file must have its old content, and a directory one of its old names.

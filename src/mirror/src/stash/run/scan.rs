@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{BATCH_BYTES, BATCH_ENTRIES, Run};
 use crate::entry::top;
 use crate::error::{Locate, Result};
+use crate::index::Record;
 use crate::path_list::PathList;
 use crate::scope::Scope;
 use crate::stash::decide::Side;
@@ -24,7 +25,7 @@ struct Found {
     bytes: u64,
     /// The next one is the last.
     directories: Vec<PathBuf>,
-    /// Directories that one side no longer has. They come last, because they may have been renamed.
+    /// Directories that one side no longer has, or that were replaced in the folder. They come last, because they may have been renamed.
     vanished: Vec<PathBuf>,
 }
 
@@ -138,7 +139,11 @@ impl Run<'_> {
         if let Some(why) = unsupported(stats) {
             report.skipped.add(&path, why);
         } else if stats.iter().flatten().any(|stat| stat.is_directory()) {
-            match stats.contains(&None) && self.sides.base.get(&path)?.is_some() {
+            let is_gone = |was: Record| {
+                stats[Side::Cluster].is_none()
+                    || stats[Side::Local].is_none_or(|is| is.id != was.copy.id)
+            };
+            match self.sides.base.get(&path)?.is_some_and(is_gone) {
                 true => found.vanished.push(path),
                 false => found.directories.push(path),
             }

@@ -170,7 +170,9 @@ impl Tree for MemoryTree {
             let stat = &mut disk.change(disk.inode(path)?).stat;
             for setting in settings {
                 match setting {
-                    Setting::Mode(mode) | Setting::FirstMode(mode) => stat.mode = mode,
+                    Setting::Mode(mode) | Setting::FirstMode(mode) | Setting::ModeLike(mode, _) => {
+                        stat.mode = mode
+                    }
                     Setting::Mtime(time) => stat.mtime = time,
                     _ => unreachable!(),
                 }

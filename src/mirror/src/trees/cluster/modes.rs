@@ -3,7 +3,7 @@
 //! With an ACL, the group bits of a mode are its mask. A copy with that mode alone would give the group all that any named
 //! user has. So a *plain* mode has the rights of the group itself there.
 
-use ministry_client::{Attributes, FileKind, FsError, InodeId, XattrMode};
+use ministry_client::{Attributes, FileKind, FsError, InodeId, SetAttributes, XattrMode};
 
 use super::{Top, stat_of};
 use crate::entry::Stat;
@@ -71,6 +71,34 @@ impl Top {
                 .await?;
         }
         Ok(with_group(plain, if wants == 0 && has != 0 { 0 } else { mask & !has | wants }))
+    }
+
+    /// Gives a new object the attributes of a model, and returns the mode to set. If the model is gone or closed to the
+    /// caller, the rights of its group still pass to no other group.
+    pub(super) async fn mode_like(
+        &self,
+        model: Stat,
+        directory: InodeId,
+        inode: InodeId,
+        plain: u32,
+    ) -> Result<u32, FsError> {
+        let Top { client, caller, .. } = self;
+        match client.inherit_attributes(caller, InodeId(model.id.inode), inode).await {
+            Ok(()) => return self.prepare_mode(inode, plain).await,
+            Err(
+                FsError::Stale
+                | FsError::NotFound
+                | FsError::PermissionDenied
+                | FsError::NotPermitted,
+            ) => {}
+            Err(error) => return Err(error),
+        }
+        let group = SetAttributes { gid: Some(model.gid), ..Default::default() };
+        let plain = match client.setattr(caller, inode, group).await {
+            Err(FsError::NotPermitted) => with_group(plain, group_of(plain) & plain),
+            changed => changed.map(|_| plain)?,
+        };
+        self.first_mode(directory, plain).await
     }
 
     /// Returns the mode for a new object. A default ACL takes the place of the umask, unless the object is private.
