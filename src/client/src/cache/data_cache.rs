@@ -590,8 +590,11 @@ impl DataCache {
         if !packs || mutant!("cache-without-segments") {
             return vec![(data.clone(), None)];
         }
-        let parts = self.segments.lock().pack(data, CACHE_BLOCK as usize);
-        parts.into_iter().map(|(part, segment)| (part, Some(segment))).collect()
+        let places = self.segments.lock().place(data, CACHE_BLOCK as usize);
+        Vec::from_iter(places.into_iter().map(|(part, mut buffer, segment)| {
+            buffer.extend_from_slice(part);
+            (buffer.freeze(), Some(segment))
+        }))
     }
 }
 

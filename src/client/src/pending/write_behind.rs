@@ -27,14 +27,16 @@ mod reading;
 mod syncing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use ministry_transport::trace::{self, Origin, Stage};
 use ministry_types::limits::{BACKLOG_AGE_MAX, UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX};
+use ministry_types::placement::mix;
 use ministry_types::{Attributes, FsError, InodeId, Timestamp, mutant};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
@@ -59,12 +61,17 @@ const STREAM_BYTES: usize = UNWRITTEN_BYTES_PER_FILE_MAX / 4;
 const PARTS_PER_FILE_MAX: usize = 1024;
 /// Files without new data for this long are forgotten.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// As many as a mount has threads at most by default.
+const SHARDS: usize = 16;
 
 /// The kept data of one client.
 #[derive(Debug, Default)]
 pub(crate) struct WriteBehind {
     is_on: bool,
-    inner: Mutex<Inner>,
+    /// A write is copied under the lock of its shard.
+    shards: [Mutex<Shard>; SHARDS],
+    /// Size of all data, also of what is being written.
+    bytes: AtomicUsize,
     /// Wakes the task that writes.
     due: Notify,
     /// Signals that data was written.
@@ -72,7 +79,7 @@ pub(crate) struct WriteBehind {
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct Shard {
     files: BTreeMap<InodeId, Kept>,
     /// Flushes that the task that writes has not taken yet.
     begun: Vec<Sending>,
@@ -80,8 +87,6 @@ struct Inner {
     pauses: BTreeMap<InodeId, u32>,
     /// Number of the newest write.
     newest: u64,
-    /// Size of all data, also of what is being written.
-    bytes: usize,
 }
 
 #[derive(Debug)]
@@ -205,19 +210,11 @@ pub(crate) struct Pause<'a> {
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
-        let mut inner = self.behind.inner.lock();
-        let count = inner.pauses.get_mut(&self.inode).expect("this pause is counted");
+        let mut shard = self.behind.shard(self.inode);
+        let count = shard.pauses.get_mut(&self.inode).expect("this pause is counted");
         *count -= 1;
         if *count == 0 {
-            inner.pauses.remove(&self.inode);
-        }
-    }
-}
-
-impl Inner {
-    fn remove(&mut self, inode: InodeId) {
-        if let Some(file) = self.files.remove(&inode) {
-            self.bytes -= file.data.bytes();
+            shard.pauses.remove(&self.inode);
         }
     }
 }
@@ -227,6 +224,30 @@ impl WriteBehind {
         WriteBehind { is_on, ..WriteBehind::default() }
     }
 
+    fn shard(&self, inode: InodeId) -> MutexGuard<'_, Shard> {
+        self.shards[mix(inode.0) as usize % SHARDS].lock()
+    }
+
+    fn files_where(&self, holds: impl Fn(&Kept) -> bool) -> BTreeSet<InodeId> {
+        let mut found = BTreeSet::new();
+        for shard in &self.shards {
+            found.extend(
+                shard.lock().files.iter().filter(|(_, file)| holds(file)).map(|(inode, _)| *inode),
+            );
+        }
+        found
+    }
+
+    fn remove(&self, inode: InodeId) {
+        if let Some(file) = self.shard(inode).files.remove(&inode) {
+            self.bytes.fetch_sub(file.data.bytes(), Relaxed);
+        }
+    }
+
+    fn publish(&self) {
+        metrics::gauge!("ministry_client_unwritten_bytes").set(self.bytes.load(Relaxed) as f64);
+    }
+
     /// Returns whether the client writes data later at all.
     pub fn is_on(&self) -> bool {
         self.is_on
@@ -234,16 +255,21 @@ impl WriteBehind {
 
     /// Allows to keep data of a file, after a write. `alone`: since before that write, the client has had the file for
     /// itself. `known` returns the newest attributes, if data can be kept with them.
-    pub fn begin(&self, alone: AloneSince, known: impl FnOnce() -> Option<Attributes>) {
-        let mut inner = self.inner.lock();
+    pub fn begin(
+        &self,
+        inode: InodeId,
+        alone: AloneSince,
+        known: impl FnOnce() -> Option<Attributes>,
+    ) {
+        let mut shard = self.shard(inode);
         // Read while this is locked: the change of another thread has either ended, or still has its pause.
-        let Some(attributes) = known().filter(|of| !inner.pauses.contains_key(&of.inode)) else {
+        let Some(attributes) = known().filter(|_| !shard.pauses.contains_key(&inode)) else {
             return;
         };
         // A number of its own, which identifies the record.
-        inner.newest += 1;
-        let (now, newest) = (Instant::now(), inner.newest);
-        inner.files.entry(attributes.inode).or_insert_with(|| Kept {
+        shard.newest += 1;
+        let (now, newest) = (Instant::now(), shard.newest);
+        shard.files.entry(inode).or_insert_with(|| Kept {
             id: newest,
             alone,
             term: alone.0,
@@ -277,12 +303,12 @@ impl WriteBehind {
         alone: impl Fn() -> Option<AloneSince>,
     ) -> Keeping {
         let inode = handle.inode();
-        let mut inner = self.inner.lock();
-        let inner = &mut *inner;
-        if inner.pauses.contains_key(&inode) {
+        let mut shard = self.shard(inode);
+        let shard = &mut *shard;
+        if shard.pauses.contains_key(&inode) {
             return Keeping::No;
         }
-        let Some(file) = inner.files.get_mut(&inode) else { return Keeping::No };
+        let Some(file) = shard.files.get_mut(&inode) else { return Keeping::No };
         // Checked while this is locked, so that `kept_of` finds the data if others want to use the file.
         if file.failure.is_some() || alone() != Some(file.alone) {
             return Keeping::No;
@@ -295,7 +321,8 @@ impl WriteBehind {
         }
         let Some(offset) = place(file.size) else { return Keeping::No };
         let now = Instant::now();
-        if file.is_full(now) || inner.bytes >= UNWRITTEN_BYTES_MAX {
+        let reserve = |bytes| (bytes < UNWRITTEN_BYTES_MAX).then_some(bytes + data.len());
+        if file.is_full(now) || self.bytes.fetch_update(Relaxed, Relaxed, reserve).is_err() {
             return Keeping::Full;
         }
         if file.data.bytes() == 0 {
@@ -303,20 +330,20 @@ impl WriteBehind {
             self.due.notify_one();
         }
         trace::current().continues_as(file.origin);
-        inner.bytes += file.data.insert(offset, data);
+        self.bytes.fetch_sub(data.len() - file.data.insert(offset, data), Relaxed);
         file.size = file.size.max(offset + data.len() as u64);
-        inner.newest += 1;
-        (file.newest, file.used) = (inner.newest, now);
+        shard.newest += 1;
+        (file.newest, file.used) = (shard.newest, now);
         file.handle = Some(handle.clone());
         let is_enough = file.data.bytes() >= ENOUGH_BYTES || file.data.parts() >= ENOUGH_PARTS;
         if is_enough && file.may_flush() {
             // At once, or a fast writer would fill the whole bound with one flush.
             if file.data.parts() == 1 && file.data.bytes() >= STREAM_BYTES {
-                inner.begun.push(file.begin_flush(handle.clone()));
+                shard.begun.push(file.begin_flush(handle.clone()));
             }
             self.due.notify_one();
         }
-        metrics::gauge!("ministry_client_unwritten_bytes").set(inner.bytes as f64);
+        self.publish();
         Keeping::Done
     }
 
@@ -333,14 +360,14 @@ impl WriteBehind {
 
     /// Returns the size of a file with the data that storage does not have, if there is any.
     pub fn size(&self, inode: InodeId) -> Option<u64> {
-        let inner = self.inner.lock();
-        inner.files.get(&inode).filter(|file| file.written < file.newest).map(|file| file.size)
+        let shard = self.shard(inode);
+        shard.files.get(&inode).filter(|file| file.written < file.newest).map(|file| file.size)
     }
 
     /// Returns whether there is data of a file that storage does not have.
     pub fn has(&self, inode: InodeId) -> bool {
         self.is_on
-            && self.inner.lock().files.get(&inode).is_some_and(|file| file.written < file.newest)
+            && self.shard(inode).files.get(&inode).is_some_and(|file| file.written < file.newest)
     }
 
     /// Returns all such files.
@@ -348,21 +375,17 @@ impl WriteBehind {
         if !self.is_on {
             return BTreeSet::new();
         }
-        let inner = self.inner.lock();
-        let files = inner.files.iter().filter(|(_, file)| file.written < file.newest);
-        files.map(|(inode, _)| *inode).collect()
+        self.files_where(|file| file.written < file.newest)
     }
 
     /// Returns those of them that the client has for itself in a term. Others may have the rest by now.
     pub fn unwritten_in(&self, term: Term) -> Vec<InodeId> {
-        let inner = self.inner.lock();
-        let is_wanted = |file: &Kept| file.written < file.newest && file.term == term;
-        inner.files.iter().filter(|(_, file)| is_wanted(file)).map(|(inode, _)| *inode).collect()
+        Vec::from_iter(self.files_where(|file| file.written < file.newest && file.term == term))
     }
 
     /// Records that the client has got a file for itself again, in a later term.
     pub fn resume(&self, inode: InodeId, term: Term) {
-        if let Some(file) = self.inner.lock().files.get_mut(&inode) {
+        if let Some(file) = self.shard(inode).files.get_mut(&inode) {
             file.term = term;
         }
     }
@@ -394,7 +417,7 @@ impl WriteBehind {
             return Ok(sending.ctime);
         };
         self.until_written(inode, earlier).await;
-        match self.inner.lock().files.get(&inode) {
+        match self.shard(inode).files.get(&inode) {
             Some(Kept { failure: Some(FsError::TimedOut), .. }) => Err(FsError::TimedOut),
             file => Ok(file.map_or(sending.ctime, |file| file.ctime)),
         }
@@ -402,8 +425,8 @@ impl WriteBehind {
 
     /// Makes the data of a file due. Returns the number of its newest write, if storage does not have that.
     fn hurry(&self, inode: InodeId, is_for_sync: bool) -> Option<u64> {
-        let mut inner = self.is_on.then(|| self.inner.lock())?;
-        let file = inner.files.get_mut(&inode).filter(|file| file.written < file.newest)?;
+        let mut shard = self.is_on.then(|| self.shard(inode))?;
+        let file = shard.files.get_mut(&inode).filter(|file| file.written < file.newest)?;
         file.is_urgent = true;
         file.sync.is_wanted |= is_for_sync && file.data.bytes() > 0;
         self.due.notify_one();
@@ -416,7 +439,7 @@ impl WriteBehind {
             let progress = self.progress.notified();
             tokio::pin!(progress);
             progress.as_mut().enable();
-            if self.inner.lock().files.get(&inode).is_none_or(&condition) {
+            if self.shard(inode).files.get(&inode).is_none_or(&condition) {
                 return;
             }
             let _waiting = trace::waiting(Stage::WriteBehind);
@@ -426,7 +449,7 @@ impl WriteBehind {
 
     /// Writes all data.
     pub async fn settle_all(&self) {
-        let inodes: Vec<InodeId> = self.inner.lock().files.keys().copied().collect();
+        let inodes = self.files_where(|_| true);
         join_all(inodes.into_iter().map(|inode| self.settle(inode))).await;
     }
 
@@ -439,19 +462,22 @@ impl WriteBehind {
         if !self.is_on {
             return None;
         }
-        *self.inner.lock().pauses.entry(inode).or_default() += 1;
+        *self.shard(inode).pauses.entry(inode).or_default() += 1;
         let pause = Pause { behind: self, inode };
         self.settle(inode).await;
         // Its size may change.
-        self.inner.lock().remove(inode);
+        self.remove(inode);
         Some(pause)
     }
 
     /// Returns those files of which data is or was kept. If others want to use them, [`WriteBehind::pause`] must end
     /// before.
     pub fn kept_of(&self, inodes: &[InodeId]) -> Vec<InodeId> {
-        let inner = self.inner.lock();
-        inodes.iter().copied().filter(|inode| inner.files.contains_key(inode)).collect()
+        inodes
+            .iter()
+            .copied()
+            .filter(|inode| self.shard(*inode).files.contains_key(inode))
+            .collect()
     }
 
     /// Completes when [`WriteBehind::next`] may have another result.
@@ -461,35 +487,37 @@ impl WriteBehind {
 
     /// Returns the data to write now, and when to look again.
     pub fn next(&self) -> (Vec<Sending>, Option<Instant>) {
-        let mut inner = self.inner.lock();
         let now = Instant::now();
-        let (mut due, mut wake) = (std::mem::take(&mut inner.begun), None::<Instant>);
+        let (mut due, mut wake) = (Vec::new(), None::<Instant>);
         let mut later = |at: Instant| wake = Some(wake.map_or(at, |wake| wake.min(at)));
-        inner.files.retain(|_, file| {
-            let bytes = file.data.bytes();
-            if !file.may_flush() {
-                return true;
-            }
-            let Some(handle) = file.handle.clone().filter(|_| bytes > 0) else {
-                later(file.used + IDLE_AFTER);
-                return now < file.used + IDLE_AFTER;
-            };
-            let is_enough = bytes >= ENOUGH_BYTES || file.data.parts() >= ENOUGH_PARTS;
-            if !file.is_urgent && !is_enough && now < file.since + DELAY {
-                later(file.since + DELAY);
-                return true;
-            }
-            due.push(file.begin_flush(handle));
-            true
-        });
+        for mut shard in self.shards.iter().map(Mutex::lock) {
+            due.append(&mut shard.begun);
+            shard.files.retain(|_, file| {
+                let bytes = file.data.bytes();
+                if !file.may_flush() {
+                    return true;
+                }
+                let Some(handle) = file.handle.clone().filter(|_| bytes > 0) else {
+                    later(file.used + IDLE_AFTER);
+                    return now < file.used + IDLE_AFTER;
+                };
+                let is_enough = bytes >= ENOUGH_BYTES || file.data.parts() >= ENOUGH_PARTS;
+                if !file.is_urgent && !is_enough && now < file.since + DELAY {
+                    later(file.since + DELAY);
+                    return true;
+                }
+                due.push(file.begin_flush(handle));
+                true
+            });
+        }
         (due, wake)
     }
 
     /// Records that data was written or rejected.
     pub fn sent(&self, sending: &Sending, result: &Result<Sent, FsError>) {
-        let mut inner = self.inner.lock();
-        inner.bytes -= sending.bytes;
-        if let Some(file) = inner.files.get_mut(&sending.handle.inode()) {
+        let mut shard = self.shard(sending.handle.inode());
+        self.bytes.fetch_sub(sending.bytes, Relaxed);
+        if let Some(file) = shard.files.get_mut(&sending.handle.inode()) {
             file.flushes.retain(|flush| flush.newest != sending.newest);
             let is_synced = result.as_ref().is_ok_and(|sent| sent.is_synced);
             let places =
@@ -506,8 +534,8 @@ impl WriteBehind {
                 file.handle = None;
             }
         }
-        metrics::gauge!("ministry_client_unwritten_bytes").set(inner.bytes as f64);
-        drop(inner);
+        self.publish();
+        drop(shard);
         self.progress.notify_waiters();
         self.due.notify_one();
     }

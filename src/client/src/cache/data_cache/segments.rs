@@ -1,6 +1,6 @@
 //! Packs the data of a large cache into buffers of one size, which an allocator can back with huge pages.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 
 /// The size of a huge page.
 pub(super) const SEGMENT_BYTES: usize = 2 << 20;
@@ -16,8 +16,12 @@ pub(super) struct Segments {
 }
 
 impl Segments {
-    /// Copies data, and splits it only at multiples of `block`. Returns the parts with the numbers of their segments.
-    pub fn pack(&mut self, mut data: &[u8], block: usize) -> Vec<(Bytes, u64)> {
+    /// Splits data, only at multiples of `block`. Returns each part with an empty buffer for it, and the number of its segment.
+    pub fn place<'a>(
+        &mut self,
+        mut data: &'a [u8],
+        block: usize,
+    ) -> Vec<(&'a [u8], BytesMut, u64)> {
         let mut parts = Vec::new();
         while !data.is_empty() {
             if self.rest.capacity() < block {
@@ -27,8 +31,8 @@ impl Segments {
                 self.rest.advance(SKEW);
             }
             let (part, later) = data.split_at(data.len().min(self.rest.capacity() / block * block));
-            self.rest.extend_from_slice(part);
-            parts.push((self.rest.split().freeze(), self.number));
+            let rest = self.rest.split_off(part.len());
+            parts.push((part, std::mem::replace(&mut self.rest, rest), self.number));
             data = later;
         }
         parts

@@ -179,7 +179,7 @@ impl DeferredWriter {
         if let Some(alone) = present {
             // Since before the write, so that the client knows the size of the file.
             if present == handle.file().began_write() {
-                self.behind.begin(alone, known);
+                self.behind.begin(inode, alone, known);
             }
             return;
         }

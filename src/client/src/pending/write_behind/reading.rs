@@ -87,8 +87,8 @@ impl WriteBehind {
         wanted: &Range<u64>,
         alone: impl FnOnce() -> Option<AloneSince>,
     ) -> Option<Overlay> {
-        let mut inner = self.inner.lock();
-        let file = inner
+        let mut shard = self.shard(inode);
+        let file = shard
             .files
             .get_mut(&inode)
             .filter(|file| file.written < file.newest && file.is_whole_truth(alone()))?;
@@ -112,8 +112,8 @@ impl WriteBehind {
         inode: InodeId,
         alone: impl FnOnce() -> Option<AloneSince>,
     ) -> Option<u64> {
-        let inner = self.inner.lock();
-        inner
+        let shard = self.shard(inode);
+        shard
             .files
             .get(&inode)
             .filter(|file| file.written < file.newest && file.is_whole_truth(alone()))
@@ -127,8 +127,8 @@ impl WriteBehind {
         overlay: &Overlay,
         alone: impl FnOnce() -> Option<AloneSince>,
     ) -> bool {
-        let inner = self.inner.lock();
-        inner
+        let shard = self.shard(inode);
+        shard
             .files
             .get(&inode)
             .is_some_and(|file| file.id == overlay.record && file.is_whole_truth(alone()))
@@ -137,7 +137,7 @@ impl WriteBehind {
     /// Writes the data of a file if a read of these bytes depends on it. Returns whether this is the first read that
     /// passes kept data: the minister does not know that the file has changed since its access time. Cancel safe.
     pub async fn before_read(&self, inode: InodeId, bytes: &Range<u64>) -> bool {
-        match self.inner.lock().files.get_mut(&inode).filter(|file| file.written < file.newest) {
+        match self.shard(inode).files.get_mut(&inode).filter(|file| file.written < file.newest) {
             None => return false,
             Some(file) => {
                 if bytes.end <= file.written_size && file.within(bytes).next().is_none() {

@@ -94,7 +94,9 @@ impl WriteBehind {
 
     /// Records that the minister knows of data that is being written.
     pub fn reported(&self, sending: &Sending) {
-        if let Some(file) = self.inner.lock().files.get_mut(&sending.handle.inode()) {
+        if let Some(file) =
+            self.shard(sending.handle.inode()).files.get_mut(&sending.handle.inode())
+        {
             file.sync.reported = sending.newest;
         }
         self.progress.notify_waiters();
@@ -102,17 +104,17 @@ impl WriteBehind {
 
     /// Returns what is unsynced, if the client knows that. `alone`: since when it has the whole file for itself.
     pub fn unsynced(&self, inode: InodeId, alone: AloneSince) -> Option<Unsynced> {
-        let inner = self.inner.lock();
+        let shard = self.shard(inode);
         let file =
-            inner.files.get(&inode).filter(|file| file.alone == alone && file.failure.is_none())?;
+            shard.files.get(&inode).filter(|file| file.alone == alone && file.failure.is_none())?;
         let chunks = file.sync.is_complete.then(|| file.sync.chunks.keys().copied().collect());
         Some(Unsynced { id: file.sync.id, written: file.written, size: file.written_size, chunks })
     }
 
     /// Records that storage has synced these chunks.
     pub fn synced(&self, inode: InodeId, synced: &Unsynced) {
-        let mut inner = self.inner.lock();
-        if let Some(file) = inner.files.get_mut(&inode).filter(|file| file.sync.id == synced.id) {
+        let mut shard = self.shard(inode);
+        if let Some(file) = shard.files.get_mut(&inode).filter(|file| file.sync.id == synced.id) {
             file.sync.is_complete = true;
             if mutant!("sync-counts-for-later-writes") {
                 file.sync.chunks.clear();

@@ -68,7 +68,7 @@ async fn data_is_due_after_a_moment_or_when_it_is_enough_or_when_somebody_waits(
     let (behind, handle) = (WriteBehind::new(true), handle());
     let keep = |length| behind.keep(&handle, None, &vec![1; length], || Some(ALONE));
     assert_eq!(keep(10), Keeping::No, "nobody knows the size of the file");
-    behind.begin(ALONE, || Some(attributes(100)));
+    behind.begin(FILE, ALONE, || Some(attributes(100)));
     assert_eq!((keep(10), keep(20)), (Keeping::Done, Keeping::Done));
     assert!(due(&behind).is_empty());
     tokio::time::advance(DELAY).await;
@@ -95,11 +95,11 @@ async fn data_is_due_after_a_moment_or_when_it_is_enough_or_when_somebody_waits(
 #[tokio::test(start_paused = true)]
 async fn nothing_is_kept_while_others_use_the_file_or_a_call_changes_it() {
     let (behind, handle) = (WriteBehind::new(true), handle());
-    behind.begin(ALONE, || Some(attributes(0)));
+    behind.begin(FILE, ALONE, || Some(attributes(0)));
     assert_eq!(behind.keep(&handle, None, &[1], || None), Keeping::No);
     assert_eq!(behind.keep(&handle, None, &[1], || Some((ALONE.0, 6))), Keeping::No);
     let pause = behind.pause(FILE).await;
-    behind.begin(ALONE, || Some(attributes(0)));
+    behind.begin(FILE, ALONE, || Some(attributes(0)));
     assert_eq!(behind.keep(&handle, None, &[1], || Some(ALONE)), Keeping::No);
     drop(pause);
     assert_eq!(
@@ -107,32 +107,32 @@ async fn nothing_is_kept_while_others_use_the_file_or_a_call_changes_it() {
         Keeping::No,
         "its size is unknown"
     );
-    behind.begin(ALONE, || Some(attributes(0)));
+    behind.begin(FILE, ALONE, || Some(attributes(0)));
     assert_eq!(behind.keep(&handle, None, &[1], || Some(ALONE)), Keeping::Done);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_data_of_a_file_is_bounded_and_an_idle_file_is_forgotten() {
     let (behind, handle) = (WriteBehind::new(true), handle());
-    behind.begin(ALONE, || Some(attributes(0)));
+    behind.begin(FILE, ALONE, || Some(attributes(0)));
     let keep = || behind.keep(&handle, None, &vec![1; ENOUGH_BYTES], || Some(ALONE));
     while keep() == Keeping::Done {}
     assert_eq!(keep(), Keeping::Full);
-    assert_eq!(behind.inner.lock().bytes, UNWRITTEN_BYTES_PER_FILE_MAX);
+    assert_eq!(behind.bytes.load(Relaxed), UNWRITTEN_BYTES_PER_FILE_MAX);
     let flushes = due(&behind);
     assert_eq!(keep(), Keeping::Full, "storage does not have it yet");
     flushes.iter().for_each(|sending| behind.sent(sending, &Err(FsError::NoSpace)));
     assert_eq!(keep(), Keeping::No, "the next write gets the answer of storage");
-    assert_eq!(behind.inner.lock().bytes, 0);
+    assert_eq!(behind.bytes.load(Relaxed), 0);
     tokio::time::advance(IDLE_AFTER).await;
-    assert!(due(&behind).is_empty() && behind.inner.lock().files.is_empty());
+    assert!(due(&behind).is_empty() && behind.shard(FILE).files.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_read_waits_only_for_data_that_changes_its_result() {
     let (behind, handle) = (WriteBehind::new(true), handle());
     let read = |bytes| behind.before_read(FILE, &bytes).now_or_never();
-    behind.begin(ALONE, || Some(attributes(100)));
+    behind.begin(FILE, ALONE, || Some(attributes(100)));
     for offset in [10, 200] {
         assert_eq!(behind.keep(&handle, Some(offset), &[1; 10], || Some(ALONE)), Keeping::Done);
     }
@@ -150,7 +150,7 @@ async fn a_read_waits_only_for_data_that_changes_its_result() {
 async fn a_new_minister_hears_only_of_data_that_is_kept_in_the_present_term() {
     let (behind, handle) = (WriteBehind::new(true), handle());
     let (first, second) = (ALONE.0, (ALONE.0.0, 2));
-    behind.begin(ALONE, || Some(attributes(0)));
+    behind.begin(FILE, ALONE, || Some(attributes(0)));
     assert!(behind.unwritten_in(first).is_empty(), "there is no data");
     assert_eq!(behind.keep(&handle, None, &[1], || Some(ALONE)), Keeping::Done);
     assert_eq!((behind.unwritten_in(first), behind.unwritten_in(second)), (vec![FILE], vec![]));
@@ -169,7 +169,7 @@ fn store(behind: &WriteBehind, offset: u64) {
 async fn a_sync_counts_only_for_earlier_writes_while_the_client_has_the_file() {
     let behind = WriteBehind::new(true);
     let unsynced = || behind.unsynced(FILE, ALONE).unwrap();
-    behind.begin(ALONE, || Some(attributes(4 << 20)));
+    behind.begin(FILE, ALONE, || Some(attributes(4 << 20)));
     store(&behind, 0);
     let first = unsynced();
     assert_eq!(first.chunks, None);
@@ -180,7 +180,7 @@ async fn a_sync_counts_only_for_earlier_writes_while_the_client_has_the_file() {
 
     let second = unsynced();
     drop(behind.pause(FILE).await);
-    behind.begin(ALONE, || Some(attributes(4 << 20)));
+    behind.begin(FILE, ALONE, || Some(attributes(4 << 20)));
     behind.synced(FILE, &second);
     assert_eq!(unsynced().chunks, None, "another call has changed the file during the sync");
 }
@@ -189,7 +189,7 @@ async fn a_sync_counts_only_for_earlier_writes_while_the_client_has_the_file() {
 async fn no_write_is_kept_while_another_has_waited_for_100_ms() {
     let (behind, handle) = (WriteBehind::new(true), handle());
     let keep = || behind.keep(&handle, None, &[1], || Some(ALONE));
-    behind.begin(ALONE, || Some(attributes(0)));
+    behind.begin(FILE, ALONE, || Some(attributes(0)));
     assert_eq!(keep(), Keeping::Done);
     tokio::time::advance(Duration::from_millis(99)).await;
     let sending = due(&behind).pop().unwrap();
@@ -207,7 +207,7 @@ async fn a_read_gets_kept_data_over_stored_data_until_the_file_changes_otherwise
     let (mut random, handle, alone) = (SmallRng::seed_from_u64(1), handle(), || Some(ALONE));
     for _ in 0..500 {
         let (behind, mut file) = (WriteBehind::new(true), vec![9; 30]);
-        behind.begin(ALONE, || Some(attributes(30)));
+        behind.begin(FILE, ALONE, || Some(attributes(30)));
         for value in 1..7 {
             let (from, length) = (random.random_range(0..50), random.random_range(1..12));
             file.resize(file.len().max(from + length), 0);
@@ -226,8 +226,8 @@ async fn a_read_gets_kept_data_over_stored_data_until_the_file_changes_otherwise
         assert!(
             behind.has_lasted(FILE, &overlay, alone) && !behind.has_lasted(FILE, &overlay, || None)
         );
-        behind.inner.lock().remove(FILE);
-        behind.begin(ALONE, || Some(attributes(30)));
+        behind.remove(FILE);
+        behind.begin(FILE, ALONE, || Some(attributes(30)));
         assert!(!behind.has_lasted(FILE, &overlay, alone));
         let stored = overlay.stored.clone().map(|_| Bytes::from_static(&[9])).collect();
         assert_eq!(
@@ -240,7 +240,7 @@ async fn a_read_gets_kept_data_over_stored_data_until_the_file_changes_otherwise
 #[tokio::test(start_paused = true)]
 async fn the_flushes_of_a_stream_overlap_within_the_bound_and_take_turns() {
     let (behind, handle) = (WriteBehind::new(true), handle());
-    behind.begin(ALONE, || Some(attributes(0)));
+    behind.begin(FILE, ALONE, || Some(attributes(0)));
     while behind.keep(&handle, None, &vec![1; ENOUGH_BYTES], || Some(ALONE)) == Keeping::Done {}
     let flushes = due(&behind);
     assert_eq!(flushes.len(), 4);
