@@ -34,8 +34,8 @@ Options:
   --healing       instead: speed of healing, and what a client sees of it
   --scale         instead: the gain of ministries and clerks under CPU quotas, and the cost of
                   migrations; an unknown --only lists its measures
-  --files N       with --scale: files of split, large-directory, remove, files and memory
-                  [default: 1000000]
+  --files N       with --scale: files of split, large-directory, remove, files, memory, mirror
+                  and stash [default: 1000000]
   --plot FILE     with --scale: draw the courses of the balancer as SVG
   -h, --help      this text
 

@@ -10,6 +10,7 @@ mod crowd;
 mod distance;
 mod failover;
 mod files;
+mod follower;
 mod latency;
 mod loads;
 mod memory;
@@ -23,6 +24,7 @@ mod rows;
 mod small_disks;
 mod snapshots;
 mod spread;
+mod stash;
 mod throughput;
 mod totals;
 mod validation;
@@ -81,6 +83,7 @@ const PARTS: &[(&str, Part)] = &[
     ("files", files::run),
     ("memory", memory::run),
     ("mirror", mirror::run),
+    ("stash", stash::run),
     ("snapshots", snapshots::run),
     ("crowd", crowd::run),
     ("watchers", watchers::run),
