@@ -113,6 +113,20 @@ impl Gate {
         asked: Asked,
         waiting: &Interruptible,
     ) -> Result<(), Failure> {
+        if !asked.sleeps && *self.serves_locks.borrow() {
+            return adapter.set_lock(asked, &waiting.interrupted).await;
+        }
+        // Boxed, because the future of each lock call contains this one.
+        Box::pin(self.lock_or_withdraw(adapter, request, asked, waiting)).await
+    }
+
+    async fn lock_or_withdraw(
+        &self,
+        adapter: &Adapter,
+        request: u64,
+        asked: Asked,
+        waiting: &Interruptible,
+    ) -> Result<(), Failure> {
         let mut serves = self.serves_locks.subscribe();
         loop {
             if !*serves.borrow() {
