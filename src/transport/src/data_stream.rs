@@ -4,11 +4,10 @@
 //! to truncate and purge files. A process has one [`DataStreams`]. It keeps up to [`DATA_LANES`]
 //! connections (*lanes*) to each node, with up to [`DATA_REQUESTS_PER_STREAM_MAX`] concurrent
 //! requests each, and reconnects when one breaks. One lane is for urgent requests.
-//! On a machine with many cores, read-ahead opens further lanes ([`read_lanes`]).
 //!
 //! # Invariants
 //!
-//! Other requests for one inode use one lane and are sent in the order of the calls. If the caller of a
+//! Requests for one inode use one lane and are sent in the order of the calls. If the caller of a
 //! change stops waiting for the reply, the connection is closed. Later requests on that lane have a
 //! larger generation, so the receiver rejects the old change if it arrives late (see
 //! [`DataSource`]). A call sends its request at most once. The caller decides whether to retry.
@@ -23,7 +22,6 @@ pub mod capabilities;
 mod change_slots;
 mod connection;
 pub mod frames;
-mod read_lanes;
 mod read_times;
 pub mod router;
 
@@ -53,7 +51,6 @@ use crate::stream::BoxedStream;
 use crate::trace::{self, Stage};
 use change_slots::ChangeSlots;
 use connection::Connection;
-use read_lanes::READ_LANES;
 
 /// A node answers each data request within about this time, if only to report that it still works
 /// on it. The caller then asks again.
@@ -200,7 +197,7 @@ pub struct DataPeer {
     connector: Arc<dyn DataConnector>,
     incarnation: u64,
     generations: Arc<AtomicU64>,
-    lanes: [Lane; DATA_LANES + READ_LANES],
+    lanes: [Lane; DATA_LANES],
 }
 
 impl std::fmt::Debug for DataPeer {
@@ -212,7 +209,6 @@ impl std::fmt::Debug for DataPeer {
 /// One connection, with a limit for its concurrent requests.
 struct Lane {
     slots: Semaphore,
-    closes_when_idle: bool,
     /// An asynchronous lock: callers wait while one of them opens the connection.
     state: tokio::sync::Mutex<LaneState>,
 }
@@ -245,8 +241,7 @@ impl DataPeer {
         incarnation: u64,
         generations: Arc<AtomicU64>,
     ) -> DataPeer {
-        let lane = |number| Lane {
-            closes_when_idle: number >= DATA_LANES,
+        let lane = |_| Lane {
             slots: Semaphore::new(DATA_REQUESTS_PER_STREAM_MAX),
             state: tokio::sync::Mutex::default(),
         };
@@ -269,21 +264,23 @@ impl DataPeer {
         payload: Bytes,
         patience: Duration,
     ) -> Result<(DataReply, Bytes), DataStreamError> {
-        let is_urgent = request.action.is_urgent();
-        let number = if is_urgent { DATA_STREAMS_PER_PEER } else { lane_of(request.inode) };
-        let answer = timeout(patience, self.exchange(number, request, payload)).await;
-        answer.unwrap_or(Err(DataStreamError::TimedOut { node: self.node }))
+        let asked = self.exchange(request, payload);
+        match timeout(patience, asked).await {
+            Ok(answer) => answer,
+            Err(_) => Err(DataStreamError::TimedOut { node: self.node }),
+        }
     }
 
     async fn exchange(
         &self,
-        number: usize,
         mut request: DataRequest,
         payload: Bytes,
     ) -> Result<(DataReply, Bytes), DataStreamError> {
         let _waiting = trace::waiting(Stage::Storage);
         let origin = trace::current();
         (request.trace, request.user) = (request.trace.or(origin.id), origin.user);
+        let is_urgent = request.action.is_urgent();
+        let number = if is_urgent { DATA_STREAMS_PER_PEER } else { lane_of(request.inode) };
         let lane = &self.lanes[number];
         let _slot = lane.slots.acquire().await.expect("the slots are never closed");
         let connection = self.connection(lane).await?;
@@ -291,10 +288,9 @@ impl DataPeer {
             let text = format!("node {} has an older release: upgrade it", self.node.short());
             return Err(DataStreamError::Unsendable(text));
         }
-        // Nodes know only so many lanes of a sender, so further ones count as other senders.
         request.source = DataSource {
-            incarnation: self.incarnation ^ ((number / DATA_LANES) as u64).reverse_bits(),
-            lane: (number % DATA_LANES) as u32,
+            incarnation: self.incarnation,
+            lane: number as u32,
             generation: connection.generation(),
         };
         connection.exchange(request, payload).await
@@ -318,8 +314,7 @@ impl DataPeer {
         match self.open(&mut state.attempt, address).await {
             Ok(stream) => {
                 let generation = self.generations.fetch_add(1, Ordering::Relaxed);
-                let connection =
-                    Arc::new(Connection::new(self.node, generation, stream, lane.closes_when_idle));
+                let connection = Arc::new(Connection::new(self.node, generation, stream));
                 state.failure = None;
                 state.connection = Some(Arc::clone(&connection));
                 Ok(connection)

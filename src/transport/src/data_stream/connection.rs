@@ -38,8 +38,6 @@ use crate::stream::BoxedStream;
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// Interval of this check.
 const SILENCE_CHECK: Duration = Duration::from_millis(500);
-/// A connection is idle after a whole period of this length without a request.
-const IDLE_PERIOD: Duration = Duration::from_secs(5);
 
 type Answer = Result<(DataReply, Bytes), DataStreamError>;
 type Outgoing = (DataRequest, Bytes);
@@ -72,7 +70,6 @@ impl Connection {
         node: NodeId,
         generation: u64,
         (stream, wire_version): (BoxedStream, u32),
-        closes_when_idle: bool,
     ) -> Connection {
         let state =
             WaitingState { open: true, next_id: 1, requests: BTreeMap::new(), silent_since: None };
@@ -83,10 +80,7 @@ impl Connection {
         let (queue, outgoing) = mpsc::channel(DATA_REQUESTS_PER_STREAM_MAX * 2);
         let tasks = [
             tokio::spawn(run(Arc::clone(&waiting), write_all(writer, outgoing))),
-            tokio::spawn(run(
-                Arc::clone(&waiting),
-                read_all(reader, Arc::clone(&waiting), closes_when_idle),
-            )),
+            tokio::spawn(run(Arc::clone(&waiting), read_all(reader, Arc::clone(&waiting)))),
         ];
         Connection { generation, wire_version, queue, waiting, tasks }
     }
@@ -249,11 +243,7 @@ impl AsyncRead for Heard<'_> {
     }
 }
 
-async fn read_all(
-    stream: ReadHalf<BoxedStream>,
-    waiting: Arc<Waiting>,
-    closes_when_idle: bool,
-) -> Result<(), FrameError> {
+async fn read_all(stream: ReadHalf<BoxedStream>, waiting: Arc<Waiting>) -> Result<(), FrameError> {
     let replies = async {
         let mut reader = FrameReader::new(Heard { stream, waiting: &waiting });
         while let Some(lengths) = reader.lengths().await? {
@@ -269,19 +259,8 @@ async fn read_all(
         let text = "no data received while requests wait";
         Err(io::Error::new(io::ErrorKind::TimedOut, text).into())
     };
-    let idle = async {
-        loop {
-            let next_id = waiting.state.lock().next_id;
-            tokio::time::sleep(IDLE_PERIOD).await;
-            let state = waiting.state.lock();
-            if state.next_id == next_id && state.requests.is_empty() {
-                return;
-            }
-        }
-    };
     tokio::select! {
         result = replies => result,
         result = silence => result,
-        () = idle, if closes_when_idle => Err(io::Error::other("it was idle").into()),
     }
 }

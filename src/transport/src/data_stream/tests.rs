@@ -329,35 +329,3 @@ async fn no_more_requests_are_under_way_than_the_limit() {
     far.writer.flush().await.unwrap();
     assert_eq!(asked.join_next().await.unwrap().unwrap().unwrap().0.result, Err(DataError::Busy));
 }
-
-#[tokio::test(start_paused = true)]
-async fn unordered_reads_open_lanes_on_demand_and_idle_ones_close() {
-    for (workers, reads, lanes) in [(1, 14, 1), (16, 2, 1), (3, 12, 3), (16, 28, 7)] {
-        let (mut bench, mut asked) = (bench(0), JoinSet::new());
-        for _ in 0..reads {
-            let peer = bench.streams.peer(NODE, "127.0.0.1:1".parse().unwrap());
-            let read = request(1, DataAction::Read { offset: 0, length: 1 });
-            asked.spawn(async move { peer.read_unordered(read, workers, PATIENCE).await.unwrap() });
-        }
-        tokio::time::sleep(Duration::from_millis(1)).await;
-        assert_eq!(bench.opened.len(), lanes);
-        let mut ends = BTreeMap::new();
-        for _ in 0..lanes {
-            let (mut far, mut source) = (bench.far().await, DataSource::default());
-            for _ in 0..reads / lanes {
-                let read = far.next().await.unwrap().0;
-                far.answer(read.id, Bytes::new()).await;
-                source = read.source;
-            }
-            assert!((source.lane as usize) < DATA_LANES, "a released node refuses it");
-            assert!(
-                ends.insert((source.incarnation, source.lane), far).is_none(),
-                "it replaces another"
-            );
-        }
-        asked.join_all().await;
-        for ((incarnation, _), mut far) in ends {
-            assert_eq!(timeout(PATIENCE, far.next()).await.is_err(), incarnation == 77);
-        }
-    }
-}
