@@ -872,6 +872,11 @@ fn a_full_quota_waits_for_an_orphan_that_has_changed_its_minister() {
 }
 
 #[test]
+fn a_full_quota_waits_for_a_minister_whose_map_is_late() {
+    play_these(Scenario::Generated, &[160061]);
+}
+
+#[test]
 fn every_seed_keeps_every_promise() {
     if number(SEED).is_some() {
         return;

@@ -111,7 +111,7 @@ impl Minister {
     ) -> Result<(BTreeMap<VolumeId, VolumeUsage>, bool), Refusal> {
         let began = Instant::now();
         let mut table = self.state.usage.lock().await;
-        let mut since = began;
+        let (mut since, may_refuse) = (began, is_exact);
         loop {
             let map = Arc::clone(&self.member.context.map.borrow());
             let (holders, asked) = (table.holders(&map, volume), Instant::now());
@@ -129,7 +129,13 @@ impl Minister {
             if table.must_wait(&holders, is_exact) {
                 return Err(busy());
             }
-            if table.agree(&holders, &map) || began.elapsed() >= AGREEMENT_TIMEOUT {
+            let agree = table.agree(&holders, &map);
+            let awaits_map = table.awaits_map(agree);
+            if agree || began.elapsed() >= AGREEMENT_TIMEOUT {
+                // What has just migrated may count twice, and an exact sum decides about `EDQUOT`.
+                if awaits_map && may_refuse {
+                    return Err(busy());
+                }
                 return Ok((table.sums(&map.volumes), table.is_complete(&holders, volume)));
             }
             sleep(AGREEMENT_PAUSE).await;
