@@ -196,3 +196,28 @@ fn a_range_lock_announces_its_region() {
     assert!(ranges.iter().all(|range| regions.contains(&json!([range]))), "{regions:?}");
     file.check(0);
 }
+
+#[test]
+fn mounts_that_update_their_halves_of_a_new_file_soon_read_under_leases() {
+    const ROUNDS: usize = 64;
+    let mut cluster = Cluster::light(1);
+    let metrics = [0, 1].map(|number| cluster.ports().spare(number));
+    let tops = metrics.each_ref().map(|address| {
+        let mount = cluster.add_mount_with(&format!("metrics={address}"));
+        cluster.mount(mount).to_owned()
+    });
+    let mut file = SharedFile::create(&tops);
+    // The first mount has just got the whole file, so it would not ask again for a while.
+    (0..8).for_each(|record| file.write(0, record * RECORD));
+    for step in 0..2 * ROUNDS {
+        let (mut record, at) = ([0; RECORD], step % 2 * HALF + step / 2 * RECORD);
+        file.files[step % 2].read_exact_at(&mut record, at as u64).unwrap();
+        assert_eq!(record, file.expected[at..at + RECORD]);
+        file.write(step % 2, at);
+    }
+    let leased = metrics
+        .map(|of| sum(&get(&of, "/metrics").1, "ministry_client_region_reads_total") as usize);
+    println!("reads under a lease: {leased:?}");
+    assert!(leased.iter().all(|reads| *reads >= ROUNDS / 2));
+    file.check(1);
+}

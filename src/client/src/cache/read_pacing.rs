@@ -22,6 +22,11 @@ impl ReadPacing {
         self.served = self.served.saturating_add(1);
     }
 
+    /// Lets the next read request a lease.
+    pub fn end_pause(&mut self) {
+        self.missed = PAUSE_MAX;
+    }
+
     /// Records a read without a lease. Returns whether it should request one. The first read of a file does not.
     pub fn is_due(&mut self) -> bool {
         self.missed += 1;

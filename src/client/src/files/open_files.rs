@@ -280,6 +280,11 @@ impl OpenFile {
         *kept = kept.saturating_add(1);
     }
 
+    /// Lets the next write ask the minister, because there are signs of other writers.
+    pub fn end_write_pause(&self) {
+        self.recent.lock().asked = None;
+    }
+
     /// Counts a write. Returns whether there are so many that later ones should not wait for storage, at most once
     /// in a while.
     pub fn writes_often(&self) -> bool {

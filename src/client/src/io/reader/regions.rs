@@ -59,6 +59,8 @@ impl Reader {
         if session.journal.has(inode) || !(is_due || file.read_pacing.lock().is_due()) {
             return None;
         }
+        // Others get no regions until this client has narrowed its own right.
+        file.end_write_pause();
         let _place = session.slots.ask().await;
         let caller = self.metadata.grant().ids.caller(&handle.caller);
         // If the minister grants no lease, it answers as usual.

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use super::DeferredWriter;
 use crate::cluster::retry::Backoff;
 use crate::files::open_files::FileHandle;
+use crate::files::write_pattern::RegionAccess;
 
 impl DeferredWriter {
     /// Requests regions for a write, if that is likely to help. The caller has paused the write-behind of the file.
@@ -43,6 +44,10 @@ impl DeferredWriter {
             let _answered = session
                 .ask_for_rights(&self.sessions.ministries, asked, true, &mut Backoff::new())
                 .await;
+            // A read without a lease would recall the regions of the others, and theirs this one.
+            if session.write_rights.standing(inode, bytes) == RegionAccess::Alone {
+                file.read_pacing.lock().end_pause();
+            }
         }
     }
 }
