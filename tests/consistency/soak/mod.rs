@@ -156,6 +156,8 @@ fn a_long_mix_of_everything_has_no_wrong_answer_and_no_leak() {
         operator::scrub(&scene, &mut random);
         operator::check(&scene, &mut random);
         scene.clear();
+        // The figures of a worker depend on its age. A new one shows what upgrades pass on.
+        assert!(services::upgrade_mount(&scene, &mut random));
         Footprint::at_rest(&scene)
     });
     scene.cluster.lock().assert_all_run();
