@@ -16,7 +16,7 @@ use ministry_tests::process::Process;
 use ministry_tests::{Cluster, tree, wait};
 use rustix::fs::{XattrFlags, removexattr, setxattr};
 
-use super::scene::{MOUNTS, NODES, PATIENCE, STATE_CACHE_MIB, SURVIVOR, Scene};
+use super::scene::{MOUNTS, NODES, PATIENCE, STATE_CACHE_MIB, SURVIVOR, Scene, UPGRADED};
 
 const GROWTH_MAX: f64 = 1.2;
 const BALLAST: &str = "user.ballast";
@@ -84,7 +84,8 @@ impl Footprint {
     fn add_metrics(&mut self, cluster: &Cluster) {
         let ports = cluster.ports();
         self.add(format!("series of node {SURVIVOR}"), series(&ports.metrics(SURVIVOR)));
-        for mount in 0..MOUNTS {
+        // A new worker inherits no series. It has those of the few calls that happen to reach it.
+        for mount in (0..MOUNTS).filter(|mount| *mount != UPGRADED) {
             self.add(format!("series of mount {mount}"), series(&ports.spare(mount)));
         }
         let intervals = wait::until(PATIENCE, "the president counts the intervals", || {

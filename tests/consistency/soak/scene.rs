@@ -18,6 +18,8 @@ pub const NODES: usize = 3;
 pub const MOUNTS: usize = 3;
 /// The node that is never restarted, so that its leaks add up.
 pub const SURVIVOR: usize = 2;
+/// The mount whose worker is replaced by upgrades.
+pub const UPGRADED: usize = 1;
 /// The smallest cache that a node can have.
 pub const STATE_CACHE_MIB: usize = 16;
 /// Time limit of a command or a wait, on a busy machine.

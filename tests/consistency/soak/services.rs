@@ -9,7 +9,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use serde_json::Value;
 
-use super::scene::Scene;
+use super::scene::{Scene, UPGRADED};
 use super::trees::assert_same;
 
 /// The files of sequences are small and short-lived. These are changed through many faults.
@@ -125,7 +125,7 @@ pub fn fill_quota(scene: &Scene, random: &mut SmallRng) -> bool {
 
 /// Mount 0 keeps its process, so that a leak shows. A fault can make an upgrade give up.
 pub fn upgrade_mount(scene: &Scene, _: &mut SmallRng) -> bool {
-    let ran = scene.ctl("mount --upgrade").arg(&scene.mounts[1]).run();
+    let ran = scene.ctl("mount --upgrade").arg(&scene.mounts[UPGRADED]).run();
     assert!(ran.err.is_empty() || ran.err.contains("the old program goes on"), "{}", ran.err);
     ran.err.is_empty()
 }
