@@ -47,8 +47,20 @@ pub fn idle() -> Result<()> {
 /// Waits until the nodes have ended their background work, such as the purge of removed files.
 pub fn until_quiet(cluster: &mut Cluster) -> Result<()> {
     let began = Instant::now();
-    while began.elapsed() < QUIET_WITHIN && cpu_percent(cluster, QUIET_SAMPLE)? > QUIET_PERCENT {}
+    while began.elapsed() < QUIET_WITHIN {
+        let had_orphans = has_orphans(cluster);
+        let is_idle = cpu_percent(cluster, QUIET_SAMPLE)? <= QUIET_PERCENT;
+        if is_idle && !had_orphans && !has_orphans(cluster) {
+            break;
+        }
+    }
     Ok(())
+}
+
+/// The nodes are idle until each mount has checked the removed files, which takes seconds. Only then does the purge begin.
+fn has_orphans(cluster: &Cluster) -> bool {
+    let queued = r#"ministry_minister_orphans_queued{ministry="1"}"#;
+    (0..cluster.nodes()).any(|node| cluster.metric(node, queued) > 0.0)
 }
 
 fn idle_percent(cluster: &mut Cluster) -> Result<f64> {
