@@ -120,6 +120,10 @@ fn finish(stage: &mut Stage<'_>) -> Option<()> {
     mirror::end(stage)?;
     names::audit_by(stage, Actor::root_at(0))?;
     (0..MOUNTS).try_for_each(|mount| mounts::unmount(stage, mount))?;
+    // A new mount has cached nothing, and a bad node has not been repaired yet.
+    stage.connect(0)?;
+    data::read_at_once(stage, Actor::root_at(0))?;
+    mounts::unmount(stage, 0)?;
     if stage.is_harmed { cluster::scrub(stage) } else { cluster::compare_replicas(stage) }?;
     feed::catch_up(stage)?;
     volumes::compare_all_usage(stage)?;

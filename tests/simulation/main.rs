@@ -853,6 +853,7 @@ fn generated_actions_agree_with_the_model() {
         let missed =
             Vec::from_iter(Action::ALL.iter().filter(|of| !sum.contains_key(&*of.coverage())));
         assert!(missed.is_empty(), "no seed has carried out these actions: {missed:?}");
+        assert!(sum["reads at slaves"] > 0, "no reads have spread over the replicas");
     }
 }
 

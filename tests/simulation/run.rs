@@ -732,6 +732,10 @@ impl Run {
                 self.counters.sum("ministry_minister_prefetched_inodes_total", ""),
             ),
             ("reads of regions", self.counters.sum("ministry_client_region_reads_total", "")),
+            (
+                "reads at slaves",
+                self.counters.sum("ministry_storekeeper_request_seconds", "read_replica"),
+            ),
             ("rests of ministries", self.counters.sum("ministry_raft_rests_total", "")),
             ("leases given up", self.counters.sum("ministry_client_evictions_total", "")),
             ("leases evicted", self.counters.sum("ministry_minister_evictions_total", "")),

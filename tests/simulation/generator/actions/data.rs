@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use ministry_client::{FileHandle, OpenFlags, RegionMode, SetAttributes, SpaceChange, Usage};
 use ministry_types::limits::INLINE_BYTES_MAX;
 use ministry_types::{FileKind, FsError, InodeId};
@@ -174,6 +175,36 @@ fn read_from(stage: &mut Stage<'_>, file: OpenFile) -> Option<()> {
     let wrong = first_wrong_byte(&found, &stage.model[inode].content[offset..]);
     let what = format!("for mount {}, the first wrong byte of inode {inode}", who.mount);
     stage.same(&what, wrong.map(|at| offset + at), None)
+}
+
+/// Many callers read the largest file through a small cache and a slow link, so their reads spread over the replicas.
+pub fn read_at_once(stage: &mut Stage<'_>, who: Actor) -> Option<()> {
+    const CALLERS: usize = 24;
+    const PARTS: usize = 4 * CALLERS;
+    let files = stage.visible(who).into_iter().filter(|inode| stage.model[*inode].is_file());
+    let largest = files.map(|inode| (stage.model[inode].content.len(), inode)).max();
+    let Some((size, inode)) = largest.filter(|of| of.0 > INLINE_BYTES_MAX) else { return Some(()) };
+    stage.walk(who, inode)?;
+    let OpenFile { handle, .. } = open(stage, who, inode, OpenFlags::READ)?;
+    stage.run.world.network.set_client_round_trip(12);
+    let found = stage.must(who, |client, _| async move {
+        client.set_cache_size(size / 8);
+        let (client, handle, length) = (&client, &handle, size.div_ceil(PARTS));
+        let share = |caller: usize| async move {
+            let mut parts = Vec::new();
+            // Reads in order would be answered by the read-ahead.
+            for part in (caller..PARTS).step_by(CALLERS).rev() {
+                parts.push((part, client.read(handle, (part * length) as u64, length).await?));
+            }
+            Ok::<_, FsError>(parts)
+        };
+        let mut parts = try_join_all((0..CALLERS).rev().map(share)).await?.concat();
+        parts.sort();
+        Ok(Vec::from_iter(parts.into_iter().flat_map(|part| part.1)))
+    })?;
+    stage.run.world.network.set_client_round_trip(0);
+    let wrong = first_wrong_byte(&found, &stage.model[inode].content);
+    stage.same(&format!("for many readers, the first wrong byte of inode {inode}"), wrong, None)
 }
 
 pub fn truncate(stage: &mut Stage<'_>) -> Option<()> {
