@@ -1,5 +1,7 @@
 //! Limits and measures the time of the calls of programs.
 
+use std::pin::pin;
+
 use ministry_types::FsError;
 use ministry_types::limits::OPERATION_TIMEOUT;
 use tokio::time::Instant;
@@ -29,7 +31,8 @@ where
 {
     let began = Instant::now();
     let deadline = began + OPERATION_TIMEOUT;
-    let limited = async {
+    // Pinned here, so that this large future is not moved.
+    let limited = pin!(async {
         tokio::select! {
             biased;
             result = work(deadline) => result,
@@ -38,7 +41,7 @@ where
                 Err(FsError::TimedOut)
             }
         }
-    };
+    });
     let result = pauses::watching(began, limited).await;
     metrics::histogram!("ministry_client_operation_seconds", "operation" => word)
         .record(began.elapsed().as_secs_f64());

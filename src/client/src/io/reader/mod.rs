@@ -20,6 +20,7 @@ mod seek;
 mod spread;
 
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -127,8 +128,11 @@ impl Reader {
             )
             .await
         };
-        let parts =
-            timed("read", |deadline| self.locks.guard(handle.locks(), read(deadline))).await?;
+        let parts = timed("read", |deadline| async move {
+            // Pinned here, or the future of the guard would contain it twice.
+            self.locks.guard(handle.locks(), pin!(read(deadline))).await
+        })
+        .await?;
         let length = parts.iter().map(|part| part.len() as u64).sum();
         self.read_ahead(handle, offset..offset + length);
         metrics::counter!("ministry_client_bytes_total", "direction" => "read").increment(length);
@@ -208,7 +212,9 @@ impl Reader {
                     if !(may_be_cached && self.is_cached(inode, &guess)) =>
                 {
                     let late_data = self.metadata.late_data();
-                    let reading = self.read_guessed(handle, &guess, may_be_cached, deadline);
+                    // Boxed, because the future of each read contains this one.
+                    let reading =
+                        Box::pin(self.read_guessed(handle, &guess, may_be_cached, deadline));
                     let (content, bytes) = tokio::join!(biased; contents, reading);
                     is_early = self.metadata.late_data() != late_data;
                     (content?, (!is_early).then_some((guess, bytes)))
