@@ -37,8 +37,9 @@
 //! - A change that has begun continues until every in-sync member has it, even if its sender is
 //!   gone, so that the members do not diverge. Meanwhile its bytes cannot be read.
 //! - Each request gets a reply shortly after [`ANSWER_WITHIN`] at the latest, if only
-//!   [`ministry_wire::data::DataError::Waiting`]. The sender then repeats it. Only a read that
-//!   the disk has begun may take longer, until the disk counts as hanging.
+//!   [`ministry_wire::data::DataError::Waiting`]. The sender then repeats it. A read that the disk
+//!   has begun, a copy and a forwarded change would begin anew. So they send heartbeats instead,
+//!   until the disk counts as hanging.
 //! - Memory is bounded per kind of request, and no request waits for it forever: see
 //!   [`serve::memory`]. The data in flight to one member is bounded too
 //!   ([`replication::forwarding`]).

@@ -53,7 +53,7 @@ use change_slots::ChangeSlots;
 use connection::Connection;
 
 /// A node answers each data request within about this time, if only to report that it still works
-/// on it. The caller then asks again.
+/// on it. The caller then asks again. Work that would begin anew sends heartbeats instead.
 pub const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
 /// A caller continues the connection attempt of an earlier one up to this age. An older one may have lost its packets.
 const ATTEMPT_SHARED_FOR: Duration = Duration::from_millis(750);

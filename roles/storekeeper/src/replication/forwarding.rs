@@ -40,8 +40,9 @@ const BACKOFFS: [Duration; 4] = [
     Duration::from_millis(60),
     Duration::from_millis(150),
 ];
-/// Time limit of one attempt. An unresponsive connection is detected much earlier.
-const TRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// An attempt may take this much longer than a disk call, because a member applies each repetition
+/// again. An unresponsive connection is detected much earlier.
+const TRY_MARGIN: Duration = Duration::from_secs(10);
 
 /// The changes in flight to each member.
 #[derive(Debug, Default)]
@@ -327,7 +328,8 @@ async fn send(
     let Some(address) = replication.view.map().address(node) else {
         return Err(DataStreamError::Unreachable { node, reason: "it is unknown".to_owned() });
     };
-    let sent = replication.streams.request(node, address, request, payload, TRY_TIMEOUT);
+    let patience = replication.local.health.call_limit() + TRY_MARGIN;
+    let sent = replication.streams.request(node, address, request, payload, patience);
     sent.await.map(|(reply, bytes)| (reply.result, bytes))
 }
 

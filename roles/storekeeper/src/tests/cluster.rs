@@ -19,6 +19,7 @@ use ministry_transport::data_stream::{DataConnector, DataStreams};
 use ministry_types::format::{FeatureLevel, WIRE_VERSION};
 use ministry_types::government::{ClusterMap, NodeProfile};
 use ministry_types::placement::{GroupChange, PlacementGroup};
+use ministry_types::settings::RecoverySettings;
 use ministry_types::{
     ClientId, ClusterId, Incarnation, InodeId, LogIndex, NodeId, ObjectId, PgId, ShardId, Timestamp,
 };
@@ -236,13 +237,17 @@ impl Cluster {
     }
 
     pub(super) fn with_memory(count: u8, memory: MemoryBounds) -> Cluster {
+        Cluster::with(count, memory, RecoverySettings::default())
+    }
+
+    pub(super) fn with(count: u8, memory: MemoryBounds, recovery: RecoverySettings) -> Cluster {
         let president = Arc::new(President::new(count));
         let knowing = Arc::clone(&president);
         let mut cluster = Cluster {
             environment: Environment {
                 sizing: Default::default(),
                 threads: Threads::Blocking,
-                recovery: Default::default(),
+                recovery,
                 clock: Arc::new(FixedClock(Timestamp(0))),
                 departures: Arc::new(move |pg, node| knowing.government.lock().departure(pg, node)),
             },

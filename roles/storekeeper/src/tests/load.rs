@@ -1,6 +1,7 @@
 //! No load starves other requests of memory, threads or connections.
 
 use ministry_transport::data_stream::frames::{FrameReader, FrameWriter};
+use ministry_types::settings::{RecoverySettings, Seconds};
 use ministry_wire::admin::ScrubPart;
 use ministry_wire::data::CopySource;
 use ministry_wire::hello::PeerIdentity;
@@ -200,7 +201,10 @@ async fn one_inode_whose_disk_hangs_leaves_threads_to_the_others() {
 
 /// Returns a cluster with a file whose next reads hang at one member, and the gate that holds them.
 async fn with_held_reads(member: usize) -> (Cluster, InodeId, Arc<Gate>) {
-    let cluster = Cluster::new(3);
+    hold_reads(Cluster::new(3), member).await
+}
+
+async fn hold_reads(cluster: Cluster, member: usize) -> (Cluster, InodeId, Arc<Gate>) {
     let (client, inode) = (cluster.client(1), cluster.inode_in(0));
     client.write(inode, 0, bytes(1, 100), CHUNK, &[], soon()).await.unwrap();
     client.read(inode, 0, 100, CHUNK, &[], soon()).await.unwrap();
@@ -230,16 +234,23 @@ async fn a_read_that_takes_the_disk_seconds_is_made_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_that_takes_a_slave_seconds_is_made_once() {
-    let (cluster, inode, gate) = with_held_reads(1).await;
-    let (client, disk) = (cluster.client(1), &cluster.disks[&cluster.members(0)[1]]);
-    let before = disk.read_bytes();
-    // Each attempt reads the rest of the block.
-    let write = async move { client.write(inode, 500, bytes(2, 100), CHUNK, &[], soon()).await };
-    let write = tokio::spawn(write);
-    held_calls(&gate).await;
-    gate.open();
-    write.await.unwrap().unwrap();
-    assert_eq!((disk.read_bytes() - before) / 4096, 1);
+    for (hangs_after, further_seconds) in [(20, 0), (60, 35)] {
+        let limits =
+            RecoverySettings { disk_hangs_after: Seconds(hangs_after), ..Default::default() };
+        let (cluster, inode, gate) =
+            hold_reads(Cluster::with(3, MemoryBounds::default(), limits), 1).await;
+        let (client, disk) = (cluster.client(1), &cluster.disks[&cluster.members(0)[1]]);
+        let (before, deadline) = (disk.read_bytes(), Instant::now() + Duration::from_secs(60));
+        // Each attempt reads the rest of the block.
+        let write =
+            async move { client.write(inode, 500, bytes(2, 100), CHUNK, &[], deadline).await };
+        let write = tokio::spawn(write);
+        held_calls(&gate).await;
+        pass(further_seconds).await;
+        gate.open();
+        write.await.unwrap().unwrap();
+        assert_eq!((disk.read_bytes() - before) / 4096, 1, "with a limit of {hangs_after} s");
+    }
 }
 
 #[tokio::test(start_paused = true)]

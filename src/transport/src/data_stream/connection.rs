@@ -33,8 +33,8 @@ use super::frames::{FrameReader, FrameWriter};
 use crate::stream::BoxedStream;
 
 /// A connection without received bytes for this long is taken for dead, because a server answers
-/// each request within [`super::ANSWER_WITHIN`]. Bytes count rather than replies, because a large
-/// reply takes longer over a slow link.
+/// each request, or sends a heartbeat, within [`super::ANSWER_WITHIN`]. Bytes count rather than
+/// replies, because a large reply takes longer over a slow link.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// Interval of this check.
 const SILENCE_CHECK: Duration = Duration::from_millis(500);
