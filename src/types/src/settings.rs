@@ -272,7 +272,9 @@ impl Sizing {
             0 => 128,
             given => given.into(),
         };
-        Sizing { disk_depth, scale: (cores / 4).min((memory >> 33) as usize).clamp(1, 8) }
+        // Firmware and the kernel keep a part of the installed memory for themselves.
+        let installed = memory.saturating_add(memory / 12);
+        Sizing { disk_depth, scale: (cores / 4).min((installed >> 33) as usize).clamp(1, 8) }
     }
 }
 
@@ -392,6 +394,11 @@ mod tests {
         assert_eq!(
             machines.map(|(cores, gib)| Sizing::new(0, false, cores, gib << 30).scale),
             [1, 1, 2, 8, 8]
+        );
+        // What Linux reports on machines with 12, 16 and 64 GiB.
+        assert_eq!(
+            [11_900, 15_600, 62_400].map(|mib| Sizing::new(0, false, 32, mib << 20).scale),
+            [1, 2, 8]
         );
         assert_eq!(
             [0, 1, 2, 256, 257].map(|depth| with(|s| s.disk_depth = depth).is_ok()),
