@@ -41,7 +41,7 @@ pub struct Plan {
     pub network: bool,
     /// Whether each node has a disk that can fail, instead of a folder on the common disk.
     pub loop_disks: bool,
-    /// Worker threads of each node. By default, half of the tests get [`threads::MANY`].
+    /// Threads of each node and mount. By default, half of the tests get [`threads::MANY`].
     pub threads: Option<usize>,
     /// Names and values for the settings file of each node.
     pub settings: &'static [(&'static str, &'static str)],
@@ -278,6 +278,8 @@ impl Cluster {
             (&self.top.join("mounts").join(number.to_string()), options),
             &identity,
             &self.top.join("log").join(format!("mount-{number}.log")),
+            // The last release lacks the option.
+            self.threads.filter(|_| self.binaries == binaries()),
         );
         self.mounts.push(mount);
         number
@@ -505,8 +507,8 @@ impl Cluster {
         self.settings.iter().for_each(|(name, value)| self.set(node, name, value));
         let mut command = Command::new(program);
         command.arg("run").arg("--data").arg(self.data(node)).args(flags);
-        if let (Some(count), None) = (self.threads, std::env::var_os(threads::VARIABLE)) {
-            command.env(threads::VARIABLE, count.to_string());
+        if let Some(count) = self.threads {
+            threads::set_workers(&mut command, count);
         }
         if let Some(network) = &self.network {
             network.enter(&mut command, node);
@@ -715,7 +717,10 @@ impl Cluster {
     /// Writes to stderr, so that the report of a failure begins with its cause.
     fn show_logs(&self) {
         if let Some(count) = self.threads {
-            eprintln!("nodes have {count} worker threads, unless {} is set", threads::VARIABLE);
+            eprintln!(
+                "nodes and mounts have {count} threads; {} sets their workers",
+                threads::VARIABLE
+            );
         }
         let mut logs: Vec<PathBuf> = std::fs::read_dir(self.top.join("log"))
             .into_iter()

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::process::{Process, Spawner};
-use crate::{sandbox, wait};
+use crate::{sandbox, threads, wait};
 
 /// With this option, which the program ignores, a mount runs in a PID namespace of its own.
 pub const OWN_PID_NAMESPACE: &str = "x-own-pid-namespace";
@@ -19,13 +19,15 @@ pub struct Mount {
 
 impl Mount {
     /// Mounts at `path` with the credentials in `identity` and optional further options. The environment
-    /// variable `MINISTRY_MOUNT_OPTIONS` can add others, for all suites.
+    /// variable `MINISTRY_MOUNT_OPTIONS` can add others, for all suites. `threads` is the number of
+    /// both the threads that read requests and the worker threads.
     pub fn start(
         spawner: &Spawner,
         ministryctl: &Path,
         (path, options): (&Path, &str),
         identity: &Path,
         log: &Path,
+        threads: Option<usize>,
     ) -> Mount {
         std::fs::create_dir_all(path).expect("the mount point can be made");
         let mut command = Command::new(ministryctl);
@@ -36,6 +38,10 @@ impl Mount {
         command.arg("mount").arg(path).arg("--foreground").arg("--identity").arg(identity);
         // As for a local disk; by default a mount has neither.
         command.args(["-o", "suid,dev"]);
+        if let Some(count) = threads {
+            command.args(["-o", &format!("threads={count}")]);
+            threads::set_workers(&mut command, count);
+        }
         for options in [std::env::var("MINISTRY_MOUNT_OPTIONS").unwrap_or_default(), options.into()]
         {
             if !options.is_empty() {

@@ -1,6 +1,8 @@
-//! Chooses the tests whose nodes have as many worker threads as on a real server.
+//! Chooses the tests whose nodes and mounts have as many threads as on a real server.
 //!
-//! On two cores a node has one, which hides races between its tasks.
+//! On two cores each has one worker thread, which hides races between its tasks.
+
+use std::process::Command;
 
 /// The variable that the programs read.
 pub(crate) const VARIABLE: &str = "TOKIO_WORKER_THREADS";
@@ -10,11 +12,18 @@ pub const MANY: usize = 8;
 const MEASURING: [&str; 8] =
     ["budgets", "cache_size", "links", "listing", "one_node", "overload", "pauses", "recalls"];
 
-/// Returns the number for the calling test, or `None` to leave the choice to the nodes.
+/// Returns the number for the calling test, or `None` to leave the choice to the programs.
 pub(crate) fn of_this_test() -> Option<usize> {
     // The thread of a test has its name. The benchmark runs in the main thread.
     let thread = std::thread::current();
     thread.name().is_some_and(|name| name != "main" && has_many(name)).then_some(MANY)
+}
+
+/// Gives a program so many worker threads, unless the user has chosen a number for all tests.
+pub(crate) fn set_workers(command: &mut Command, count: usize) {
+    if std::env::var_os(VARIABLE).is_none() {
+        command.env(VARIABLE, count.to_string());
+    }
 }
 
 fn has_many(test: &str) -> bool {
