@@ -63,6 +63,27 @@ fn a_repeated_stat_takes_one_request_with_names_and_none_with_attributes() {
 }
 
 #[test]
+fn a_kernel_that_checks_permissions_caches_private_names_and_keeps_them_private() {
+    let mut cluster = cluster();
+    let mount = Caching::add(&mut cluster, "attributes,permissions=kernel", 0);
+    let shell = |script| Program::script(script).dir(&mount.path).ok();
+    shell("mkdir -m 700 private; mkdir -m 755 open; touch {private,open}/file");
+    wait::until_true(MINUTE, "a stat takes no request", || {
+        let before = mount.count(REQUESTS);
+        (0..10).for_each(|_| assert!(mount.path.join("private/file").is_file()));
+        mount.count(REQUESTS) == before
+    });
+    shell(
+        r#"nobody() { setpriv --reuid 65534 --regid 65534 --clear-groups "$@"; }
+        stat private/file
+        fails_with denied nobody stat private/file
+        nobody stat open/file
+        chmod 700 open
+        fails_with denied nobody stat open/file"#,
+    );
+}
+
+#[test]
 fn cached_names_keep_permissions_and_nested_mounts_and_end_in_time() {
     let mut cluster = cluster();
     let [a, b] = [0, 1].map(|port| Caching::add(&mut cluster, "attributes", port));
