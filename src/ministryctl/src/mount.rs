@@ -61,6 +61,7 @@ Options for -o (see docs/operations/mount.md):
   credentials=DIR         folder with the client's credentials
   timeout=30s             how long to wait for the cluster
   cache=full|read|none    what the mount caches
+  cache_size=SIZE         memory for file data, such as 1G; by default it follows what is free
   kernel_cache=off|names|attributes|data
                           what the kernel caches too; docs/caching.md says what each level gives up
   io=auto|direct|buffered whether reads and writes use the page cache; auto: before Linux 6.6
