@@ -43,8 +43,8 @@ impl Client {
 
     /// Copies bytes from one open file to another, or within one file if the ranges do not overlap.
     /// The storage nodes copy the data of chunked files among themselves, and holes stay holes.
-    /// Returns the number of copied bytes. It is smaller than `length` if the source ends or the
-    /// range is long.
+    /// Returns the number of copied bytes. It is smaller than `length` if the source ends, the
+    /// range is long, or storage is slow.
     pub async fn copy_range(
         &self,
         (source, from): (&FileHandle, u64),

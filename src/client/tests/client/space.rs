@@ -1,5 +1,7 @@
 //! Space, holes and copies, for inline and chunked files.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ministry_client::{Client, FileHandle, OpenFlags};
 use ministry_types::limits::INLINE_BYTES_MAX;
@@ -100,6 +102,31 @@ async fn a_copy_works_from_and_to_inodes_and_chunks_and_ends_with_its_source() {
         assert_eq!(copied, Ok(from_size as u64 - 5), "{from_size} {to_size}");
         let expected = [vec![4; to_size], vec![0; 1_000], vec![3; from_size - 5]].concat();
         assert!(content(&client, &to).await == expected, "{from_size} {to_size}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_on_slow_storage_returns_a_prefix_instead_of_timing_out() {
+    const MIB: usize = 1 << 20;
+    let source = [vec![1; 3 * MIB], vec![0; 2 * MIB], vec![2; 14 * MIB + 5], vec![0; MIB]].concat();
+    for (seconds_for_a_mib, is_whole) in [(0, true), (2, false), (8, false)] {
+        let cluster = Cluster::start();
+        let (client, _) = cluster.client().await;
+        let (from, to) = (open(&client, b"from").await, open(&client, b"to").await);
+        let mut expected = vec![9; source.len() + 7];
+        client.write(&from, 0, source.clone().into()).await.unwrap();
+        client.write(&to, 0, expected.clone().into()).await.unwrap();
+        cluster.storage().slow_down_copies(to.inode(), Duration::from_secs(seconds_for_a_mib));
+        let mut at = 0;
+        while at < source.len() {
+            let copied = client.copy_range((&from, at as u64), (&to, at as u64 + 7), 1 << 40).await;
+            let end = at + copied.unwrap() as usize;
+            assert!(end > at && (end - at == source.len()) == is_whole, "{at}..{end}");
+            expected[at + 7..end + 7].copy_from_slice(&source[at..end]);
+            // Nothing behind the prefix has changed.
+            assert!(cluster.storage().bytes(to.inode()) == expected, "{at}..{end}");
+            at = end;
+        }
     }
 }
 

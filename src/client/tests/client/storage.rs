@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -27,6 +28,8 @@ struct Stored {
     loses_power: bool,
     /// Writes at this offset fail.
     damaged: Option<u64>,
+    /// Time that a copy into the file takes for each MiB.
+    copy_time: Duration,
     /// The truncate sequence of each accepted change.
     changes: Vec<u64>,
 }
@@ -61,6 +64,11 @@ impl Storage {
     /// Lets all writes at one offset of a file fail.
     pub fn damage(&self, inode: InodeId, offset: u64) {
         self.files.lock().entry(inode).or_default().damaged = Some(offset);
+    }
+
+    /// Lets copies into a file take this long for each MiB.
+    pub fn slow_down_copies(&self, inode: InodeId, time: Duration) {
+        self.files.lock().entry(inode).or_default().copy_time = time;
     }
 
     /// Writes without a report to a minister.
@@ -312,6 +320,10 @@ impl FileData for MemoryPath {
             let CopySource { inode, offset, chunk_bytes, truncates } = source;
             let from = Place { inode, chunk_bytes, truncates, deadline: place.deadline };
             let data = self.read(&from, offset, bytes.end - bytes.start).await?;
+            let each = self.storage.files.lock().get(&place.inode).map(|of| of.copy_time);
+            if let Some(each) = each.filter(|each| !each.is_zero()) {
+                tokio::time::sleep(each * (data.len() >> 20) as u32).await;
+            }
             self.write(place, bytes.start, data).await
         }
         .boxed()

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
-use ministry_types::{FsError, Layout, SpaceChange};
+use ministry_types::limits::OPERATION_TIMEOUT;
+use ministry_types::{FsError, Layout, SpaceChange, mutant};
 use ministry_wire::data::CopySource;
+use tokio::time::Instant;
 
 use super::{Space, Step};
 use crate::files::open_files::FileHandle;
@@ -16,6 +19,12 @@ use crate::storage::file_data::{Place, as_fs_error};
 const COPY_EXTENTS_MAX: usize = 1024;
 /// Number of extents or holes that are processed at the same time.
 const EXTENTS_AT_ONCE: usize = 4;
+/// Bytes of data in the first step of a copy, which shows the speed of storage. Later steps are multiples of it.
+const STEP_BYTES: u64 = 4 << 20;
+/// A step has at most so many times the data of those before it, because a short burst can be misleading.
+const STEP_GROWTH: u64 = 8;
+/// A copy plans to end this long before its deadline, in case that storage slows down.
+const RESERVE: Duration = Duration::from_secs(OPERATION_TIMEOUT.as_secs() * 2 / 3);
 
 /// Source of a copy.
 pub(crate) struct CopyOrigin {
@@ -51,7 +60,7 @@ impl Space {
         else {
             return Ok(None);
         };
-        let (copied, allocated) = match self.copy_extents(origin, &changing, to, length).await {
+        let (copied, allocated) = match self.copy_in_steps(origin, &changing, to, length).await {
             Ok(copied) => copied,
             Err(failure) => return as_fs_error(failure).map_or(Ok(None), Err),
         };
@@ -59,9 +68,9 @@ impl Space {
         Ok(matches!(reported, Reported::Accepted(_)).then_some(copied))
     }
 
-    /// Copies data and punches holes. Returns the number of copied bytes, and the allocated bytes
-    /// of the chunks.
-    async fn copy_extents(
+    /// Returns the number of copied bytes, and the allocated bytes of the chunks. On slow storage it
+    /// copies only a prefix, so that the caller goes on with another call instead of timing out.
+    async fn copy_in_steps(
         &self,
         origin: &CopyOrigin,
         changing: &ChunkChange<'_>,
@@ -69,11 +78,37 @@ impl Space {
         length: u64,
     ) -> Result<(u64, Allocated), DataFailure> {
         let wanted = origin.offset..origin.offset + length;
-        let (extents, end) = self.extents(&origin.place, wanted).await?;
+        let (mut extents, end) = self.extents(&origin.place, wanted).await?;
+        let (began, mut allocated) = (Instant::now(), BTreeMap::new());
+        let (mut at, mut done, mut step) = (origin.offset, 0, STEP_BYTES);
+        if mutant!("slow-copy-is-one-step") {
+            step = length;
+        }
+        while at < end && step > 0 {
+            let taken = take_bytes(&mut extents, step);
+            let next = extents.first().map_or(end, |rest| rest.start);
+            allocated.extend(self.copy_extents(origin, changing, to, at..next, taken).await?);
+            (at, done) = (next, done + step);
+            let left = origin.place.deadline.saturating_duration_since(Instant::now() + RESERVE);
+            step = next_step(done, began.elapsed(), left);
+        }
+        Ok((at - origin.offset, allocated.into_iter().collect()))
+    }
+
+    /// Copies the extents of a range of the source, and punches the holes between them. Returns the
+    /// allocated bytes of the chunks.
+    async fn copy_extents(
+        &self,
+        origin: &CopyOrigin,
+        changing: &ChunkChange<'_>,
+        to: u64,
+        bytes: Range<u64>,
+        extents: Vec<Range<u64>>,
+    ) -> Result<Allocated, DataFailure> {
         let moved = |offset: u64| offset - origin.offset + to;
         let mut allocated = BTreeMap::new();
         // Holes first: for a chunk with both, the replies to the copies count.
-        let holes = gaps(&extents, origin.offset..end);
+        let holes = gaps(&extents, bytes);
         let punch = |hole: Range<u64>| {
             changing.space(moved(hole.start)..moved(hole.end), SpaceChange::Punch)
         };
@@ -102,7 +137,7 @@ impl Space {
         };
         all(extents.into_iter().map(copy), EXTENTS_AT_ONCE, count).await?;
         allocated.extend(written);
-        Ok((end - origin.offset, allocated.into_iter().collect()))
+        Ok(allocated.into_iter().collect())
     }
 
     /// Returns the data extents of a range, and the end of the searched part. If there are many
@@ -127,6 +162,24 @@ impl Space {
         }
         Ok((extents, bytes.end))
     }
+}
+
+/// Returns how many bytes storage can copy in the time that is left, after it has `done` so many.
+fn next_step(done: u64, spent: Duration, left: Duration) -> u64 {
+    let possible = u128::from(done) * left.as_nanos() / spent.as_nanos().max(1);
+    possible.min(u128::from(done * STEP_GROWTH)) as u64 / STEP_BYTES * STEP_BYTES
+}
+
+/// Removes the first `room` bytes of data from the extents, and returns them.
+fn take_bytes(extents: &mut Vec<Range<u64>>, mut room: u64) -> Vec<Range<u64>> {
+    let mut taken = Vec::new();
+    extents.retain_mut(|extent| {
+        let end = extent.end.min(extent.start + room);
+        taken.extend((room > 0).then_some(extent.start..end));
+        (room, extent.start) = (room - (end - extent.start), end);
+        end < extent.end
+    });
+    taken
 }
 
 /// Returns the gaps between the extents of a range.
