@@ -31,11 +31,14 @@ struct State {
     slow_since: Option<Instant>,
 }
 
-/// The reads and writes that have ended since a moment.
+/// The reads and writes since a moment.
 struct Window {
     since: Instant,
+    /// Those that have ended.
     calls: u32,
+    /// The time that all have spent in this window, up to `counted`. A long call counts in each window that it touches.
     time: Duration,
+    counted: Instant,
 }
 
 /// A running call, until it is dropped.
@@ -47,7 +50,16 @@ pub(super) struct Call {
 
 impl Window {
     fn new() -> Window {
-        Window { since: Instant::now(), calls: 0, time: Duration::ZERO }
+        let now = Instant::now();
+        Window { since: now, calls: 0, time: Duration::ZERO, counted: now }
+    }
+}
+
+impl State {
+    /// Adds the time of the running calls to the window. Call it before their number changes.
+    fn count_until(&mut self, now: Instant) {
+        self.window.time += (now - self.window.counted) * self.running as u32;
+        self.window.counted = now;
     }
 }
 
@@ -67,6 +79,7 @@ impl DiskHealth {
     /// Records the start of a call.
     pub(super) fn begin(self: &Arc<Self>, is_sync: bool) -> Call {
         let (mut state, now) = (self.state.lock(), Instant::now());
+        state.count_until(now);
         if state.running == 0 {
             state.progress = now;
         }
@@ -100,6 +113,7 @@ impl DiskHealth {
     /// Returns how long the disk has been slow. `None`: it is fast or idle. Must be called regularly.
     pub fn slow(&self) -> Option<Duration> {
         let mut state = self.state.lock();
+        state.count_until(Instant::now());
         let is_undecided = state.window.calls == 0 && state.running > 0;
         if state.window.since.elapsed() >= WINDOW && !is_undecided {
             let Window { calls, time, .. } = std::mem::replace(&mut state.window, Window::new());
@@ -117,9 +131,9 @@ impl Drop for Call {
         let (mut state, now) = (self.health.state.lock(), Instant::now());
         state.progress = now;
         if !self.is_sync {
+            state.count_until(now);
             state.running -= 1;
             state.window.calls = state.window.calls.saturating_add(1);
-            state.window.time += now - self.began;
         } else if let Ok(place) = state.syncs.binary_search(&self.began) {
             state.syncs.remove(place);
         }
@@ -147,6 +161,17 @@ mod tests {
         assert_eq!(work(100, 100, false).await, None, "it has recovered");
         assert_eq!(work(10, 1_000, false).await, Some(10));
         assert_eq!(work(2, 10_000, true).await, None, "syncs do not count");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_disk_stays_slow_in_a_window_in_which_only_a_quick_call_ends() {
+        let health = DiskHealth::new(RecoverySettings::default());
+        let _long = health.begin(false);
+        for seconds in [10, 20, 30] {
+            tokio::time::advance(WINDOW).await;
+            drop(health.begin(false));
+            assert_eq!(health.slow(), Some(Duration::from_secs(seconds)));
+        }
     }
 
     #[tokio::test(start_paused = true)]
