@@ -167,7 +167,8 @@ impl SnapshotManager {
     async fn ask(&self, ministry: MinistryId, task: SnapshotTask) -> Result<(), String> {
         let minister = self.map().ministries.get(&ministry).and_then(|of| of.minister);
         let minister = minister.ok_or_else(|| format!("ministry {ministry} has no minister"))?;
-        let call = self.calls.call(minister, 2 * ATTEMPT_TIMEOUT, |node, context| async move {
+        // Outlasts the longest hold and a last request to storage, so that the minister can name the cause.
+        let call = self.calls.call(minister, 3 * ATTEMPT_TIMEOUT, |node, context| async move {
             node.snapshot_task(context, ministry, task).await
         });
         let reply =

@@ -132,10 +132,10 @@ impl ChunkCleanup {
             Ok(Err(error)) => {
                 tracing::debug!(%inode, word, %error, "rejected by storage; retrying");
                 Err(match error {
-                    DataError::WrongEpoch { .. }
-                    | DataError::Restarted
-                    | DataError::Waiting(_)
-                    | DataError::Busy => CleanupFailure::Unavailable,
+                    DataError::WrongEpoch { .. } | DataError::Restarted | DataError::Busy => {
+                        CleanupFailure::Unavailable
+                    }
+                    DataError::Waiting(_) => CleanupFailure::Waiting,
                     _ => CleanupFailure::Refused,
                 })
             }

@@ -20,11 +20,13 @@ use tokio::time::{Instant, sleep};
 use crate::minister::Minister;
 use crate::minister::chunk_cleanup::Cleanup;
 use crate::minister::drain::Drain;
+use crate::minister::state::cleanup_pacing::CleanupFailure;
 use crate::minister::state::hold::{Attempt, Phase};
 
 /// How long a drain lasts without a further round. Another ministry may wait for a silent client meanwhile.
 const DRAINED_FOR: Duration = SESSION_TIMEOUT.saturating_mul(2);
 const POLL: Duration = Duration::from_millis(1);
+const FENCE_PAUSE: Duration = Duration::from_millis(20);
 const FENCES_AT_ONCE: usize = 64;
 const BROKEN: &str = "its hold has not lasted";
 
@@ -103,8 +105,8 @@ impl Minister {
         }
         // Now, so that the hold waits for no client.
         self.recall_kept(volume).await.map_err(text)?;
-        // Nor for the saving of a large cut.
-        self.fence_all(&self.written(volume)).await?;
+        // Nor for the saving of a large cut. The president repeats this round.
+        self.fence_all(&self.written(volume), Instant::now()).await?;
         self.check_drained(volume)
     }
 
@@ -178,11 +180,15 @@ impl Minister {
         let written = self.written(attempt.volume);
         self.log_snapshot(SnapshotStep::Take(attempt.id)).await.map_err(text)?;
         let marked = self.begin_shadows(&written).await.map_err(text)?;
-        if mutant!("snapshot-fences-nothing") { Ok(()) } else { self.fence_all(&marked).await }
+        if mutant!("snapshot-fences-nothing") {
+            Ok(())
+        } else {
+            self.fence_all(&marked, attempt.until).await
+        }
     }
 
-    /// Makes storage refuse the writes under the earlier marks of these files.
-    async fn fence_all(&self, files: &[InodeId]) -> Result<(), String> {
+    /// Makes storage refuse the writes under the earlier marks of these files. A slow group is asked again until a time.
+    async fn fence_all(&self, files: &[InodeId], until: Instant) -> Result<(), String> {
         let (namespace, storage, mut due) =
             (self.member.machine.namespace(), &self.cleanup(), Vec::new());
         for file in files {
@@ -196,12 +202,50 @@ impl Minister {
             if let DataAction::Truncate { chunk, chunk_bytes } = request.action {
                 request.action = DataAction::Snapshot(SnapshotAction::Fence { chunk, chunk_bytes });
             }
-            let sent = storage.send(&request).await;
-            sent.map_err(|_| {
-                format!("placement group {} has not fenced file {}", request.pg, request.inode)
+            outwait(until, || storage.send(&request)).await.map_err(|failure| {
+                let (pg, file) = (request.pg, request.inode);
+                let cause = match failure {
+                    CleanupFailure::Waiting => " in time; 'ministryctl doctor' names slow disks",
+                    _ => "",
+                };
+                format!("placement group {pg} has not fenced file {file}{cause}")
             })
         };
         let requests = Vec::from_iter(storage.requests(&due).into_values().flatten());
         stream::iter(requests).map(fence).buffer_unordered(FENCES_AT_ONCE).try_collect().await
+    }
+}
+
+/// Repeats a request while storage works on it. Other failures end the hold at once, so that writers go on.
+async fn outwait<F>(until: Instant, send: impl Fn() -> F) -> Result<(), CleanupFailure>
+where
+    F: Future<Output = Result<(), CleanupFailure>>,
+{
+    loop {
+        match send().await {
+            Err(CleanupFailure::Waiting) if Instant::now() < until => sleep(FENCE_PAUSE).await,
+            result => return result,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fence_is_repeated_only_while_storage_works_on_it_and_the_hold_lasts() {
+        use CleanupFailure::{Unavailable, Waiting};
+        let second = Duration::from_secs(1);
+        for (failure, needed, expected) in
+            [(Waiting, 3, Ok(())), (Waiting, 9, Err(Waiting)), (Unavailable, 3, Err(Unavailable))]
+        {
+            let began = Instant::now();
+            let send = || async move {
+                sleep(second).await;
+                if began.elapsed() < second * needed { Err(failure) } else { Ok(()) }
+            };
+            assert_eq!(outwait(began + second * 4, send).await, expected);
+        }
     }
 }

@@ -21,6 +21,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 pub enum CleanupFailure {
     /// The group does not serve now.
     Unavailable,
+    /// The group still works on this request or an earlier one, as with a slow disk.
+    Waiting,
     /// The group may accept other files.
     Refused,
 }
@@ -82,7 +84,9 @@ impl CleanupPacing {
         let length = last.map_or(PAUSE_MIN, |last| (2 * last.length).min(PAUSE_MAX));
         let pause = Pause { epoch, length, until: Instant::now() + length };
         self.with(pg, |group| {
-            group.pause = (result == Err(CleanupFailure::Unavailable)).then_some(pause)
+            group.pause =
+                matches!(result, Err(CleanupFailure::Unavailable | CleanupFailure::Waiting))
+                    .then_some(pause)
         });
         result
     }
