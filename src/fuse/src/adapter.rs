@@ -554,7 +554,7 @@ impl Adapter {
             let (client, opener) = (self.client.clone(), directory.opener.clone());
             async move {
                 let listing =
-                    client.list(&opener, inode, after, limits::LISTING_NAMES_MAX, false).await?;
+                    client.list(&opener, inode, after, limits::LISTING_ENTRIES_MAX, false).await?;
                 Ok(Page {
                     after,
                     entries: listing.entries.into(),

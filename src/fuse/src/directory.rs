@@ -4,7 +4,8 @@
 //! 2 are `.` and `..`. Every other entry has its own cookie, which stays the same when other
 //! entries are added or removed. So `telldir` and `seekdir` work, and no entry is listed twice or
 //! left out. The kernel's buffer is often smaller than one reply of the minister, so the remaining
-//! entries are kept with the handle. The next page is requested while one is being listed.
+//! entries are kept with the handle. The next pages are requested while one is being listed. Cookies
+//! are hashes, so one page predicts where the next ones begin. They are requested to overlap a little.
 //!
 //! # Invariants
 //!
@@ -24,6 +25,11 @@ pub(crate) const COOKIE_DOT: u64 = 1;
 /// Cookie of the entry `..`.
 pub(crate) const COOKIE_DOT_DOT: u64 = 2;
 
+/// Pages that are requested ahead.
+const PAGES_AHEAD: usize = 4;
+/// No cookie is as large as this.
+const COOKIES_END: u64 = i64::MAX as u64;
+
 /// The next entries of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Page {
@@ -42,6 +48,17 @@ impl Page {
         let last = self.entries.back().map_or(self.after, |entry| entry.cookie);
         (!self.end).then_some(last)
     }
+
+    /// Returns how many cookies it covers.
+    fn span(&self) -> u64 {
+        self.entries.back().map_or(0, |last| last.cookie - self.after)
+    }
+
+    /// Returns the part after a cookie, if the page reaches beyond it.
+    fn rest_after(mut self, after: u64) -> Option<Page> {
+        self.entries.drain(..self.entries.partition_point(|entry| entry.cookie <= after));
+        (self.end || !self.entries.is_empty()).then_some(Page { after, ..self })
+    }
 }
 
 /// A page that was requested ahead. Dropping it cancels the request.
@@ -55,22 +72,23 @@ struct Ahead {
 #[derive(Debug, Default)]
 pub(crate) struct Position {
     left_over: Mutex<Option<Page>>,
-    ahead: Mutex<Option<Ahead>>,
+    /// In the order of their cookies.
+    ahead: Mutex<VecDeque<Ahead>>,
 }
 
 impl Position {
     /// Returns the remaining entries if they continue at `offset`. A listing that starts again does
-    /// not use them, nor the page that was requested ahead.
+    /// not use them, nor the pages that were requested ahead.
     pub(crate) fn take(&self, offset: u64) -> Option<Page> {
         let page = self.left_over.lock().take();
         let page = page.filter(|page| offset != 0 && page.after == list_after(offset));
         if page.is_none() {
-            *self.ahead.lock() = None;
+            self.ahead.lock().clear();
         }
         page
     }
 
-    /// Returns the page after a cookie, and requests the next. `ask` requests one. Must be called in the runtime.
+    /// Returns the page after a cookie, and requests further ones. `ask` requests one. Must be called in the runtime.
     ///
     /// # Cancel safety
     ///
@@ -83,19 +101,34 @@ impl Position {
     where
         F: Future<Output = Result<Page, E>> + Send + 'static,
     {
-        let ahead = self.ahead.lock().take().filter(|ahead| ahead.after == after);
-        let page = if let Some(mut ahead) = ahead
-            && let Some(Ok(Some(page))) = ahead.question.join_next().await
-        {
-            page
-        } else {
-            ask(after).await?
+        let (span, page) = loop {
+            let ahead = self.ahead.lock().pop_front_if(|ahead| ahead.after <= after);
+            let Some(mut ahead) = ahead else {
+                let page = ask(after).await?;
+                break (page.span(), page);
+            };
+            if let Some(Ok(Some(page))) = ahead.question.join_next().await
+                && let (span, Some(rest)) = (page.span(), page.rest_after(after))
+            {
+                break (span, rest);
+            }
         };
-        *self.ahead.lock() = page.next().map(|after| {
+        let mut ahead = self.ahead.lock();
+        // Some programs read only the first names.
+        let wanted = if after == 0 { PAGES_AHEAD / 2 } else { PAGES_AHEAD };
+        while let Some(next) = page.next()
+            && ahead.len() < wanted
+        {
+            let after = ahead
+                .back()
+                .map_or(next, |last| next.max(last.after.saturating_add(span - span / 10)));
+            if after >= COOKIES_END {
+                break;
+            }
             let (mut question, answer) = (JoinSet::new(), ask(after));
             question.spawn(async move { answer.await.ok() });
-            Ahead { after, question }
-        });
+            ahead.push_back(Ahead { after, question });
+        }
         Ok(page)
     }
 
@@ -138,6 +171,7 @@ pub(crate) fn fill(
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
     use std::time::Duration;
 
     use ministry_types::FileKind;
@@ -207,7 +241,7 @@ mod tests {
         assert_eq!(position.take(7), Some(page(7, &[9])));
     }
 
-    /// Lists with a second for each round trip and page, and checks the result. Returns the requests and the seconds. One request fails.
+    /// Lists with a round trip of a second, and checks the result. Returns the requests and the seconds. One request fails.
     async fn list_ahead(all: &[u64], failing: u32) -> (u32, u64) {
         let (requests, began) = (Cell::new(0), Instant::now());
         let ask = |after| {
@@ -226,17 +260,25 @@ mod tests {
             let page = position.next_page(after, ask).await.unwrap();
             listed.extend(page.entries.iter().map(|entry| entry.cookie));
             next = page.next();
-            sleep(Duration::from_secs(1)).await;
         }
         assert!(listed == all, "{} of {} are listed", listed.len(), all.len());
         (requests.get(), began.elapsed().as_secs())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_page_arrives_while_the_last_is_listed_and_a_failed_one_is_requested_again() {
-        let cookies = Vec::from_iter(3..20_000);
-        assert_eq!(list_ahead(&cookies, 0).await, (20, 21));
-        assert_eq!(list_ahead(&cookies, 3).await, (21, 22));
+    async fn pages_are_requested_together_and_list_each_entry_once() {
+        let hash = |name: u32| BuildHasherDefault::<DefaultHasher>::default().hash_one(name) >> 1;
+        let mut hashes = Vec::from_iter((0..20 * 1024).map(hash));
+        hashes.sort_unstable();
+        let (requests, round_trips) = list_ahead(&hashes, 0).await;
+        assert!(
+            requests <= 24 && round_trips <= 8,
+            "{requests} requests in {round_trips} round trips"
+        );
+        list_ahead(&hashes, 3).await;
+        // Each prediction is too short, or too long.
+        list_ahead(&Vec::from_iter((2..6_000).map(|n| n * n * n)), 0).await;
+        list_ahead(&Vec::from_iter((2..6_000).map(|n| COOKIES_END - COOKIES_END / n)), 0).await;
     }
 
     #[tokio::test]
