@@ -1,16 +1,18 @@
 //! The record of a round, and its replay.
 //!
-//! A record has its length and its CRC-32C, each in four bytes. Then follow [`WIRE_VERSION`], the
-//! input and the decisions. Records of other versions are skipped, so this encoding may change.
+//! A record has its length and its CRC-32C, each in four bytes. Then follow its format, the
+//! input and the decisions. Records of other formats are skipped.
 
 use ministry_types::Timestamp;
 use ministry_types::balance::Assignment;
-use ministry_types::format::WIRE_VERSION;
 use ministry_types::load::{LOAD_INTERVAL, Permille};
 
 use crate::cluster::recent_usage;
 use crate::input::{Condition, Input, Timers};
 use crate::policy::{Decision, Outcome, decide};
+
+/// Raise it when the encoding changes. Otherwise an upgrade keeps the history.
+const FORMAT: u32 = 32;
 
 /// Utilization from which a round is recorded, so that lower limits can be tried on it.
 const RECORDED_FROM: Permille = 500;
@@ -26,7 +28,7 @@ pub fn is_idle(input: &Input, outcome: &Outcome) -> bool {
 
 /// Returns the record of a round.
 pub fn encode(input: &Input, decisions: &[Decision]) -> Vec<u8> {
-    let body = postcard::to_stdvec(&(WIRE_VERSION, input, decisions)).expect("plain data encodes");
+    let body = postcard::to_stdvec(&(FORMAT, input, decisions)).expect("plain data encodes");
     let header = [body.len() as u32, crc32c::crc32c(&body)].map(u32::to_le_bytes);
     [header.as_flattened(), &body].concat()
 }
@@ -41,7 +43,7 @@ fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 fn decode(body: &[u8]) -> Option<(Input, Vec<Decision>)> {
-    let (WIRE_VERSION, rest) = postcard::take_from_bytes(body).ok()? else { return None };
+    let (FORMAT, rest) = postcard::take_from_bytes(body).ok()? else { return None };
     postcard::from_bytes(rest).ok()
 }
 

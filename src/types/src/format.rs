@@ -15,11 +15,13 @@
 use serde::{Deserialize, Serialize};
 
 /// Highest version of the wire protocol.
-pub const WIRE_VERSION: u32 = 32;
-/// Lowest version of the wire protocol. It must not exceed the highest one of the last release.
+pub const WIRE_VERSION: u32 = 33;
+/// Lowest version of the wire protocol. Mounts and library programs of release bdb654a speak it.
 pub const WIRE_VERSION_MIN: u32 = 31;
 /// The wire version that has the messages of feature level 3.
 pub const WIRE_VERSION_OF_LEVEL_3: u32 = 32;
+/// The wire version that has the messages of feature level 4.
+pub const WIRE_VERSION_OF_LEVEL_4: u32 = 33;
 /// Format of a node's data folder, stored in its marker file.
 pub const DATA_FOLDER_FORMAT: u32 = 4;
 /// Format of a data folder of release 880a9c3, which this version converts.
@@ -38,7 +40,7 @@ pub const SNAPSHOT_FORMAT: u8 = 1;
 /// Format of a chunk file's checksums.
 pub const CHECKSUM_FORMAT: u32 = 1;
 /// Highest feature level of this version.
-pub const FEATURE_LEVEL: u32 = 3;
+pub const FEATURE_LEVEL: u32 = 4;
 
 /// Selects the rules by which a log is applied. Each state machine has its own, and only an entry of
 /// its log raises it. So all members switch at one index, and earlier entries keep their effect.

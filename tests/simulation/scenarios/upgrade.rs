@@ -4,7 +4,7 @@
 
 use ministry_client::{Caching, Client, NewObject};
 use ministry_namespace::Namespace;
-use ministry_types::format::{FeatureLevel, WIRE_VERSION_MIN};
+use ministry_types::format::{FeatureLevel, WIRE_VERSION};
 use ministry_types::placement::PlacementGroup;
 use ministry_types::upgrade::FINALIZE_AFTER;
 use ministry_types::{FsError, InodeId, MinistryId};
@@ -34,7 +34,7 @@ fn levels(seed: u64) -> [FeatureLevel; 2] {
 /// Selects the release of the nodes and clients that start from now on.
 fn select(run: &mut Run, level: FeatureLevel) {
     run.world.level = level;
-    run.world.wire_version_max = if level == LAST_RELEASE { WIRE_VERSION_MIN } else { u32::MAX };
+    run.world.wire_version_max = if level == LAST_RELEASE { WIRE_VERSION - 1 } else { u32::MAX };
 }
 
 pub fn idle(run: &mut Run, seed: u64) -> bool {
