@@ -218,7 +218,7 @@ link(files[2], "own/migrated")
 END
 "#;
 
-/// Older kernels drop the name, which docs/limits-today.md describes.
+/// Older kernels drop the name, which docs/reference/posix-differences.md describes.
 const REFUSED_LOOKUP: &str = r#"
 printf '7.3\n%s\n' "$(uname -r)" | sort -VC || exit 0
 mkdir -m 700 private private/sub; mount -t tmpfs none private/sub

@@ -19,7 +19,8 @@ under [Differences](#differences-from-a-local-file-system). `tests/run semantics
 users (one with a supplementary group); `MINISTRY_CASES=rename tests/run semantics` runs those whose names begin with `rename`.
 
 This page is generated from the cases: run the test `the_page_says_what_the_cases_run` with `MINISTRY_WRITE_PAGE=1`. A call
-that is not mentioned behaves as on a local disk under Linux. The [current limits](limits-today.md) take precedence.
+that is not mentioned behaves as on a local disk under Linux. The [limits](limits-today.md) and the
+[differences from POSIX](reference/posix-differences.md) take precedence.
 ";
 
 const DIFFERENCES_INTRO: &str = "\

@@ -7,8 +7,8 @@ use super::*;
 pub const SECTION: Section = Section {
     title: "Two mounts",
     intro: "After a call has returned, every later call on any mount of the cluster sees its \
-            effect, except where the kernel answers without the mount (see limits-today.md). Its \
-            pages serve a mapping that already exists, `sendfile` and `splice`. The file size that \
+            effect, except where the kernel answers without the mount (see posix-differences.md). \
+            Its pages serve a mapping that already exists, `sendfile` and `splice`. The file size that \
             it saw last sets the offset of a descriptor after an append. That size also limits \
             `copy_file_range`, `sendfile`, `splice` and asynchronous reads; `two-31` shows how to \
             avoid this. It resolves `..` by the last name of a directory that it saw.",
