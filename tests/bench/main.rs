@@ -3,7 +3,7 @@
 //!
 //! tests/bench/run builds and runs it. Every figure is a rate, with the median and the 99th
 //! percentile if single calls are timed. Ratios compare Ministry with the other systems. Slow
-//! results are not failures, but wrong ones of Ministry are. docs/benchmarks.md explains each line.
+//! results are not failures, but wrong ones of Ministry are. bench/README.md explains each line.
 
 mod builds;
 mod commits;
