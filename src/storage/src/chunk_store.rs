@@ -373,7 +373,7 @@ impl ChunkStore {
             let object = self.objects.get(id);
             let is_new = !self.has_files(&object)?;
             if is_new {
-                self.refuse_when_full(id)?;
+                self.refuse_when_full(id, BLOCK)?;
             }
             let wanted = Regions::of_bytes(offset, data.len() as u64);
             // Before the lock, so that readers do not wait for the log. Dropped after the lock.
@@ -385,6 +385,7 @@ impl ChunkStore {
             if data.is_empty() {
                 return Ok(Written { newly_allocated: 0 });
             }
+            self.admit_overwrite(id, data.len() as u64, sender)?;
             let result = files.write(&*self.disk, offset, data, block_checksums);
             // Even after a failure, because a part may be written.
             object.changed();
@@ -521,11 +522,24 @@ impl ChunkStore {
         Ok(names.iter().filter_map(|name| object_of_file(name)).collect())
     }
 
-    /// Rejects the first write to an object if the disk has no space for a block, before its files
-    /// are created.
-    fn refuse_when_full(&self, id: ObjectId) -> Result<(), ChunkError> {
+    /// Rejects a client's change that would use the reserve of a disk that copies on write. A master may use it, because a
+    /// group whose members cannot be made equal does not serve, and so removes no file.
+    fn admit_overwrite(
+        &self,
+        id: ObjectId,
+        bytes: u64,
+        sender: Sender<'_>,
+    ) -> Result<(), ChunkError> {
+        if matches!(sender, Sender::Knows(_)) && self.disk.copies_on_write() {
+            self.refuse_when_full(id, bytes.next_multiple_of(BLOCK))?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the disk has no space for so many bytes of file data.
+    fn refuse_when_full(&self, id: ObjectId, bytes: u64) -> Result<(), ChunkError> {
         let path = format!("{}.data", object_path(id));
-        let room = self.disk.reserve_space(BLOCK).map_err(ChunkError::from_io("grow", &path));
+        let room = self.disk.reserve_space(bytes).map_err(ChunkError::from_io("grow", &path));
         if room?.is_some() { Ok(()) } else { Err(ChunkError::NoSpace) }
     }
 
@@ -609,7 +623,9 @@ impl ChunkStore {
         match &result {
             Err(error @ ChunkError::Fatal(_)) => {
                 tracing::error!(%error, "the chunk store failed and rejects all requests");
-                if self.failed.set(error.clone()).is_ok() {
+                self.failed.get_or_init(|| error.clone());
+                // A refused write has lost no pages, and the next start would have no space to write them all again.
+                if *error != ChunkError::NoSpace.into_fatal() {
                     recovery::leave_doubt(&*self.disk);
                 }
             }

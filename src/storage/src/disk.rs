@@ -12,6 +12,8 @@
 //!
 //! Paths are relative to the root of the disk, with `/` as separator.
 
+mod file_system;
+
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -25,6 +27,8 @@ use ministry_types::limits::{DISK_RESERVE_BYTES_MAX, DISK_RESERVE_PART};
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, SeekFrom};
 use rustix::io::Errno;
+
+use file_system::{FileSystem, Unsynced};
 
 /// Number of inodes that file data leaves free, because the logs and the state need new files too.
 const RESERVED_INODES_MAX: u64 = 1024;
@@ -95,6 +99,11 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Returns `None` if there is not enough. Another program can still use the space first. Then the
     /// write itself fails.
     fn reserve_space(&self, bytes: u64) -> io::Result<Option<SpaceReservation>>;
+
+    /// Returns whether an overwrite needs new space.
+    fn copies_on_write(&self) -> bool {
+        false
+    }
 }
 
 /// Space for a planned write. It counts as used until this value is dropped.
@@ -225,13 +234,41 @@ pub struct RealDisk {
     root_folder: Option<Arc<File>>,
     /// Sum of all reservations.
     claims: Arc<Claims>,
+    file_system: FileSystem,
+    unsynced: Arc<Unsynced>,
 }
 
 impl RealDisk {
     /// Returns a disk with the existing folder `root` as its root.
     pub fn new(root: &Path) -> RealDisk {
         let root_folder = File::open(root).ok().map(Arc::new);
-        RealDisk { root: root.to_owned(), root_folder, claims: Arc::default() }
+        let file_system = root_folder.as_deref().map(FileSystem::of).unwrap_or_default();
+        RealDisk {
+            root: root.to_owned(),
+            root_folder,
+            claims: Arc::default(),
+            file_system,
+            unsynced: Arc::default(),
+        }
+    }
+
+    /// Returns the bytes that file data can surely use. Before it answers less than `wanted`, it lets the file system
+    /// count the unsynced writes, because they may have freed as much as they took.
+    fn room(&self, wanted: u64) -> io::Result<u64> {
+        let look = || {
+            let unsynced = self.unsynced.bytes();
+            self.usage().map(|usage| usage.available_for_files().saturating_sub(unsynced))
+        };
+        let room = look()?;
+        if room >= wanted || self.unsynced.bytes() == 0 {
+            return Ok(room);
+        }
+        // With its own descriptor, so that `sync_all` learns of a failure too.
+        let root = File::open(&self.root)?;
+        count_sync();
+        // A failed sync has lost data whatever its reason, so it must not look like a full disk.
+        self.unsynced.cover(|| Ok(rustix::fs::syncfs(root).map_err(|_| Errno::IO)?))?;
+        look()
     }
 
     fn full(&self, path: &str) -> PathBuf {
@@ -260,8 +297,9 @@ impl Disk for RealDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Option<Arc<dyn DiskFile>>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(create).truncate(false);
+        let unsynced = self.copies_on_write().then(|| Arc::clone(&self.unsynced));
         match options.open(self.full(path)) {
-            Ok(file) => Ok(Some(Arc::new(RealFile { file }))),
+            Ok(file) => Ok(Some(Arc::new(RealFile { file, unsynced }))),
             Err(error) if !create && error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
@@ -319,9 +357,8 @@ impl Disk for RealDisk {
 
     fn sync_all(&self) -> io::Result<()> {
         count_sync();
-        // Linux reports writeback errors here since 5.8.
         let root = self.root_folder.as_ref().ok_or(io::ErrorKind::NotFound)?;
-        Ok(rustix::fs::syncfs(root)?)
+        self.unsynced.cover(|| self.file_system.sync(root))
     }
 
     /// Uses one thread per job, so that one journal commit of the file system covers all of them.
@@ -349,13 +386,19 @@ impl Disk for RealDisk {
     }
 
     fn reserve_space(&self, bytes: u64) -> io::Result<Option<SpaceReservation>> {
-        SpaceReservation::make(&self.claims, bytes, || Ok(self.usage()?.available_for_files()))
+        SpaceReservation::make(&self.claims, bytes, || self.room(bytes))
+    }
+
+    fn copies_on_write(&self) -> bool {
+        self.file_system.copies_on_write()
     }
 }
 
 #[derive(Debug)]
 struct RealFile {
     file: File,
+    /// Only if the disk copies on write.
+    unsynced: Option<Arc<Unsynced>>,
 }
 
 /// Counts a sync.
@@ -429,6 +472,9 @@ impl DiskFile for RealFile {
                 Err(Errno::INTR) => {}
                 Err(error) => return Err(WriteFailure { written, error: error.into() }),
             }
+        }
+        if let Some(unsynced) = &self.unsynced {
+            unsynced.add(offset, data.len() as u64);
         }
         Ok(())
     }

@@ -63,7 +63,7 @@ impl ChunkStore {
                 return Ok(());
             }
             if is_new {
-                self.refuse_when_full(id)?;
+                self.refuse_when_full(id, BLOCK)?;
             }
             // As for a write, because data and checksums change one after the other.
             let wanted = Regions::of_bytes(bytes.start, length);
@@ -71,6 +71,9 @@ impl ChunkStore {
             let create = change != SpaceChange::Punch;
             let mut state = self.settled_to_change(&object, sender, create)?;
             let Some(files) = &mut state.files else { return Ok(()) };
+            if change == SpaceChange::Zero {
+                self.admit_overwrite(id, length, sender)?;
+            }
             let disk = &*self.disk;
             let result = match change {
                 SpaceChange::Allocate => files.allocate(disk, bytes),
