@@ -78,13 +78,15 @@ impl Drop for Shared {
 /// The part of a table file that is written at a time.
 const SYNCED_PART_BYTES: u64 = 256 << 10;
 
-fn options() -> Options {
+fn options(preallocates: bool) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     table.set_format_version(5);
     // As for the state: a sync of the log must not queue behind a whole table file.
-    let strict = Options::default().get_options_from_string("strict_bytes_per_sync=true");
-    let mut options = strict.expect("RocksDB has this option");
+    let named = format!("strict_bytes_per_sync=true;allow_fallocate={preallocates}");
+    let mut options = Options::default()
+        .get_options_from_string(named.as_str())
+        .expect("RocksDB has these options");
     options.set_bytes_per_sync(SYNCED_PART_BYTES);
     options.set_writable_file_max_buffer_size(SYNCED_PART_BYTES);
     options.create_if_missing(true);
@@ -114,7 +116,7 @@ fn size_thread_pools() -> Result<(), rocksdb::Error> {
 }
 
 fn reading_options() -> Options {
-    let mut options = options();
+    let mut options = options(false);
     options.create_if_missing(false);
     options
 }
@@ -122,6 +124,15 @@ fn reading_options() -> Options {
 impl RocksLog {
     /// Opens or creates the log in the folder. Blocks.
     pub fn open(folder: &Path, fatal: Fatal) -> Result<RocksLog, LogError> {
+        RocksLog::with_preallocation(folder, fatal, true)
+    }
+
+    /// Like [`RocksLog::open`]. Preallocation makes syncs faster, and takes some MiB for each open file.
+    pub fn with_preallocation(
+        folder: &Path,
+        fatal: Fatal,
+        preallocates: bool,
+    ) -> Result<RocksLog, LogError> {
         let disk = |reason: String| LogError::Disk { path: folder.display().to_string(), reason };
         let io_error = |error: io::Error| disk(error.to_string());
         std::fs::create_dir_all(folder).map_err(io_error)?;
@@ -144,7 +155,8 @@ impl RocksLog {
             return Err(LogError::Shorter { found: 0, acknowledged });
         }
         size_thread_pools().map_err(|error| disk(error.to_string()))?;
-        let db = DB::open(&options(), &database).map_err(|error| disk(error.to_string()))?;
+        let db =
+            DB::open(&options(preallocates), &database).map_err(|error| disk(error.to_string()))?;
         if db.latest_sequence_number() < acknowledged {
             return Err(LogError::Shorter { found: db.latest_sequence_number(), acknowledged });
         }

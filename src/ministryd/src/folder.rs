@@ -9,6 +9,7 @@
 //! failed           the last process ended with a storage failure   successor/  the next identity
 //! converting       the stores of release 880a9c3 are being converted
 //! damaged/         identity and stores from before the node joined again
+//! spare/           space and inodes for a start on a full disk
 //! ```
 //!
 //! # Invariants
@@ -40,6 +41,7 @@ use ministry_types::{Address, NodeId, StoresId};
 
 use crate::failure::Failure;
 use crate::settings;
+use crate::spare::Spare;
 
 /// The folder for the key and the certificates.
 pub const IDENTITY_FOLDER: &str = "identity";
@@ -129,11 +131,13 @@ impl DataFolder {
     pub fn open(path: &Path) -> Result<DataFolder, Failure> {
         if path.join(SUCCESSOR_FOLDER).join(MARKER_FILE).exists() {
             let _lock = FolderLock::take(path).map_err(Failure::folder)?;
+            Spare::of(path).release_if_short();
             install_successor(path)
                 .with_context(|| format!("cannot give {} its new identity", path.text()))?;
         }
         let Inspected { identity, node, is_new } = inspect(path)?;
         let lock = FolderLock::take(path).map_err(Failure::folder)?;
+        Spare::of(path).release_if_short();
         if is_new {
             Marker::new(identity.peer().cluster, node).create(path).map_err(Failure::folder)?;
         } else {

@@ -26,6 +26,7 @@ mod rescue;
 mod run;
 mod service_manager;
 mod settings;
+mod spare;
 
 use std::io::Write;
 

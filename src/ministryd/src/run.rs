@@ -20,7 +20,7 @@ use ministry_roles::load::CpuSource;
 use ministry_roles::node::StartError;
 use ministry_roles::node::{Node, Parts};
 use ministry_roles::storekeeper::Threads;
-use ministry_storage::{ChunkStore, ChunkStoreOptions, Marker, RealDisk, RocksKv};
+use ministry_storage::{ChunkStore, ChunkStoreOptions, Disk, Marker, RealDisk, RocksKv};
 use ministry_telemetry::http::{Health, HealthSource, PageServer};
 use ministry_telemetry::logging::{self, LogTarget};
 use ministry_telemetry::{process, recorder};
@@ -41,6 +41,7 @@ use crate::failure::Failure;
 use crate::folder::{DataFolder, write_addresses};
 use crate::pages::Pages;
 use crate::service_manager::ServiceManager;
+use crate::spare::Spare;
 use crate::{certificate, file_tree, health, join, rejoin, settings};
 
 /// Interval between updates of the health page.
@@ -77,6 +78,7 @@ pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Re
     serve_pages(&settings, &health, &pages, pages_stopped, &mut tasks).await?;
 
     let (folder, (node, renewal)) = start_or_rejoin(folder, &settings).await?;
+    tasks.spawn(Spare::of(data).hold_when_possible());
     // The node starts once.
     let _ = pages.node.set(node.view());
     tracing::info!(node = %folder.node, address = %settings.address().map_err(Failure::usage)?,
@@ -290,7 +292,8 @@ impl Stores {
         sizing: Sizing,
         fatal: Fatal,
     ) -> anyhow::Result<Stores> {
-        let log = RocksLog::open(&folder.make_store("log")?, fatal)?;
+        let log = folder.make_store("log")?;
+        let log = RocksLog::with_preallocation(&log, fatal, may_preallocate(&log))?;
         let state = RocksKv::with_cache(&folder.make_store("state")?, cache_bytes, sizing.scale)?;
         let process = Incarnation(rand::random());
         let disk = RealDisk::new(&folder.make_store("chunks")?);
@@ -298,9 +301,17 @@ impl Stores {
         let spool = FileSpool::open(&folder.make_store("snapshots")?)
             .with_context(|| format!("cannot use {}", folder.store("snapshots").text()))?;
         let id = folder.stores_are_made()?;
+        // Before the node reports its free space. A later attempt logs the failure.
+        let _ = Spare::of(&folder.path).hold();
         let device = device(&folder.path)?;
         Ok(Stores { id, log, state, chunks, spool, device })
     }
+}
+
+/// Preallocation would take the last space of a full disk, and btrfs does not return the unused part.
+fn may_preallocate(folder: &Path) -> bool {
+    let disk = RealDisk::new(folder);
+    !disk.copies_on_write() && disk.usage().is_ok_and(|usage| usage.available_for_files() > 0)
 }
 
 /// Identifies the file system of the data folder. Nodes that share a disk return the same value.

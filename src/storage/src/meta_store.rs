@@ -145,8 +145,10 @@ fn options(cache_bytes: usize, scale: usize) -> Options {
     tables.set_format_version(5);
     // Flushes and compactions wait for each small part to reach the disk. Otherwise a sync of the log would queue behind
     // megabytes, which on a slow disk looks like a failed minister.
-    let strict = Options::default().get_options_from_string("strict_bytes_per_sync=true");
-    let mut options = strict.expect("RocksDB has this option");
+    // Preallocation would take the last space of a full disk, and btrfs does not return the unused part.
+    let named = "strict_bytes_per_sync=true;allow_fallocate=false";
+    let mut options =
+        Options::default().get_options_from_string(named).expect("RocksDB has these options");
     options.set_bytes_per_sync(SYNCED_PART_BYTES);
     options.set_writable_file_max_buffer_size(SYNCED_PART_BYTES);
     options.create_if_missing(true);
