@@ -12,7 +12,7 @@ install_packages() {
     local package missing
     read -r -a missing <<<"$(ministry_packages_missing)"
     for package in git sqlite3 rsync make gcc tar attr acl strace fuse3 postgresql fio stress-ng faketime \
-        iproute2 e2fsprogs chromium python3 python3-venv shellcheck xz-utils procps; do
+        iproute2 e2fsprogs xfsprogs btrfs-progs chromium python3 python3-venv shellcheck xz-utils procps; do
         if [[ "$(dpkg-query -W -f '${db:Status-Abbrev}' "$package" 2>/dev/null)" != "ii "* ]] \
             && ! command -v "$package" >/dev/null 2>&1; then
             missing+=("$package")

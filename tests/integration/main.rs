@@ -28,6 +28,7 @@ mod escaping;
 mod exerciser;
 mod expiry;
 mod file_handles;
+mod file_systems;
 mod full_disk;
 mod grants;
 mod kernel_cache;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::loop_disk::LoopDisk;
+use crate::loop_disk::{FileSystem, LoopDisk};
 use crate::mount::Mount;
 use crate::network::Network;
 use crate::ports::Ports;
@@ -41,6 +41,8 @@ pub struct Plan {
     pub network: bool,
     /// Whether each node has a disk that can fail, instead of a folder on the common disk.
     pub loop_disks: bool,
+    /// The file system of these disks.
+    pub file_system: FileSystem,
     /// Threads of each node and mount. By default, half of the tests get [`threads::MANY`].
     pub threads: Option<usize>,
     /// Names and values for the settings file of each node.
@@ -62,6 +64,7 @@ impl Default for Plan {
             disk_bytes: None,
             network: false,
             loop_disks: false,
+            file_system: FileSystem::Ext4,
             threads: threads::of_this_test(),
             settings: &[],
         }
@@ -146,12 +149,15 @@ impl Cluster {
         cluster.binaries = programs.to_owned();
         cluster.threads = plan.threads;
         cluster.settings = plan.settings;
-        if let Some(bytes) = plan.disk_bytes {
+        if let Some(bytes) = plan.disk_bytes.filter(|_| !plan.loop_disks) {
             (0..plan.nodes).for_each(|node| sandbox::small_disk(&cluster.data(node), bytes));
         }
         if plan.loop_disks {
-            cluster.disks =
-                (0..plan.nodes).map(|node| LoopDisk::create(&cluster.data(node))).collect();
+            cluster.disks = (0..plan.nodes)
+                .map(|node| {
+                    LoopDisk::create(&cluster.data(node), plan.file_system, plan.disk_bytes)
+                })
+                .collect();
         }
         cluster.found(plan.nodes);
         cluster.join_nodes(plan.nodes);

@@ -1,4 +1,4 @@
-//! A real ext4 on a loop device that can fail or lose power.
+//! A real file system on a loop device that can fail or lose power.
 //!
 //! The fault is ext4's forced shutdown without a flush of its journal, which xfstests uses for the same
 //! purpose. The kernel drops all pages and changes of names that it has not written, and answers further calls
@@ -10,15 +10,48 @@ use std::path::{Path, PathBuf};
 
 use crate::Program;
 
-/// Size of the image. Only what is written takes space.
+/// Default size of the image. Only what is written takes space.
 const BYTES: u64 = 4 << 30;
 /// `EXT4_IOC_SHUTDOWN`, and its flag `EXT4_GOING_FLAGS_NOLOGFLUSH`.
 const SHUTDOWN: (libc::Ioctl, u32) = (0x8004_587d, 2);
+
+/// The file system of a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileSystem {
+    /// ext4.
+    Ext4,
+    /// XFS.
+    Xfs,
+    /// btrfs, which copies on write.
+    Btrfs,
+}
+
+impl FileSystem {
+    /// Returns whether this machine can have such a disk, and says so if not.
+    pub fn is_possible(self) -> bool {
+        let script = format!("grep -qw {0} /proc/filesystems || modprobe {0}", self.name());
+        let is_possible =
+            LoopDisk::is_possible() && Program::script(&script).run().status.success();
+        if !is_possible {
+            println!("skipped: this machine cannot mount {} on a loop device", self.name());
+        }
+        is_possible
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            FileSystem::Ext4 => "ext4",
+            FileSystem::Xfs => "xfs",
+            FileSystem::Btrfs => "btrfs",
+        }
+    }
+}
 
 /// A mounted disk. The loop device ends with the mount.
 #[derive(Debug)]
 pub struct LoopDisk {
     path: PathBuf,
+    file_system: FileSystem,
 }
 
 impl LoopDisk {
@@ -28,10 +61,15 @@ impl LoopDisk {
     }
 
     /// Mounts an empty disk on a new folder. Its image lies beside the folder.
-    pub fn create(path: &Path) -> LoopDisk {
-        let disk = LoopDisk { path: path.to_owned() };
-        File::create_new(disk.image()).and_then(|image| image.set_len(BYTES)).expect("an image");
-        Program::new("mkfs.ext4").args(["-q", "-E", "lazy_journal_init=1"]).arg(disk.image()).ok();
+    pub fn create(path: &Path, file_system: FileSystem, bytes: Option<u64>) -> LoopDisk {
+        let disk = LoopDisk { path: path.to_owned(), file_system };
+        let bytes = bytes.unwrap_or(BYTES);
+        File::create_new(disk.image()).and_then(|image| image.set_len(bytes)).expect("an image");
+        let flags: &[&str] = match file_system {
+            FileSystem::Ext4 => &["-q", "-m", "0", "-E", "lazy_journal_init=1"],
+            FileSystem::Xfs | FileSystem::Btrfs => &["-q"],
+        };
+        Program::new(format!("mkfs.{}", file_system.name())).args(flags).arg(disk.image()).ok();
         std::fs::create_dir(path).expect("a mount point");
         disk.mount();
         disk
@@ -57,9 +95,8 @@ impl LoopDisk {
     }
 
     fn mount(&self) {
-        Program::new("mount")
-            .args(["-o", "loop,noinit_itable"])
-            .args([&self.image(), &self.path])
-            .ok();
+        let options =
+            if self.file_system == FileSystem::Ext4 { "loop,noinit_itable" } else { "loop" };
+        Program::new("mount").args(["-o", options]).args([&self.image(), &self.path]).ok();
     }
 }
