@@ -46,6 +46,7 @@ mod pages;
 mod phases;
 mod removals;
 mod replicas;
+mod right_copies;
 mod run;
 mod scenarios;
 mod shelf;
@@ -65,6 +66,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use generator::Action;
 use scenarios::Scenario;
+use scenarios::harms::cases;
 use world::Mutant;
 
 /// A run allocates a lot, and is slower with the allocator of glibc.
@@ -83,6 +85,8 @@ const TRACE_ALSO: &str = "MINISTRY_TRACE_ALSO";
 const MUTANT: &str = "MINISTRY_WORLD_MUTANT";
 /// Environment variable: a scenario instead of random faults.
 const SCENARIO: &str = "MINISTRY_SCENARIO";
+/// Environment variable: cases of the scenario `harms`. See [`cases::select`].
+const HARMS: &str = "MINISTRY_HARMS";
 /// Environment variable: number of seeds.
 const SEEDS: &str = "MINISTRY_SEEDS";
 /// Environment variable: number of seeds of each scenario.
@@ -452,8 +456,31 @@ fn placement_groups_split_under_load_and_faults() {
 
 #[test]
 fn one_bad_node_costs_no_data() {
-    // The first eleven seeds have fixed plans.
-    play_seeds(Scenario::BadNode, ministry_tests::sizes::size(SCENARIO_SEEDS, 12, 300));
+    // The first twelve seeds have fixed plans.
+    play_seeds(Scenario::BadNode, ministry_tests::sizes::size(SCENARIO_SEEDS, 13, 300));
+}
+
+#[test]
+fn no_harm_at_one_node_destroys_the_last_right_copy() {
+    if number(SEED).is_some() {
+        return;
+    }
+    let _turn = TURN.lock();
+    let usual = if ministry_tests::sizes::is_long() { "" } else { cases::USUAL };
+    let wanted = std::env::var(HARMS).unwrap_or_else(|_| usual.to_owned());
+    let (seeds, names): (Vec<_>, Vec<_>) =
+        ministry_tests::sizes::share(cases::select(&wanted)).into_iter().unzip();
+    let folder = tempfile::tempdir().expect("a folder for traces");
+    let said = run_all(&seeds, folder.path(), &[(SCENARIO, Scenario::Harms.name())]);
+    let failed = Vec::from_iter(said.iter().zip(names).filter(|(said, _)| !said.good));
+    let Some((first, _)) = failed.first() else { return println!("{} cases pass", seeds.len()) };
+    let mut table = format!("{} of {} cases fail\nseed\n", failed.len(), seeds.len());
+    for (Said { seed, text, .. }, name) in &failed {
+        let mut breaches = text.lines().filter_map(|line| line.strip_prefix("broken: "));
+        let (breach, more) = (breaches.next().unwrap_or(text), breaches.count());
+        table += &format!("{seed:>4} {name:<46} {breach} (+{more})\n");
+    }
+    panic!("{table}the trace of the first: {}", first.rerun);
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod first_reads;
 mod following;
 mod grants;
 mod group_splits;
+pub mod harms;
 mod healing;
 mod interrupted_append;
 mod interrupted_migrations;
@@ -94,6 +95,8 @@ pub enum Scenario {
     GroupSplits,
     /// One node of three has harmed files, or goes back in time.
     BadNode,
+    /// See [`harms`].
+    Harms,
     /// A node gets a large file over a link with long round trips, under load.
     DistantHealing,
     /// A node with a new disk is cut off whenever it gets data, under load.
@@ -243,7 +246,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 81] = [
+    const ALL: [Scenario; 82] = [
         Scenario::Generated,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
@@ -252,6 +255,7 @@ impl Scenario {
         Scenario::DyingPresidents,
         Scenario::GroupSplits,
         Scenario::BadNode,
+        Scenario::Harms,
         Scenario::DistantHealing,
         Scenario::InterruptedHealing,
         Scenario::FullDisk,
@@ -338,6 +342,7 @@ impl Scenario {
             Scenario::DyingPresidents => "dying-presidents",
             Scenario::GroupSplits => "group-splits",
             Scenario::BadNode => "bad-node",
+            Scenario::Harms => "harms",
             Scenario::DistantHealing => "distant-healing",
             Scenario::InterruptedHealing => "interrupted-healing",
             Scenario::FullDisk => "full-disk",
@@ -419,6 +424,7 @@ impl Scenario {
         match self {
             Scenario::Generated => generator::nodes(seed),
             Scenario::BadNode => bad_node::nodes(seed),
+            Scenario::Harms => 3,
             _ => NODES_MIN,
         }
     }
@@ -439,6 +445,7 @@ impl Scenario {
             Scenario::DyingPresidents => recoveries::dying_presidents(run),
             Scenario::GroupSplits => group_splits::play(run),
             Scenario::BadNode => bad_node::play(run, seed).is_some(),
+            Scenario::Harms => harms::play(run, seed).is_some(),
             Scenario::DistantHealing => healing::distant(run),
             Scenario::InterruptedHealing => healing::interrupted(run),
             Scenario::FullDisk => recoveries::full_disk(run),

@@ -48,6 +48,7 @@ use tokio::task::JoinHandle;
 
 use crate::network::{HostId, Link, Network, address};
 use crate::replicas::{Replicas, WatchedKv};
+use crate::right_copies::RightCopies;
 use crate::trace;
 
 /// How long the removed open files of a silent client are kept.
@@ -131,6 +132,8 @@ pub struct World {
     pub network: Network,
     /// The observed states of the nodes.
     pub replicas: Replicas,
+    /// The bytes of files that some disk must have.
+    pub right_copies: RightCopies,
     /// The load that work puts on the nodes that start from now on. It takes no time.
     pub costs: CostModel,
     /// The limit of leased inodes that a fifth of these nodes have.
@@ -186,6 +189,7 @@ impl World {
         let mut world = World {
             network,
             replicas: Replicas::default(),
+            right_copies: RightCopies::default(),
             costs: CostModel::default(),
             few_leases: 64,
             level: FeatureLevel::SUPPORTED,
@@ -410,7 +414,7 @@ impl World {
         machine.fatal = Fatal::new();
         machine.newest_map = 0;
         machine.incarnation = Some(Incarnation(incarnation));
-        let disk = Arc::new(machine.disk.clone());
+        let disk = self.right_copies.watch(number, &machine.disk);
         let chunks = ChunkStore::open(disk, ChunkStoreOptions::new(Incarnation(incarnation)));
         let chunks = Arc::new(chunks?);
         machine.chunks = Some(Arc::clone(&chunks));
@@ -506,6 +510,7 @@ impl World {
         machine.log.crash();
         machine.kv.crash();
         machine.disk.crash(Some(self.rng.next_u64()));
+        self.right_copies.check_all("a loss of power");
         if self.mutant == Some(Mutant::Amnesia) {
             machine.log = MemoryLog::new(Duration::from_millis(1));
             machine.kv = MemoryKv::default();
@@ -678,6 +683,17 @@ impl World {
         chunks
             .read(object, bytes.start, (bytes.end - bytes.start) as usize, truncates)
             .map(|out| out.data)
+    }
+
+    /// As [`World::stored`], whatever truncations the object has had.
+    pub fn stored_as_is(
+        &self,
+        number: usize,
+        object: ObjectId,
+        bytes: std::ops::Range<u64>,
+    ) -> Result<Bytes, ChunkError> {
+        let chunks = self.machines[number].chunks.as_ref().expect("the node is running");
+        Ok(chunks.read_as_is(object, bytes.start, (bytes.end - bytes.start) as usize)?.data)
     }
 
     /// As [`World::stored`], as another process would find them. Changes nothing.

@@ -29,9 +29,9 @@ use files::{Files, Job};
 use harm::{Harm, Part};
 
 /// Timeout of one step, in milliseconds.
-const STEP: u64 = 90_000;
+pub const STEP: u64 = 90_000;
 /// Time after which other nodes know how far a store has come, and slaves that the last changes are complete.
-const WITNESSED: u64 = 2_500;
+pub const WITNESSED: u64 = 2_500;
 /// Time after which the intent log is empty too: three rounds of maintenance later.
 pub const SETTLED: u64 = WITNESSED + 9_000;
 /// Time within which the president hears of damage.
@@ -79,15 +79,17 @@ struct Plan {
     is_settled: bool,
     /// The earlier moment is one at which the node was stopped.
     is_copied_at_rest: bool,
+    /// What a client does before the nodes start again.
+    meanwhile: Option<Job>,
     then: Vec<Step>,
 }
 
 impl Plan {
-    /// The faults that have each destroyed data once.
+    /// The faults that have each destroyed data or gone unnamed once.
     fn fixed(seed: u64) -> Option<Plan> {
         let plan = |fault, down, then: &[Job]| {
             let then = then.iter().copied().map(Step::Work).collect();
-            Plan { fault, down, is_settled: true, is_copied_at_rest: false, then }
+            Plan { fault, down, is_settled: true, is_copied_at_rest: false, meanwhile: None, then }
         };
         let files = |harm, down, then| plan(Fault::Files(harm), down, then);
         Some(match seed {
@@ -104,6 +106,11 @@ impl Plan {
                 Plan { is_settled: false, ..files(Harm::Flip(Part::Data), Down::All(false), &[]) }
             }
             11 => files(Harm::ZeroSome(Part::Both), Down::Nobody, &[Job::Punch]),
+            // The node has missed a write to each lost object, as if the files were new.
+            12 => Plan {
+                meanwhile: Some(Job::Append),
+                ..plan(Fault::NoObjects, Down::Alone(true), &[])
+            },
             _ => return None,
         })
     }
@@ -126,6 +133,7 @@ impl Plan {
             down,
             is_settled: rng.random(),
             is_copied_at_rest: rng.random_ratio(1, 4),
+            meanwhile: None,
             then: Vec::new(),
         };
         // A copy of silent harm is wrong, and so is an interrupted change of it. The limits say so.
@@ -184,7 +192,8 @@ pub fn play(run: &mut Run, seed: u64) -> Option<()> {
         watch(Operator::new(link, who), watched)
     });
     let rng = SmallRng::seed_from_u64(seed);
-    let mut stage = Stage { run, rng, files: Files::default(), named, bad: BTreeSet::new() };
+    let files = Files::new(run);
+    let mut stage = Stage { run, rng, files, named, bad: BTreeSet::new() };
     stage.work(Job::Create)?;
     if let Some(plan) = Plan::fixed(seed) {
         return stage.round(&plan);
@@ -211,6 +220,29 @@ async fn watch(operator: Operator, named: Arc<Mutex<BTreeSet<NodeId>>>) {
 pub fn is_whole(run: &Run) -> bool {
     let mut members = run.map().pgs.groups.iter().flat_map(|group| &group.in_sync);
     run.is_at_rest() && members.all(|(node, process)| run.world.is_running(*node, *process))
+}
+
+/// Stops nodes at the same moment, in order or by a loss of power.
+pub fn stop(run: &mut Run, nodes: &[usize], is_orderly: bool) -> Option<()> {
+    if is_orderly {
+        let stops: Vec<_> = nodes.iter().map(|node| run.world.shut_down(*node)).collect();
+        let have_ended = |_: &Run| stops.iter().all(|has_ended| has_ended.load(Ordering::Relaxed));
+        run.until("the nodes stop", STEP, have_ended).then_some(())?;
+    }
+    nodes.iter().for_each(|node| run.world.crash_node(*node, true));
+    Some(())
+}
+
+/// As `ministryctl scrub`, repeats it if groups have changed meanwhile.
+pub fn scrub(run: &mut Run) -> Option<()> {
+    loop {
+        run.until("all members are in sync", STEP, is_whole).then_some(())?;
+        let before = run.map().pgs.clone();
+        run.guest("scrub", Subject::Operator, operator::scrub, STEP).then_some(())?;
+        if run.map().pgs == before {
+            return Some(());
+        }
+    }
 }
 
 struct Stage<'a> {
@@ -243,9 +275,10 @@ impl Stage<'_> {
             Down::Alone(is_orderly) => (vec![node], is_orderly),
             Down::All(is_orderly) => ((0..node_count()).collect(), is_orderly),
         };
-        self.stop(&down, is_orderly)?;
+        stop(self.run, &down, is_orderly)?;
         self.bad.insert(id);
         let has_bitten = self.inflict(node, plan.fault, &earlier)?;
+        plan.meanwhile.map_or(Some(()), |job| self.work(job))?;
         self.start(&down)?;
         for step in &plan.then {
             trace::note(format_args!("then {step:?}"));
@@ -259,7 +292,7 @@ impl Stage<'_> {
         }
         // A scrub trusts the open files of recent changes.
         self.pass(if plan.down == Down::Nobody { SETTLED } else { 1 })?;
-        self.scrub()?;
+        scrub(self.run)?;
         self.compare_replicas()?;
         self.work(Job::Read)?;
         self.pass(REPORTED)?;
@@ -305,17 +338,6 @@ impl Stage<'_> {
         self.until("all members are in sync", is_whole)
     }
 
-    fn stop(&mut self, nodes: &[usize], is_orderly: bool) -> Option<()> {
-        if is_orderly {
-            let stops: Vec<_> = nodes.iter().map(|node| self.run.world.shut_down(*node)).collect();
-            self.until("the nodes stop", |_| {
-                stops.iter().all(|has_ended| has_ended.load(Ordering::Relaxed))
-            })?;
-        }
-        nodes.iter().for_each(|node| self.run.world.crash_node(*node, true));
-        Some(())
-    }
-
     /// Starts nodes. What follows may or may not wait until they are in sync.
     fn start(&mut self, nodes: &[usize]) -> Option<()> {
         for node in nodes {
@@ -331,7 +353,7 @@ impl Stage<'_> {
 
     fn copy(&mut self, node: usize, is_at_rest: bool) -> Option<(MemoryDisk, LogCopy)> {
         let down = if is_at_rest { vec![node] } else { Vec::new() };
-        self.stop(&down, true)?;
+        stop(self.run, &down, true)?;
         let copy = (self.run.world.disk(node).copy(), self.run.world.copy_log(node));
         self.start(&down)?;
         self.until_whole().map(|()| copy)
@@ -339,7 +361,7 @@ impl Stage<'_> {
 
     fn objects(&self) -> Vec<ObjectId> {
         let object = |file: &files::File| self.run.map().object_of(file.attributes.inode, 0);
-        self.files.0.lock().iter().filter_map(object).collect()
+        self.files.all.lock().iter().filter_map(object).collect()
     }
 
     /// Returns whether data of the node is affected for certain.
@@ -372,7 +394,7 @@ impl Stage<'_> {
         if fault == Fault::OldStore && world.is_up(node) {
             world.let_give_up(node);
             self.until("the node ends", |run| run.world.has_given_up(node))?;
-            self.stop(&[node], false)?;
+            stop(self.run, &[node], false)?;
             self.start(&[node])?;
         }
         Some(objects.len() >= 2)
@@ -389,7 +411,7 @@ impl Stage<'_> {
                     let pause = self.rng.random_range(20..400);
                     self.pass(pause)?;
                 }
-                self.stop(&nodes, is_orderly)?;
+                stop(self.run, &nodes, is_orderly)?;
                 self.start(&nodes)?;
                 self.until("the client ends", |run| run.shared.working() == 0)
             }
@@ -411,19 +433,7 @@ impl Stage<'_> {
                     run.map().pgs.groups.iter().any(|group| group.members.contains(&node))
                 })
             }
-            Step::Scrub => self.scrub(),
-        }
-    }
-
-    /// As `ministryctl scrub`, repeats it if groups have changed meanwhile.
-    fn scrub(&mut self) -> Option<()> {
-        loop {
-            self.until_whole()?;
-            let before = self.run.map().pgs.clone();
-            self.run.guest("scrub", Subject::Operator, operator::scrub, STEP).then_some(())?;
-            if self.run.map().pgs == before {
-                return Some(());
-            }
+            Step::Scrub => scrub(self.run),
         }
     }
 
@@ -432,7 +442,7 @@ impl Stage<'_> {
         self.work(Job::Inspect)?;
         self.until_whole()?;
         let (map, world) = (self.run.map(), &self.run.world);
-        let files = self.files.0.lock().clone();
+        let files = self.files.all.lock().clone();
         for (file, object) in files.iter().zip(self.objects()) {
             let Layout::Chunked { truncates, .. } = &file.attributes.layout else {
                 trace::breach(format_args!("{object} is not in chunks"));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_client::{Client, FileHandle, NewObject, OpenFlags};
+use ministry_types::government::ClusterMap;
 use ministry_types::operations::SetAttributes;
 use ministry_types::{Attributes, FsError, InodeId, SpaceChange};
 use parking_lot::Mutex;
@@ -11,6 +12,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, RngCore};
 
 use crate::clients::me;
+use crate::right_copies::RightCopies;
+use crate::run::Run;
 use crate::trace;
 
 const FILES: usize = 16;
@@ -18,6 +21,7 @@ const FILES: usize = 16;
 const SIZES: std::ops::Range<usize> = 9_000..40_000;
 /// Attempts after which an error is a violation.
 const ATTEMPTS: usize = 4;
+const PROMISED: &str = "a synced file";
 
 /// What a client does with each file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +48,13 @@ pub struct File {
 }
 
 /// Clones share the files.
-#[derive(Debug, Clone, Default)]
-pub struct Files(pub Arc<Mutex<Vec<File>>>);
+#[derive(Debug, Clone)]
+pub struct Files {
+    pub all: Arc<Mutex<Vec<File>>>,
+    copies: RightCopies,
+    /// Names the objects, which no later map changes.
+    map: Arc<ClusterMap>,
+}
 
 #[derive(Debug, Clone, Copy)]
 enum Change {
@@ -61,14 +70,19 @@ fn random_bytes(rng: &mut SmallRng, length: usize) -> Bytes {
 }
 
 impl Files {
+    pub fn new(run: &Run) -> Files {
+        let (copies, map) = (run.world.right_copies.clone(), Arc::new(run.map().clone()));
+        Files { all: Arc::default(), copies, map }
+    }
+
     pub async fn run(&self, job: Job, client: &Client, rng: &mut SmallRng) {
         for number in 0..FILES {
             let result = match job {
                 Job::Create => self.create(client, rng).await,
                 _ => {
-                    let mut file = self.0.lock()[number].clone();
-                    let result = work(job, client, &mut file, rng).await;
-                    self.0.lock()[number] = file;
+                    let mut file = self.all.lock()[number].clone();
+                    let result = self.work(job, client, &mut file, rng).await;
+                    self.all.lock()[number] = file;
                     result
                 }
             };
@@ -82,8 +96,28 @@ impl Files {
         let mut file = File { attributes: create(client, rng).await?, bytes: Vec::new() };
         let length = rng.random_range(SIZES);
         change(client, &mut file, Change::Write { offset: 0, length }, rng).await?;
-        self.0.lock().push(file);
+        self.promise(&file);
+        self.all.lock().push(file);
         Ok(())
+    }
+
+    async fn work(
+        &self,
+        job: Job,
+        client: &Client,
+        file: &mut File,
+        rng: &mut SmallRng,
+    ) -> Result<(), FsError> {
+        if matches!(job, Job::Copy | Job::Read | Job::Inspect) {
+            return work(job, client, file, rng).await;
+        }
+        self.copies.withdraw(file.attributes.inode, PROMISED);
+        work(job, client, file, rng).await.map(|()| self.promise(file))
+    }
+
+    fn promise(&self, file: &File) {
+        let object = self.map.object_of(file.attributes.inode, 0).expect("its pool exists");
+        self.copies.promise(object, PROMISED, &file.bytes);
     }
 }
 

@@ -40,7 +40,19 @@ pub enum Harm {
 impl Harm {
     pub fn draw(rng: &mut SmallRng) -> Harm {
         let part = [Part::Data, Part::Sums, Part::Both][rng.random_range(0..3)];
-        let all = [
+        let all = Harm::of(part);
+        all[rng.random_range(0..all.len())]
+    }
+
+    /// Returns each harm once.
+    pub fn all() -> impl Iterator<Item = Harm> {
+        let of_one = [Part::Data, Part::Sums].into_iter().flat_map(Harm::of);
+        let has_part = |harm: &Harm| !matches!(harm, Harm::ZeroHeader | Harm::FlipHeader);
+        of_one.filter(has_part).chain(Harm::of(Part::Both))
+    }
+
+    fn of(part: Part) -> [Harm; 10] {
+        [
             Harm::Flip(part),
             Harm::ZeroSome(part),
             Harm::ZeroHeader,
@@ -51,8 +63,7 @@ impl Harm {
             Harm::Remove(part),
             Harm::Swap(part),
             Harm::PutBack(part),
-        ];
-        all[rng.random_range(0..all.len())]
+        ]
     }
 
     /// Returns whether the object can look intact afterwards, so that only a comparison with others shows the harm. An
