@@ -35,7 +35,8 @@ use files::{Change, File, SIZE};
 const ROLES: [char; 3] = ['b', 'x', 'y'];
 /// Time between two stops or returns, in milliseconds.
 const GAP: u64 = 1_500;
-const LATE: u64 = 60_000;
+/// The president waits 30 s for a missing member, and a master without slaves then waits as long again.
+const LATE: u64 = 72_000;
 /// Time within which shadows are pruned, and masterships go back to a node that has returned.
 const SOON: u64 = 5_000;
 
