@@ -1,6 +1,8 @@
 //! One node of three has a disk that is old, or has lost something. No read gives a wrong byte, no good replica is
 //! lost, a scrub restores three equal copies, and `doctor` names the node.
 
+mod last_copy;
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt};
