@@ -27,6 +27,7 @@ pub mod node;
 mod node_calls;
 pub mod president;
 mod registration;
+mod registry;
 mod replicas;
 mod reporter;
 mod revival;

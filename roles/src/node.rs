@@ -152,7 +152,7 @@ impl Node {
 
     async fn start_parts(parts: Parts) -> Result<Node, StartError> {
         let Parts { me, security, connector, clock, kv, chunks, threads, fatal, .. } = parts;
-        let revocations = Revocations::default();
+        let (cluster, revocations) = (security.peer().cluster, Revocations::default());
         let dialer = Arc::new(Dialer::new(connector, Arc::clone(&security), revocations.clone()));
         let peers = Peers::new(Arc::clone(&dialer));
         let incarnation = chunks.process();
@@ -185,6 +185,7 @@ impl Node {
                 clock: Arc::clone(&clock),
                 sizing: parts.sizing,
                 departures: Arc::new(move |pg, node| governed.government().departure(pg, node)),
+                registry: crate::registry::at_ministers(peers.clone(), log.map()),
             },
             Arc::new(move |reason: &str| fatal.report(reason)),
         ));
@@ -285,7 +286,16 @@ impl Node {
         tasks.spawn(state_compaction::run(Arc::clone(&calls.reporter), Arc::clone(&kv), threads));
         let folder_level = Arc::clone(&calls.reporter.folder_level);
         let (raise, store) = (parts.marker, Arc::clone(&chunks));
-        let raise = Arc::new(move |level| raise(level).map(|()| store.set_level(level)));
+        let raise = Arc::new(move |level| {
+            raise(level).map(|()| store.set_level(level))?;
+            // On a full disk, the next start tries again.
+            if level >= FeatureLevel::STORE_NAMES_CLUSTER
+                && let Err(error) = store.name_cluster(cluster)
+            {
+                tracing::warn!(%error, "the store of file data cannot record its cluster");
+            }
+            Ok(())
+        });
         tasks.spawn(folder_level.follow(log.clone(), raise, threads));
         tasks.spawn(support_masters(log.clone(), Arc::clone(&storekeeper)));
         Ok(Node {

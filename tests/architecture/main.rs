@@ -185,6 +185,31 @@ fn clock_and_network_are_passed_into_the_state_machines_and_the_offices() {
     }
 }
 
+/// The functions of these two modules take a proof, so no repair can do without one.
+#[test]
+fn the_storekeeper_destroys_copies_in_two_modules_alone() {
+    let calls = ["store.purge", "store.discard", "store.reset(", "store.adopt("];
+    let orders =
+        ["DataAction::Purge", "Mend::Reset {", "SnapshotAction::Discard(", "Alignment::Absent"];
+    let mut files = Vec::new();
+    sources(&root().join("roles/storekeeper/src"), &mut files);
+    let is_test = |path: &Path| path.iter().any(|part| part == "tests" || part == "tests.rs");
+    files.retain(|(path, _)| !is_test(path));
+    for (words, folder) in [(calls, "disk"), (orders, "recovery")] {
+        // The other layers only carry orders out.
+        let is_searched = |path: &Path| words == calls || path.iter().any(|part| part == folder);
+        for word in words {
+            let found =
+                files.iter().filter(|(path, text)| is_searched(path) && text.contains(word));
+            let found = Vec::from_iter(found.map(|(path, _)| path));
+            assert!(
+                matches!(found[..], [only] if only.ends_with("destruction.rs")),
+                "{word}: {found:?}"
+            );
+        }
+    }
+}
+
 #[test]
 fn every_metric_in_the_code_is_declared() {
     let declared: BTreeSet<&str> =

@@ -9,6 +9,7 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
 use ministry_types::migration::{EntriesPart, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
+use ministry_types::shadows::Shadow;
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, Attributes, ClientId, Incarnation, InodeId, MinistryId, NodeId, Timestamp,
@@ -296,6 +297,16 @@ impl Node for NodeService {
         let replica = self.replicas.get(ministry).ok_or("its minister has no replica")?;
         let minister = replica.await_minister().await.map_err(|refusal| refusal.to_string())?;
         Box::pin(minister.snapshot_task(task)).await
+    }
+
+    async fn shadows(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        file: InodeId,
+    ) -> Result<Vec<Shadow>, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        Box::pin(async { replica.await_minister().await?.shadows(file).await }).await
     }
 
     async fn checkup(

@@ -36,6 +36,7 @@
 //!   ([`serve::senders`]).
 //! - A change that has begun continues until every in-sync member has it, even if its sender is
 //!   gone, so that the members do not diverge. Meanwhile its bytes cannot be read.
+//! - No copy is destroyed on the word of one disk ([`disk::proof`]).
 //! - Each request gets a reply shortly after [`ANSWER_WITHIN`] at the latest, if only
 //!   [`ministry_wire::data::DataError::Waiting`]. The sender then repeats it. A read that the disk
 //!   has begun, a copy and a forwarded change would begin anew. So they send heartbeats instead,
@@ -82,8 +83,9 @@ use tokio::sync::watch;
 
 pub use disk::local::FatalHook;
 use disk::local::Local;
+pub use disk::proof::Registered;
 pub use ministry_roles_common::threads::Threads;
-pub use recovery::Departures;
+pub use recovery::{Departures, Registry};
 use recovery::{Recovery, leftovers, master_tasks, recount, scrub};
 use replication::view::ClusterView;
 use replication::{Replication, announcements, contacts};
@@ -112,6 +114,8 @@ pub struct Environment {
     pub clock: Arc<dyn Clock>,
     /// When the members that are not in sync have left their groups.
     pub departures: Departures,
+    /// What the ministries have logged about files.
+    pub registry: Registry,
 }
 
 impl Storekeeper {
@@ -150,7 +154,7 @@ impl Storekeeper {
     ) -> Storekeeper {
         // The node follows the cluster log, so a hint that the map is outdated is not needed.
         let router = DataRouter::new(Arc::clone(&streams), map.clone(), Arc::default());
-        let Environment { recovery: settings, clock, departures, .. } = environment;
+        let Environment { recovery: settings, clock, departures, registry, .. } = environment;
         let tasks = Tasks::default();
         let view = ClusterView::new(me, Incarnation(streams.incarnation()), map);
         let replication = Replication::new(tasks.clone(), view, local, streams);
@@ -159,6 +163,7 @@ impl Storekeeper {
             Arc::clone(&replication),
             settings.copy_mib_per_second,
             departures,
+            registry,
         );
         let serving = Serving::new(tasks.clone(), Arc::clone(&recovery), router, memory);
         // Shown before the first write waits.

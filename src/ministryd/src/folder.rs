@@ -27,6 +27,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use ministry_roles::Founding;
+use ministry_storage::chunk_store::read_cluster;
 use ministry_storage::marker::MARKER_FILE;
 use ministry_storage::{FolderError, FolderLock, Marker};
 use ministry_transport::{Identity, Role};
@@ -37,7 +38,7 @@ use ministry_types::settings::{
 };
 use ministry_types::small_file;
 use ministry_types::text::PathText;
-use ministry_types::{Address, NodeId, StoresId};
+use ministry_types::{Address, ClusterId, NodeId, StoresId};
 
 use crate::failure::Failure;
 use crate::settings;
@@ -100,6 +101,7 @@ pub fn inspect(path: &Path) -> Result<Inspected, Failure> {
         marker.level.check(max_level).map_err(Failure::folder)?;
     }
     check_stores(path)?;
+    check_file_data(path, identity.peer().cluster)?;
     Ok(Inspected { identity, node, is_new })
 }
 
@@ -284,6 +286,17 @@ fn check_stores(path: &Path) -> Result<(), Failure> {
         Err(Failure::folder(anyhow!(
             "the folder '{store}' in {} is missing or empty, so this node would deny writes that it \
              acknowledged: mount its disk if that is missing; otherwise {JOIN_ANEW}",
+            path.text()
+        )))
+    })
+}
+
+fn check_file_data(path: &Path, cluster: ClusterId) -> Result<(), Failure> {
+    let other = read_cluster(&path.join("chunks")).filter(|named| *named != cluster);
+    other.map_or(Ok(()), |other| {
+        Err(Failure::folder(anyhow!(
+            "the folder 'chunks' in {} belongs to cluster {other}, and this node to cluster \
+             {cluster}: mount the disk of this node there; if that is lost, {JOIN_ANEW}",
             path.text()
         )))
     })

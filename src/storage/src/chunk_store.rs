@@ -11,6 +11,7 @@
 //! spoiled/<inode>.<block>.<time>     intact blocks that were replaced, for a week
 //! intents                            regions whose checksums may be outdated (see that module)
 //! tombstones                         inodes that were purged last
+//! cluster                            the cluster that the store belongs to
 //! processes                          the processes that have opened the store
 //! generations                        how far they have come, and those of other nodes
 //! dirty, disputed, present           lists of regions for the next process
@@ -47,6 +48,7 @@
 
 mod block_files;
 mod checksums;
+mod cluster_name;
 mod damage;
 mod folders;
 mod generations;
@@ -73,6 +75,7 @@ mod tombstones;
 
 pub use block_files::{DamagedBlock, Placeholder};
 pub use checksums::is_zero;
+pub use cluster_name::read_cluster;
 pub use damage::find_damage;
 pub use generations::read_history;
 pub use region_lists::RegionList;

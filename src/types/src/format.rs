@@ -100,6 +100,9 @@ impl FeatureLevel {
     /// The events of the change feed name their client and user.
     pub const AUTHORS: FeatureLevel = FeatureLevel(3);
 
+    /// A store of file data names its cluster.
+    pub const STORE_NAMES_CLUSTER: FeatureLevel = FeatureLevel(4);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

@@ -70,12 +70,18 @@ impl InodeId {
     pub fn file(self) -> InodeId {
         if self.is_shadow() { InodeId(self.0 & BELOW_SLOT) } else { self }
     }
+
+    /// Returns the number under which the shadow of this file in a slot is stored.
+    #[must_use]
+    pub fn shadow(self, slot: u16) -> InodeId {
+        InodeId(with_slot(self.0, slot))
+    }
 }
 
 impl ObjectId {
     /// Returns its part of a shadow, which is always in the same placement group.
     #[must_use]
     pub fn shadow(self, slot: u16) -> ObjectId {
-        ObjectId { inode: InodeId(with_slot(self.inode.0, slot)), ..self }
+        ObjectId { inode: self.inode.shadow(slot), ..self }
     }
 }

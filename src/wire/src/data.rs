@@ -19,7 +19,7 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use ministry_types::capabilities::Capability;
-use ministry_types::format::{WIRE_VERSION_MIN, WIRE_VERSION_OF_LEVEL_3};
+use ministry_types::format::{WIRE_VERSION_MIN, WIRE_VERSION_OF_LEVEL_3, WIRE_VERSION_OF_LEVEL_4};
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX, DATA_STREAMS_PER_PEER};
 use ministry_types::shadows::Shadow;
 use ministry_types::stores::Replica;
@@ -451,6 +451,8 @@ pub enum Mend {
     /// The replicas differ in these bytes without a majority. The member remembers that, because it may become master.
     /// `None`: they no longer do.
     Dispute(Option<Range<u64>>),
+    /// The member has a tombstone of this file, which exists. It drops all its tombstones. Since wire version 33.
+    ForgetRemovals,
 }
 
 /// One range of a [`DataAction::WriteList`].
@@ -611,6 +613,7 @@ impl DataAction {
     /// Returns the first wire version that has the action.
     pub fn wire_version(&self) -> u32 {
         match self {
+            DataAction::Mend(Mend::ForgetRemovals) => WIRE_VERSION_OF_LEVEL_4,
             DataAction::Examine
             | DataAction::Dirty(_)
             | DataAction::ClosedBy

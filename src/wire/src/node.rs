@@ -15,6 +15,7 @@ use ministry_types::limits::{CHANGES_STALLED_AFTER, QUORUM_LOST_AFTER};
 use ministry_types::load::NodeLoad;
 use ministry_types::migration::{EntriesPart, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
+use ministry_types::shadows::Shadow;
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, Attributes, ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition,
@@ -455,4 +456,6 @@ pub trait Node {
     async fn copy_entries(target: MinistryId, part: EntriesPart) -> Result<(), Refusal>;
     /// From the president to a minister. The error says what the ministry waits for. Since wire version 32.
     async fn snapshot_task(ministry: MinistryId, task: SnapshotTask) -> Result<(), String>;
+    /// From a master of file data to a minister: returns the shadows of a file. Since wire version 33.
+    async fn shadows(ministry: MinistryId, file: InodeId) -> Result<Vec<Shadow>, Refusal>;
 }

@@ -1,11 +1,14 @@
-//! Reads for `ministryctl check`. They see all that is logged, and recall no lease.
+//! Reads for `ministryctl check` and for repairs of file data. They see all that is logged, and recall no lease.
 
 use std::sync::Arc;
 
+use ministry_types::InodeId;
 use ministry_types::check::{Probe, Probed, ScanPage, ScanRequest};
+use ministry_types::shadows::Shadow;
 use ministry_wire::minister::Refusal;
 
 use super::Minister;
+use super::state::leases::busy;
 
 impl Minister {
     /// Verifies a page of inodes.
@@ -19,5 +22,12 @@ impl Minister {
     pub async fn probe(&self, probes: Vec<Probe>) -> Result<Vec<Probed>, Refusal> {
         self.linearize().await?;
         self.scan(move |namespace, state| namespace.probe(state, &probes)).await
+    }
+
+    /// Returns the shadows of a file.
+    pub async fn shadows(&self, file: InodeId) -> Result<Vec<Shadow>, Refusal> {
+        self.linearize().await?;
+        let namespace = self.member.machine.namespace();
+        self.read_served(file, |state| namespace.shadows(state, file))?.here().ok_or_else(busy)
     }
 }

@@ -9,6 +9,7 @@
 //! After a fatal error of the chunk store, no request gets a reply. The hook ends the process, and
 //! a restart finds out what is on the disk.
 
+mod destruction;
 pub mod handover;
 mod replica;
 mod shadows;
@@ -40,6 +41,7 @@ use ministry_wire::node::UnsyncedGroups;
 use super::damage::Damage;
 use super::disk_health::DiskHealth;
 use super::permits::Permits;
+use super::proof::Proof;
 use super::task_calls;
 
 /// Called with the reason when the node's disk can no longer be trusted.
@@ -84,6 +86,8 @@ pub struct Local {
     syncs: Arc<Permits>,
     /// Held during the scan of a folder, so that those who wait for the index block no threads.
     scanning: tokio::sync::Mutex<()>,
+    /// Set when the tombstones of a foreign store have been dropped.
+    distrusted: tokio::sync::OnceCell<()>,
     pub health: Arc<DiskHealth>,
     pub damage: Arc<Damage>,
     clock: Arc<dyn Clock>,
@@ -117,6 +121,7 @@ impl Local {
             reads: Permits::with_share(sizing.disk_depth, sizing.disk_depth / 2),
             syncs: Permits::new(SYNC_THREADS),
             scanning: Default::default(),
+            distrusted: Default::default(),
             health: DiskHealth::new(limits),
             clock,
             fatal,
@@ -209,9 +214,8 @@ impl Local {
                 Ok(DataOutcome::Written { allocated_bytes })
             }
             DataAction::Purge | DataAction::PurgeList { .. } => {
-                let all: Vec<_> =
-                    request.inodes().map(|inode| ObjectId { inode, ..object }).collect();
-                self.run(&self.syncs, Some(inode), move |store| store.purge_all(&all)).await?;
+                let others = Vec::from_iter(request.inodes().skip(1));
+                self.purge(Proof::of_order(request), &others).await?;
                 Ok(DataOutcome::Done)
             }
             DataAction::Space { offset, length, chunk, chunk_bytes, change } => {
@@ -249,7 +253,7 @@ impl Local {
                 self.change_for_snapshot(request, action.clone(), payload.clone()).await
             }
             DataAction::Mend(step) => {
-                self.mend(object, step.clone()).await.map(|()| DataOutcome::Done)
+                self.mend(request, step.clone()).await.map(|()| DataOutcome::Done)
             }
             DataAction::Read { .. }
             | DataAction::Examine
@@ -366,7 +370,7 @@ impl Local {
     ) -> Result<Digested, DataError> {
         let (object, truncates) = (request.object(), request.truncates.clone());
         let permits = if truncates.is_empty() { &self.work } else { &self.syncs };
-        let damage = Arc::clone(&self.damage);
+        let (damage, order) = (Arc::clone(&self.damage), Proof::of_order(request));
         let compare = move |store: &ChunkStore| {
             let is_returning =
                 matches!(align, Some(Alignment::Exactly(_) | Alignment::Absent)) && !is_in_sync;
@@ -376,8 +380,8 @@ impl Local {
                 if store.is_on_disk(object)? {
                     damage.note(object);
                 }
-                store.reset(object)?;
-                store.adopt(object, 0)?;
+                destruction::reset(store, order)?;
+                destruction::set_sequence(store, order, 0)?;
             }
             truncate(store, object, &truncates)?;
             let found = store.describe(object)?;
@@ -391,13 +395,13 @@ impl Local {
             if is_returning && align == Some(Alignment::Absent) && found.is_some() {
                 // Its file may have been removed before the master joined the group. No purge comes then.
                 before_align();
-                store.discard(object)?;
+                destruction::discard(store, order)?;
             } else if known != wanted {
                 if found.is_some() {
                     // Before the sequence changes, so that a repeated request has the same reply.
                     before_align();
                 }
-                store.adopt(object, wanted)?;
+                destruction::set_sequence(store, order, wanted)?;
             }
             digested(store, &damage, object, offset..offset + u64::from(blocks) * BLOCK)
         };
@@ -423,11 +427,6 @@ impl Local {
         };
         let allocated_bytes = self.run(&self.work, Some(request.inode), allocated).await?;
         Ok(DataOutcome::Written { allocated_bytes })
-    }
-
-    /// Removes an object permanently.
-    pub async fn purge(&self, object: ObjectId) -> Result<(), DataError> {
-        self.run(&self.syncs, Some(object.inode), move |store| store.purge(object)).await
     }
 
     /// Makes a hole of whole blocks.
@@ -552,11 +551,6 @@ impl Local {
     /// Returns the number of folders with objects.
     pub async fn folders(&self) -> Result<u64, DataError> {
         self.run(&self.work, None, ChunkStore::folders).await
-    }
-
-    /// Removes the files of an object.
-    pub async fn discard(&self, object: ObjectId) -> Result<(), DataError> {
-        self.run(&self.work, Some(object.inode), move |store| store.discard(object)).await
     }
 
     /// Makes everything durable.

@@ -10,7 +10,7 @@ use ministry_storage::{DAMAGED_DIGEST, Digest};
 use ministry_transport::data_stream::{ANSWER_WITHIN, DataStreamError};
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::stores::Replica;
-use ministry_types::{Epoch, NodeId, ObjectId, PgId, mutant};
+use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark, mutant};
 use ministry_wire::data::{
     Alignment, DataAction, DataError, DataOutcome, DataRequest, Forwarded, Mend, checksums,
 };
@@ -18,6 +18,7 @@ use ministry_wire::data::{
 use super::Recovery;
 use super::failure::Failure;
 use crate::disk::local::{ALL_BYTES, Digested};
+use crate::disk::proof::{Proof, Registered};
 use crate::replication::Replication;
 use crate::replication::forwarding::{Delivery, deliver};
 use crate::replication::loans::lend;
@@ -132,6 +133,15 @@ pub(super) fn digests_in(payload: &[u8]) -> (Vec<Digest>, BTreeSet<usize>) {
     (digests, tied)
 }
 
+/// Returns the content of a reply to [`DataAction::Examine`].
+pub(super) fn examined(reply: Reply) -> Result<Option<Replica>, Failure> {
+    match reply {
+        Some((DataOutcome::Examined(replica), _)) => Ok(Some(replica)),
+        Some((other, _)) => Err(Failure::unexpected(&other)),
+        None => Ok(None),
+    }
+}
+
 /// The digests of a region at one node.
 #[derive(Debug)]
 pub(super) struct Ballot {
@@ -173,7 +183,11 @@ impl Copies<'_> {
 
     /// Asks a node something that changes nothing.
     async fn ask(&self, node: NodeId, action: DataAction) -> Result<Reply, Failure> {
-        let (replication, request) = (&self.recovery.replication, self.request(action));
+        self.send(node, self.request(action)).await
+    }
+
+    async fn send(&self, node: NodeId, request: DataRequest) -> Result<Reply, Failure> {
+        let replication = &self.recovery.replication;
         let local = &replication.local;
         let reply = match request.action {
             _ if node != self.me() => ask(replication, self.since, node, request).await,
@@ -216,23 +230,74 @@ impl Copies<'_> {
         self.change(node, DataAction::Mend(step), Bytes::new()).await
     }
 
+    /// Sends a [`DataAction::Compare`] for its effect on the truncations of a node.
+    pub(super) async fn align(
+        &self,
+        node: NodeId,
+        action: DataAction,
+        marks: &[TruncateMark],
+    ) -> Result<(), Failure> {
+        let request = DataRequest { truncates: marks.to_vec(), ..self.request(action) };
+        self.send(node, request).await.map(drop)
+    }
+
+    /// Makes a node apply these marks of the ministry.
+    pub(super) async fn truncate(
+        &self,
+        node: NodeId,
+        marks: &[TruncateMark],
+    ) -> Result<(), Failure> {
+        self.align(node, DataAction::Compare { offset: 0, blocks: 0, align: None }, marks).await
+    }
+
+    /// Returns what a node has. `None`: it has left, or its release does not tell.
+    pub(super) async fn examine(&self, node: NodeId) -> Result<Option<Replica>, Failure> {
+        examined(self.ask(node, DataAction::Examine).await?)
+    }
+
     /// Returns what this node and these others have, as far as they answer. This node is the first.
     pub(super) async fn survey(
         &self,
         others: &[NodeId],
     ) -> Result<Vec<(NodeId, Replica)>, Failure> {
         let nodes = std::iter::once(self.me()).chain(others.iter().copied());
-        let asked = nodes.map(async |node| (node, self.ask(node, DataAction::Examine).await));
+        let asked = nodes.map(async |node| (node, self.examine(node).await));
         let mut found = Vec::new();
         for (node, reply) in join_all(asked).await {
             match reply? {
-                Some((DataOutcome::Examined(Replica::Purged), _)) => return Err(Failure::Removed),
-                Some((DataOutcome::Examined(replica), _)) => found.push((node, replica)),
-                Some((other, _)) => return Err(Failure::unexpected(&other)),
-                None => {}
+                Some(Replica::Purged) => return Err(Failure::Removed),
+                replica => found.extend(replica.map(|replica| (node, replica))),
             }
         }
         Ok(found)
+    }
+
+    pub(super) async fn survey_in_sync(&self) -> Result<Vec<(NodeId, Replica)>, Failure> {
+        self.survey(&self.recovery.replication.view.in_sync_slaves(self.pg(), self.since)).await
+    }
+
+    /// Returns a proof against the copy of a node, if two in-sync members among `found` have one that `denies` it. If the
+    /// node is away, both must have been in sync ever since. Otherwise one of them can have its copy from the other.
+    pub(super) fn witnessed(
+        &self,
+        node: NodeId,
+        found: &[(NodeId, Replica)],
+        denies: impl Fn(Replica) -> bool,
+    ) -> Option<Proof> {
+        let map = self.recovery.replication.view.map();
+        let absence = map.pgs.get(self.pg())?.away.get(&node);
+        let counts = |(other, copy): &&(NodeId, Replica)| {
+            *other != node && denies(*copy) && absence.is_none_or(|of| of.witnesses.contains(other))
+        };
+        Proof::of_members(self.object, found.iter().filter(counts).map(|(other, _)| *other))
+    }
+
+    /// Returns what the ministry has logged about the object.
+    pub(super) async fn registered(&self) -> Result<Registered, Failure> {
+        let logged = (self.recovery.registry)(self.object.inode).await;
+        logged.ok_or_else(|| {
+            Failure::Failed("its ministry must decide, but does not answer".to_owned())
+        })
     }
 
     /// Returns the digests of a region at these nodes. Leaves out those that leave the in-sync set meanwhile, because they

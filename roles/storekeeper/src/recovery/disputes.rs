@@ -85,6 +85,15 @@ impl Disputes {
         files.into_iter().take(NAMED_FILES_MAX).collect()
     }
 
+    /// Returns the disputed shadows of these objects.
+    pub(super) fn shadows_of(&self, objects: &[ObjectId]) -> Vec<ObjectId> {
+        let live = BTreeSet::from_iter(objects);
+        let is_wanted = |of: &ObjectId| {
+            of.inode.is_shadow() && live.contains(&ObjectId { inode: of.inode.file(), ..*of })
+        };
+        self.0.lock().keys().copied().filter(is_wanted).collect()
+    }
+
     /// Returns the list to store. Forgets removed files, and groups that this node has left.
     pub(super) fn list(&self, replication: &Replication) -> UncertainRegions {
         let Replication { view, local, loans, .. } = replication;

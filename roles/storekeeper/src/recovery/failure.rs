@@ -3,6 +3,8 @@
 use ministry_types::NodeId;
 use ministry_wire::data::{DataError, DataOutcome};
 
+use crate::disk::proof::Proof;
+
 /// See the module.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum Failure {
@@ -12,7 +14,7 @@ pub(super) enum Failure {
     /// The disk of a member is full.
     #[error("no space left on a storage node")]
     NoSpace,
-    /// A member knows that the file was removed.
+    /// A member has a tombstone of the file.
     #[error("the file was removed")]
     Removed,
     /// A node cannot use its files of the object, for this reason.
@@ -21,6 +23,9 @@ pub(super) enum Failure {
     /// A node differs from a majority in its data and its truncations, so it needs a whole new copy.
     #[error("node {} has other truncations than the majority", .0.node.short())]
     Outvoted(Victim),
+    /// The in-sync members differ in their data and their truncations, and no two agree.
+    #[error("the replicas have different truncations")]
+    Unaligned,
     /// The reason.
     #[error("{0}")]
     Failed(String),
@@ -32,6 +37,7 @@ pub(super) struct Victim {
     pub node: NodeId,
     /// Its disk is to blame.
     pub is_damage: bool,
+    pub proof: Proof,
 }
 
 impl Failure {

@@ -18,6 +18,7 @@ use ministry_types::{ObjectId, PgId};
 use tokio::time::Instant;
 
 use crate::disk::local::{ALL_INODES, PAGE_OBJECTS};
+use crate::disk::proof::Proof;
 use crate::replication::Replication;
 use crate::replication::range_locks::Claim;
 
@@ -97,11 +98,8 @@ async fn remove(
 ) -> Result<bool, ministry_wire::data::DataError> {
     let mut place = replication.ranges.enter(object, Claim::of_everything())?;
     place.granted().await;
-    let map = replication.view.map();
-    let group = map.pgs.get(map.pools.group_of(object));
-    if group.is_none_or(|group| group.members.contains(&replication.view.me)) {
-        return Ok(false);
-    }
-    replication.local.discard(object).await?;
+    let view = &replication.view;
+    let Some(proof) = Proof::of_departure(object, &view.map(), view.me) else { return Ok(false) };
+    replication.local.discard(proof).await?;
     Ok(true)
 }

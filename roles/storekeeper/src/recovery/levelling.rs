@@ -16,13 +16,13 @@
 //! makes them before it changes or reads anything. So a member may be behind the master. It must
 //! never be ahead of its data, or it would keep bytes that others have truncated:
 //! - Interrupted changes: the members first make the truncations that these changes had with them.
-//!   A member that knows newer ones has nothing that was written after them, and steps back.
 //! - A member that is not in sync gets the master's sequence once, before anything is compared.
+//! - A member that is ahead of the master gets no block until [`super::sequences`] has ended that.
 //!
 //! # Failure modes
 //!
 //! A master that has joined the group later may not know that a file was removed, and accept a late write. A member that knows it says
-//! so, also if it is not in sync, and the master removes the file everywhere.
+//! so, also if it is not in sync, and the master removes the file everywhere if [`super::removals`] confirms that.
 //!
 //! An in-sync member that cannot use an object is refilled ([`super::refill`]).
 
@@ -34,7 +34,7 @@ use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use ministry_types::stores::Replica;
 use ministry_types::{Epoch, NodeId, ObjectId, PgId, mutant};
-use ministry_wire::data::{DataAction, DataError, Unfinished};
+use ministry_wire::data::{DataError, Unfinished};
 use parking_lot::Mutex;
 
 use super::copies::{self, Copies};
@@ -44,8 +44,9 @@ use super::purpose::{Gap, Purpose};
 use super::transfer::{Check, Copied, Region, Transfer};
 use super::vote::{self, Findings, Voted, Voters};
 use super::walk::{Walk, earlier};
-use super::{Recovery, refill};
+use super::{Recovery, destruction, refill, removals, sequences};
 use crate::disk::local::{ALL_BYTES, Local};
+use crate::disk::proof::Proof;
 use crate::replication::Replication;
 use crate::replication::loans::round_trip;
 use crate::replication::progress::Progress;
@@ -59,6 +60,10 @@ const QUEUE_PAUSE: Duration = Duration::from_millis(5);
 const WITNESS_ROUND_TRIPS: u32 = 4;
 /// Refills of one object after which its levelling fails.
 const REFILLS_MAX: usize = 2;
+/// The same for alignments of its truncations. Each ends one difference, and a read can make a new one.
+const ALIGNMENTS_MAX: usize = 4;
+/// The same for attempts at one region. Each repairs at least one of its blocks, or ends one difference.
+const ATTEMPTS_MAX: usize = 512;
 
 /// An object that a master makes equal at other members.
 pub(super) struct Levelling<'a> {
@@ -109,9 +114,14 @@ impl<'a> Levelling<'a> {
         members: impl Fn() -> Vec<NodeId>,
         mut reached: impl FnMut(u64),
     ) -> Result<u64, Failure> {
-        let mut refills = 0;
+        let (mut refills, mut alignments) = (0, 0);
         loop {
             let outvoted = match self.walk(ranges, &members, &mut reached).await {
+                Err(Failure::Unaligned) if alignments < ALIGNMENTS_MAX => {
+                    alignments += 1;
+                    Box::pin(self.align()).await?;
+                    continue;
+                }
                 Err(Failure::Outvoted(victim)) if refills < REFILLS_MAX => Some(victim),
                 Err(Failure::Unusable(node, DataError::Damaged { .. }))
                     if refills < REFILLS_MAX && self.copies().is_in_sync(node) =>
@@ -134,8 +144,17 @@ impl<'a> Levelling<'a> {
     pub(super) async fn refill(&self, outvoted: Option<Victim>) -> Result<(), Failure> {
         let _place = self.lock(Claim::of_everything()).await?;
         match self.refill_locked(outvoted).await {
-            Err(Failure::Removed) => self.remove_everywhere().await,
+            Err(Failure::Removed) => self.remove_everywhere().await.map(drop),
             result => result.map(drop),
+        }
+    }
+
+    async fn align(&self) -> Result<(), Failure> {
+        let _place = self.lock(Claim::of_everything()).await?;
+        match sequences::align(self.copies()).await {
+            // The next walk finds that again.
+            Err(Failure::Removed) => Ok(()),
+            result => result,
         }
     }
 
@@ -324,8 +343,11 @@ impl<'a> Levelling<'a> {
             _ => None,
         };
         let number = change.as_ref().map_or(0, |change| change.number());
-        let mut repaired = 0;
+        let (mut repaired, mut attempts) = (0, 0..ATTEMPTS_MAX);
         let result = loop {
+            attempts
+                .next()
+                .ok_or_else(|| Failure::Failed("its repairs have no effect".to_owned()))?;
             match self.attempt(self.transfer(&bytes, members, number), last).await {
                 Ok(Copied::All(region)) => {
                     break Some(Region { copied: repaired + region.copied, ..region });
@@ -333,10 +355,8 @@ impl<'a> Levelling<'a> {
                 Ok(Copied::Removed) => break None,
                 Ok(Copied::Again(more)) => repaired += more,
                 Ok(Copied::Contradicted) => unreachable!("a vote has followed"),
-                Err(Failure::Removed) => {
-                    self.remove_everywhere().await?;
-                    break None;
-                }
+                Err(Failure::Removed) if Box::pin(self.remove_everywhere()).await? => break None,
+                Err(Failure::Removed) => {}
                 Err(failure) => return Err(failure),
             }
         };
@@ -346,20 +366,21 @@ impl<'a> Levelling<'a> {
         Ok(result)
     }
 
-    /// Removes the object at all members, also at those that are not being compared.
-    async fn remove_everywhere(&self) -> Result<(), Failure> {
+    /// Removes the object at all members, also at those that are not being compared. `false`: the tombstone was false.
+    async fn remove_everywhere(&self) -> Result<bool, Failure> {
+        let Some(proof) = removals::prove(self.copies()).await? else { return Ok(false) };
         let Replication { view, local, groups, changes, .. } = &*self.recovery.replication;
         let (since, object, pg) = (self.since, self.object, self.pg());
         let removal = Unfinished { inode: object.inode, start: 0, end: 0, truncates: Vec::new() };
         let change = changes.order(pg, vec![removal], view.standing(pg));
-        local.purge(object).await?;
+        local.purge(proof, &[]).await?;
         let (transfer, mut have) = (self.transfer(&ALL_BYTES, &[], change.number()), Vec::new());
         for node in groups.slaves_for_levelling(pg, since) {
-            let answer = transfer.send(node, DataAction::Purge, Bytes::new()).await?;
+            let answer = transfer.send(node, destruction::purge(proof), Bytes::new()).await?;
             have.extend(answer.map(|_| node));
         }
         change.complete(groups.is_missed(pg, &have), view.standing(pg));
-        Ok(())
+        Ok(true)
     }
 
     /// Makes one attempt for a region.
@@ -368,12 +389,23 @@ impl<'a> Levelling<'a> {
             Purpose::Interrupted { .. } => return transfer.copy(last, Check::Except(&[])).await,
             Purpose::CatchUp(_) => return self.copy_verified(transfer, last).await,
             Purpose::Scrub(preferred) => Voters::InSync(*preferred),
+            Purpose::Agreement => Voters::InSync(None),
             Purpose::Restart(_) | Purpose::Refill => Voters::Restarted,
         };
         if transfer.bytes.is_empty() {
             let mut end = self.refill_locked(None).await?;
-            if voters == Voters::Restarted && self.has_lost_its_truncations().await? {
-                end = self.refill_locked(Some(self.excused_master())).await?;
+            if voters == Voters::Restarted
+                && let Some(proof) = self.has_lost_its_truncations().await?
+            {
+                end = self.refill_locked(Some(self.excused_master(proof))).await?;
+            }
+            // Equal blocks are not enough: the sequence of a shadow tells which snapshots it serves.
+            if matches!(self.purpose, Purpose::Agreement) {
+                let before = self.local().examine(self.object).await?;
+                sequences::align(self.copies()).await?;
+                if self.local().examine(self.object).await? != before {
+                    self.findings.lock().repaired.insert(self.copies().me());
+                }
             }
             return Ok(Copied::All(Region { end, round_trips: 1, ..Region::default() }));
         }
@@ -385,22 +417,22 @@ impl<'a> Levelling<'a> {
         Ok(Copied::All(Region { next, round_trips: 1, copied: 0, ..*last }))
     }
 
-    fn excused_master(&self) -> Victim {
-        Victim { node: self.copies().me(), is_damage: false }
+    fn excused_master(&self, proof: Proof) -> Victim {
+        Victim { node: self.copies().me(), is_damage: false, proof }
     }
 
-    /// Returns whether only other members have truncated the object. Recovery gives a new object without a header the
+    /// Returns a proof if only other members have truncated the object. Recovery gives a new object without a header the
     /// sequence 0, and a request would then make its first truncation again.
-    async fn has_lost_its_truncations(&self) -> Result<bool, Failure> {
+    async fn has_lost_its_truncations(&self) -> Result<Option<Proof>, Failure> {
         let copies = self.copies();
-        let is_new = |found: &[(NodeId, Replica)]| {
-            matches!(found[0].1, Replica::Usable { sequence: 0, has_data: true, .. })
-        };
-        if !is_new(&copies.survey(&[]).await?) || mutant!("recovered-header-is-believed") {
-            return Ok(false);
+        let mine = copies.survey(&[]).await?[0].1;
+        let is_new = matches!(mine, Replica::Usable { sequence: 0, has_data: true, .. });
+        if !is_new || mutant!("recovered-header-is-believed") {
+            return Ok(None);
         }
         let voters = self.voters.lock().clone();
-        Ok(copies.survey(&voters).await?.iter().any(|(_, replica)| replica.sequence() > Some(0)))
+        let mut found = copies.survey(&voters).await?.into_iter();
+        Ok(found.find_map(|(_, other)| Proof::of_lost_header(self.object, mine, other)))
     }
 
     async fn vote(
@@ -425,12 +457,12 @@ impl<'a> Levelling<'a> {
         }
         let jury = self.jury();
         if transfer.bytes.is_empty() {
-            // The member would remove its copy of an object that the master has lost.
+            // The master may have lost the object.
             let is_absent = self.local().examine(self.object).await? == Replica::Absent;
             if is_absent {
                 self.refill_locked(None).await?;
-            } else if self.is_behind(&jury).await? {
-                self.refill_locked(Some(self.excused_master())).await?;
+            } else if let Some(proof) = self.is_behind(&jury).await? {
+                self.refill_locked(Some(self.excused_master(proof))).await?;
             }
             let mut copied = transfer.copy(last, Check::Except(&[])).await?;
             if let Copied::All(region) = &mut copied {
@@ -484,14 +516,16 @@ impl<'a> Levelling<'a> {
         }
     }
 
-    /// Returns whether all of these members have made a truncation that the master has not. `false` without any.
-    async fn is_behind(&self, members: &[NodeId]) -> Result<bool, Failure> {
+    /// Returns a proof if all of these members have made a truncation that the master has not.
+    async fn is_behind(&self, members: &[NodeId]) -> Result<Option<Proof>, Failure> {
         if members.is_empty() {
-            return Ok(false);
+            return Ok(None);
         }
         let found = self.copies().survey(members).await?;
         let is_ahead =
             |(_, replica): &&(NodeId, Replica)| replica.sequence() > found[0].1.sequence();
-        Ok(found.iter().filter(is_ahead).count() == members.len())
+        let ahead = Vec::from_iter(found.iter().filter(is_ahead).map(|(node, _)| *node));
+        let are_all = ahead.len() == members.len();
+        Ok(Proof::of_members(self.object, ahead).filter(|_| are_all))
     }
 }

@@ -25,7 +25,8 @@ pub(super) async fn announce(copies: Copies<'_>, sources: &[NodeId]) -> Result<(
     let left = departures.max().flatten();
     let is_announced = || Some(view.map().verifier(pg)) >= left;
     if is_announced()
-        || sources.iter().any(|node| copies.is_in_sync(*node))
+        || !view.in_sync_slaves(pg, copies.since).is_empty()
+        || sources.contains(&view.me)
         || !may_lack_writes(copies, sources).await?
         || mutant!("repair-hides-a-lost-write")
     {

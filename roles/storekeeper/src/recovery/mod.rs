@@ -8,6 +8,8 @@
 //!  presence: finds objects that a member has lost ─────────┘   ├─ repair: replaces a damaged block
 //!                                                              ├─ pacing: lets clients go first
 //!                                                              └─ walk: chooses the regions
+//!  destruction: the orders that need a proof
+//!  removals, sequences, stand_ins, agreement: look for that proof, and do without one otherwise
 //!  knowledge, review: find out where a member that has left may differ
 //!  disputes, recount: refuse to read what differs without a majority
 //!  losses: lets `fsync` fail if a repair may lose unsynced writes
@@ -16,8 +18,10 @@
 //!  leftovers: removes the objects of groups that this node has left
 //! ```
 
+pub mod agreement;
 pub mod catch_up;
 pub mod copies;
+pub mod destruction;
 mod disputes;
 mod failure;
 mod knowledge;
@@ -32,10 +36,13 @@ pub mod presence;
 mod purpose;
 pub mod recount;
 mod refill;
+mod removals;
 mod repair;
 mod restart;
 pub mod review;
 pub mod scrub;
+mod sequences;
+mod stand_ins;
 pub mod takeover;
 mod tenure;
 mod transfer;
@@ -45,13 +52,15 @@ mod walk;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::BoxFuture;
 use ministry_types::government::NodeCondition;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::stores::StoreHealth;
-use ministry_types::{Epoch, NodeId, PgId};
+use ministry_types::{Epoch, InodeId, NodeId, PgId};
 use tokio::sync::Semaphore;
 
 use super::disk::local::handover::Handover;
+use super::disk::proof::Registered;
 use super::replication::Replication;
 use super::tasks::Tasks;
 use disputes::Disputes;
@@ -64,6 +73,9 @@ use tenure::Tenures;
 /// Returns the epoch in which a member has left the in-sync set of a group.
 pub type Departures = Arc<dyn Fn(PgId, NodeId) -> Option<Epoch> + Send + Sync>;
 
+/// Returns what its ministry has logged about a file or a shadow, at some moment during the call. `None`: it does not answer.
+pub type Registry = Arc<dyn Fn(InodeId) -> BoxFuture<'static, Option<Registered>> + Send + Sync>;
+
 /// The state of the copies and scrubs of this node.
 pub(super) struct Recovery {
     tasks: Tasks,
@@ -74,6 +86,7 @@ pub(super) struct Recovery {
     refills: Refills,
     pub disputes: Disputes,
     departures: Departures,
+    registry: Registry,
     tenures: Tenures,
     /// Limits the bytes that are copied to other members at the same time.
     copying: Semaphore,
@@ -86,6 +99,7 @@ impl Recovery {
         replication: Arc<Replication>,
         copy_mib_per_second: u32,
         departures: Departures,
+        registry: Registry,
     ) -> Arc<Recovery> {
         Arc::new(Recovery {
             tasks,
@@ -95,6 +109,7 @@ impl Recovery {
             presence: Presence::default(),
             refills: Refills::default(),
             departures,
+            registry,
             tenures: Tenures::default(),
             pacing: Pacing::new(copy_mib_per_second),
             copying: Semaphore::new(pacing::FLIGHT_BYTES_MAX as usize),
@@ -111,6 +126,31 @@ impl Recovery {
             return in_sync;
         }
         self.last_to_leave(pg, |condition| condition == NodeCondition::Alive)
+    }
+
+    /// Returns the members that are away, unless two others have been in sync ever since.
+    fn unwitnessed(&self, pg: PgId) -> Vec<NodeId> {
+        let map = self.replication.view.map();
+        let away = map.pgs.get(pg).into_iter().flat_map(|group| &group.away);
+        away.filter(|(_, absence)| absence.witnesses.len() < 2).map(|(node, _)| *node).collect()
+    }
+
+    /// Returns those of them that are asked for an object which the master and its references lack ([`stand_ins`]): the ones
+    /// that are returning, and without a reference all that are alive.
+    fn stand_ins(&self, pg: PgId, since: Epoch) -> Vec<NodeId> {
+        let (Replication { view, groups, .. }, mut nodes) =
+            (&*self.replication, self.unwitnessed(pg));
+        if nodes.is_empty() {
+            return nodes;
+        }
+        let (map, references) = (view.map(), self.references(pg, since));
+        let is_alive =
+            |node| map.nodes.get(&node).is_some_and(|of| of.condition == NodeCondition::Alive);
+        let is_near = |node: &NodeId| {
+            groups.is_joining(pg, *node) || (references.is_empty() && is_alive(*node))
+        };
+        nodes.retain(|node| !references.contains(node) && is_near(node));
+        nodes
     }
 
     /// Returns the members that have left the in-sync set last, as far as their condition is wanted.

@@ -54,7 +54,7 @@ enum Part {
     InSync(Incarnation),
     /// It is being brought up to date, and only what it has missed is compared.
     Returning(Incarnation),
-    /// It was in sync last, and no other is now.
+    /// It has left, and no two members have been in sync since.
     Former,
 }
 
@@ -130,6 +130,13 @@ async fn agreed(
     if is_suspect { Err(on_demand::refill(recovery, since, object)) } else { Ok(window) }
 }
 
+/// Returns the other members from which the master can get an object that it lacks.
+fn holders(recovery: &Recovery, pg: PgId, since: Epoch) -> Vec<NodeId> {
+    let mut nodes = recovery.references(pg, since);
+    nodes.extend(recovery.stand_ins(pg, since));
+    nodes
+}
+
 /// Returns the nodes whose lists have not been compared yet.
 fn due(recovery: &Recovery, pg: PgId, window: &Window, members: &[NodeId]) -> Vec<(NodeId, Part)> {
     let Replication { view, groups, .. } = &*recovery.replication;
@@ -138,7 +145,7 @@ fn due(recovery: &Recovery, pg: PgId, window: &Window, members: &[NodeId]) -> Ve
     let part =
         |node| group.in_sync.get(&node).map_or(Part::Former, |process| Part::InSync(*process));
     let mut due: Vec<_> =
-        recovery.references(pg, window.since).into_iter().map(|node| (node, part(node))).collect();
+        holders(recovery, pg, window.since).into_iter().map(|node| (node, part(node))).collect();
     for node in members.iter().filter(|node| group.away.contains_key(node)) {
         if let Some(process) = groups.joining_process(pg, *node) {
             due.retain(|(other, _)| other != node);
@@ -172,7 +179,7 @@ async fn compare(
         due.iter().map(|(node, _)| list_all(replication, since, pg, *node, inodes.clone()));
     let lists = try_join_all(listed).await?;
     let after = BTreeSet::from_iter(mine().await?);
-    let references = recovery.references(pg, since);
+    let holders = holders(recovery, pg, since);
     let mut known = window.known.lock();
     let had_suspects = !known.suspects.is_empty();
     for ((node, part), theirs) in due.into_iter().zip(lists) {
@@ -184,7 +191,7 @@ async fn compare(
             Part::Returning(_) => known.lacking.extend(lacking.map(|inode| (node, *inode))),
             Part::Former => {}
         }
-        if references.contains(&node) {
+        if holders.contains(&node) {
             known.suspects.extend(theirs.difference(&after));
         }
         known.compared.insert(node, part);

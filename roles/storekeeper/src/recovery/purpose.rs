@@ -13,6 +13,8 @@ pub(super) enum Purpose {
     CatchUp(Gap),
     /// They are in sync, so each difference is damage. Without a majority, the copy of this node wins.
     Scrub(Option<NodeId>),
+    /// The same for a request, which waits ([`super::agreement`]).
+    Agreement,
     /// All were restarted. These members vote, and only the master is corrected ([`super::restart`]).
     Restart(Vec<NodeId>),
     /// Only whole objects are replaced.

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! A copy that is absent or unusable has no vote, so any usable one wins. A removal that one member knows of wins over
-//! all. The member stays in sync, and its copy is unusable until it is complete, also after a crash.
+//! A copy that is absent or unusable has no vote, so any usable one wins, unless its store is not the one that was in
+//! sync. The member stays in sync, and its copy is unusable until it is complete, also after a crash.
 //!
 //! # Failure modes
 //!
@@ -18,9 +18,11 @@ use ministry_wire::data::{DataAction, DataError, Mend};
 
 use super::copies::{Ballot, Copies};
 use super::failure::{Failure, Victim};
-use super::losses;
+use super::stand_ins::{self, Offered};
 use super::vote::Findings;
+use super::{destruction, losses, review};
 use crate::disk::local::NO_CHECKSUM;
+use crate::disk::proof::Proof;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -43,8 +45,16 @@ pub(super) async fn object(
     let others = recovery.references(pg, copies.since);
     let mut found = copies.survey(&others).await?;
     let is_outvoted = |node| outvoted.is_some_and(|victim| victim.node == node);
+    if found[0].1.sequence().is_none() || outvoted.is_some() {
+        found = without_other_stores(copies, found).await?;
+    }
+    let mut offered = Offered::default();
     if found.iter().all(|(_, replica)| replica.sequence().is_none()) {
-        found = without_a_usable_copy(copies, found).await?;
+        offered = stand_ins::offered(copies, &others).await?;
+        if offered.copies.is_empty() && stand_ins::unheard(copies, &others).is_empty() {
+            found = without_a_usable_copy(copies, found).await?;
+        }
+        found.extend(&offered.copies);
     }
     let mut sources: Vec<(NodeId, Replica)> = found
         .iter()
@@ -59,23 +69,24 @@ pub(super) async fn object(
     // After a loss of power, the master may lack what was not synced.
     let has_lost_writes = recovery.replication.view.map().verifier(pg) == copies.since;
     let is_interrupted = recovery.replication.changes.has_given_up_of(copies.object);
-    let victim = |(node, replica): &(NodeId, Replica)| match replica {
-        _ if is_outvoted(*node) => outvoted,
-        _ if !copies.is_in_sync(*node) => None,
-        Replica::Usable { .. } | Replica::Purged => None,
-        Replica::Absent
-            if !has_data || is_interrupted || mutant!("absent-replica-is-not-refilled") =>
-        {
-            None
-        }
-        Replica::Absent => {
-            let is_excused =
-                has_lost_writes && others.iter().all(|other| !copies.is_in_sync(*other));
-            Some(Victim { node: *node, is_damage: !is_excused })
-        }
-        Replica::Lost | Replica::Headerless | Replica::Unusable => {
-            Some(Victim { node: *node, is_damage: true })
-        }
+    let has_slave = others.iter().any(|other| copies.is_in_sync(*other));
+    // Of two members that lack the copy of a stand-in, at least one has never had it.
+    let is_excused = (has_lost_writes && !has_slave)
+        || (!offered.copies.is_empty() && (has_slave || offered.is_unfinished));
+    let victim = |&(node, replica): &(NodeId, Replica)| {
+        let is_damage = match replica {
+            _ if is_outvoted(node) => return outvoted,
+            _ if !copies.is_in_sync(node) => return None,
+            Replica::Usable { .. } | Replica::Purged => return None,
+            Replica::Absent
+                if !has_data || is_interrupted || mutant!("absent-replica-is-not-refilled") =>
+            {
+                return None;
+            }
+            Replica::Absent => !is_excused,
+            Replica::Lost | Replica::Headerless | Replica::Unusable => true,
+        };
+        Some(Victim { node, is_damage, proof: Proof::of_empty(copies.object, replica)? })
     };
     let victims: Vec<Victim> = found.iter().filter_map(victim).collect();
     let mut findings = Findings::default();
@@ -93,6 +104,23 @@ fn length(replica: Replica) -> Option<u64> {
         Replica::Usable { length, .. } => Some(length),
         _ => None,
     }
+}
+
+/// Leaves out the copies of members that have left, and have come back with another store.
+async fn without_other_stores(
+    copies: Copies<'_>,
+    found: Vec<(NodeId, Replica)>,
+) -> Result<Vec<(NodeId, Replica)>, Failure> {
+    let (replication, mut kept) = (&copies.recovery.replication, Vec::new());
+    for (node, replica) in found {
+        if copies.is_in_sync(node)
+            || replica.sequence().is_none()
+            || review::of(replication, copies.since, copies.pg(), node).await?.is_some()
+        {
+            kept.push((node, replica));
+        }
+    }
+    Ok(kept)
 }
 
 /// Accepts copies that only seem unusable, and returns the new state. A loss of power can leave files of earlier releases
@@ -120,8 +148,10 @@ async fn without_a_usable_copy(
         found.iter().filter(|(node, replica)| copies.is_in_sync(*node) && is_accepted(*replica));
     let mut has_changed = false;
     for (node, replica) in accepted {
-        if *replica == Replica::Lost {
-            copies.mend(*node, Mend::Reset { is_damage: false }).await?;
+        if let Some(proof) = Proof::of_empty(copies.object, *replica)
+            && *replica == Replica::Lost
+        {
+            destruction::reset(copies, Victim { node: *node, is_damage: false, proof }).await?;
         }
         copies.mend(*node, Mend::Reinstate { sequence: 0 }).await?;
         has_changed = true;
@@ -143,10 +173,10 @@ async fn copy(
     };
     let sources: Vec<NodeId> = sources.iter().map(|(node, _)| *node).collect();
     losses::announce(copies, &sources).await?;
-    for Victim { node, is_damage } in victims {
+    for victim @ Victim { node, is_damage, .. } in victims {
         tracing::warn!(inode = %copies.object.inode, at = node.short(), from = source.short(), is_damage,
             "replacing a whole replica");
-        copies.mend(*node, Mend::Reset { is_damage: *is_damage }).await?;
+        destruction::reset(copies, *victim).await?;
     }
     let (mut next, mut copied) = (Some(0), 0);
     while let Some(start) = next.map(|next| next / BLOCK * BLOCK) {

@@ -7,6 +7,7 @@ use ministry_wire::data::{DataAction, DataError, DataOutcome, Returning};
 
 use super::copies::ask_of_group;
 use crate::replication::Replication;
+use crate::replication::missed::Missed;
 
 /// Returns where a member may differ from what it had when it left. `None`: anywhere, because it is new, or its store was
 /// replaced or has gone back in time.
@@ -43,7 +44,10 @@ pub(super) async fn was_closed(
 }
 
 /// Answers the question of a master where this node's data may differ.
-pub fn answer(replication: &Replication, pg: PgId) -> Result<(DataOutcome, Bytes), DataError> {
+pub async fn answer(
+    replication: &Replication,
+    pg: PgId,
+) -> Result<(DataOutcome, Bytes), DataError> {
     let (mut processes, left) = replication.local.history();
     let (view, history) = (&replication.view, replication.local.store_history());
     processes.retain(|process| history.is_current(*process, []));
@@ -51,15 +55,27 @@ pub fn answer(replication: &Replication, pg: PgId) -> Result<(DataOutcome, Bytes
     if absence.is_some_and(|process| !history.is_current(process, [])) {
         replication.local.damage.note_went_back();
     }
+    let is_known = |process| history.processes.iter().any(|(known, _)| *known == process);
+    if absence.is_some_and(|process| !history.is_current(process, []) && !is_known(process)) {
+        // They would refuse the writes of files that get these numbers later.
+        replication.local.distrust_tombstones().await?;
+    }
     let (mut regions, objects) = (left.clone(), replication.view.range(pg));
     regions.objects.retain(|(object, _)| objects.contains(*object));
     regions.objects.extend(replication.changes.doubts(pg, replication.view.standing(pg)));
     let encode = |returning: &Returning| {
         Bytes::from(postcard::to_stdvec(returning).expect("plain data always encodes"))
     };
-    let mut payload = encode(&Returning { processes, regions });
+    let mut answer = Returning { processes, regions };
+    let mut payload = encode(&answer);
     if payload.len() > DATA_FRAME_BYTES_MAX {
-        payload = encode(&Returning::default());
+        // With the processes, because a store without them loses its copies without a further proof.
+        let mut coarse = Missed::default();
+        let files = answer.regions.objects.drain(..).map(|(object, _)| object.inode.0);
+        coarse.add_spans(files.map(|file| file..file.saturating_add(1)));
+        coarse.add_spans(answer.regions.inodes.drain(..));
+        answer.regions.inodes = coarse.spans().to_vec();
+        payload = encode(&answer);
     }
     Ok((DataOutcome::Done, payload))
 }

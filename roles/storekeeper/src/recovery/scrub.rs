@@ -227,13 +227,14 @@ pub fn start_part(recovery: &Arc<Recovery>, part: ScrubPart) -> bool {
 
 async fn verify_part(recovery: Arc<Recovery>, part: ScrubPart) {
     let tally = &recovery.scrub.part;
-    let (objects, preferred) = match part {
+    let (mut objects, preferred) = match part {
         ScrubPart::Node(node) => {
             return tally.end(verify_groups_of(&recovery, node, 0, |_| ready(()), tally).await);
         }
         ScrubPart::Objects(objects) => (objects, None),
         ScrubPart::Prefer { node, objects } => (objects, Some(node)),
     };
+    objects.extend(recovery.disputes.shadows_of(&objects));
     let progress = Progress::begin();
     progress.expect(objects.len() as u64);
     let verified = |object| {

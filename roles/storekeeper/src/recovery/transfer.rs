@@ -13,6 +13,7 @@
 //! If an in-sync member has no space for a block that is a hole there, nobody was told that the block was written. It becomes
 //! a hole at all members.
 
+mod alignment;
 mod patch;
 
 use std::ops::Range;
@@ -23,7 +24,7 @@ use futures::future::join_all;
 use ministry_storage::{DAMAGED_DIGEST, Digest, HOLE_DIGEST};
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::{NodeId, mutant};
-use ministry_wire::data::{Alignment, DataAction, DataError, DataOutcome, DataRequest, Mend};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Mend};
 use tokio::time::Instant;
 
 use super::copies::{Ballot, Copies, digests_in};
@@ -31,6 +32,7 @@ use super::failure::Failure;
 use super::purpose::{Gap, Purpose};
 use super::repair::{self, Repair};
 use super::walk::earlier;
+use super::{destruction, removals};
 use crate::disk::local::{Blocks, Local, NO_CHECKSUM};
 use crate::replication::Replication;
 use crate::replication::forwarding::{Delivery, deliver};
@@ -63,7 +65,7 @@ pub(super) enum Copied {
     All(Region),
     /// The file was removed, now also at the members.
     Removed,
-    /// The master has repaired this many of its own bytes, or made holes. So the region must be
+    /// The master has repaired this many of its own bytes, or changed its copy in another way. So the region must be
     /// compared again.
     Again(u64),
     /// The witness has other blocks than the master.
@@ -200,9 +202,12 @@ impl Transfer<'_> {
         let mine = local.digests(object, bytes.clone(), truncates).await;
         let Some(mut mine) = mine.map_err(|error| Failure::at(replication.view.me, error))? else {
             // The file was removed. This node may know that from another of its placement groups.
-            local.purge(object).await?;
+            let Some(proof) = removals::prove(self.copies).await? else {
+                return Ok(Copied::Again(0));
+            };
+            local.purge(proof, &[]).await?;
             for node in members {
-                self.send(*node, DataAction::Purge, Bytes::new()).await?;
+                self.send(*node, destruction::purge(proof), Bytes::new()).await?;
             }
             return Ok(Copied::Removed);
         };
@@ -214,18 +219,23 @@ impl Transfer<'_> {
         if repaired > 0 {
             return Ok(Copied::Again(repaired));
         }
-        let at_most = Alignment::AtMost(mine.sequence.unwrap_or(0));
-        let exactly = mine.sequence.map_or(Alignment::Absent, Alignment::Exactly);
-        let align = match self.purpose {
-            Purpose::Interrupted { .. } => Some(at_most),
-            _ => bytes.is_empty().then_some(exactly),
-        };
         let mut region =
             Region { next: mine.next, empty_until: u64::MAX, end: mine.end, ..Region::default() };
+        let align = match (self.purpose, members) {
+            (Purpose::Interrupted { .. }, _) => Some(destruction::KEEP_SEQUENCE),
+            (Purpose::CatchUp(gap), &[node]) if bytes.is_empty() => {
+                let align = self.alignment(node, *gap, mine.sequence, &mut region).await?;
+                if align.is_none() {
+                    return Ok(Copied::Again(0));
+                }
+                align
+            }
+            _ => None,
+        };
         let blocks = ((bytes.end - bytes.start) / BLOCK) as u32;
         let action = DataAction::Compare { offset: bytes.start, blocks, align };
         let asked = members.iter().map(|node| self.send(*node, action.clone(), Bytes::new()));
-        region.round_trips = 1;
+        region.round_trips += 1;
         let (answers, witness) = tokio::join!(join_all(asked), self.witness(check));
         let witness = witness?;
         if let Some(witness) = &witness {
@@ -251,6 +261,13 @@ impl Transfer<'_> {
             let theirs = &theirs[..];
             if self.purpose.is_catch_up() && !mutant!("outdated-block-is-not-spoiled") {
                 self.spoil(*node, &damaged(bytes, &mine.digests), disputed).await?;
+            }
+            let is_interrupted = matches!(self.purpose, Purpose::Interrupted { .. });
+            if is_interrupted
+                && theirs != mine.digests
+                && !self.step_back(*node, mine.sequence).await?
+            {
+                return Ok(Copied::Again(0));
             }
             let restore = |run: &Range<usize>| {
                 let theirs = theirs.get(run.clone()).unwrap_or_default();

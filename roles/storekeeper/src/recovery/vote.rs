@@ -6,7 +6,8 @@
 //! are not complete are left to the takeover.
 //!
 //! A read makes a due truncation only at the master. So from the last block of the copy with the newest truncation on,
-//! copies may differ without any damage.
+//! copies may differ without any damage. In-sync members of which no two agree first get the same truncations
+//! ([`super::sequences`]).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,6 +22,7 @@ use super::copies::{Ballot, Copies};
 use super::failure::{Failure, Victim};
 use super::majority::{Verdict, count, merge_sectors, reads_same};
 use super::walk::span;
+use crate::disk::proof::Proof;
 use crate::replication::Replication;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -181,6 +183,20 @@ impl Poll<'_> {
         Ok(())
     }
 
+    /// Returns whether the in-sync members have made different truncations.
+    fn are_unaligned(&self) -> bool {
+        let sequences = (0..self.ballots.len()).filter_map(|at| self.sequence(at));
+        self.voters != Voters::Restarted && BTreeSet::from_iter(sequences).len() > 1
+    }
+
+    /// Returns the proof with which these copies replace another one as a whole.
+    fn proof(&self, winners: &[usize]) -> Option<Proof> {
+        let (object, nodes) = (self.copies.object, winners.iter().map(|at| self.ballots[*at].node));
+        let chosen = if let Voters::InSync(chosen) = self.voters { chosen } else { None };
+        Proof::of_members(object, nodes.clone())
+            .or_else(|| nodes.clone().find_map(|node| Proof::of_choice(object, chosen, node)))
+    }
+
     /// Returns whether a truncation that only some have made can explain a difference in this block.
     fn may_be_cut(&self, block: u64) -> bool {
         let known = || (0..self.ballots.len()).filter(|at| self.sequence(*at).is_some());
@@ -231,6 +247,7 @@ impl Poll<'_> {
         };
         let winner = match verdict {
             Verdict::Won(winner) => winner,
+            Verdict::Disputed if self.are_unaligned() => return Err(Failure::Unaligned),
             Verdict::Disputed if self.may_be_cut(block) => return Ok(Vec::new()),
             Verdict::Disputed => {
                 voted.disputed.push(block);
@@ -247,6 +264,9 @@ impl Poll<'_> {
         };
         let winners: Vec<usize> =
             intact().filter(|at| reads_same(digests[*at], digests[winner])).collect();
+        if winners.len() < 2 && self.are_unaligned() {
+            return Err(Failure::Unaligned);
+        }
         let changed = if self.voters == Voters::Restarted { 1 } else { digests.len() };
         let mut replacements = Vec::new();
         for to in (0..changed).filter(|to| digests[*to] != digests[winner]) {
@@ -261,7 +281,9 @@ impl Poll<'_> {
                 && !mutant!("vote-ignores-truncations")
             {
                 let is_damage = self.voters != Voters::Restarted && !(is_outvoted && is_cut);
-                return Err(Failure::Outvoted(Victim { node: self.ballots[to].node, is_damage }));
+                let Some(proof) = self.proof(&winners) else { continue };
+                let node = self.ballots[to].node;
+                return Err(Failure::Outvoted(Victim { node, is_damage, proof }));
             }
             let is_hole = digests[winner] == HOLE_DIGEST;
             replacements.push(Replacement { to, from: winner, is_hole, is_outvoted, block });

@@ -288,7 +288,7 @@ async fn carry_out(
             }
             return copies::answer_compare(replication, request, *offset, *blocks, *align).await;
         }
-        (DataAction::Review, _) => return review::answer(replication, request.pg),
+        (DataAction::Review, _) => return review::answer(replication, request.pg).await,
         (DataAction::Remember, _) => {
             return effects::answer(replication, request.pg, payload).map(no_payload);
         }

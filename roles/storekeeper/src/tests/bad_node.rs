@@ -3,6 +3,7 @@
 mod disputes;
 mod lone_master;
 mod lost_objects;
+mod proofs;
 mod restarts;
 mod shadows;
 mod votes;
@@ -19,7 +20,7 @@ use ministry_wire::data::CopySource;
 use super::cluster::Latency;
 use super::*;
 use crate::recovery::catch_up::uncertain;
-use crate::{Storekeeper, Threads};
+use crate::{Registered, Storekeeper, Threads};
 
 /// More than a region.
 const LENGTH: usize = (1 << 20) + 20_000;
@@ -64,13 +65,20 @@ impl Bench {
     }
 
     async fn write(&mut self, offset: usize, data: Bytes) {
+        self.log_marks();
         self.bytes[offset..offset + data.len()].copy_from_slice(&data);
         let (client, inode) = (self.cluster.client(1), self.object.inode);
         client.write(inode, offset as u64, data, CHUNK, &self.marks, soon()).await.unwrap();
         client.sync(inode, 0..1, &self.marks, soon(), &Progress::default()).await.unwrap();
     }
 
+    /// Lets the ministry have the marks that a request is about to carry.
+    fn log_marks(&self) {
+        self.cluster.register(self.object.inode, Registered::Exists(self.marks.clone()));
+    }
+
     async fn assert_read(&self) {
+        self.log_marks();
         let (client, inode) = (self.cluster.client(2), self.object.inode);
         let read = client.read(inode, 0, LENGTH as u64, CHUNK, &self.marks, soon()).await;
         assert!(read.unwrap() == self.bytes, "wrong bytes");

@@ -239,6 +239,7 @@ async fn a_file_is_removed_everywhere_if_only_a_returning_member_knows_of_its_re
     let mut cluster = Cluster::new(3);
     cluster.govern();
     let (inode, away) = (cluster.inode_in(0), cluster.members(0)[2]);
+    cluster.register(inode, crate::Registered::Removed);
     cluster.stores[&away].purge(ObjectId { inode, shard: ShardId(0) }).unwrap();
     cluster.kill(away);
     cluster.client(1).write(inode, 0, bytes(1, 100), CHUNK, &[], soon()).await.unwrap();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::Environment;
+use crate::{Environment, Registered};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_client::data_path::DataPath;
@@ -17,7 +17,7 @@ use ministry_transport::BoxedStream;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::data_stream::{DataConnector, DataStreams};
 use ministry_types::format::{FeatureLevel, WIRE_VERSION};
-use ministry_types::government::{ClusterMap, NodeProfile};
+use ministry_types::government::{ClusterMap, NodeCondition, NodeProfile};
 use ministry_types::placement::{GroupChange, PlacementGroup};
 use ministry_types::settings::RecoverySettings;
 use ministry_types::{
@@ -227,6 +227,8 @@ pub(super) struct Cluster {
     pub(super) fatal: Arc<Mutex<Vec<NodeId>>>,
     incarnations: AtomicU64,
     pub(super) president: Arc<President>,
+    /// What the ministries answer about a file or a shadow. By default it exists, and was never truncated.
+    pub(super) files: Arc<Mutex<BTreeMap<InodeId, Option<Registered>>>>,
 }
 
 impl Cluster {
@@ -243,6 +245,8 @@ impl Cluster {
     pub(super) fn with(count: u8, memory: MemoryBounds, recovery: RecoverySettings) -> Cluster {
         let president = Arc::new(President::new(count));
         let knowing = Arc::clone(&president);
+        let files = Arc::<Mutex<BTreeMap<InodeId, Option<Registered>>>>::default();
+        let logged = Arc::clone(&files);
         let mut cluster = Cluster {
             environment: Environment {
                 sizing: Default::default(),
@@ -250,6 +254,11 @@ impl Cluster {
                 recovery,
                 clock: Arc::new(FixedClock(Timestamp(0))),
                 departures: Arc::new(move |pg, node| knowing.government.lock().departure(pg, node)),
+                registry: Arc::new(move |inode| {
+                    let found = logged.lock().get(&inode).cloned();
+                    std::future::ready(found.unwrap_or(Some(Registered::Exists(Vec::new()))))
+                        .boxed()
+                }),
             },
             network: Arc::new(Network::default()),
             map: watch::Sender::new(Arc::default()),
@@ -260,6 +269,7 @@ impl Cluster {
             fatal: Arc::default(),
             incarnations: AtomicU64::new(1),
             president,
+            files,
         };
         for number in 1..=count {
             cluster.launch(node(number));
@@ -274,6 +284,17 @@ impl Cluster {
         cluster.president.give(Order::SetPlacement { groups: (0..GROUPS).map(group).collect() });
         cluster.publish();
         cluster
+    }
+
+    /// Sets what the ministries answer about a file or a shadow.
+    pub(super) fn register(&self, inode: InodeId, logged: Registered) {
+        self.files.lock().insert(inode, Some(logged));
+    }
+
+    /// Records whether a node answers.
+    pub(super) fn declare(&self, node: NodeId, condition: NodeCondition) {
+        self.president.give(Order::SetNodeCondition { node, condition });
+        self.publish();
     }
 
     /// Sends the president's map to all.

@@ -189,6 +189,7 @@ async fn a_new_master_learns_from_a_member_that_a_file_was_removed() {
     let inode = cluster.inode_in(0);
     let client = cluster.client(1);
     client.write(inode, 0, bytes(1, 100), CHUNK, &[], soon()).await.unwrap();
+    cluster.register(inode, crate::Registered::Removed);
     cluster.stores[&third].purge(ObjectId { inode, shard: ShardId(0) }).unwrap();
     cluster.kill(master);
     cluster.order(0, next, &[next, third]);

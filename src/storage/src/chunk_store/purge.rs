@@ -38,6 +38,19 @@ impl ChunkStore {
         })
     }
 
+    /// Drops all tombstones, because they may be those of another cluster.
+    pub fn drop_tombstones(&self) -> Result<(), ChunkError> {
+        self.watched(|| self.tombstones.clear())
+    }
+
+    /// The same if that of this object is false. If it has no files, it counts as lost.
+    pub fn forget_removals(&self, id: ObjectId) -> Result<(), ChunkError> {
+        self.drop_tombstones()?;
+        self.objects.get(id).state.write().purged = false;
+        self.expect(id);
+        Ok(())
+    }
+
     fn remove_purged(&self, id: ObjectId) -> Result<(), ChunkError> {
         let object = self.objects.get(id);
         let mut state = object.state.write();

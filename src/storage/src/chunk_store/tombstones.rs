@@ -101,6 +101,14 @@ impl Tombstones {
         Ok(())
     }
 
+    /// Removes all inodes. Durable on return.
+    pub(super) fn clear(&self) -> Result<(), ChunkError> {
+        let _alone = self.inserting.write();
+        self.log.rewrite(Vec::new)?;
+        *self.words.write() = Generations::default();
+        Ok(())
+    }
+
     /// Compacts the log if it is long, and the disk has room for that.
     pub(super) fn shorten(&self) -> Result<(), ChunkError> {
         if self.log.bytes() as usize / RECORD_BYTES <= 2 * self.words.read().len() + SLACK {

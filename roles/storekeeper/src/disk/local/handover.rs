@@ -1,5 +1,6 @@
 //! What a process stores for the next one, every few seconds and at an orderly stop.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,8 +40,8 @@ fn was_closed(store: &ChunkStore) -> bool {
     store.closed_by() == store.earlier_processes().last().copied()
 }
 
-/// Finds the objects with unfinished changes that have vanished since an orderly stop. Their master cannot tell that they
-/// were ever here.
+/// Finds the objects with unfinished or missed changes that have vanished since an orderly stop. The other members may not know
+/// that they were ever here, so they must not read as holes.
 pub(super) fn losses(store: &ChunkStore) -> Damage {
     let damage = Damage::default();
     let was_closed = was_closed(store) && !mutant!("lost-new-object-is-no-damage");
@@ -48,6 +49,7 @@ pub(super) fn losses(store: &ChunkStore) -> Damage {
     for (object, _) in present.unwrap_or_default().objects {
         if store.is_on_disk(object) == Ok(false) && !store.is_purged(object.inode) {
             damage.note(object);
+            store.expect(object);
         }
     }
     damage
@@ -85,9 +87,12 @@ impl Local {
         self.syncs.close().await;
         let store = Arc::clone(&self.store);
         let last = move || {
-            let mut objects = handover.uncertain.objects.clone();
-            objects.dedup_by_key(|(object, _)| *object);
-            objects.retain(|(object, _)| store.is_on_disk(*object) == Ok(true));
+            let changed = handover.dirty.iter().chain([&handover.uncertain]);
+            let changed =
+                BTreeMap::from_iter(changed.flat_map(|list| list.objects.iter().cloned()));
+            let is_here = |object| store.knows(object) || store.is_on_disk(object) == Ok(true);
+            let objects =
+                Vec::from_iter(changed.into_iter().filter(|(object, _)| is_here(*object)));
             handover.store(&store)?;
             let present = UncertainRegions { objects, inodes: Vec::new() };
             store.set_regions(RegionList::Present, unless_empty(present))

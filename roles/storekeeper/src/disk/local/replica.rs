@@ -4,9 +4,10 @@ use ministry_storage::chunk_store::Replacement;
 use ministry_storage::{ChunkError, ChunkStore};
 use ministry_types::stores::{Replica, StoreHistory};
 use ministry_types::{Incarnation, ObjectId, Timestamp};
-use ministry_wire::data::{DataError, Mend};
+use ministry_wire::data::{DataError, DataRequest, Mend};
 
-use super::{ALL_BYTES, Local};
+use super::{ALL_BYTES, Local, destruction};
+use crate::disk::proof::Proof;
 
 impl Local {
     /// Returns what the disk has of an object.
@@ -44,13 +45,21 @@ impl Local {
     }
 
     /// Makes a step in the replacement of an object, or of its blocks.
-    pub async fn mend(&self, object: ObjectId, step: Mend) -> Result<(), DataError> {
-        if matches!(step, Mend::Outvote(_) | Mend::Reset { is_damage: true }) {
+    pub(super) async fn mend(&self, request: &DataRequest, step: Mend) -> Result<(), DataError> {
+        let (object, order) = (request.object(), Proof::of_order(request));
+        if matches!(step, Mend::Outvote(_) | Mend::Reset { is_damage: true } | Mend::ForgetRemovals)
+        {
             self.damage.note(object);
         }
         let permits = if step == Mend::Expect { &self.work } else { &self.syncs };
         let now = self.clock.now();
-        self.run(permits, Some(object.inode), move |store| mend(store, object, step, now)).await
+        self.run(permits, Some(object.inode), move |store| mend(store, order, step, now)).await
+    }
+
+    /// Drops the tombstones that the store had at its start, because it is not the one that this node had before.
+    pub async fn distrust_tombstones(&self) -> Result<(), DataError> {
+        let drop = || self.run(&self.syncs, None, ChunkStore::drop_tombstones);
+        self.distrusted.get_or_try_init(drop).await.copied()
     }
 
     /// Returns the processes of the store, and the generations that it has witnessed.
@@ -75,12 +84,8 @@ impl Local {
     }
 }
 
-fn mend(
-    store: &ChunkStore,
-    object: ObjectId,
-    step: Mend,
-    now: Timestamp,
-) -> Result<(), ChunkError> {
+fn mend(store: &ChunkStore, order: Proof, step: Mend, now: Timestamp) -> Result<(), ChunkError> {
+    let object = order.object();
     match step {
         Mend::Expect => {
             store.expect(object);
@@ -92,9 +97,10 @@ fn mend(
             if is_damage && store.examine(object)?.sequence().is_some() {
                 store.keep_replaced(object, ALL_BYTES, Replacement::Outvoted, now)?;
             }
-            store.reset(object)
+            destruction::reset(store, order)
         }
         Mend::Dispute(_) => unreachable!("a dispute changes no object"),
         Mend::Reinstate { sequence } => store.reinstate(object, sequence),
+        Mend::ForgetRemovals => store.forget_removals(object),
     }
 }

@@ -9,7 +9,8 @@ use ministry_types::government::ClusterMap;
 use ministry_types::{ObjectId, TruncateMark};
 use ministry_wire::data::{DataError, DataOutcome, DataRequest, Extent, SnapshotAction};
 
-use super::{BLOCK, Local};
+use super::{BLOCK, Local, destruction};
+use crate::disk::proof::Proof;
 
 /// A damaged block of an object.
 pub type DamageAt = (ObjectId, u64);
@@ -24,6 +25,7 @@ impl Local {
         let (object, marks) = (request.object(), request.truncates.clone());
         let permits =
             if matches!(action, SnapshotAction::Discard(_)) { &self.syncs } else { &self.work };
+        let order = Proof::of_order(request);
         let change = move |store: &ChunkStore| match action {
             SnapshotAction::Fence { .. } => store.fence(object, &marks),
             SnapshotAction::Save(extents) if !Extent::are_intact(&extents, &payload) => {
@@ -31,7 +33,7 @@ impl Local {
             }
             SnapshotAction::Save(extents) => Extent::split(&extents, &payload)
                 .try_for_each(|(extent, data)| store.save(object, extent.offset, data, &marks)),
-            SnapshotAction::Discard(shadow) => store.discard_shadow(object, shadow),
+            SnapshotAction::Discard(shadow) => destruction::discard_shadow(store, order, shadow),
             SnapshotAction::Read { .. }
             | SnapshotAction::Seek { .. }
             | SnapshotAction::Prune { .. }

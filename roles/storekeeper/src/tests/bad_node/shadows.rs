@@ -21,6 +21,7 @@ struct Taken {
 
 impl Bench {
     async fn send(&self, marks: &[TruncateMark], action: DataAction) -> (DataOutcome, Bytes) {
+        self.log_marks();
         let ObjectId { inode, shard } = self.object;
         let question = DataQuestion { shard, inode, truncates: marks.to_vec(), action };
         let answer = self
@@ -42,6 +43,8 @@ impl Bench {
             Shadow { sequence: self.next_sequence(), slot, end: LENGTH as u64 },
         );
         self.marks.push(shadow.mark());
+        let logged = Registered::Exists(vec![shadow.own_mark()]);
+        self.cluster.register(self.object.inode.shadow(slot), logged);
         Taken { marks, bytes: self.bytes[..WINDOW].to_vec(), shadow }
     }
 
@@ -185,4 +188,37 @@ async fn a_write_under_an_earlier_shadow_saves_nothing() {
         Err(DataFailure::StaleTruncate { .. })
     ));
     bench.assert_kept(&first).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_with_an_old_shadow_merges_only_what_the_members_agree_on() {
+    for is_whole in [true, false] {
+        let mut bench = Bench::new().await;
+        let first = bench.take(0);
+        bench.write(0, bytes(3, 4_096)).await;
+        let second = bench.take(1);
+        bench.write(0, bytes(4, 4_096)).await;
+        sleep(REST).await;
+        let earlier = bench.disk(0).copy();
+        bench.write(20_000, bytes(5, 9_000)).await;
+        bench.take(2);
+        bench.confirm().await;
+        sleep(REST).await;
+        bench.shut_down(&[0]).await;
+        let stem = data_path(bench.object.shadow(1)).replace(".data", ".");
+        bench.disk(0).put_back(&earlier, |path| path.starts_with(&stem));
+        bench.start(0).await;
+        sleep(REST).await;
+        if !is_whole {
+            bench.stop(2).await;
+            let pruned = timeout(REST, bench.prune(second.shadow, Some(first.shadow))).await;
+            assert!(pruned.is_err(), "two copies differ");
+            assert_eq!(bench.keeper(0).health().disputed, [bench.object.inode]);
+            let (node, objects) = (bench.members[1], vec![bench.object]);
+            assert!(bench.keeper(0).scrub_part(ScrubPart::Prefer { node, objects }));
+            sleep(REST).await;
+        }
+        bench.prune(second.shadow, Some(first.shadow)).await;
+        bench.assert_kept(&first).await;
+    }
 }

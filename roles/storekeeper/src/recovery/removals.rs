@@ -1,0 +1,39 @@
+//! Finds out whether a file was removed, when a member has a tombstone for it.
+//!
+//! One tombstone proves nothing: the store may be that of another cluster, which had the same inode numbers.
+
+use futures::future::join_all;
+use ministry_types::ObjectId;
+use ministry_types::stores::Replica;
+use ministry_wire::data::Mend;
+
+use super::copies::Copies;
+use super::failure::Failure;
+use crate::disk::proof::{Proof, Registered};
+
+/// Returns the proof of the removal. `None`: the file exists, and the members have dropped their false tombstones.
+pub(super) async fn prove(copies: Copies<'_>) -> Result<Option<Proof>, Failure> {
+    let Copies { recovery, since, object } = copies;
+    let mut nodes = recovery.replication.groups.slaves_for_levelling(copies.pg(), since);
+    nodes.push(copies.me());
+    // A member that does not answer only leaves the question to the ministry.
+    let asked = nodes.iter().map(async |node| {
+        matches!(copies.examine(*node).await, Ok(Some(Replica::Purged))).then_some(*node)
+    });
+    let holders = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+    if let Some(proof) = Proof::of_members(object, holders.iter().copied()) {
+        return Ok(Some(proof));
+    }
+    // The tombstone of a shadow is that of its file.
+    let file = Copies { object: ObjectId { inode: object.inode.file(), ..object }, ..copies };
+    let logged = file.registered().await?;
+    if logged == Registered::Removed {
+        return Ok(Proof::of_removal(object, 0, &logged));
+    }
+    let Some(&node) = holders.first() else {
+        return Err(Failure::Failed("a member that has left has a false tombstone".to_owned()));
+    };
+    tracing::error!(inode = %object.inode, at = node.short(),
+        "a node has a tombstone of a file that exists; its store may be of another cluster");
+    copies.mend(node, Mend::ForgetRemovals).await.map(|()| None)
+}

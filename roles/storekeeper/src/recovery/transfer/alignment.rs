@@ -1,0 +1,103 @@
+//! Decides what becomes of a member's truncate sequence, and of a copy that the master lacks, before it gets any block.
+
+use bytes::Bytes;
+use ministry_types::NodeId;
+use ministry_types::stores::Replica;
+use ministry_wire::data::{Alignment, DataAction};
+
+use super::{BLOCK, Region, Transfer};
+use crate::disk::proof::Proof;
+use crate::recovery::copies::examined;
+use crate::recovery::failure::{Failure, Victim};
+use crate::recovery::purpose::Gap;
+use crate::recovery::{destruction, sequences};
+
+impl Transfer<'_> {
+    /// Returns the alignment for a returning member. `mine`: the master's sequence, if it has the object. `None`: the master
+    /// was behind, and has a new sequence.
+    pub(super) async fn alignment(
+        &self,
+        node: NodeId,
+        gap: Gap,
+        mine: Option<u64>,
+        region: &mut Region,
+    ) -> Result<Option<Alignment>, Failure> {
+        let object = self.copies.object;
+        let theirs = match gap {
+            Gap::Unknown => None,
+            Gap::Recorded | Gap::Shared | Gap::Unrecorded => {
+                region.round_trips += 1;
+                self.examine(node).await?
+            }
+        };
+        let Some(theirs) = theirs else {
+            let proof = Proof::of_unknown_store(object);
+            let set = |sequence| destruction::set_sequence(proof, sequence);
+            return Ok(Some(mine.map_or_else(|| destruction::discard(proof), set)));
+        };
+        let Some(mine) = mine else {
+            return Ok(Some(destruction::discard(self.prove_absent(node, theirs).await?)));
+        };
+        if gap == Gap::Recorded && theirs == Replica::Lost {
+            self.blame_for_loss(node).await?;
+        }
+        if let Some(raised) = destruction::raise_sequence(theirs.sequence(), mine) {
+            return Ok(Some(raised));
+        }
+        let proof =
+            sequences::prove_ahead(self.copies, node, theirs.sequence().unwrap_or(0)).await?;
+        Ok(proof.map(|proof| destruction::set_sequence(proof, mine)))
+    }
+
+    /// Makes sure that a member is not ahead of the master, before it gets the bytes of an interrupted change. `false`: the
+    /// master was behind, and has a new sequence.
+    pub(super) async fn step_back(&self, node: NodeId, mine: Option<u64>) -> Result<bool, Failure> {
+        let mine = mine.unwrap_or(0);
+        let proof = match self.examine(node).await?.map(|theirs| theirs.sequence().unwrap_or(0)) {
+            Some(theirs) if theirs <= mine => return Ok(true),
+            Some(theirs) => sequences::prove_ahead(self.copies, node, theirs).await?,
+            None => Some(Proof::of_unknown_store(self.copies.object)),
+        };
+        let Some(proof) = proof else { return Ok(false) };
+        self.send(node, destruction::lower_sequence(proof, mine), Bytes::new()).await.map(|_| true)
+    }
+
+    /// Names a member that lacks the object, if its first block is older than the member's absence. The member cannot tell
+    /// such an object from a new one.
+    async fn blame_for_loss(&self, node: NodeId) -> Result<(), Failure> {
+        let object = self.copies.object;
+        let (_, first) = self.local().position(object, 0).await.map_err(self.here())?;
+        let Some(bytes) = first.map(|first| first..first + BLOCK) else { return Ok(()) };
+        let is_old = Transfer { bytes: &bytes, ..*self }.dirty(node).await?.is_empty();
+        match Proof::of_empty(object, Replica::Lost).filter(|_| is_old) {
+            Some(proof) => {
+                destruction::reset(self.copies, Victim { node, is_damage: true, proof }).await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the proof that the object of a member does not belong to the group. The master has tried to get a copy.
+    async fn prove_absent(&self, node: NodeId, theirs: Replica) -> Result<Proof, Failure> {
+        let (copies, object) = (self.copies, self.copies.object);
+        if let Some(proof) = Proof::of_empty(object, theirs) {
+            return Ok(proof);
+        }
+        let is_empty =
+            |copy| matches!(copy, Replica::Absent | Replica::Usable { has_data: false, .. });
+        if let Some(proof) = copies.witnessed(node, &copies.survey_in_sync().await?, is_empty) {
+            return Ok(proof);
+        }
+        let proof =
+            Proof::of_removal(object, theirs.sequence().unwrap_or(0), &copies.registered().await?);
+        proof.ok_or_else(|| Failure::Failed(format!("only node {} has its data", node.short())))
+    }
+
+    /// Returns what a member has. `None`: it has left, or its release does not tell.
+    async fn examine(&self, node: NodeId) -> Result<Option<Replica>, Failure> {
+        match examined(self.send(node, DataAction::Examine, Bytes::new()).await?)? {
+            Some(Replica::Purged) => Err(Failure::Removed),
+            found => Ok(found),
+        }
+    }
+}

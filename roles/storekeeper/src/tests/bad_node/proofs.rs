@@ -1,0 +1,128 @@
+//! One disk says that an object is absent, removed or not truncated. That destroys no other copy.
+
+use ministry_types::government::NodeCondition;
+
+use super::*;
+
+impl Bench {
+    fn declare(&self, member: usize, condition: NodeCondition) {
+        self.cluster.declare(self.members[member], condition);
+    }
+
+    /// Stops the members from the last to the first, and starts the first without its object. The second stays down.
+    async fn restart_master_without_its_object(&mut self, while_last_is_away: Option<Bytes>) {
+        self.shut_down(&[2]).await;
+        if let Some(data) = while_last_is_away {
+            self.write(0, data).await;
+            sleep(REST).await;
+        }
+        self.shut_down(&[1]).await;
+        self.shut_down(&[0]).await;
+        self.put_back(0, &MemoryDisk::default());
+        self.declare(1, NodeCondition::Down);
+        self.launch(&[0, 2]);
+        sleep(8 * REST).await;
+    }
+
+    async fn bring_back_second(&mut self) {
+        self.declare(1, NodeCondition::Alive);
+        self.start(1).await;
+    }
+
+    async fn rewrite(&mut self) {
+        self.marks = vec![mark(2, 0)];
+        self.bytes.fill(0);
+        self.write(0, bytes(3, 9_000)).await;
+        sleep(REST).await;
+    }
+
+    fn has_object(&self, member: usize) -> bool {
+        self.disk(member).exists(&data_path(self.object)).unwrap()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_master_takes_an_object_that_it_has_lost_from_the_member_that_returns() {
+    let mut bench = Bench::new().await;
+    bench.restart_master_without_its_object(None).await;
+    bench.assert_read().await;
+    assert_eq!(bench.keeper(0).health().damaged_objects, 1);
+    bench.bring_back_second().await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_master_that_has_lost_an_object_waits_for_the_member_with_its_last_change() {
+    let mut bench = Bench::new().await;
+    bench.restart_master_without_its_object(Some(bytes(3, 9_000))).await;
+    assert!(!bench.reads_wrongly().await);
+    bench.bring_back_second().await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_a_lone_master_lacks_goes_only_when_the_ministry_has_removed_its_file() {
+    let mut bench = Bench::new().await;
+    bench.cluster.files.lock().insert(bench.object.inode, None);
+    bench.restart_master_without_its_object(None).await;
+    assert!(bench.has_object(2) && !bench.reads_wrongly().await);
+    bench.cluster.register(bench.object.inode, Registered::Removed);
+    sleep(2 * REST).await;
+    assert_eq!(bench.cluster.map.borrow().pgs.groups[0].in_sync.len(), 2);
+    assert!(!bench.has_object(0) && !bench.has_object(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_with_files_from_before_a_rewrite_sets_no_member_back() {
+    let mut bench = Bench::new().await;
+    bench.rewrite().await;
+    bench.shut_down(&[2]).await;
+    bench.shut_down(&[0, 1]).await;
+    bench.put_back(0, &bench.earlier[0]);
+    bench.launch(&[0, 1]);
+    sleep(REST).await;
+    bench.start(2).await;
+    bench.scrub(None).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_write_that_only_an_old_master_accepts_sets_no_slave_back() {
+    let mut bench = Bench::new().await;
+    bench.rewrite().await;
+    bench.make_outdated(0).await;
+    sleep(REST).await;
+    let (client, inode) = (bench.cluster.client(3), bench.object.inode);
+    let late = client.write(inode, 0, bytes(4, 100), CHUNK, &[mark(1, 0)], soon()).await;
+    assert!(matches!(late, Err(DataFailure::StaleTruncate { .. })), "{late:?}");
+    sleep(REST).await;
+    assert_eq!(bench.are_right()[1..], [true, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_false_tombstone_removes_no_file() {
+    for bad in 0..3 {
+        let mut bench = Bench::new().await;
+        bench.stop(bad).await;
+        bench.write(0, bytes(3, 9_000)).await;
+        bench.launch(&[bad]);
+        bench.cluster.stores[&bench.members[bad]].purge(bench.object).unwrap();
+        sleep(REST).await;
+        assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], vec![bad]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_lost_an_object_is_named_although_it_has_missed_a_write_too() {
+    for is_new in [false, true] {
+        let mut bench = Bench::new().await;
+        bench.stop(2).await;
+        bench.put_back(2, &MemoryDisk::default());
+        if is_new {
+            bench.take_new_file();
+        }
+        bench.write(LENGTH - 4, bytes(3, 4)).await;
+        bench.start(2).await;
+        assert_eq!(bench.named(), Vec::from_iter((!is_new).then_some(2)));
+    }
+}
