@@ -90,7 +90,7 @@ impl Local {
             let changed = handover.dirty.iter().chain([&handover.uncertain]);
             let changed =
                 BTreeMap::from_iter(changed.flat_map(|list| list.objects.iter().cloned()));
-            let is_here = |object| store.knows(object) || store.is_on_disk(object) == Ok(true);
+            let is_here = |object| store.is_on_disk(object) == Ok(true);
             let objects =
                 Vec::from_iter(changed.into_iter().filter(|(object, _)| is_here(*object)));
             handover.store(&store)?;
