@@ -105,7 +105,7 @@ impl Stage<'_> {
         self.volume = create_volume(self.run, directories[1])?.0;
         directories.into_iter().try_for_each(|directory| self.create_files(directory))?;
         self.change(|file| match file.last_change {
-            Change::Filled => Change::Untouched,
+            Change::Filled | Change::FilledLater => Change::Untouched,
             _ => Change::Filled,
         })?;
         // Only the third shadow gets the other blocks, so the earlier snapshots need it too.
@@ -113,10 +113,10 @@ impl Stage<'_> {
     }
 
     fn create_files(&mut self, directory: InodeId) -> Option<()> {
-        use Change::{Appended, Filled, Overwritten, Rewritten, Shortened, Untouched};
+        use Change::{Appended, Filled, FilledLater, Overwritten, Rewritten, Shortened, Untouched};
         let kinds = match self.case.fault {
             Fault::Damaged => Vec::from_iter(Harm::all().map(|harm| (Overwritten, Some(harm)))),
-            _ => [Untouched, Overwritten, Rewritten, Shortened, Appended, Filled]
+            _ => [Untouched, Overwritten, Rewritten, Shortened, Appended, Filled, FilledLater]
                 .map(|change| (change, None))
                 .into(),
         };
@@ -274,7 +274,7 @@ impl Stage<'_> {
             Fault::OldShadows => disk.put_back(earlier, |path| is_shadow(path) == Some(true)),
             Fault::OldObjects => disk.put_back(earlier, |path| is_shadow(path).is_some()),
             Fault::OldStore | Fault::OldFolder => disk.put_back(earlier, |_| true),
-            Fault::Foreign => disk.put_back(&self.foreign_store(), |_| true),
+            Fault::Foreign | Fault::Tombstones => disk.put_back(&self.foreign_store(), |_| true),
             Fault::Damaged => {
                 let mut rng = SmallRng::seed_from_u64(self.seed);
                 for harm in Harm::all() {
@@ -290,16 +290,23 @@ impl Stage<'_> {
         }
     }
 
-    /// Returns a store that has purged half of the files, and has other bytes in the rest.
+    /// Returns a store that has purged some of the files. A foreign one has other bytes in the rest.
     fn foreign_store(&self) -> MemoryDisk {
         let disk = MemoryDisk::default();
         let options = ChunkStoreOptions::new(Incarnation(1));
         let store = ChunkStore::open(Arc::new(disk.clone()), options).expect("an empty disk");
         for file in &self.files {
-            store.write(file.object, 0, &[7; 2 * SIZE], None, &[]).expect("it has room");
-            if matches!(file.last_change, Change::Untouched | Change::Rewritten | Change::Filled) {
-                store.purge(file.object).expect("it has room");
+            match (self.case.fault, file.last_change) {
+                (_, Change::FilledLater)
+                | (Fault::Foreign, Change::Untouched | Change::Rewritten | Change::Filled) => {
+                    store.purge(file.object)
+                }
+                (Fault::Foreign, _) => {
+                    store.write(file.object, 0, &[7; 2 * SIZE], None, &[]).map(drop)
+                }
+                _ => Ok(()),
             }
+            .expect("it has room");
         }
         store.close().expect("its syncs succeed");
         disk
@@ -335,6 +342,10 @@ impl Stage<'_> {
     fn judge(&mut self) -> Option<()> {
         scrub(self.run)?;
         let is_pruned = self.delete_snapshot()?;
+        self.change(|file| match file.last_change {
+            Change::FilledLater => Change::Filled,
+            _ => Change::Untouched,
+        })?;
         let files = self.files.clone();
         let results = self.call(move |client| async move {
             Ok(join_all(files.iter().map(|file| file.read(&client))).await)

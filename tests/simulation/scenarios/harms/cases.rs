@@ -20,10 +20,12 @@ pub enum Fault {
     OldFolder,
     /// The store is that of an earlier cluster, whose files had the same numbers. It does not name its cluster.
     Foreign,
+    /// The same, but it has only tombstones, of files that get their first data after its return.
+    Tombstones,
 }
 
 impl Fault {
-    const ALL: [(Fault, &str); 8] = [
+    const ALL: [(Fault, &str); 9] = [
         (Fault::Lost, "lost"),
         (Fault::OldFiles, "old-files"),
         (Fault::OldShadows, "old-shadows"),
@@ -32,10 +34,11 @@ impl Fault {
         (Fault::OldStore, "old-store"),
         (Fault::OldFolder, "old-folder"),
         (Fault::Foreign, "foreign"),
+        (Fault::Tombstones, "tombstones"),
     ];
 
     fn needs_a_stop(self) -> bool {
-        matches!(self, Fault::OldStore | Fault::OldFolder | Fault::Foreign)
+        matches!(self, Fault::OldStore | Fault::OldFolder | Fault::Foreign | Fault::Tombstones)
     }
 }
 
@@ -127,7 +130,8 @@ pub const USUAL: &str = "lost.stop-xyb.current.back-bxy.late,\
     old-store.stop-bxy.current.back-bxy.early,\
     old-folder.crash-all.current.back-bxy.early,\
     old-shadows.crash-xy.current.back-xy.early,\
-    foreign.stop-b.current.back-b.early";
+    foreign.stop-b.current.back-b.early,\
+    tombstones.crash-b.current.back-b.early";
 
 /// Returns the seeds and names of some cases. Commas separate alternatives, and a name must contain all words of one.
 pub fn select(wanted: &str) -> Vec<(u64, String)> {

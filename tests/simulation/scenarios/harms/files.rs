@@ -26,6 +26,8 @@ pub enum Change {
     Appended,
     /// It was empty, and gets its first bytes.
     Filled,
+    /// The same, but only after the scrub.
+    FilledLater,
 }
 
 #[derive(Debug, Clone)]
@@ -55,7 +57,7 @@ impl File {
     ) -> Result<(), FsError> {
         let inode = self.object.inode;
         let (offset, length) = match change {
-            Change::Untouched => return Ok(()),
+            Change::Untouched | Change::FilledLater => return Ok(()),
             Change::Touched => (0, 4096),
             Change::Overwritten | Change::Rewritten | Change::Filled => (0, SIZE),
             Change::Shortened => (0, SIZE / 2),
