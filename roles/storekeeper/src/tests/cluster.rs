@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{Environment, Registered};
+use crate::{Environment, Registered as Logged};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_client::data_path::DataPath;
@@ -228,7 +228,7 @@ pub(super) struct Cluster {
     incarnations: AtomicU64,
     pub(super) president: Arc<President>,
     /// What the ministries answer about a file or a shadow. By default it exists, and was never truncated.
-    pub(super) files: Arc<Mutex<BTreeMap<InodeId, Option<Registered>>>>,
+    pub(super) files: Arc<Mutex<BTreeMap<InodeId, Option<Logged>>>>,
 }
 
 impl Cluster {
@@ -245,7 +245,7 @@ impl Cluster {
     pub(super) fn with(count: u8, memory: MemoryBounds, recovery: RecoverySettings) -> Cluster {
         let president = Arc::new(President::new(count));
         let knowing = Arc::clone(&president);
-        let files = Arc::<Mutex<BTreeMap<InodeId, Option<Registered>>>>::default();
+        let files = Arc::<Mutex<BTreeMap<InodeId, Option<Logged>>>>::default();
         let logged = Arc::clone(&files);
         let mut cluster = Cluster {
             environment: Environment {
@@ -256,8 +256,7 @@ impl Cluster {
                 departures: Arc::new(move |pg, node| knowing.government.lock().departure(pg, node)),
                 registry: Arc::new(move |inode| {
                     let found = logged.lock().get(&inode).cloned();
-                    std::future::ready(found.unwrap_or(Some(Registered::Exists(Vec::new()))))
-                        .boxed()
+                    std::future::ready(found.unwrap_or(Some(Logged::Exists(Vec::new())))).boxed()
                 }),
             },
             network: Arc::new(Network::default()),
@@ -287,7 +286,7 @@ impl Cluster {
     }
 
     /// Sets what the ministries answer about a file or a shadow.
-    pub(super) fn register(&self, inode: InodeId, logged: Registered) {
+    pub(super) fn register(&self, inode: InodeId, logged: Logged) {
         self.files.lock().insert(inode, Some(logged));
     }
 

@@ -38,7 +38,7 @@ impl Transfer<'_> {
         let Some(mine) = mine else {
             return Ok(Some(destruction::discard(self.prove_absent(node, theirs).await?)));
         };
-        if gap == Gap::Recorded && theirs == Replica::Lost {
+        if gap == Gap::Recorded && matches!(theirs, Replica::Lost | Replica::Absent) {
             self.blame_for_loss(node).await?;
         }
         if let Some(raised) = destruction::raise_sequence(theirs.sequence(), mine) {
@@ -50,7 +50,7 @@ impl Transfer<'_> {
     }
 
     /// Makes sure that a member is not ahead of the master, before it gets the bytes of an interrupted change. `false`: the
-    /// master was behind, and has a new sequence.
+    /// master was behind, and has a new sequence and the member's bytes.
     pub(super) async fn step_back(&self, node: NodeId, mine: Option<u64>) -> Result<bool, Failure> {
         let mine = mine.unwrap_or(0);
         let proof = match self.examine(node).await?.map(|theirs| theirs.sequence().unwrap_or(0)) {
@@ -58,7 +58,7 @@ impl Transfer<'_> {
             Some(theirs) => sequences::prove_ahead(self.copies, node, theirs).await?,
             None => Some(Proof::of_unknown_store(self.copies.object)),
         };
-        let Some(proof) = proof else { return Ok(false) };
+        let Some(proof) = proof else { return self.undo_from(node).await.map(|()| false) };
         self.send(node, destruction::lower_sequence(proof, mine), Bytes::new()).await.map(|_| true)
     }
 
@@ -68,7 +68,8 @@ impl Transfer<'_> {
         let object = self.copies.object;
         let (_, first) = self.local().position(object, 0).await.map_err(self.here())?;
         let Some(bytes) = first.map(|first| first..first + BLOCK) else { return Ok(()) };
-        let is_old = Transfer { bytes: &bytes, ..*self }.dirty(node).await?.is_empty();
+        let is_old = Transfer { bytes: &bytes, ..*self }.dirty(node).await?.is_empty()
+            && self.local().read_dense(object, bytes.clone()).await.is_some();
         match Proof::of_empty(object, Replica::Lost).filter(|_| is_old) {
             Some(proof) => {
                 destruction::reset(self.copies, Victim { node, is_damage: true, proof }).await

@@ -157,6 +157,32 @@ impl Transfer<'_> {
         Ok(wanted)
     }
 
+    /// Gives the master the bytes of interrupted changes that an in-sync member has. That one has refused the changes as
+    /// outdated, and the master may have accepted them only because its own copy is old.
+    pub(super) async fn undo_from(&self, node: NodeId) -> Result<(), Failure> {
+        let (copies, me) = (self.copies, self.copies.me());
+        let Purpose::Interrupted { ranges, .. } = self.purpose else { return Ok(()) };
+        if !copies.is_in_sync(node) {
+            return Ok(());
+        }
+        let ballots = copies.ballots(&[me, node], self.bytes).await?;
+        let [mine, theirs] = &ballots[..] else { return Ok(()) };
+        let offsets = self.bytes.clone().step_by(BLOCK_BYTES);
+        for (offset, (mine, theirs)) in offsets.zip(mine.digests.iter().zip(&theirs.digests)) {
+            if mine == theirs || [mine, theirs].contains(&&DAMAGED_DIGEST) {
+                continue;
+            }
+            let block = offset..offset + BLOCK;
+            let (own, source) =
+                (copies.fetch(me, &block).await?, copies.fetch(node, &block).await?);
+            match patched(offset, &own, &source, ranges) {
+                new if new == source && !is_data(theirs) => copies.punch(me, &block, None).await?,
+                new => copies.write(me, offset, new.into(), None).await?,
+            }
+        }
+        Ok(())
+    }
+
     /// If a block of a member differs outside of these ranges, gives it only the master's bytes within them, and returns `true`.
     async fn patch(
         &self,
