@@ -328,7 +328,7 @@ fn judge_appends(mounts: &[&Path], file: &str, written: &Written) {
 /// Runs `work` with a seed and the mounts of a new cluster.
 fn with_mounts(test: &'static str, work: impl FnOnce(u64, &[&Path])) {
     let seed = Seed::of(test);
-    let mut cluster = Cluster::light(2);
+    let mut cluster = seed.mount(Cluster::light(0), 2);
     work(seed.number, &[cluster.mount(0), cluster.mount(1)]);
     cluster.assert_all_run();
 }
@@ -350,7 +350,7 @@ fn names_of_two_mounts_are_linearizable() {
 #[test]
 fn names_across_ministries_are_linearizable() {
     let seed = Seed::of("names_across_ministries_are_linearizable");
-    let mut cluster = Cluster::light(2);
+    let mut cluster = seed.mount(Cluster::light(0), 2);
     cluster.add_ministries(&spread::HOMES);
     let mounts = [cluster.mount(0), cluster.mount(1)];
     let migrator = Migrator::start(&cluster, &spread::HOMES, 2);
@@ -527,7 +527,7 @@ const FAULTS: [(&str, Fault); 6] = [
 fn histories_of_three_mounts_are_linearizable_although_nodes_and_mounts_fail() {
     let seed =
         Seed::of("histories_of_three_mounts_are_linearizable_although_nodes_and_mounts_fail");
-    let mut cluster = Cluster::with(Plan { mounts: MOUNTS, ..Plan::default() });
+    let mut cluster = seed.mount(Cluster::with(Plan { mounts: 0, ..Plan::default() }), MOUNTS);
     let paths: [_; MOUNTS] = std::array::from_fn(|number| cluster.mount(number).to_owned());
     let mounts: Vec<&Path> = paths.iter().map(|path| path.as_path()).collect();
     let clock = Clock::start();
@@ -556,7 +556,7 @@ fn histories_of_three_mounts_are_linearizable_although_nodes_and_mounts_fail() {
 #[test]
 fn histories_are_linearizable_while_their_directories_migrate() {
     let seed = Seed::of("histories_are_linearizable_while_their_directories_migrate");
-    let mut cluster = Cluster::with_two_mounts();
+    let mut cluster = seed.mount(Cluster::with(Plan { mounts: 0, ..Plan::default() }), 2);
     let paths = [0, 1].map(|mount| cluster.mount(mount).join("work"));
     let mounts = paths.each_ref().map(|path| path.as_path());
     let clock = Clock::start();

@@ -27,6 +27,8 @@ mod spread;
 mod subject;
 mod workers;
 
+use ministry_tests::{Cluster, mount};
+
 /// The source of a test's random choices.
 struct Seed {
     test: &'static str,
@@ -43,6 +45,14 @@ impl Seed {
         );
         println!("seed {number}");
         Seed { test, number }
+    }
+
+    /// Adds mounts that delay a few requests of the kernel.
+    fn mount(&self, mut cluster: Cluster, mounts: usize) -> Cluster {
+        for number in 0..mounts as u64 {
+            cluster.add_mount_with(&mount::delays(self.number + number, 200, 40));
+        }
+        cluster
     }
 }
 

@@ -57,7 +57,7 @@ fn compare_sequences(test: &'static str, mounts: usize, ministries: &Ministries)
     let seed = Seed::of(test);
     let sequences = size("MINISTRY_SEQUENCES", short, long);
     let steps = size("MINISTRY_STEPS", 50, 50) as usize;
-    let mut cluster = if mounts == 1 { Cluster::light(1) } else { Cluster::light(2) };
+    let mut cluster = seed.mount(Cluster::light(0), mounts);
     let reference = Reference::of(&cluster);
     let folder = if *ministries == Ministries::Changing { "work" } else { "" };
     let tops: Vec<PathBuf> = (0..mounts).map(|mount| cluster.mount(mount).join(folder)).collect();

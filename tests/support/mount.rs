@@ -10,6 +10,14 @@ use crate::{sandbox, threads, wait};
 /// With this option, which the program ignores, a mount runs in a PID namespace of its own.
 pub const OWN_PID_NAMESPACE: &str = "x-own-pid-namespace";
 
+/// The start of another such option, whose value goes to the mount's switch for tests.
+const DELAYS: &str = "x-delays=";
+
+/// Returns the option that delays one in so many requests of the kernel, each by at most `millis`.
+pub fn delays(seed: u64, one_in: u32, millis: u32) -> String {
+    format!("{DELAYS}{seed}:{one_in}:{millis}")
+}
+
 /// A mount. Unmounted when dropped.
 #[derive(Debug)]
 pub struct Mount {
@@ -46,6 +54,9 @@ impl Mount {
         {
             if !options.is_empty() {
                 command.args(["-o", &options]);
+            }
+            if let Some(delays) = options.split(',').find_map(|one| one.strip_prefix(DELAYS)) {
+                command.env("MINISTRY_TEST_DELAYS", delays);
             }
         }
         command.args(["--timeout", "30s"]);

@@ -74,7 +74,8 @@ impl Filesystem for MinistryFilesystem {
         Ok(())
     }
 
-    fn interrupt(&self, _req: &Request, request: RequestId) -> Result<(), Errno> {
+    fn interrupt(&self, req: &Request, request: RequestId) -> Result<(), Errno> {
+        self.arrive(req);
         self.gate.interrupts.interrupt(request.0);
         Ok(())
     }
@@ -83,7 +84,8 @@ impl Filesystem for MinistryFilesystem {
         self.serve_lookup(req, (parent, name.to_owned()), reply);
     }
 
-    fn forget(&self, _req: &Request, ino: INodeNo, nlookup: u64) {
+    fn forget(&self, req: &Request, ino: INodeNo, nlookup: u64) {
+        self.arrive(req);
         self.adapter.known_directories.forget(self.inode(ino), nlookup);
         self.adapter.snapshots.forget(self.inode(ino), nlookup);
         self.adapter.known_inodes.forget(self.inode(ino), nlookup);
@@ -525,7 +527,7 @@ impl Filesystem for MinistryFilesystem {
 
     fn releasedir(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         _flags: OpenFlags,
@@ -534,6 +536,7 @@ impl Filesystem for MinistryFilesystem {
         if self.node(ino).is_some() {
             return reply.ok();
         }
+        self.arrive(req);
         match self.adapter.directories.remove(fh) {
             Ok(_) => reply.ok(),
             Err(failure) => reply.error(Failure::from(failure).errno()),

@@ -33,6 +33,7 @@ mod capabilities;
 mod common_owner;
 pub mod connection;
 mod convert;
+mod delays;
 mod directory;
 mod entries;
 mod failure;

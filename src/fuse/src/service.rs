@@ -33,6 +33,7 @@ use tokio::time::timeout;
 use crate::adapter::Adapter;
 use crate::capabilities::Tuning;
 use crate::convert;
+use crate::delays::Delays;
 use crate::failure::Failure;
 use crate::gate::Gate;
 use crate::interrupts::{self, Interruptible};
@@ -166,6 +167,7 @@ pub(crate) struct MinistryFilesystem {
     observer: Arc<Observer>,
     pub(crate) tuning: Tuning,
     pub(crate) gate: Arc<Gate>,
+    delays: Option<Delays>,
 }
 
 impl MinistryFilesystem {
@@ -174,6 +176,7 @@ impl MinistryFilesystem {
         runtime: Handle,
         observer: Arc<Observer>,
         tuning: Tuning,
+        delays: Option<Delays>,
     ) -> Self {
         MinistryFilesystem {
             adapter,
@@ -181,6 +184,14 @@ impl MinistryFilesystem {
             observer,
             tuning,
             gate: Arc::new(Gate::new(tuning.threads)),
+            delays,
+        }
+    }
+
+    /// Must come before a request has any effect.
+    pub(crate) fn arrive(&self, req: &Request) {
+        if let Some(delays) = &self.delays {
+            delays.hold(req.request_id().0);
         }
     }
 
@@ -202,8 +213,9 @@ impl MinistryFilesystem {
         }
     }
 
-    /// Describes a request about an object.
+    /// Describes a request about an object, which [arrives](Self::arrive) with this.
     pub(crate) fn call(&self, operation: &'static str, req: &Request, number: INodeNo) -> Call {
+        self.arrive(req);
         Call {
             operation,
             inode: self.inode(number),
@@ -332,6 +344,7 @@ impl MinistryFilesystem {
     /// Executes a lock request. It has no deadline here, because a wait for a lock may take hours,
     /// and the client has a deadline for everything else.
     pub(crate) fn serve_lock(&self, req: &Request, asked: Asked, reply: ReplyEmpty) {
+        self.arrive(req);
         // Nobody writes there, so no lock needs to exclude anyone.
         if self.adapter.snapshots.find(asked.inode).is_some() {
             return reply.ok();

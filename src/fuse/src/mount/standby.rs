@@ -19,6 +19,7 @@ use super::{Mount, Place, set_read_ahead};
 use crate::adapter::Adapter;
 use crate::capabilities::Tuning;
 use crate::connection::{self, Connection};
+use crate::delays::Delays;
 use crate::gate::Gate;
 use crate::handover::{self, Carried};
 use crate::kernel_cache::KernelTimeouts;
@@ -145,8 +146,13 @@ impl Standby {
         ));
         let profiler = Arc::new(Profiler::default());
         let observer = Observer::new(options, Arc::clone(&profiler));
-        let filesystem =
-            MinistryFilesystem::new(Arc::clone(&adapter), runtime.clone(), observer, tuning);
+        let filesystem = MinistryFilesystem::new(
+            Arc::clone(&adapter),
+            runtime.clone(),
+            observer,
+            tuning,
+            Delays::of_process(),
+        );
         let (gate, queue) = (Arc::clone(&filesystem.gate), connection.source());
         let acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
         let (replay, session, reply) = Replay::begin(filesystem, &setup.init, acl, threads)?;
