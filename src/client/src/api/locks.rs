@@ -10,7 +10,7 @@ use crate::locks::request::{LockConflict, LockRequest};
 
 impl Client {
     /// Acquires a lock. The wait has no deadline; `interrupted` ends it with
-    /// [`FsError::Interrupted`].
+    /// [`FsError::Interrupted`], unless the lock was granted first.
     ///
     /// # Cancel safety
     ///
@@ -72,7 +72,7 @@ impl Client {
     }
 
     /// Releases the locks of an open file when its last user closes it, and locks of processes that
-    /// could not be released before.
+    /// could not be released before. Bytes that an owner has locked through another open file since stay locked.
     pub async fn release_handle(&self, caller: &Caller, file: &FileHandle) {
         self.core.locks.release_handle(caller, file).await;
     }
@@ -92,11 +92,13 @@ impl Client {
         self.core.locks.locks_given_back(inode).await;
     }
 
-    /// Lets a writable handle rely on the locks of all handles of its file, unless some are lost already. A program can
-    /// lock through one descriptor and write through another.
+    /// Lets a writable handle rely on the locks of all handles of its file, except those that are lost already. A program
+    /// can lock through one descriptor and write through another.
     #[doc(hidden)]
     pub fn share_locks(&self, file: &crate::files::open_files::FileHandle) {
-        let shares = file.flags.write && !self.core.sessions.files.locks.has_lost(file.inode());
-        file.opened.shares_locks.store(shares, std::sync::atomic::Ordering::Relaxed);
+        if file.flags.write {
+            let now = self.core.sessions.files.locks.next_request();
+            file.opened.shares_locks_since.store(now, std::sync::atomic::Ordering::Relaxed);
+        }
     }
 }

@@ -109,7 +109,7 @@ impl Client {
     pub fn carried_state(&self, file: &FileHandle) -> Result<(Vec<LockOwner>, bool), FsError> {
         let book = &self.core.sessions.files.locks;
         let owners = book.holders(file.inode(), file.id());
-        if file.locks().handle.map_or(book.has_lost(file.inode()), |own| book.is_lost(own)) {
+        if book.is_lost_for(file.locks()) {
             Err(FsError::LocksLost)
         } else {
             Ok((owners, file.has_unreported_losses()))

@@ -4,8 +4,9 @@
 //!
 //! An owner is in the table while one of its requests is in progress, and until the ministry has
 //! confirmed that it holds nothing. A lock that was granted under an ended session is never
-//! recorded as held.
+//! recorded as held. The release of an open file ends no lock that was taken through another one.
 
+mod claims;
 mod inheritance;
 mod io_guard;
 
@@ -14,11 +15,16 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use ministry_types::locks::{LockKind, LockOwner};
+use ministry_types::limits::LOCKS_PER_INODE_MAX;
+use ministry_types::locks::{LockKind, LockOwner, LockRange};
 use ministry_types::{InodeId, MinistryId, SessionId, mutant};
 use parking_lot::Mutex;
 
+use self::claims::Claims;
 use crate::cluster::session_lease::SessionLeases;
+
+/// An owner has more claims than locks only if it locks adjacent bytes through different open files. When met: `ENOLCK`.
+const CLAIMS_MAX: usize = 4 * LOCKS_PER_INODE_MAX;
 
 /// A lock owner on a file.
 pub(crate) type Key = (InodeId, LockOwner);
@@ -27,16 +33,17 @@ pub(crate) type Key = (InodeId, LockOwner);
 struct Entry {
     /// Open files through which it requested locks, each with the number of its last event.
     handles: BTreeMap<u64, u64>,
+    claims: Claims,
     /// Number of requests and grants.
     events: u64,
-    /// Number of the last grant among them.
-    granted: u64,
-    /// Those of them that are closed, while their locks are still being released.
+    /// The requests up to this event may have lost their grant to a [sweep](UnderWay::sweep).
+    swept: u64,
+    /// The open files that are closed, while their locks are still being released.
     closed: BTreeSet<u64>,
     /// Whether the program knows that it holds a lock.
     holds: bool,
-    /// Requests whose outcome is unknown, with their open files.
-    open: BTreeMap<u64, u64>,
+    /// Requests whose outcome is unknown.
+    open: BTreeMap<u64, Asked>,
     /// Session under which the newest lock was granted.
     session: Option<SessionId>,
     /// Number of unanswered requests, and of tasks that wait for their turn.
@@ -45,20 +52,34 @@ struct Entry {
     order: Arc<tokio::sync::Mutex<()>>,
 }
 
+#[derive(Debug, Clone, Copy)]
+struct Asked {
+    handle: u64,
+    range: LockRange,
+    event: u64,
+}
+
+/// When an open file of an inode has lost its locks, as a result of [`LockBook::next_request`].
+#[derive(Debug, Clone, Copy)]
+struct Loss {
+    inode: InodeId,
+    at: u64,
+}
+
 impl Entry {
     /// Adds the open files of this owner to those that have lost their locks.
-    fn lose(&mut self, inode: InodeId, lost: &mut BTreeMap<u64, InodeId>) {
+    fn lose(&mut self, loss: Loss, lost: &mut BTreeMap<u64, Loss>) {
         let open = self.handles.keys().filter(|handle| !self.closed.contains(handle));
-        lost.extend(open.map(|handle| (*handle, inode)));
-        self.holds = false;
+        lost.extend(open.map(|handle| (*handle, loss)));
+        (self.holds, self.claims) = (false, Claims::default());
     }
 }
 
 #[derive(Debug, Default)]
 struct Book {
     entries: BTreeMap<Key, Entry>,
-    /// Handles whose locks were lost with their session, and their files.
-    lost: BTreeMap<u64, InodeId>,
+    /// Handles whose locks were lost with their session.
+    lost: BTreeMap<u64, Loss>,
     /// Ended sessions whose locks the next one may inherit.
     suspended: BTreeMap<SessionId, MinistryId>,
 }
@@ -88,6 +109,15 @@ pub(crate) struct LockScope {
     /// The open file through which the locks were taken. `None` means any, for pages of a mapping:
     /// the kernel does not report through which open file they were written.
     pub handle: Option<u64>,
+    /// Without an open file: losses before this result of [`LockBook::next_request`] do not count.
+    pub since: u64,
+}
+
+impl LockScope {
+    /// Returns the scope of all locks on a file.
+    pub fn all(inode: InodeId) -> LockScope {
+        LockScope { inode, handle: None, since: 0 }
+    }
 }
 
 /// Whether the locks in a [`LockScope`] are held.
@@ -170,7 +200,7 @@ impl LockBook {
         let before = lost.len();
         for ((inode, _), entry) in entries.iter_mut() {
             if entry.holds && entry.session == Some(session) {
-                entry.lose(*inode, lost);
+                entry.lose(Loss { inode: *inode, at: self.next_request() }, lost);
             }
         }
         let handles = lost.len() - before;
@@ -195,7 +225,7 @@ impl LockBook {
             if entry.holds
                 && entry.session.is_some_and(|of| of != session && !self.leases.lasts(of))
             {
-                entry.lose(inode, lost);
+                entry.lose(Loss { inode, at: self.next_request() }, lost);
             }
         }
         self.measure(&inner);
@@ -211,7 +241,12 @@ impl LockBook {
         if mutant!("data-is-kept-beside-lost-locks") {
             return false;
         }
-        !self.is_empty() && self.inner.lock().lost.values().any(|lost| *lost == inode)
+        !self.is_empty() && self.inner.lock().lost.values().any(|loss| loss.inode == inode)
+    }
+
+    /// Returns whether locks that a call relies on are lost.
+    pub(crate) fn is_lost_for(&self, scope: LockScope) -> bool {
+        self.standing(scope) == LockState::Lost
     }
 
     /// Returns whether the locks that a call relies on are held.
@@ -219,11 +254,11 @@ impl LockBook {
         if self.is_empty() {
             return LockState::Held;
         }
-        let LockScope { inode, handle } = scope;
+        let LockScope { inode, handle, since } = scope;
         let inner = self.inner.lock();
         let lost = match handle {
             Some(handle) => inner.lost.contains_key(&handle),
-            None => inner.lost.values().any(|lost| *lost == inode),
+            None => inner.lost.values().any(|loss| loss.inode == inode && loss.at > since),
         };
         if lost {
             return LockState::Lost;
@@ -284,30 +319,37 @@ impl UnderWay {
         work(entry.expect("an owner with something under way is in the book"))
     }
 
-    /// Records a request that is sent through this handle.
-    pub(crate) fn asks(&self, handle: u64, request: u64) {
+    /// Returns whether the owner may request another lock.
+    pub(crate) fn has_room(&self) -> bool {
+        self.entry(|entry| entry.claims.len() < CLAIMS_MAX)
+    }
+
+    /// Records a request that is sent through this handle. The caller holds [`UnderWay::order`].
+    pub(crate) fn asks(&self, handle: u64, range: LockRange, request: u64) {
         self.entry(|entry| {
             entry.events += 1;
             entry.handles.insert(handle, entry.events);
-            entry.open.insert(request, handle);
+            entry.open.insert(request, Asked { handle, range, event: entry.events });
         });
     }
 
-    /// Records a granted lock. Returns `false` if the session has ended since: the lock is gone,
-    /// and the program must not be told that it holds it.
+    /// Records a granted lock. Returns `false` if the end of the session or a sweep has come since: the lock may be
+    /// gone, and the program must not be told that it holds it.
     #[must_use]
     pub(crate) fn granted(&self, request: u64, session: SessionId) -> bool {
         self.entry(|entry| {
+            let asked = entry.open.get(&request).filter(|asked| asked.event > entry.swept);
+            let Some(&Asked { handle, range, .. }) =
+                asked.filter(|_| self.book.leases.lives(session))
+            else {
+                return false;
+            };
             entry.events += 1;
-            if let Some(handle) = entry.open.remove(&request) {
-                entry.handles.insert(handle, entry.events);
-            }
-            let lives = self.book.leases.lives(session);
-            if lives {
-                (entry.holds, entry.granted) = (true, entry.events);
-                entry.session = Some(session);
-            }
-            lives
+            entry.open.remove(&request);
+            entry.handles.insert(handle, entry.events);
+            entry.claims.add(handle, range, entry.events);
+            (entry.holds, entry.session) = (true, Some(session));
+            true
         })
     }
 
@@ -321,10 +363,29 @@ impl UnderWay {
         self.entry(|entry| entry.under_way == 1)
     }
 
-    /// Returns whether the program knows of no lock and nothing else is in progress. If the
-    /// ministry still has a lock for the owner, it is unused.
-    pub(crate) fn has_nothing(&self) -> bool {
-        self.entry(|entry| !entry.holds && entry.under_way == 1)
+    /// Begins to release all that the program does not hold through an open file, apart from the `closed` one. Returns
+    /// these ranges. Requests under way will be repeated. The caller holds [`UnderWay::order`] until it is done.
+    pub(crate) fn sweep(&self, closed: Option<u64>) -> Vec<LockRange> {
+        self.entry(|entry| {
+            let Entry { claims, open, .. } = entry;
+            let is_replaced = closed.is_some_and(|of| !claims.is_empty() && !claims.has(of));
+            let gaps =
+                if is_replaced && open.is_empty() { Vec::new() } else { claims.gaps(closed) };
+            if !gaps.is_empty() {
+                entry.swept = entry.events;
+            }
+            gaps
+        })
+    }
+
+    /// Records that the sweep for a closed open file is done.
+    pub(crate) fn forget(&self, handle: u64) {
+        self.entry(|entry| {
+            entry.claims.remove(handle);
+            entry.handles.remove(&handle);
+            entry.closed.remove(&handle);
+            entry.holds &= !entry.claims.is_empty();
+        });
     }
 
     /// Returns whether the owner requested locks through this handle.
@@ -337,20 +398,26 @@ impl UnderWay {
         self.entry(|entry| entry.events)
     }
 
-    /// Records that a release which began at a moment has left the owner no lock. Requests of other threads may have
-    /// got one since, so their open files stay.
-    pub(crate) fn gave_back(&self, since: u64) {
+    /// Records the release of a range that began at a moment. `left`: the ministry still has locks or waiting requests
+    /// of the owner. Requests of other threads may have got a lock since, so their open files stay.
+    pub(crate) fn gave_back(&self, range: LockRange, left: bool, since: u64) {
+        let range = if left { range } else { LockRange::WHOLE };
         self.entry(|entry| {
-            let Entry { handles, closed, open, holds, .. } = entry;
-            if entry.under_way == 1 && entry.events == since {
+            let Entry { handles, claims, closed, open, holds, .. } = entry;
+            claims.cut(range, since);
+            *holds &= !claims.is_empty();
+            if range != LockRange::WHOLE {
+                return;
+            }
+            if !left && entry.under_way == 1 && entry.events == since {
                 open.clear();
             }
-            handles.retain(|handle, event| *event > since || open.values().any(|of| of == handle));
+            let is_asking = |handle: &u64| open.values().any(|asked| asked.handle == *handle);
+            handles.retain(|handle, event| *event > since || is_asking(handle));
             if mutant!("release-forgets-a-later-lock") {
                 handles.clear();
             }
             closed.retain(|handle| handles.contains_key(handle));
-            *holds &= entry.granted > since;
         });
     }
 }
@@ -396,12 +463,12 @@ mod tests {
     /// Gives a lock to the owner and the handle with this number.
     fn hold(book: &Arc<LockBook>, number: u64, session: SessionId) {
         let asking = book.begin(key(number, LockKind::Flock));
-        asking.asks(number, number);
+        asking.asks(number, LockRange::WHOLE, number);
         assert!(asking.granted(number, session));
     }
 
     fn standing(book: &LockBook, handle: u64) -> LockState {
-        book.standing(LockScope { inode: INODE, handle: Some(handle) })
+        book.standing(LockScope { inode: INODE, handle: Some(handle), since: 0 })
     }
 
     #[test]
@@ -411,14 +478,14 @@ mod tests {
             let owner = key(1, LockKind::Flock);
             hold(&book, 1, SESSION);
             let (asking, releasing) = (book.begin(owner), book.begin(owner));
-            asking.asks(2, 2);
+            asking.asks(2, LockRange::WHOLE, 2);
             let since = releasing.now();
             let grant = move || assert!(asking.granted(2, SESSION));
             if is_granted_first {
                 grant();
-                releasing.gave_back(since);
+                releasing.gave_back(LockRange::WHOLE, false, since);
             } else {
-                releasing.gave_back(since);
+                releasing.gave_back(LockRange::WHOLE, false, since);
                 grant();
             }
             drop(releasing);
@@ -435,7 +502,7 @@ mod tests {
         let (book, _) = book();
         let posix = key(7, LockKind::Posix);
         let asking = book.begin(posix);
-        asking.asks(3, 1);
+        asking.asks(3, LockRange::WHOLE, 1);
         assert!(asking.granted(1, SESSION));
         drop(asking);
         assert_eq!(book.owners(INODE, 7), [posix]);
@@ -443,7 +510,7 @@ mod tests {
         assert_eq!(book.owners_by_handle(INODE, 4), []);
         assert_eq!(book.owners_by_handle(InodeId(8), 3), []);
         let releasing = book.begin_known(posix).unwrap();
-        releasing.gave_back(releasing.now());
+        releasing.gave_back(LockRange::WHOLE, false, releasing.now());
         drop(releasing);
         assert!(book.begin_known(posix).is_none() && book.owners(INODE, 7).is_empty());
         assert!(book.is_empty());
@@ -454,8 +521,8 @@ mod tests {
         let (book, _) = book();
         let flock = key(7, LockKind::Flock);
         let asking = book.begin(flock);
-        asking.asks(3, 1);
-        asking.asks(3, 2);
+        asking.asks(3, LockRange::WHOLE, 1);
+        asking.asks(3, LockRange::WHOLE, 2);
         asking.refused(2);
         drop(asking);
         assert_eq!(book.owners_by_handle(INODE, 3), [flock], "the ministry may have granted it");
@@ -472,7 +539,7 @@ mod tests {
         hold(&book, 2, OTHER);
         book.session_ended(SESSION);
         assert_eq!((standing(&book, 1), standing(&book, 2)), (LockState::Lost, LockState::Held));
-        let pages = LockScope { inode: INODE, handle: None };
+        let pages = LockScope::all(INODE);
         assert!(book.is_lost(1) && !book.is_lost(2));
         assert_eq!(book.standing(pages), LockState::Lost, "they may have come by the first");
         assert_eq!(book.standing(LockScope { inode: InodeId(8), ..pages }), LockState::Held);
@@ -496,14 +563,14 @@ mod tests {
         hold(&book, 1, SESSION);
         book.forget_handle(INODE, 1);
         book.session_ended(SESSION);
-        assert_eq!(book.standing(LockScope { inode: INODE, handle: None }), LockState::Held);
+        assert_eq!(book.standing(LockScope::all(INODE)), LockState::Held);
     }
 
     #[test]
     fn a_lock_that_was_granted_under_a_session_that_has_ended_is_not_held() {
         let (book, _) = book();
         let asking = book.begin(key(1, LockKind::Flock));
-        asking.asks(1, 1);
+        asking.asks(1, LockRange::WHOLE, 1);
         book.session_ended(SESSION);
         assert!(!asking.granted(1, SESSION), "the answer was overtaken by the end");
         assert!(asking.granted(1, OTHER));
@@ -517,7 +584,7 @@ mod tests {
         hold(&book, 2, OTHER);
         clock.advance(LIVES);
         book.leases.renewed(OTHER, book.leases.now(), LIVES);
-        let pages = LockScope { inode: INODE, handle: None };
+        let pages = LockScope::all(INODE);
         assert_eq!(
             (standing(&book, 1), standing(&book, 2)),
             (LockState::Doubtful, LockState::Held)

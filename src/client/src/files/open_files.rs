@@ -164,8 +164,8 @@ impl FileHandle {
 
     /// Returns the locks that a call through this open file relies on.
     pub(crate) fn locks(&self) -> LockScope {
-        let shares_locks = self.opened.shares_locks.load(Ordering::Relaxed);
-        LockScope { inode: self.inode(), handle: (!shares_locks).then(|| self.id()) }
+        let since = self.opened.shares_locks_since.load(Ordering::Relaxed);
+        LockScope { inode: self.inode(), handle: (since == 0).then(|| self.id()), since }
     }
 
     pub(crate) fn file(&self) -> &OpenFile {
@@ -400,8 +400,8 @@ pub(crate) struct Opened {
     pub read_ahead: Arc<ReadAhead>,
     /// The inode was append-only at the open.
     pub is_append_only: bool,
-    /// See [`crate::Client::share_locks`].
-    pub shares_locks: AtomicBool,
+    /// See [`crate::Client::share_locks`]. 0: it relies only on its own locks.
+    pub shares_locks_since: AtomicU64,
     id: u64,
 }
 
@@ -452,7 +452,7 @@ impl OpenTable {
             losses_at_close,
             read_ahead,
             is_append_only: false,
-            shares_locks: false.into(),
+            shares_locks_since: AtomicU64::new(0),
             id,
         })
     }

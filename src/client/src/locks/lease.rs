@@ -108,13 +108,28 @@ impl LockRouter {
         let since = under_way.now();
         match self.change_locks(caller, operation).await? {
             (_, Outcome::Unlocked { left }) => {
-                if !left {
-                    under_way.gave_back(since);
-                }
+                under_way.gave_back(range, left, since);
                 Ok(())
             }
             (_, other) => Err(unexpected("unlock", &other)),
         }
+    }
+
+    /// Releases all that an owner does not hold through an open file, apart from the `closed` one. The caller holds
+    /// [`UnderWay::order`].
+    pub async fn sweep(
+        &self,
+        caller: &Caller,
+        under_way: &UnderWay,
+        closed: Option<u64>,
+    ) -> Result<(), FsError> {
+        for range in under_way.sweep(closed) {
+            self.give_back(caller, under_way, range, under_way.is_alone()).await?;
+        }
+        if let Some(handle) = closed {
+            under_way.forget(handle);
+        }
+        Ok(())
     }
 
     /// Returns the lock that conflicts with a request, and the session of this client. Cancel safe.

@@ -13,7 +13,7 @@
 //! * Releases and cancellations run in tasks that end only with the client ([`LockTasks`]). The
 //!   caller waits for the task, but for a limited time.
 //! * Later requests of the same owner wait for such a task, so that it does not release a lock that
-//!   was granted later.
+//!   was granted later. Earlier requests are repeated if the task may have released their grant unasked.
 //!
 //! When a session ends, the next one inherits the locks that nobody else has taken. Programs still assume that they hold
 //! the others. The open
@@ -29,10 +29,9 @@ pub(crate) mod request;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::ready;
-use ministry_types::limits::ATTEMPT_TIMEOUT;
+use futures::future::{join_all, ready};
 use ministry_types::locks::{LockOwner, LockRange};
-use ministry_types::operations::{Operation, Outcome, Query};
+use ministry_types::operations::Query;
 use ministry_types::{Caller, FsError, InodeId, mutant};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -105,29 +104,17 @@ impl Locks {
         request: &LockRequest,
         interrupted: &CancellationToken,
     ) -> Result<(), FsError> {
-        let number = self.book.next_request();
-        {
-            let under_way = self.book.begin((request.inode, request.owner));
-            let acquisition = LockAcquisition {
-                metadata: &self.metadata,
-                router: &self.router,
-                polls: &self.polls,
-                caller,
-                request,
-                number,
-                under_way: &under_way,
-            };
-            tokio::select! {
-                biased;
-                result = acquisition.take() => {
-                    let LockRequest { inode, owner, range, .. } = *request;
-                    return result.map(|()| self.predict(inode, |all| all.add(owner, range)));
-                }
-                () = interrupted.cancelled() => {}
-            }
-        }
-        // The request has ended here. If the ministry grants it, no program uses the lock.
-        self.cancel(caller, request, number).await
+        let LockRequest { inode, owner, range, .. } = *request;
+        let acquisition = LockAcquisition {
+            locks: self,
+            caller,
+            request,
+            number: self.book.next_request(),
+            under_way: Arc::new(self.book.begin((inode, owner))),
+        };
+        acquisition.take(interrupted).await?;
+        self.predict(inode, |all| all.add(owner, range));
+        Ok(())
     }
 
     /// Tells reads and writes which ranges they will have to themselves.
@@ -190,10 +177,9 @@ impl Locks {
 
     pub async fn release_handle(&self, caller: &Caller, file: &FileHandle) {
         let (inode, handle) = (file.inode(), file.id());
-        for key in self.book.owners_by_handle(inode, handle) {
-            // The task continues after the timeout.
-            let _ = self.release(caller, key, Some(handle)).await;
-        }
+        let owners = self.book.owners_by_handle(inode, handle);
+        // All begin at once, so that `locks_given_back` waits for each. Their tasks continue after the timeout.
+        join_all(owners.into_iter().map(|key| self.release(caller, key, Some(handle)))).await;
         self.book.forget_handle(inode, handle);
     }
 
@@ -228,48 +214,17 @@ impl Locks {
                 Some(turn) => turn,
                 None => Arc::clone(&under_way.order).lock_owned().await,
             };
-            // Released in the meantime, and perhaps acquired again through another handle.
-            if by_handle.is_some_and(|handle| !under_way.asked_by(handle)) {
-                return Ok(());
-            }
-            let waiting_too = under_way.is_alone();
-            router.give_back(&caller, &under_way, LockRange::WHOLE, waiting_too).await
-        })
-        .await
-    }
-
-    /// Cancels an interrupted request. If that takes longer than an attempt, a task continues with
-    /// it. The task also releases the lock if it was granted without the program's knowledge.
-    async fn cancel(
-        &self,
-        caller: &Caller,
-        request: &LockRequest,
-        number: u64,
-    ) -> Result<(), FsError> {
-        let key = (request.inode, request.owner);
-        let under_way = self.book.begin(key);
-        under_way.asks(request.handle, number);
-        let (router, caller, inode) = (Arc::clone(&self.router), caller.clone(), request.inode);
-        let metadata = Arc::clone(&self.metadata);
-        let ended = self.tasks.run(async move {
-            let _turn = Arc::clone(&under_way.order).lock_owned().await;
-            let cancel = Operation::CancelLock { inode, request: number };
-            let cancelled = metadata.change(&caller, cancel).await;
-            if cancelled == Ok(Outcome::LockCancelled) {
-                under_way.refused(number);
-            } else if under_way.has_nothing() {
-                // Granted meanwhile, or perhaps still in progress: the program is not told. If the owner has other locks
-                // or requests, the request stays open, so that `close` releases it.
-                let all = LockRange::WHOLE;
-                if let Err(error) = router.give_back(&caller, &under_way, all, true).await {
-                    tracing::debug!(%inode, %error, "an interrupted lock was not released");
+            match by_handle {
+                // Released in the meantime.
+                Some(handle) if !under_way.asked_by(handle) => Ok(()),
+                Some(_) => router.sweep(&caller, &under_way, by_handle).await,
+                None => {
+                    let waiting_too = under_way.is_alone();
+                    router.give_back(&caller, &under_way, LockRange::WHOLE, waiting_too).await
                 }
             }
-            tracing::trace!(%inode, number, ?cancelled, "a wait for a lock was interrupted");
-        });
-        // Returns even if the task is not finished, because the program has to handle its signal.
-        let _ = tokio::time::timeout(ATTEMPT_TIMEOUT, ended).await;
-        Err(FsError::Interrupted)
+        })
+        .await
     }
 
     /// Waits for a task that releases locks, at most for the time of an operation.

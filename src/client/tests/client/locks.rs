@@ -103,6 +103,102 @@ async fn an_interrupted_wait_leaves_nothing_behind() {
     assert_eq!(cluster.applied("unlock"), 1, "the other had nothing to give back");
 }
 
+/// Returns a request for one byte.
+fn byte(file: &FileHandle, number: u64, at: u64, wait: WaitFor) -> LockRequest {
+    LockRequest { range: LockRange { first: at, last: at }, ..wish(file, number, wait) }
+}
+
+/// Returns for the first four bytes whether somebody has locked them.
+async fn locked_bytes(client: &Client, file: &FileHandle) -> [bool; 4] {
+    let mut locked = [false; 4];
+    for (at, is_locked) in (0..).zip(&mut locked) {
+        let request = byte(file, u64::MAX, at, WaitFor::Nothing);
+        *is_locked = client.test_lock(&root(), &request).await.unwrap().is_some();
+    }
+    locked
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_that_is_interrupted_as_the_lock_gets_free_has_it_only_if_it_says_so() {
+    // With lost messages, the ministry hears of the interrupt only after the call has returned.
+    for faults in [&[][..], &[Fault::RequestLost; 2]] {
+        let cluster = Cluster::start();
+        let (client, _) = cluster.client().await;
+        let (other, _) = cluster.client().await;
+        let (file, others) = (open(&client).await, open(&other).await);
+        lock(&client, &byte(&file, 1, 0, WAIT)).await.unwrap();
+        lock(&other, &byte(&others, 1, 1, WAIT)).await.unwrap();
+        let (caller, request, interrupted) =
+            (root(), byte(&file, 1, 1, WAIT), CancellationToken::new());
+        let mut waiting = Box::pin(client.lock(&caller, &request, &interrupted));
+        assert!(timeout(Duration::from_millis(100), &mut waiting).await.is_err());
+        cluster.inject(faults);
+        interrupted.cancel();
+        let release = async {
+            if !faults.is_empty() {
+                sleep(Duration::from_secs(3)).await;
+            }
+            other.release_owner(&caller, file.inode(), 1).await.unwrap();
+        };
+        let ((), result) = tokio::join!(biased; release, waiting);
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(result, if faults.is_empty() { Ok(()) } else { Err(FsError::Interrupted) });
+        assert_eq!(locked_bytes(&other, &others).await, [true, result.is_ok(), false, false]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_release_of_an_open_file_ends_only_what_was_last_locked_through_it() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let (old, new) = (open(&client).await, open(&client).await);
+    lock(&client, &wish(&old, 1, WAIT)).await.unwrap();
+    for at in [1, 3] {
+        lock(&client, &byte(&new, 1, at, WAIT)).await.unwrap();
+    }
+    client.release_handle(&root(), &old).await;
+    assert_eq!(locked_bytes(&client, &new).await, [false, true, false, true]);
+    assert!(!client.has_locks(&old));
+    client.release_handle(&root(), &new).await;
+    assert_eq!(locked_bytes(&client, &new).await, [false; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_that_the_release_of_another_open_file_has_overtaken_is_requested_again() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let (other, _) = cluster.client().await;
+    let (old, new, others) = (open(&client).await, open(&client).await, open(&other).await);
+    lock(&client, &byte(&old, 1, 0, WAIT)).await.unwrap();
+    lock(&other, &byte(&others, 1, 1, WAIT)).await.unwrap();
+    let request = byte(&new, 1, 1, WAIT);
+    let mut waiting = Box::pin(lock(&client, &request));
+    assert!(timeout(Duration::from_millis(100), &mut waiting).await.is_err());
+    other.release_handle(&root(), &others).await;
+    client.release_handle(&root(), &old).await;
+    waiting.await.unwrap();
+    assert_eq!(locked_bytes(&other, &others).await, [false, true, false, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_that_was_opened_after_a_loss_of_locks_fails_after_the_next_one() {
+    let cluster = Cluster::start();
+    let (client, _) = cluster.client().await;
+    let lose_a_lock = async |number| {
+        let locked = open(&client).await;
+        lock(&client, &wish(&locked, number, WaitFor::Nothing)).await.unwrap();
+        cluster.end_sessions();
+        client.getattr(&root(), locked.inode()).await.unwrap();
+        locked
+    };
+    let _first = lose_a_lock(1).await;
+    let writer = open(&client).await;
+    client.share_locks(&writer);
+    client.write(&writer, 0, large(1)).await.unwrap();
+    let _second = lose_a_lock(2).await;
+    assert_eq!(client.write(&writer, 0, large(2)).await, Err(FsError::LocksLost));
+}
+
 #[tokio::test(start_paused = true)]
 async fn lost_replies_neither_double_nor_lose_a_lock() {
     let cluster = Cluster::start();

@@ -66,6 +66,7 @@ impl LockBook {
         let entry = inner.entries.entry(key).or_default();
         (entry.holds, entry.session) = (true, Some(session));
         entry.handles.insert(handle, 0);
+        entry.claims.add_unknown(handle);
         self.measure(&inner);
     }
 

@@ -272,7 +272,7 @@ impl Flush<'_> {
 
     /// Kept data relies on the locks of all open files.
     fn locks(&self) -> LockScope {
-        LockScope { inode: self.sending.handle.inode(), handle: None }
+        LockScope::all(self.sending.handle.inode())
     }
 }
 

@@ -105,7 +105,7 @@ impl Flusher {
                 }
             }
         };
-        let locks = LockScope { inode: sending.handle.inode(), handle: None };
+        let locks = LockScope::all(sending.handle.inode());
         timed("write_behind", |deadline| self.sessions.files.locks.guard(locks, write(deadline)))
             .await
     }

@@ -199,7 +199,7 @@ impl Writer {
         let mut locks = handle.locks();
         if within {
             // Pages of a mapping can come from any open file that can write.
-            locks.handle = None;
+            locks = LockScope::all(handle.inode());
         }
         let pause = self.behind.pause(handle.inode()).await;
         let write = async |deadline| {
@@ -235,7 +235,7 @@ impl Writer {
     ) -> Result<(), FsError> {
         let (file, caller) = (handle.file(), &handle.caller);
         // Pages of a mapping can come from any open file that can write.
-        let locks = LockScope { handle: None, ..handle.locks() };
+        let locks = LockScope::all(file.inode);
         let written: usize = runs.iter().map(Range::len).sum();
         let _pause = self.behind.pause(file.inode).await;
         let write = |deadline| {
