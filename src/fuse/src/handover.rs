@@ -138,7 +138,7 @@ fn opener(&HandleRecord { opener: [uid, gid, further], .. }: &HandleRecord) -> C
 
 impl Adapter {
     pub(crate) fn record_losses(&self) {
-        self.client.take_harmed(|inode| self.shared.lose(inode));
+        self.client.take_harmed(|inode, has_names| self.shared.lose(inode, has_names));
     }
 
     pub(crate) fn record_client(&self) {
@@ -233,7 +233,7 @@ impl Adapter {
 
     fn restore_file(&self, number: Number, file: FileHandle, kind: HandleKind, state: FileState) {
         if state.has_loss {
-            self.shared.lose(file.inode());
+            self.shared.lose(file.inode(), true);
         }
         self.client.share_locks(&file);
         self.pages.open(file.inode(), file.flags(), 0);

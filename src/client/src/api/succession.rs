@@ -80,8 +80,8 @@ impl Client {
         sessions.iter().flat_map(|of| of.journal.unsent_at(to)).flatten().collect()
     }
 
-    /// Passes on the objects that have lost changes since the last call, and of which no handle says so.
-    pub fn take_harmed(&self, take: impl FnMut(InodeId)) {
+    /// Passes on the objects that have lost changes since the last call, and whether changes of names may be among these.
+    pub fn take_harmed(&self, take: impl FnMut(InodeId, bool)) {
         self.core.sessions.pending.losses.take_harmed(take);
     }
 

@@ -1,6 +1,6 @@
 //! Remembers lost journals and writes until programs have been told.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ministry_types::{FsError, InodeId};
@@ -20,8 +20,9 @@ pub(crate) struct JournalLosses {
     incomplete: Mutex<BTreeSet<InodeId>>,
     /// Why changes of any file were lost. The next sync of everything reports it.
     write_error: Mutex<Option<FsError>>,
-    /// The objects of lost changes, for a mount's next `fsync` of each. They may be closed.
-    harmed: Mutex<BTreeSet<InodeId>>,
+    /// The objects of lost changes, for a mount's next `fsync` of each. An open handle is not enough, because it
+    /// may never sync, or be closed already. `true`: the changes of a journal, which has names too.
+    harmed: Mutex<BTreeMap<InodeId, bool>>,
 }
 
 /// A mount takes them each second, and other programs never do.
@@ -29,15 +30,8 @@ const HARMED_MAX: usize = 1 << 16;
 
 impl JournalLosses {
     /// Drops the unlogged changes of a journal. Returns their number and inodes, if there were any.
-    /// `is_told`: an object learns of the loss through its open handles.
-    pub fn lose(
-        &self,
-        journal: &Journal,
-        cache: &RecordCache,
-        is_told: impl Fn(InodeId) -> bool,
-    ) -> Option<(usize, Vec<InodeId>)> {
-        let mut objects = journal.unsent_objects();
-        objects.retain(|inode| !is_told(*inode));
+    pub fn lose(&self, journal: &Journal, cache: &RecordCache) -> Option<(usize, Vec<InodeId>)> {
+        let objects = journal.unsent_objects();
         // Locked before: an `fsync` that finds nothing to send must see the loss.
         let mut is_unreported = self.is_unreported.lock();
         let directories = journal.unsent_directories();
@@ -50,16 +44,27 @@ impl JournalLosses {
         self.incomplete.lock().extend(directories);
         let mut harmed = self.harmed.lock();
         if harmed.len() < HARMED_MAX {
-            harmed.extend(objects);
+            harmed.extend(objects.into_iter().map(|inode| (inode, true)));
         }
         Some((count, inodes))
     }
 
+    /// Records that the minister has lost writes to a file.
+    pub fn lose_unlogged(&self, inode: InodeId) {
+        self.writes_lost(FsError::Damaged);
+        let mut harmed = self.harmed.lock();
+        if harmed.len() < HARMED_MAX {
+            harmed.entry(inode).or_default();
+        }
+    }
+
     /// Passes on the objects of the changes that were lost since the last call.
-    pub fn take_harmed(&self, take: impl FnMut(InodeId)) {
+    pub fn take_harmed(&self, mut take: impl FnMut(InodeId, bool)) {
         // Also makes a second caller wait until the first has stored them.
         let _losing = self.is_unreported.lock();
-        std::mem::take(&mut *self.harmed.lock()).into_iter().for_each(take);
+        std::mem::take(&mut *self.harmed.lock())
+            .into_iter()
+            .for_each(|(inode, has_names)| take(inode, has_names));
     }
 
     /// Records that acknowledged writes are lost. Their file may be closed.

@@ -217,7 +217,7 @@ impl Sessions {
         self.pending.unlogged.discard(ministry, |inode| {
             tracing::error!(%ministry, %inode,
                 "writes may be lost: their ministry was merged while this client was out of contact");
-            self.pending.losses.writes_lost(FsError::Damaged);
+            self.pending.losses.lose_unlogged(inode);
             if let Some(file) = self.files.open.find(inode) {
                 file.writes_lost(FsError::Damaged);
             }
@@ -228,9 +228,7 @@ impl Sessions {
     fn lose_journal(&self, session: &Session, reason: &str) {
         // Nothing was written to these files.
         let names = session.journal.names();
-        let is_told =
-            |inode| names.binary_search(&inode).is_err() && self.files.open.find(inode).is_some();
-        let lost = self.pending.losses.lose(&session.journal, &session.cache, is_told);
+        let lost = self.pending.losses.lose(&session.journal, &session.cache);
         let Some((count, mut inodes)) = lost else { return };
         metrics::counter!("ministry_client_journal_lost_total").increment(count as u64);
         tracing::error!(ministry = %session.ministry, count, reason,

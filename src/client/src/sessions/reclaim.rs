@@ -136,7 +136,7 @@ impl Sessions {
         {
             tracing::error!(%ministry, %inode,
                 "writes are lost: the file was changed by others, or migrated, while this client was out of contact");
-            self.pending.losses.writes_lost(FsError::Damaged);
+            self.pending.losses.lose_unlogged(inode);
             if let Some(file) = self.files.open.find(inode) {
                 file.writes_lost(FsError::Damaged);
             }

@@ -114,10 +114,12 @@ impl SharedState {
         self.all_sent(self.now());
     }
 
-    /// Records a loss that the next `fsync` of an inode must report.
-    pub(crate) fn lose(&self, inode: InodeId) {
+    /// Records a loss that the next `fsync` of an inode must report. `has_names`: paths may lead to older files again.
+    pub(crate) fn lose(&self, inode: InodeId, has_names: bool) {
         self.entry(inode).lose(inode.0);
-        self.layout.losses.path_loss.set(1);
+        if has_names {
+            self.layout.losses.path_loss.set(1);
+        }
     }
 
     /// Records a loss that the next syncs of the mount and of a directory must report.
