@@ -20,7 +20,9 @@ use ministry_types::{
     Attributes, Caller, Capabilities, FileKind, FsError, InodeId, SpaceChange, limits,
 };
 
+use crate::arrivals::Arrivals;
 use crate::caller_thread;
+use crate::changed_names::ChangedNames;
 use crate::convert::{self, Opening, SetFields, StatusFlags};
 use crate::directory::{self, Page, Position};
 use crate::failure::{Failure, MountFailure};
@@ -93,6 +95,8 @@ pub(crate) struct Adapter {
     pub(crate) lock_history: LockHistory,
     pub(crate) snapshots: SnapshotNodes,
     pub(crate) shared: Arc<SharedState>,
+    pub(crate) arrivals: Arc<Arrivals>,
+    pub(crate) changed_names: ChangedNames,
 }
 
 impl Adapter {
@@ -103,6 +107,7 @@ impl Adapter {
         timeouts: Arc<KernelTimeouts>,
         snapshot: Option<SnapshotView>,
         shared: Arc<SharedState>,
+        arrivals: Arrivals,
     ) -> Adapter {
         Adapter {
             client,
@@ -121,6 +126,8 @@ impl Adapter {
             lock_history: LockHistory::default(),
             snapshots: SnapshotNodes::new(snapshot, &shared),
             shared,
+            arrivals: Arc::new(arrivals),
+            changed_names: ChangedNames::default(),
         }
     }
 
@@ -298,6 +305,7 @@ impl Adapter {
         size: u32,
         fills_pages: bool,
     ) -> Result<Vec<Bytes>, Failure> {
+        let _background = self.arrivals.background(fills_pages);
         if self.snapshots.find(inode).is_some() {
             return Box::pin(self.read_node(number, offset, size)).await;
         }
@@ -336,6 +344,7 @@ impl Adapter {
         number: Number,
         WriteRequest { offset, data, flags, status }: WriteRequest,
     ) -> Result<u32, Failure> {
+        let _background = self.arrivals.background(flags.contains(WriteFlags::FUSE_WRITE_CACHE));
         let open = self.open_file(inode, number, true)?;
         open.check_place(status.append && !flags.contains(WriteFlags::FUSE_WRITE_CACHE))?;
         let kills = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
@@ -360,7 +369,10 @@ impl Adapter {
             if is_cached {
                 self.note_pages(inode, number);
             }
-            self.pages.write(&file, offset, data, is_cached).await.inspect_err(failed)?
+            self.pages
+                .write(&file, offset, data, is_cached, &self.arrivals)
+                .await
+                .inspect_err(failed)?
         };
         if status.synchronous {
             self.client.fsync(&file, false).await.inspect_err(failed)?;
@@ -452,15 +464,22 @@ impl Adapter {
     }
 
     /// Handles the close of a descriptor, which releases all `fcntl` locks of the process.
-    pub(crate) async fn flush(&self, number: Number, owner: u64) -> Result<(), Failure> {
-        let open = self.files.get(number)?;
-        let flushed = self.client.flush(&open.file).await;
+    pub(crate) async fn flush(
+        &self,
+        inode: InodeId,
+        number: Number,
+        owner: u64,
+    ) -> Result<(), Failure> {
+        let flushed = match self.files.get(number) {
+            Ok(open) => self.client.flush(&open.file).await.map_err(Failure::from),
+            Err(missing) => Err(missing.into()),
+        };
         // Not an error: locks that cannot be released in time are released later.
-        let _ = self.client.release_owner(&Caller::root(), open.file.inode(), owner).await;
+        let _ = self.client.release_owner(&Caller::root(), inode, owner).await;
         if self.note_locks(number) {
-            self.closed_with_locks(open.file.inode()).await;
+            self.closed_with_locks(inode).await;
         }
-        Ok(flushed?)
+        flushed
     }
 
     pub(crate) async fn sync(&self, number: Number, data_only: bool) -> Result<(), Failure> {
@@ -483,6 +502,7 @@ impl Adapter {
 
     /// Closes a handle after its last use.
     pub(crate) async fn release(&self, number: Number) -> Result<(), Failure> {
+        let _background = self.arrivals.background(false);
         let open = self.files.remove(number)?;
         self.client.release_handle(&Caller::root(), &open.file).await;
         self.pages.close(open.file.inode(), open.file.flags()).await;
@@ -531,14 +551,22 @@ impl Adapter {
             None => self.next_page(&directory, offset).await?,
         };
         loop {
+            let (since, mut is_outdated) = (page.requested, false);
             let mut counted = |inode, cookie, name: &[u8], entry: Option<&Entry>| {
-                let full = put(inode, cookie, name, entry);
+                is_outdated =
+                    entry.is_some() && self.changed_names.has((directory.inode, name), since);
+                let full = is_outdated || put(inode, cookie, name, entry);
                 anything |= !full;
                 full
             };
             let room = directory::fill(offset, directory.inode, &mut page, &mut counted);
             // Returns what there is, instead of waiting for another request.
-            if !room || page.end || anything {
+            if is_outdated {
+                directory.position.drop_ahead();
+                if anything {
+                    return Ok(());
+                }
+            } else if !room || page.end || anything {
                 directory.position.keep(page);
                 return Ok(());
             }
@@ -552,6 +580,7 @@ impl Adapter {
         let (view, inode) = (self.view, directory.inode);
         let ask = |after| {
             let (client, opener) = (self.client.clone(), directory.opener.clone());
+            let requested = self.changed_names.now();
             async move {
                 let listing =
                     client.list(&opener, inode, after, limits::LISTING_ENTRIES_MAX, false).await?;
@@ -560,6 +589,7 @@ impl Adapter {
                     entries: listing.entries.into(),
                     end: listing.end,
                     parent: view.parent(inode, listing.parent),
+                    requested,
                 })
             }
         };

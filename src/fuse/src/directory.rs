@@ -9,7 +9,8 @@
 //!
 //! # Invariants
 //!
-//! Names may be as old as the last rewind, which POSIX allows. If a page that was requested ahead
+//! Names may be as old as the last rewind, which POSIX allows. But a name that this mount has removed or
+//! replaced since its page was requested is not listed from that page. If a page that was requested ahead
 //! is not needed, it is dropped together with its request. If it failed, it is requested again when
 //! needed.
 
@@ -40,6 +41,8 @@ pub(crate) struct Page {
     pub(crate) end: bool,
     /// The parent of the directory.
     pub(crate) parent: InodeId,
+    /// When it was requested, for [`crate::changed_names`].
+    pub(crate) requested: u64,
 }
 
 impl Page {
@@ -83,9 +86,14 @@ impl Position {
         let page = self.left_over.lock().take();
         let page = page.filter(|page| offset != 0 && page.after == list_after(offset));
         if page.is_none() {
-            self.ahead.lock().clear();
+            self.drop_ahead();
         }
         page
+    }
+
+    /// Drops the pages that were requested ahead.
+    pub(crate) fn drop_ahead(&self) {
+        self.ahead.lock().clear();
     }
 
     /// Returns the page after a cookie, and requests further ones. `ask` requests one. Must be called in the runtime.
@@ -187,7 +195,7 @@ mod tests {
             kind: FileKind::Regular,
             attributes: None,
         });
-        Page { after, entries: entries.collect(), end: true, parent: InodeId(1) }
+        Page { after, entries: entries.collect(), end: true, parent: InodeId(1), requested: 0 }
     }
 
     /// Lists with a buffer for `room` entries, as the kernel does.

@@ -119,6 +119,7 @@ impl MinistryFilesystem {
                 true => adapter.client.rmdir(&who.caller(), parent, name).await?,
                 false => adapter.calls_of(who).unlink(parent, name).await?,
             }
+            adapter.changed_names.note((parent, name));
             adapter.note_unsent((parent, name));
             adapter.timeouts.removed((parent, name));
             Ok::<_, FsError>(())
@@ -152,6 +153,8 @@ impl MinistryFilesystem {
             let failed = |error: &FsError| adapter.note_failure(call.thread, *error);
             timeouts.before_rename(moves, call.thread, &walk).await.inspect_err(failed)?;
             adapter.calls_of(who).rename(from, to, mode).await.inspect_err(failed)?;
+            adapter.changed_names.note(from);
+            adapter.changed_names.note(to);
             adapter.note_unsent(to);
             if !is_exchange {
                 timeouts.removed(from);

@@ -379,7 +379,7 @@ impl Filesystem for MinistryFilesystem {
         }
         let call = self.call("flush", req, ino);
         self.serve_empty(call, reply, move |adapter| async move {
-            adapter.flush(fh, lock_owner.0).await
+            adapter.flush(call.inode, fh, lock_owner.0).await
         });
     }
 

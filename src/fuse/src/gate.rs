@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::adapter::Adapter;
+use crate::arrivals::Arrivals;
 use crate::failure::{Failure, MountFailure};
 use crate::interrupts::{Interruptible, Interrupts};
 use crate::locks::Asked;
@@ -29,6 +30,7 @@ pub(crate) struct Gate {
     pub(crate) interrupts: Interrupts,
     /// Number of threads that read requests.
     pub(crate) threads: usize,
+    arrivals: Arc<Arrivals>,
     is_open: AtomicBool,
     has_ended: AtomicBool,
     parked: Mutex<usize>,
@@ -48,8 +50,8 @@ impl Drop for Running {
 }
 
 impl Gate {
-    pub(crate) fn new(threads: usize) -> Gate {
-        Gate { threads, ..Gate::default() }
+    pub(crate) fn new(threads: usize, arrivals: Arc<Arrivals>) -> Gate {
+        Gate { threads, arrivals, ..Gate::default() }
     }
 
     pub(crate) fn enter(self: &Arc<Self>) -> Running {
@@ -59,6 +61,10 @@ impl Gate {
 
     /// Blocks a reading thread while the gate is closed.
     pub(crate) fn pass(&self) {
+        self.arrivals.handled(|| self.park());
+    }
+
+    fn park(&self) {
         if !self.is_open.load(Ordering::Acquire) {
             let mut parked = self.parked.lock();
             *parked += 1;

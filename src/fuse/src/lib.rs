@@ -18,6 +18,8 @@
 //!   (`interrupts`).
 //! * **Locks hold across all mounts** (`locks`). They are released at close, and when a process, a
 //!   mount or the session of a failed machine ends.
+//! * **Requests have no order**, unless the kernel waits for the reply to one before it sends the other. Reads, writes
+//!   and releases can come long after their call (`Call::may_be_late`). What needs an earlier request waits for it (`arrivals`).
 //! * **The process that serves a mount never accesses it** ([`mount_table`], [`mount`]).
 //!
 //! Known limits: locks on directories hold within one machine only, because the kernel keeps them.
@@ -28,8 +30,10 @@
 pub mod abort_guard;
 mod access_times;
 mod adapter;
+mod arrivals;
 mod caller_thread;
 mod capabilities;
+mod changed_names;
 mod common_owner;
 pub mod connection;
 mod convert;

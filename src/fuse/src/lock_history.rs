@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long the release of locks may be under way after a close on this mount, also through a failover.
-const CLOSED_LATELY: Duration = Duration::from_secs(10);
+pub(crate) const CLOSED_LATELY: Duration = Duration::from_secs(10);
 /// Length of each list. When met: the oldest entry is dropped, which can cost a message.
 const ENTRIES_MAX: usize = 64;
 

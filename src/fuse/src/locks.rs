@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::adapter::Adapter;
 use crate::caller_thread;
 use crate::failure::Failure;
+use crate::lock_history::CLOSED_LATELY;
 use crate::shared_state::Risk;
 
 /// How long a request ignores signals, so that a program with frequent ones gets a free lock.
@@ -206,6 +207,9 @@ impl Adapter {
             match (self.client.lock_conflict(caller, request).await?, moment) {
                 (None, _) => result = self.client.lock(caller, request, &never).await,
                 (Some(conflict), Some(moment)) if self.may_be_closed(request, &conflict) => {
+                    if moment == CLOSING[0] {
+                        self.releases_have_begun(request.inode).await;
+                    }
                     self.closes_are_done(request.inode, moment).await;
                 }
                 (Some(_), _) => break,
@@ -236,6 +240,14 @@ impl Adapter {
         }
     }
 
+    /// Waits for the releases of a file that the kernel still has, or that another thread has read. Only after a close,
+    /// because that can take long on a busy mount.
+    async fn releases_have_begun(&self, inode: InodeId) {
+        if self.lock_history.was_announced(inode, CLOSED_LATELY) {
+            let _or_refuse = timeout(CLOSED_LATELY, Box::pin(self.arrivals.await_queued())).await;
+        }
+    }
+
     /// Waits until the locks of all files that were closed before are released.
     async fn closes_are_done(&self, inode: InodeId, until_heard: Duration) {
         sleep(until_heard).await;
@@ -253,6 +265,7 @@ impl Adapter {
         if held.as_ref().is_none_or(|held| held.pid == 0 && !was_closed) {
             return Ok(held);
         }
+        self.releases_have_begun(asked.inode).await;
         self.closes_are_done(asked.inode, CLOSING_BEFORE_QUESTION).await;
         Ok(self.client.test_lock(&asked.caller, &request).await?)
     }

@@ -32,6 +32,13 @@ pub struct Call {
     pub request: u64,
 }
 
+impl Call {
+    /// Returns whether the kernel can send it in the background. Its thread may then be in any later call.
+    pub(crate) fn may_be_late(&self) -> bool {
+        matches!(self.operation, "read" | "write" | "release")
+    }
+}
+
 /// A request that was answered.
 #[derive(Debug, Clone, Copy)]
 pub struct Answered {

@@ -35,7 +35,10 @@ impl Adapter {
         let replaced = self.client.replace_if(caller, (parent, &name), (parent, target), expected);
         replaced.await.map_err(|error| match error {
             ConditionalError::Fs(error) => error.into(),
-            _ => MountFailure::Mismatch.into(),
-        })
+            _ => Failure::from(MountFailure::Mismatch),
+        })?;
+        self.changed_names.note((parent, &name));
+        self.changed_names.note((parent, target));
+        Ok(())
     }
 }

@@ -178,14 +178,8 @@ impl MinistryFilesystem {
         tuning: Tuning,
         delays: Option<Delays>,
     ) -> Self {
-        MinistryFilesystem {
-            adapter,
-            runtime,
-            observer,
-            tuning,
-            gate: Arc::new(Gate::new(tuning.threads)),
-            delays,
-        }
+        let gate = Arc::new(Gate::new(tuning.threads, Arc::clone(&adapter.arrivals)));
+        MinistryFilesystem { adapter, runtime, observer, tuning, gate, delays }
     }
 
     /// Must come before a request has any effect.
@@ -243,7 +237,7 @@ impl MinistryFilesystem {
             return reply.refuse(ended.errno());
         }
         // A path walk consists of these two.
-        if !matches!(call.operation, "lookup" | "readlink") {
+        if !matches!(call.operation, "lookup" | "readlink") && !call.may_be_late() {
             self.adapter.path_walks.end(call.thread);
             if call.thread == 0 {
                 self.adapter.path_walks.unseen.used(call.inode);
@@ -308,6 +302,7 @@ impl MinistryFilesystem {
         if begun.is_pending() {
             self.spawn(request);
         }
+        self.adapter.arrivals.handled(|| ());
     }
 
     /// As [`MinistryFilesystem::serve`], for requests that return an object.

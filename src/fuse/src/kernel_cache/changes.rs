@@ -41,8 +41,7 @@ impl KernelTimeouts {
         if !self.is_on() {
             return None;
         }
-        // These can be sent in the background, long after their call.
-        if !matches!(call.operation, "read" | "write" | "release")
+        if !call.may_be_late()
             && call.thread != 0
             && let Some(reply) = self.table.lock().replies.remove(&call.thread)
         {

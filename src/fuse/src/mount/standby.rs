@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::replay::{self, Replay};
 use super::{Mount, Place, set_read_ahead};
 use crate::adapter::Adapter;
+use crate::arrivals::Arrivals;
 use crate::capabilities::Tuning;
 use crate::connection::{self, Connection};
 use crate::delays::Delays;
@@ -143,6 +144,7 @@ impl Standby {
             timeouts,
             snapshot,
             shared,
+            Arrivals::new(max_background),
         ));
         let profiler = Arc::new(Profiler::default());
         let observer = Observer::new(options, Arc::clone(&profiler));

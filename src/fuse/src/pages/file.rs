@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
+use super::appends::Appends;
 use super::kernel::Kernel;
 
 /// Number of notifications, and of polls, that a mount has under way.
@@ -51,6 +52,7 @@ pub(super) struct KernelFile {
     corrected: Notify,
     /// Ends the pause before a poll.
     wake: Notify,
+    pub appends: Appends,
 }
 
 #[derive(Debug, Default)]
@@ -110,7 +112,14 @@ impl KernelFile {
     ) -> KernelFile {
         let state =
             Mutex::new(State { pages, least_size: size, told_size: size, ..State::default() });
-        KernelFile { inode, context, state, corrected: Notify::new(), wake: Notify::new() }
+        KernelFile {
+            inode,
+            context,
+            state,
+            corrected: Notify::new(),
+            wake: Notify::new(),
+            appends: Appends::new(size),
+        }
     }
 
     pub fn close(&self) {
@@ -145,12 +154,14 @@ impl KernelFile {
 
     /// Records a size in a reply.
     pub fn told(&self, size: u64) {
+        self.appends.lower(size);
         let mut state = self.state.lock();
         (state.least_size, state.told_size) = (state.least_size.min(size), size);
     }
 
     /// Records a short read of pages, which can lower the kernel's size.
     pub fn ends_by(&self, end: u64) {
+        self.appends.lower(end);
         let mut state = self.state.lock();
         state.least_size = state.least_size.min(end);
     }

@@ -9,6 +9,7 @@
 //! A recall waits for the kernel only by the clock. The next open of a closed file drops its pages, except with
 //! `kernel_cache=data` ([`closed`]).
 
+mod appends;
 mod closed;
 mod file;
 mod kernel;
@@ -37,6 +38,7 @@ use self::file::{CONCURRENCY, Context, KernelFile, PATIENCE, POLL_LATE, POLL_SOO
 pub(crate) use self::kernel::Kernel;
 pub(crate) use self::twins::CarriedTwins;
 use self::twins::Twins;
+use crate::arrivals::Arrivals;
 use crate::options::KernelCache;
 
 /// The kernel's cache of the files of one mount.
@@ -280,11 +282,13 @@ impl Pages {
         offset: u64,
         data: Bytes,
         is_cached: bool,
+        arrivals: &Arrivals,
     ) -> Result<u64, FsError> {
         let (client, inode) = (&self.context.client, handle.inode());
         let file = self.find(inode).ok_or(FsError::Stale)?;
         let (end, appends) = (offset.saturating_add(data.len() as u64), handle.flags().append);
         let _transfer = is_cached.then(|| file.begin_transfer());
+        let piece = if appends { Some(file.appends.turn(offset, arrivals).await) } else { None };
         // Before Linux 6.6, a direct write leaves the pages as they are.
         let passes_pages = !is_cached && self.is_buffered.load(Ordering::Relaxed);
         if is_cached {
@@ -294,6 +298,9 @@ impl Pages {
             file.drop_range(offset..end).await;
         }
         let written = client.write(handle, offset, data.clone()).await?;
+        if let Some(piece) = piece {
+            piece.written(end);
+        }
         file.extended(end);
         if !is_cached {
             // Many later kernels keep a page that was read during the write.
