@@ -18,6 +18,7 @@ mod confinement;
 mod generator;
 mod histories;
 mod history;
+mod locks;
 mod loops;
 mod models;
 mod sequences;

@@ -42,6 +42,7 @@ mod mounting;
 mod names;
 mod nodes;
 mod operator;
+mod order;
 mod orphans;
 mod overload;
 mod own_directories;
