@@ -18,6 +18,7 @@ mod confinement;
 mod generator;
 mod histories;
 mod history;
+mod locks;
 mod loops;
 mod models;
 mod sequences;
@@ -26,6 +27,8 @@ mod soak;
 mod spread;
 mod subject;
 mod workers;
+
+use ministry_tests::{Cluster, mount};
 
 /// The source of a test's random choices.
 struct Seed {
@@ -43,6 +46,14 @@ impl Seed {
         );
         println!("seed {number}");
         Seed { test, number }
+    }
+
+    /// Adds mounts that delay a few requests of the kernel.
+    fn mount(&self, mut cluster: Cluster, mounts: usize) -> Cluster {
+        for number in 0..mounts as u64 {
+            cluster.add_mount_with(&mount::delays(self.number + number, 200, 40));
+        }
+        cluster
     }
 }
 

@@ -33,6 +33,7 @@ use tokio::time::timeout;
 use crate::adapter::Adapter;
 use crate::capabilities::Tuning;
 use crate::convert;
+use crate::delays::Delays;
 use crate::failure::Failure;
 use crate::gate::Gate;
 use crate::interrupts::{self, Interruptible};
@@ -166,6 +167,7 @@ pub(crate) struct MinistryFilesystem {
     observer: Arc<Observer>,
     pub(crate) tuning: Tuning,
     pub(crate) gate: Arc<Gate>,
+    delays: Option<Delays>,
 }
 
 impl MinistryFilesystem {
@@ -174,13 +176,16 @@ impl MinistryFilesystem {
         runtime: Handle,
         observer: Arc<Observer>,
         tuning: Tuning,
+        delays: Option<Delays>,
     ) -> Self {
-        MinistryFilesystem {
-            adapter,
-            runtime,
-            observer,
-            tuning,
-            gate: Arc::new(Gate::new(tuning.threads)),
+        let gate = Arc::new(Gate::new(tuning.threads, Arc::clone(&adapter.arrivals)));
+        MinistryFilesystem { adapter, runtime, observer, tuning, gate, delays }
+    }
+
+    /// Must come before a request has any effect.
+    pub(crate) fn arrive(&self, req: &Request) {
+        if let Some(delays) = &self.delays {
+            delays.hold(req.request_id().0);
         }
     }
 
@@ -202,8 +207,9 @@ impl MinistryFilesystem {
         }
     }
 
-    /// Describes a request about an object.
+    /// Describes a request about an object, which [arrives](Self::arrive) with this.
     pub(crate) fn call(&self, operation: &'static str, req: &Request, number: INodeNo) -> Call {
+        self.arrive(req);
         Call {
             operation,
             inode: self.inode(number),
@@ -231,7 +237,7 @@ impl MinistryFilesystem {
             return reply.refuse(ended.errno());
         }
         // A path walk consists of these two.
-        if !matches!(call.operation, "lookup" | "readlink") {
+        if !matches!(call.operation, "lookup" | "readlink") && !call.may_be_late() {
             self.adapter.path_walks.end(call.thread);
             if call.thread == 0 {
                 self.adapter.path_walks.unseen.used(call.inode);
@@ -296,6 +302,7 @@ impl MinistryFilesystem {
         if begun.is_pending() {
             self.spawn(request);
         }
+        self.adapter.arrivals.handled(|| ());
     }
 
     /// As [`MinistryFilesystem::serve`], for requests that return an object.
@@ -332,6 +339,7 @@ impl MinistryFilesystem {
     /// Executes a lock request. It has no deadline here, because a wait for a lock may take hours,
     /// and the client has a deadline for everything else.
     pub(crate) fn serve_lock(&self, req: &Request, asked: Asked, reply: ReplyEmpty) {
+        self.arrive(req);
         // Nobody writes there, so no lock needs to exclude anyone.
         if self.adapter.snapshots.find(asked.inode).is_some() {
             return reply.ok();

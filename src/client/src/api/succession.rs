@@ -80,8 +80,8 @@ impl Client {
         sessions.iter().flat_map(|of| of.journal.unsent_at(to)).flatten().collect()
     }
 
-    /// Passes on the objects that have lost changes since the last call, and of which no handle says so.
-    pub fn take_harmed(&self, take: impl FnMut(InodeId)) {
+    /// Passes on the objects that have lost changes since the last call, and whether changes of names may be among these.
+    pub fn take_harmed(&self, take: impl FnMut(InodeId, bool)) {
         self.core.sessions.pending.losses.take_harmed(take);
     }
 
@@ -109,7 +109,7 @@ impl Client {
     pub fn carried_state(&self, file: &FileHandle) -> Result<(Vec<LockOwner>, bool), FsError> {
         let book = &self.core.sessions.files.locks;
         let owners = book.holders(file.inode(), file.id());
-        if file.locks().handle.map_or(book.has_lost(file.inode()), |own| book.is_lost(own)) {
+        if book.is_lost_for(file.locks()) {
             Err(FsError::LocksLost)
         } else {
             Ok((owners, file.has_unreported_losses()))

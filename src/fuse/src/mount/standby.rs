@@ -17,8 +17,10 @@ use tokio_util::task::AbortOnDropHandle;
 use super::replay::{self, Replay};
 use super::{Mount, Place, set_read_ahead};
 use crate::adapter::Adapter;
+use crate::arrivals::Arrivals;
 use crate::capabilities::Tuning;
 use crate::connection::{self, Connection};
+use crate::delays::Delays;
 use crate::gate::Gate;
 use crate::handover::{self, Carried};
 use crate::kernel_cache::KernelTimeouts;
@@ -142,11 +144,17 @@ impl Standby {
             timeouts,
             snapshot,
             shared,
+            Arrivals::new(max_background),
         ));
         let profiler = Arc::new(Profiler::default());
         let observer = Observer::new(options, Arc::clone(&profiler));
-        let filesystem =
-            MinistryFilesystem::new(Arc::clone(&adapter), runtime.clone(), observer, tuning);
+        let filesystem = MinistryFilesystem::new(
+            Arc::clone(&adapter),
+            runtime.clone(),
+            observer,
+            tuning,
+            Delays::of_process(),
+        );
         let (gate, queue) = (Arc::clone(&filesystem.gate), connection.source());
         let acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
         let (replay, session, reply) = Replay::begin(filesystem, &setup.init, acl, threads)?;
