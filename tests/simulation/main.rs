@@ -859,27 +859,27 @@ fn generated_actions_agree_with_the_model() {
 
 #[test]
 fn a_quota_counts_what_is_restored_in_a_ministry_that_had_only_trash() {
-    play_these(Scenario::Generated, &[40]);
+    play(Scenario::RestoredUsage);
 }
 
 #[test]
 fn a_diff_waits_for_a_new_ministry() {
-    play_these(Scenario::Generated, &[140032]);
+    play(Scenario::DiffInSplits);
 }
 
 #[test]
 fn a_mount_that_returns_frees_what_each_ministry_has_kept() {
-    play_these(Scenario::Generated, &[150098]);
+    play(Scenario::ReturningMount);
 }
 
 #[test]
 fn a_full_quota_waits_for_an_orphan_that_has_changed_its_minister() {
-    play_these(Scenario::Generated, &[91013]);
+    play(Scenario::MovedOrphan);
 }
 
 #[test]
 fn a_full_quota_waits_for_a_minister_whose_map_is_late() {
-    play_these(Scenario::Generated, &[160061]);
+    play(Scenario::LateMap);
 }
 
 #[test]

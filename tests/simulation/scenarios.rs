@@ -27,10 +27,12 @@ mod mirrors;
 mod new_minister;
 mod online_check;
 mod orphans;
+mod other_ministries;
 mod pauses;
 mod prefetch;
 mod programs;
 mod quota_calls;
+mod quota_changes;
 mod quotas;
 mod read_leases;
 mod recoveries;
@@ -202,6 +204,16 @@ pub enum Scenario {
     Quotas,
     /// Each call that takes or frees room meets a quota, beside other clients and in nested volumes.
     QuotaCalls,
+    /// A call needs the last room of a quota, while the map of one minister is late.
+    LateMap,
+    /// A file is restored in a ministry that had only trash.
+    RestoredUsage,
+    /// A call waits for the room of an orphan that has another minister now.
+    MovedOrphan,
+    /// Diffs of a snapshot run while its volume is split.
+    DiffInSplits,
+    /// A mount returns from a pause, and uses only one of its ministries.
+    ReturningMount,
     /// Young files meet their limits, and then all nodes lose power.
     YoungFiles,
     /// The minister fails with unlogged writes to a young file.
@@ -243,7 +255,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 81] = [
+    const ALL: [Scenario; 86] = [
         Scenario::Generated,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
@@ -306,6 +318,11 @@ impl Scenario {
         Scenario::EphemeralOwners,
         Scenario::Quotas,
         Scenario::QuotaCalls,
+        Scenario::LateMap,
+        Scenario::RestoredUsage,
+        Scenario::MovedOrphan,
+        Scenario::DiffInSplits,
+        Scenario::ReturningMount,
         Scenario::YoungFiles,
         Scenario::YoungFailover,
         Scenario::GrowthAfterSync,
@@ -392,6 +409,11 @@ impl Scenario {
             Scenario::EphemeralOwners => "ephemeral-owners",
             Scenario::Quotas => "quotas",
             Scenario::QuotaCalls => "quota-calls",
+            Scenario::LateMap => "late-map",
+            Scenario::RestoredUsage => "restored-usage",
+            Scenario::MovedOrphan => "moved-orphan",
+            Scenario::DiffInSplits => "diff-in-splits",
+            Scenario::ReturningMount => "returning-mount",
             Scenario::YoungFiles => "young-files",
             Scenario::YoungFailover => "young-failover",
             Scenario::GrowthAfterSync => "growth-after-sync",
@@ -496,6 +518,11 @@ impl Scenario {
             Scenario::EphemeralOwners => coordination::owners(run),
             Scenario::Quotas => quotas::play(run),
             Scenario::QuotaCalls => quota_calls::play(run),
+            Scenario::LateMap => quota_changes::late_map(run).is_some(),
+            Scenario::RestoredUsage => quota_changes::restore(run).is_some(),
+            Scenario::MovedOrphan => quota_changes::moved_orphan(run).is_some(),
+            Scenario::DiffInSplits => other_ministries::diff(run).is_some(),
+            Scenario::ReturningMount => other_ministries::returning_mount(run).is_some(),
             Scenario::YoungFiles => young_files::limits(run),
             Scenario::YoungFailover => young_files::failover(run),
             Scenario::GrowthAfterSync => young_files::growth_after_a_sync(run),

@@ -130,10 +130,9 @@ impl Minister {
                 return Err(busy());
             }
             let agree = table.agree(&holders, &map);
-            let awaits_map = table.awaits_map(agree);
             if agree || began.elapsed() >= AGREEMENT_TIMEOUT {
                 // What has just migrated may count twice, and an exact sum decides about `EDQUOT`.
-                if awaits_map && may_refuse {
+                if !agree && may_refuse {
                     return Err(busy());
                 }
                 return Ok((table.sums(&map.volumes), table.is_complete(&holders, volume)));

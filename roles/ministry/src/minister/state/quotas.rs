@@ -48,8 +48,6 @@ struct Source {
 #[derive(Default)]
 pub struct UsageTable {
     sources: BTreeMap<MinistryId, Source>,
-    /// The first and the last of a series of sums whose reports were from different maps.
-    disagreement: Option<(Instant, Instant)>,
 }
 
 impl UsageTable {
@@ -127,15 +125,6 @@ impl UsageTable {
         answering.all(|source| source.report.as_ref().map(|of| of.usage.ownership) == last)
     }
 
-    /// Records the result of [`UsageTable::agree`]. Returns whether a late map is still worth waiting for.
-    pub fn awaits_map(&mut self, agree: bool) -> bool {
-        let now = Instant::now();
-        let series = self.disagreement.filter(|(_, last)| now < *last + PATIENCE);
-        let first = series.map_or(now, |(first, _)| first);
-        self.disagreement = (!agree).then_some((first, now));
-        !agree && now < first + PATIENCE
-    }
-
     /// Returns whether the holders answer, and have counted all of the volume.
     pub fn is_complete(&self, holders: &BTreeSet<MinistryId>, volume: VolumeId) -> bool {
         self.of(holders).all(|source| {
@@ -171,22 +160,5 @@ impl Spenders {
         spenders.insert((volume, session), now);
         let parts = ROOM_PARTS * spenders.keys().filter(|(of, _)| *of == volume).count() as u64;
         Usage::new(room.bytes / parts, room.files / parts)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn each_late_map_is_awaited_for_a_while() {
-        let mut table = UsageTable::default();
-        for _ in 0..2 {
-            for second in 0..12 {
-                assert_eq!(table.awaits_map(false), second < 5);
-                tokio::time::advance(Duration::from_secs(1)).await;
-            }
-            assert!(!table.awaits_map(true));
-        }
     }
 }
