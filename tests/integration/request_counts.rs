@@ -45,7 +45,7 @@ fn a_file_that_grows_by_writes_and_zeros_shares_its_flushes_but_reserves_space_a
             assert open(os.environ["OTHER"] + "/table", "rb").read() == (b"x" * 4096 + bytes(4096)) * 500 + bytes(4096)'
         test "$(count 'client_operation_seconds_count.*fallocate')" -gt 50
         test "$(count client_flushes_total)" -gt 1
-        test "$(count client_flushes_total)" -lt 400"#;
+        test "$(($(count client_flushes_total) - $(count client_timed_flushes_total)))" -lt 200"#;
     check("", script);
 }
 

@@ -131,13 +131,16 @@ fn the_folder_files_follows_the_names_and_keeps_no_removed_data() {
             .flat_map(|node| ["probe", "list"].map(|call| cluster.metric(node, &count(call))))
             .sum()
     };
-    let (before, began) = (calls(), std::time::Instant::now());
+    let passes = |node| cluster.metric(node, "ministry_node_link_passes_total");
+    let (passed, before) = ([0, 1, 2, 3].map(passes), calls());
     for (from, to) in [("4", "again"), ("again", "4"), ("4", "last")] {
         fs::rename(top.join(from), top.join(to)).unwrap();
         appears(to, 4);
     }
     // In each pass, the node outside of a ministry asks it for the files and three levels of names.
-    let (made, passes) = (calls() - before, began.elapsed().as_secs_f64() + 2.0);
+    let made = calls() - before;
+    // One more may have been under way.
+    let passes = 1.0 + (0..4).map(|node| passes(node) - passed[node]).fold(0.0, f64::max);
     assert!(made > 0.0 && made <= 2.0 * 4.0 * passes, "{made} calls in {passes} passes at most");
 
     // As a link that the next pass has not reached yet.

@@ -6,6 +6,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::time::{Duration, Instant};
 
+use ministry_tests::{Cluster, Plan};
+
 use crate::budgets::sum;
 use crate::operator::get;
 use crate::own_directories::cluster;
@@ -46,21 +48,21 @@ fn the_first_look_at_a_file_finds_all_that_was_written() {
 
 #[test]
 fn a_mount_that_reads_between_its_writes_keeps_the_file_for_itself() {
-    let (cluster, [here, _]) = cluster();
-    let path = here.join("updated");
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
+    let metrics = cluster.ports().spare(0);
+    cluster.add_mount_with(&format!("cache=full,metrics={metrics}"));
+    let path = cluster.mount(0).join("updated");
     fs::write(&path, vec![1; 8 << 20]).unwrap();
     let file = File::options().read(true).write(true).open(&path).unwrap();
-    let (began, mut page) = (Instant::now(), [0; 4096]);
+    let mut page = [0; 4096];
     for at in (0..20_000).map(|number| number % 2048 * 4096) {
         file.read_exact_at(&mut page, at).and_then(|()| file.write_all_at(&page, at)).unwrap();
     }
-    let (_, metrics) = get(&cluster.ports().metrics(cluster.minister(1)), "/metrics");
-    let reports = sum(&metrics, "ministry_minister_change_seconds_count");
-    // One for each MiB, or each 20 ms.
-    assert!(
-        (1.0..300.0 + 50.0 * began.elapsed().as_secs_f64()).contains(&reports),
-        "{reports} reports"
-    );
+    let name = r#"ministry_minister_change_seconds_count{operation="report_write"}"#;
+    let reports = cluster.metric(cluster.minister(1), name);
+    let timed = sum(&get(&metrics, "/metrics").1, "ministry_client_timed_flushes_total");
+    // Without those of the timer, about one for each MiB.
+    assert!(reports > 0.0 && reports - timed < 300.0, "{reports} reports, {timed} of the timer");
 }
 
 #[test]

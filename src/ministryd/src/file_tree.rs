@@ -61,6 +61,7 @@ pub async fn run(node: &Node, folder: &DataFolder, settings: &NodeSettings) -> I
     let tree = FileTree { me: folder.node, chunks: folder.store("chunks"), top, log: PassLog(log) };
     loop {
         sleep(every).await;
+        metrics::counter!("ministry_node_link_passes_total").increment(1);
         if let Err(error) = tree.pass(node).await {
             tracing::warn!(%error, "the folder 'files' is not complete");
         }

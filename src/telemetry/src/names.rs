@@ -304,6 +304,8 @@ metrics_table! {
         "Answers of clerks that the minister rejected. The client then asks the minister.";
     "ministry_minister_batches_total" Counter Count Experimental []
         "Calls with a batch of concurrent changes.";
+    "ministry_minister_commands_total" Counter Count Experimental ["kind", "cause"]
+        "Commands that this node has proposed to the logs of ministries, for a 'request' or for a background 'job'.";
     "ministry_minister_journal_steps_total" Counter Count Stable []
         "Changes that clients had made in their own directories.";
     "ministry_minister_recall_seconds" Histogram Seconds Stable []
@@ -348,6 +350,8 @@ metrics_table! {
         "The used part of each resource that the balancer watches: `cpu`, `thread`, `log-disk` and `space`.";
     "ministry_node_disk_bytes" Gauge Bytes Stable []
         "Size of the disk with the node's data folder.";
+    "ministry_node_link_passes_total" Counter Count Experimental []
+        "Passes that this node has begun to update its folder 'files'.";
     "ministry_node_disk_available_bytes" Gauge Bytes Stable []
         "Space on that disk that is available for file data, without the reserve for logs and state.";
     "ministry_storage_read_bytes_total" Counter Bytes Stable []
@@ -386,6 +390,8 @@ metrics_table! {
         "Reads under a lease on a region, without the minister.";
     "ministry_client_flushes_total" Counter Count Stable []
         "Times that the client began to write the kept data of a file to storage.";
+    "ministry_client_timed_flushes_total" Counter Count Experimental []
+        "Such flushes that began only because the data had been kept for long enough.";
     "ministry_client_flushes_for_reads_total" Counter Count Stable []
         "Reads that waited for such a flush, because the client did not have the whole file for itself.";
     "ministry_client_overlapped_flushes_total" Counter Count Stable []
@@ -408,6 +414,8 @@ metrics_table! {
         "Such data that was lost. The next fsync or close of each open file reported it.";
     "ministry_client_journal_steps_total" Counter Count Stable []
         "Changes that the client has made in its own directories.";
+    "ministry_client_journal_flushes_total" Counter Count Experimental []
+        "Times that the client has waited until such changes were in the log. Waits for room in its backlog do not count.";
     "ministry_client_journal_lost_total" Counter Count Stable []
         "Such changes that were lost before they were sent.";
     "ministry_client_staged_files_total" Counter Count Stable ["to"]

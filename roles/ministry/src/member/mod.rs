@@ -1,6 +1,7 @@
 //! What every member of a ministry has: the replicated state, and the way into its log.
 
 mod access;
+pub(crate) mod command_counts;
 mod coordinator;
 mod digests;
 pub(crate) mod entry_changes;
@@ -141,6 +142,7 @@ impl Member {
             Some(id) => Command::Traced { id: id.0, command: Box::new(command.clone()) }.encode(),
             None => command.encode(),
         };
+        command_counts::count(command);
         let (began, proposed) = (Instant::now(), self.group.propose(Bytes::from(encoded)));
         let proposed =
             timeout(ATTEMPT_TIMEOUT, proposed).await.unwrap_or(Err(ProposeError::Unknown));

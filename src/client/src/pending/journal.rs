@@ -576,6 +576,9 @@ impl Journal {
     pub async fn flush(&self) -> bool {
         let (until, losses) = {
             let inner = self.inner.read();
+            if inner.ended < inner.until() {
+                metrics::counter!("ministry_client_journal_flushes_total").increment(1);
+            }
             (inner.until(), inner.losses)
         };
         loop {

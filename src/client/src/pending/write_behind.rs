@@ -503,9 +503,12 @@ impl WriteBehind {
                     return now < file.used + IDLE_AFTER;
                 };
                 let is_enough = bytes >= ENOUGH_BYTES || file.data.parts() >= ENOUGH_PARTS;
-                if !file.is_urgent && !is_enough && now < file.since + DELAY {
-                    later(file.since + DELAY);
-                    return true;
+                if !file.is_urgent && !is_enough {
+                    if now < file.since + DELAY {
+                        later(file.since + DELAY);
+                        return true;
+                    }
+                    metrics::counter!("ministry_client_timed_flushes_total").increment(1);
                 }
                 due.push(file.begin_flush(handle));
                 true

@@ -31,6 +31,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{Minister, feed, migration, transactions};
+use crate::member::command_counts;
 use crate::runner::Reign;
 use cleanup::{Cleaner, CleanupKind};
 pub(crate) use settling::Settler;
@@ -70,6 +71,10 @@ impl<'a> Jobs<'a> {
 
     /// Runs the jobs of a reign. Never returns, and must not be cancelled during the reign.
     pub async fn run(&self, minister: &Arc<Minister>) {
+        command_counts::as_job(Box::pin(self.run_all(minister))).await;
+    }
+
+    async fn run_all(&self, minister: &Arc<Minister>) {
         let (runner, reign) = (&minister.runner, &**minister);
         let claims = async {
             let reclaimer = reclaim::Reclaimer { minister };
